@@ -1,7 +1,7 @@
 //! An index of the bans in a view, by address and by account.
 //!
 //! An administrator's ban blocks everything: the listener and the reconciler close the affected connections. An
-//! automatic ban, which `throttle` creates, blocks only password logins.
+//! automatic ban, which `throttle` creates, blocks only passwords and new AS2 senders.
 
 use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
@@ -97,7 +97,7 @@ impl BanIndex {
         self.find_network_ban(address, now, |ban| !ban.automatic && ban.blocks_administrators)
     }
 
-    /// Returns the narrowest automatic ban that blocks password logins from `address` at `now`.
+    /// Returns the narrowest automatic ban that blocks passwords and new AS2 senders at `address` at `now`.
     pub fn password_ban(&self, address: IpAddr, now: UnixMillis) -> Option<&BanEntry> {
         self.find_network_ban(address, now, |ban| ban.automatic)
     }

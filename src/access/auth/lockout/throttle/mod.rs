@@ -229,7 +229,7 @@ impl Throttle {
             && !(ban.is_wide_prefix && self.has_recent_login(username, client_ip))
         {
             return Some(Lockout::Immediate(AuthError::Banned(format!(
-                "password logins from {client_ip} are {ban}"
+                "passwords and new AS2 senders at {client_ip} are {ban}"
             ))));
         }
         if let Some(ban) = self.account_ban(&index, username, client_ip, method) {

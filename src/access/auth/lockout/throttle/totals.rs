@@ -316,6 +316,7 @@ impl FailureAggregator {
 /// Only one network is banned at a time. If a wider prefix has also reached its limit, its next failure from another
 /// network triggers that ban.
 fn network_over_limit(client_ip: IpAddr, totals: &FailureTotals, settings: &Settings) -> Option<(Name, IpNet, String)> {
+    const BLOCKED: &str = "passwords and new AS2 senders are blocked";
     let is_over_limit = |total: u32, limit: u32| limit > 0 && total >= limit;
     if is_over_limit(totals.address, settings.throttle.max_failures_per_address) {
         let network = client_network(client_ip);
@@ -326,7 +327,7 @@ fn network_over_limit(client_ip: IpAddr, totals: &FailureTotals, settings: &Sett
         return Some((
             name,
             network,
-            format!("{failures} failed logins within {seconds} s; password logins are blocked"),
+            format!("{failures} failed logins or AS2 messages within {seconds} s; {BLOCKED}"),
         ));
     }
     let mut prefixes = totals.prefixes.iter();
@@ -335,8 +336,7 @@ fn network_over_limit(client_ip: IpAddr, totals: &FailureTotals, settings: &Sett
     let name = Name::parse(&format!("auto-network-{}-{}", network.addr(), network.prefix_len())).ok()?;
     let failures = count.failures;
     let seconds = window_seconds(settings);
-    let reason =
-        format!("{failures} failed logins within {seconds} s from several subnets; password logins are blocked");
+    let reason = format!("{failures} failed logins or AS2 messages within {seconds} s from several subnets; {BLOCKED}");
     Some((name, IpNet::V6(network), reason))
 }
 
