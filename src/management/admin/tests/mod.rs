@@ -4,6 +4,7 @@ mod access;
 mod callers;
 mod certificates;
 mod events;
+mod follow;
 mod history;
 mod join_tokens;
 mod lists;

@@ -278,6 +278,32 @@ async fn closes_connection_that_does_not_log_in() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn scp_mode_of_winscp_is_told_to_use_sftp() {
+    let fixture = Fixture::new();
+    let config = russh::client::Config {
+        client_id: SshId::Standard("SSH-2.0-WinSCP_release_6.5".into()),
+        ..russh::client::Config::default()
+    };
+    let client = log_in_with(&fixture, config).await;
+    let mut channel = client.channel_open_session().await.unwrap();
+    channel.request_shell(true).await.unwrap();
+    let mut stderr = String::new();
+    let mut status = None;
+    while let Some(message) = channel.wait().await {
+        match message {
+            russh::ChannelMsg::ExtendedData { data, .. } => stderr.push_str(&String::from_utf8_lossy(&data)),
+            russh::ChannelMsg::ExitStatus { exit_status } => status = Some(exit_status),
+            _ => {}
+        }
+    }
+    assert_eq!(status, Some(1));
+    assert!(
+        stderr.contains("set the file protocol of this site to SFTP"),
+        "{stderr}"
+    );
+}
+
 #[test]
 fn inactivity_timeout_requires_timely_keepalives() {
     for (idle, keepalive, expected) in [(60, 15, Some(65)), (60, 0, None), (60, 300, None), (0, 15, None)] {
