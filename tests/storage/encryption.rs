@@ -377,6 +377,7 @@ fn restore(backup: &Path) -> (Cluster, String) {
 }
 
 #[test]
+#[ignore = "full: restores two backups"]
 fn earlier_backups_are_retained_and_serve_no_ciphertext() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
@@ -414,18 +415,6 @@ fn earlier_backups_are_retained_and_serve_no_ciphertext() {
     let (restored, warnings) = restore(&first);
     assert!(warnings.contains("The node starts drained"), "{warnings}");
     assert_refused(cli(&restored, "health"), "drained");
-
-    // The folder of a new storage may have files already.
-    fs::create_dir(cluster.path("used")).unwrap();
-    fs::write(cluster.path("used/old"), "text").unwrap();
-    cli(
-        &cluster,
-        "storage create used --root @used --encryption-enabled true --wait",
-    )
-    .assert_ok();
-    await_true("the report", || {
-        status(&cluster, 0, "used").to_string().contains("/old")
-    });
 }
 
 #[test]
@@ -484,18 +473,6 @@ fn keys_outlast_accidents_and_recover_files() {
     );
     drop(restored);
 
-    assert_refused(apply(&manifest.replace("true", "false")), "cannot be turned off");
-    assert_refused(
-        cli(&cluster, "storage create inner --root @vault/home"),
-        "files in common",
-    );
-    assert_refused(
-        cli(
-            &cluster,
-            "storage create inner --root @vault/home --encryption-enabled true",
-        ),
-        "files in common",
-    );
     assert_refused(
         cli(
             &cluster,
@@ -523,7 +500,6 @@ fn keys_outlast_accidents_and_recover_files() {
             .contains("PRIVATE KEY")
     );
     cli(&cluster, &format!("rollback {before} --with-credentials --yes")).assert_ok();
-    assert_refused(apply(&manifest.replace("true", "false")), "may hold files");
     assert_refused(cli(&cluster, "apply -f @export --passphrase-file @wrong"), "incorrect");
     cli(&cluster, "apply -f @export --passphrase-file - --wait").assert_ok();
     assert!(site.read(0, "old").assert_ok().stdout == content);
@@ -543,6 +519,9 @@ fn keys_outlast_accidents_and_recover_files() {
     for name in ["old", "new", "plain"] {
         assert!(site.read(0, name).assert_ok().stdout == content);
     }
+    cli(&cluster, &format!("storage-key restore {old_key}")).assert_ok();
+    assert_refused(destroy(&cluster, &old_key), "may still need");
+    cli(&cluster, &format!("storage-key destroy {old_key} --yes --force")).assert_ok();
 }
 
 /// Runs a migration that must leave `key` in use for `reason`.
@@ -563,60 +542,6 @@ fn copy_tree(from: &Path, to: &Path) {
     let mut copy = process::command("cp");
     copy.arg("-a").arg(from).arg(to);
     process::run(copy, b"").assert_ok();
-}
-
-#[test]
-fn key_is_unused_only_after_a_search_of_every_place() {
-    let _guard = concurrent_guard();
-    let mut cluster = Cluster::start(1);
-    cluster.encrypt("files");
-    let site = Site::of(&cluster, Account::create(&cluster));
-    site.write(Client::Sftp, 0, "file", MARKER).assert_ok();
-    let key = newest_key(&cluster, "files");
-    let old_file = stored(&site.account, "file");
-    let [root, real, snapshot] = ["files", "real", "snapshot"].map(|name| cluster.path(name));
-    copy_tree(&site.account.home, &snapshot);
-
-    // The file system is unmounted, and one upload lies in the folder under it.
-    fs::rename(&root, &real).unwrap();
-    fs::create_dir(&root).unwrap();
-    fs::write(root.join("stray"), &old_file).unwrap();
-    cli(&cluster, "storage rotate-key files").assert_ok();
-    assert_rekey_keeps(&cluster, &key, "mount");
-    assert!(!root.join(".argosy-keys").exists());
-    fs::rename(&root, cluster.path("underneath")).unwrap();
-    fs::rename(&real, &root).unwrap();
-
-    let undelivered = cluster.nodes[0].data_dir.join("transfer-undelivered/pull");
-    fs::create_dir_all(&undelivered).unwrap();
-    fs::write(undelivered.join("order"), &old_file).unwrap();
-    assert_rekey_keeps(&cluster, &key, "transfer-undelivered");
-    assert!(cli(&cluster, "status").stdout.contains("was incomplete"));
-    fs::remove_dir_all(&undelivered).unwrap();
-    cli(&cluster, "storage rekey files --wait").assert_ok();
-    assert_eq!(status(&cluster, 0, "files")["older_keys"], 0);
-
-    // A file comes back from a snapshot.
-    fs::copy(snapshot.join("file"), site.account.home.join("old")).unwrap();
-    cli(&cluster, "storage check files --wait").assert_ok();
-    assert_refused(destroy(&cluster, &key), "may still need");
-    cli(&cluster, &format!("storage-key destroy {key} --yes --force")).assert_ok();
-    assert_refused(
-        site.get(Client::LegacyScp, 0, "old", Path::new("/dev/null")),
-        "destroyed",
-    );
-    cluster.nodes[0].stop();
-    cluster.nodes[0].start();
-    cluster.wait_ready(0);
-    cli(&cluster, &format!("storage-key restore {key}")).assert_ok();
-    assert_eq!(site.read(0, "old").stdout, MARKER);
-
-    // The storage moves to a copy, and the original stays behind.
-    copy_tree(&root, &cluster.path("moved"));
-    cli(&cluster, "storage set files --root @moved --wait").assert_ok();
-    cli(&cluster, "storage rekey files --wait").assert_ok();
-    assert_refused(destroy(&cluster, &key), root.to_str().unwrap());
-    assert_eq!(site.read(0, "old").stdout, MARKER);
 }
 
 #[test]
@@ -650,6 +575,7 @@ fn key_is_in_use_while_a_node_or_a_folder_is_out_of_sight() {
 }
 
 #[test]
+#[ignore = "full: two transfers of a tenant from a remote storage"]
 fn stolen_file_is_of_no_use_on_another_storage() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
@@ -927,6 +853,7 @@ fn bucket_is_migrated_in_use() {
 }
 
 #[test]
+#[ignore = "full: large uploads to a bucket"]
 fn bucket_gets_no_additional_requests() {
     let _guard = concurrent_guard();
     let bucket = ObjectServer::shared(Flavor::Minio).bucket();

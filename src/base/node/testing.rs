@@ -11,18 +11,34 @@ use argosy_cluster::{
 };
 use argosy_events::Journal;
 use argosy_events::metrics::Metrics;
-use argosy_model::catalog::{Catalog, Command, Outcome, View, ViewSource, history};
+use argosy_model::catalog::{Catalog, Command, JobId, OperationalOp, Outcome, View, ViewSource, history};
 use argosy_model::clock::Clock;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use zeroize::Zeroizing;
 
+use crate::jobs::{JobContext, Lease};
 use crate::peers::PeerRouter;
 use crate::{ClusterHandle, NodeHandle};
 
 /// The body hash and result of a request, stored for deduplication.
 type RecordedRequest = (Option<[u8; 32]>, Committed<Outcome>);
+
+/// Assigns `job` to `node`, as the leader would, and returns its lease.
+pub async fn lease(node: &NodeHandle, job: JobId) -> Lease {
+    let assign = OperationalOp::Assign {
+        token: node.view().operational.leases.get(&job).map(|lease| lease.token),
+        job: job.clone(),
+        node: Some(node.id()),
+    };
+    let token = node.commit_operations(vec![assign], Duration::ZERO).await.unwrap();
+    let context = JobContext {
+        node: node.clone(),
+        kinds: Vec::new(),
+    };
+    Lease::acquire(&context, &job, token).await.unwrap()
+}
 
 /// A fake cluster that applies proposals immediately and can inject faults.
 pub struct FakeCluster {

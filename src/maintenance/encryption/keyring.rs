@@ -252,31 +252,8 @@ impl Keyring {
         let mut expired = ExpiredKeys::default();
         loop {
             let view = self.node.view();
-            let mut problems = BTreeMap::new();
             let is_due = Instant::now() >= next_check;
-            self.keys.lock().retain(|name, _| view.storage_keys.get(name).is_some());
-            for storage in view
-                .storages
-                .values()
-                .filter(|storage| storage.spec.encryption.enabled && self.node.is_confirmed_leader())
-            {
-                problems.extend(
-                    self.provide(&view, storage)
-                        .await
-                        .err()
-                        .map(|error| (storage.name.clone(), error.to_string())),
-                );
-            }
-            for key in view.storage_keys.values() {
-                let checks_vault = (is_due || self.problems.lock().contains_key(&key.spec.storage))
-                    && !problems.contains_key(&key.spec.storage);
-                problems.extend(
-                    self.maintain(&view, key, checks_vault)
-                        .await
-                        .err()
-                        .map(|error| (key.spec.storage.clone(), error.to_string())),
-                );
-            }
+            self.follow(&view, is_due).await;
             if is_due {
                 self.erase_expired(&view, &mut expired).await;
                 for server in view.vault_servers.values() {
@@ -284,16 +261,34 @@ impl Keyring {
                 }
                 next_check = Instant::now() + VAULT_CHECK_INTERVAL;
             }
-            let known = std::mem::replace(&mut *self.problems.lock(), problems.clone());
-            for (storage, error) in problems.iter().filter(|(storage, _)| !known.contains_key(*storage)) {
-                tracing::warn!(%storage, error, "failed to obtain a storage key; will retry");
+            let has_problems = !self.problems.lock().is_empty();
+            sleep(if has_problems { RETRY_DELAY } else { POLL_INTERVAL }).await;
+        }
+    }
+
+    /// Provides and loads the keys that `view` calls for. With `checks_vault`, unwraps those in memory again.
+    pub(crate) async fn follow(&self, view: &View, checks_vault: bool) {
+        let mut problems = BTreeMap::new();
+        self.keys.lock().retain(|name, _| view.storage_keys.get(name).is_some());
+        for storage in view.storages.values() {
+            if storage.spec.encryption.enabled
+                && self.node.is_confirmed_leader()
+                && let Err(error) = self.provide(view, storage).await
+            {
+                problems.insert(storage.name.clone(), error.to_string());
             }
-            sleep(if problems.is_empty() {
-                POLL_INTERVAL
-            } else {
-                RETRY_DELAY
-            })
-            .await;
+        }
+        for key in view.storage_keys.values() {
+            let storage = &key.spec.storage;
+            let has_failed = self.problems.lock().contains_key(storage);
+            let unwraps = (checks_vault || has_failed) && !problems.contains_key(storage);
+            if let Err(error) = self.maintain(view, key, unwraps).await {
+                problems.insert(storage.clone(), error.to_string());
+            }
+        }
+        let known = std::mem::replace(&mut *self.problems.lock(), problems.clone());
+        for (storage, error) in problems.iter().filter(|(storage, _)| !known.contains_key(*storage)) {
+            tracing::warn!(%storage, error, "failed to obtain a storage key; will retry");
         }
     }
 

@@ -4,6 +4,8 @@ mod keyring;
 mod markers;
 mod migration;
 mod node_copies;
+#[cfg(test)]
+mod tests;
 mod wrapping;
 
 use argosy_events::metrics::Samples;

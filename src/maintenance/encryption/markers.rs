@@ -42,29 +42,39 @@ pub(crate) fn awaits_first_marker(view: &View, name: &Name) -> bool {
 /// Writes the missing markers indefinitely. Every node does, because not every node may have the storage.
 pub async fn write_key_markers(node: NodeHandle, vfs: Vfs, probes: StorageProbes) {
     loop {
-        let view = node.view();
-        let mut attempts = Vec::new();
-        for storage in view.storages.values().filter(|storage| needs_markers(&view, storage)) {
-            let location = storage.spec.location().to_string();
-            let keys = view.keys_of(&storage.name).into_iter();
-            let mut unmarked = keys.filter(|key| key.spec.location == location && !key.spec.is_marked());
-            if let Some(key) = unmarked.next_back()
-                && is_shared(&probes, storage)
-            {
-                let files = vfs.for_job("storage-keys", storage);
-                attempts.push(timeout(TIMEOUT, mark(&node, files, key, marked_key(&view, storage))));
-            }
-        }
-        let mut delay = POLL_INTERVAL;
-        for result in join_all(attempts).await {
-            // The probe reports a storage that fails, and a migration one that has no marker.
-            if !matches!(result, Ok(Ok(()))) {
-                tracing::debug!(?result, "failed to write a key marker; will retry");
-                delay = RETRY_DELAY;
-            }
-        }
-        sleep(delay).await;
+        let is_written = write_next_markers(&node, &vfs, |storage| is_shared(&probes, storage)).await;
+        sleep(if is_written { POLL_INTERVAL } else { RETRY_DELAY }).await;
     }
+}
+
+/// Writes the oldest missing marker of each storage that `is_shared`. Returns `false` if an attempt failed.
+pub(crate) async fn write_next_markers(
+    node: &NodeHandle,
+    vfs: &Vfs,
+    is_shared: impl Fn(&Object<Storage>) -> bool,
+) -> bool {
+    let view = node.view();
+    let mut attempts = Vec::new();
+    for storage in view.storages.values().filter(|storage| needs_markers(&view, storage)) {
+        let location = storage.spec.location().to_string();
+        let keys = view.keys_of(&storage.name).into_iter();
+        let mut unmarked = keys.filter(|key| key.spec.location == location && !key.spec.is_marked());
+        if let Some(key) = unmarked.next_back()
+            && is_shared(storage)
+        {
+            let files = vfs.for_job("storage-keys", storage);
+            attempts.push(timeout(TIMEOUT, mark(node, files, key, marked_key(&view, storage))));
+        }
+    }
+    let mut is_written = true;
+    for result in join_all(attempts).await {
+        // The probe reports a storage that fails, and a migration one that has no marker.
+        if !matches!(result, Ok(Ok(()))) {
+            tracing::debug!(?result, "failed to write a key marker; will retry");
+            is_written = false;
+        }
+    }
+    is_written
 }
 
 fn needs_markers(view: &View, storage: &Object<Storage>) -> bool {

@@ -44,7 +44,7 @@ pub struct Lease {
 impl Lease {
     /// Replaces `token` with a new one, which fences off earlier runs on this node too. It also proves that there is a
     /// quorum, and that this node has applied all earlier changes to the job's state.
-    pub(super) async fn acquire(context: &JobContext, job: &JobId, token: u64) -> Result<Self, LeaseError> {
+    pub(crate) async fn acquire(context: &JobContext, job: &JobId, token: u64) -> Result<Self, LeaseError> {
         let assign = OperationalOp::Assign {
             job: job.clone(),
             token: Some(token),

@@ -129,6 +129,30 @@ fn key_is_unused_only_after_each_of_its_places_was_searched() {
 }
 
 #[test]
+fn no_other_storage_reaches_the_ciphertext() {
+    let plain = |root: &str| Spec::Storage(Storage::in_folder(root));
+    let mut fixture = Fixture::with_key(encrypted(json!({"root": "/one"})));
+    let disabled = Violation::EncryptionDisabled { storage: name("vault") };
+    let outcome = fixture.apply_as_root(put("vault", plain("/one")));
+    assert_eq!(outcome, Outcome::Rejected(disabled.into()));
+    for inner in [plain("/one/home"), encrypted(json!({"root": "/one/home"}))] {
+        let overlap = Violation::EncryptedOverlap {
+            storage: name("inner"),
+            other: name("vault"),
+        };
+        let outcome = fixture.apply_as_root(put("inner", inner));
+        assert_eq!(outcome, Outcome::Rejected(overlap.into()));
+    }
+    fixture.commit(delete(Kind::Storage, "vault"));
+    let in_use = Violation::EncryptedLocation {
+        storage: name("vault"),
+        key: name("first"),
+    };
+    let outcome = fixture.apply_as_root(put("vault", plain("/one")));
+    assert_eq!(outcome, Outcome::Rejected(in_use.into()));
+}
+
+#[test]
 fn only_a_destroyed_key_is_erased() {
     let mut fixture = Fixture::with_key(remote(None, "own"));
     let erase = Transaction {
