@@ -5,6 +5,8 @@ pub mod deadlines;
 mod reminders;
 mod report;
 mod schedule;
+#[cfg(test)]
+mod tests;
 
 pub use reminders::Reminders;
 pub use report::{ReportRequest, produce};

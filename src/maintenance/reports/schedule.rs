@@ -1,5 +1,6 @@
 //! The job of a `report-schedule`.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -74,15 +75,11 @@ impl Job for ReportJob {
                     .as_ref()
                     .filter(|(cron, _)| *cron == schedule.spec.cron)
                     .map_or(schedule.changed_at, |(_, time)| *time);
-                let past =
-                    std::iter::successors(cron.before(UnixMillis(now.0 - now.0 % 1000)), |time| cron.before(*time));
-                let due = past.take_while(|time| *time > reported).take(MAX_OVERDUE).last();
-                if let Some(due) = due
-                    && stored.is_some()
+                if stored.is_some()
+                    && let Some(period) = next_period(&schedule.spec, &cron, reported, now)
                 {
-                    let start = schedule.spec.period.map(|period| due - period.0).or(cron.before(due));
-                    job.deliver(schedule, start.unwrap_or(reported)..due).await?;
-                    reported = due;
+                    reported = period.end;
+                    job.deliver(schedule, period).await?;
                 }
                 let state = (schedule.spec.cron.clone(), reported);
                 if stored.as_ref() != Some(&state) {
@@ -94,12 +91,25 @@ impl Job for ReportJob {
     }
 }
 
+/// Returns the period of the oldest report that is due at `now`, after the one for the time `reported`.
+fn next_period(
+    spec: &ReportSchedule,
+    cron: &CronSchedule,
+    reported: UnixMillis,
+    now: UnixMillis,
+) -> Option<Range<UnixMillis>> {
+    let past = std::iter::successors(cron.before(UnixMillis(now.0 - now.0 % 1000)), |time| cron.before(*time));
+    let due = past.take_while(|time| *time > reported).take(MAX_OVERDUE).last()?;
+    let start = spec.period.map(|period| due - period.0).or(cron.before(due));
+    Some(start.unwrap_or(reported)..due)
+}
+
 impl ReportJob {
     /// After a failure this is repeated, with the same file names and the same message ID.
     async fn deliver(
         &self,
         Object { name, spec, .. }: &Object<ReportSchedule>,
-        period: std::ops::Range<UnixMillis>,
+        period: Range<UnixMillis>,
     ) -> Result<(), JobError> {
         let due = period.end;
         let filter = AccountFilter {
@@ -173,5 +183,72 @@ impl ReportJob {
             rows,
         });
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use argosy_model::catalog::testing::object;
+    use parking_lot::Mutex;
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::tests::{Fixture, NOW};
+
+    fn at(minutes: i64) -> UnixMillis {
+        UnixMillis(NOW.0 + minutes * 60_000)
+    }
+
+    fn hourly(mut spec: Value) -> ReportSchedule {
+        spec["report"] = json!("volume");
+        spec["cron"] = json!("0 * * * *");
+        serde_json::from_value(spec).unwrap()
+    }
+
+    #[test]
+    fn missed_reports_are_made_up_for_in_order_and_within_a_limit() {
+        for (period, now, expected) in [
+            (None, 30, None),
+            (None, 61, Some(0..60)),
+            (Some("2h"), 61, Some(-60..60)),
+            (None, 181, Some(0..60)),
+            (None, 24 * 60 + 1, Some(14 * 60..15 * 60)),
+        ] {
+            let spec = hourly(json!({"period": period}));
+            let cron = CronSchedule::parse(&spec.cron, "UTC").unwrap();
+            let expected = expected.map(|minutes| at(minutes.start)..at(minutes.end));
+            assert_eq!(next_period(&spec, &cron, at(0), at(now)), expected, "{period:?} {now}");
+        }
+    }
+
+    #[tokio::test]
+    async fn repeated_delivery_writes_the_same_files() {
+        let fixture = Fixture::new();
+        fixture.upload("alice", "a.csv", at(-30));
+        let files = Arc::new(Mutex::new(Vec::new()));
+        let written = files.clone();
+        let job = ReportJob {
+            node: fixture.node.clone(),
+            index: fixture.index.clone(),
+            write_file: Arc::new(move |_, location: StoragePath, text: String| {
+                written.lock().push((location.path.to_string(), text));
+                Box::pin(async { Ok(()) })
+            }),
+        };
+        let mailed = json!({"storage": "files", "folder": "/reports", "to": ["audit@example.org"]});
+        let failed = job.deliver(&object("hourly", hourly(mailed)), at(-120)..at(0)).await;
+        assert!(matches!(failed.unwrap_err().downcast_ref(), Some(SendError::NoServer)));
+        let stored = json!({"storage": "files", "folder": "/reports"});
+        job.deliver(&object("hourly", hourly(stored)), at(-120)..at(0))
+            .await
+            .unwrap();
+        assert_eq!(fixture.wait_for("scheduled-report").await.len(), 1);
+
+        let files = files.lock();
+        assert_eq!(files[..2], files[2..]);
+        for ((path, text), extension) in files.iter().zip(["csv", "html"]) {
+            assert_eq!(*path, format!("/reports/hourly-20270115T080000Z.{extension}"));
+            assert!(text.contains("alice"), "{text}");
+        }
     }
 }

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use argosy_audit::AuditIndex;
 use argosy_audit::tracking::Topic;
-use argosy_automation::mail::{Mail, send_once};
+use argosy_audit::{AuditIndex, SearchError};
+use argosy_automation::mail::{Mail, SendError, send_once};
 use argosy_events::metrics::Samples;
 use argosy_events::prose::format_time;
 use argosy_events::{Event, EventOutcome, ReasonCode};
@@ -22,6 +22,7 @@ use argosy_model::ids::Name;
 use argosy_node::NodeHandle;
 use argosy_util::crypto::short_hash;
 use argosy_util::task::blocking;
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 
 use crate::credentials::{self, Credential};
@@ -49,6 +50,9 @@ const MAX_DAILY: u32 = 50;
 
 /// Maximum number of accounts that are dealt with after one check.
 const MAX_ACCOUNTS_PER_ROUND: usize = 100;
+
+/// Makes one attempt to send a mail.
+type SendMail = dyn Fn(Mail) -> BoxFuture<'static, Result<(), SendError>> + Send + Sync;
 
 /// Something that is due.
 struct Reminder {
@@ -293,8 +297,10 @@ impl Reminders {
     }
 
     /// Checks indefinitely.
-    pub fn run(self, node: NodeHandle, index: Arc<AuditIndex>) -> futures_util::future::BoxFuture<'static, ()> {
+    pub fn run(self, node: NodeHandle, index: Arc<AuditIndex>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
+            let sender = node.clone();
+            let send: Box<SendMail> = Box::new(move |mail| send_once(sender.clone(), mail));
             let mut expiries = Expiries::default();
             let mut done = None;
             let mut pause = INTERVAL;
@@ -329,20 +335,14 @@ impl Reminders {
                     continue;
                 }
                 if done.as_ref().is_none_or(|(known, _)| *known != term) {
-                    index.catch_up().await;
-                    let Ok(latest) = index.latest(Topic::Reminder).await else {
+                    let Ok(loaded) = Done::load(&index).await else {
                         continue;
                     };
-                    done = Some((
-                        term,
-                        Done {
-                            times: latest.into_iter().map(|(key, latest)| (key, latest.time)).collect(),
-                            ..Done::default()
-                        },
-                    ));
+                    done = Some((term, loaded));
                 }
                 if let Some((_, done)) = &mut done {
-                    done.remind(&node, &due, now).await;
+                    let has_server = node.view().settings().mail.smtp_server.is_some();
+                    done.remind(&node, has_server.then_some(&*send), &due, now).await;
                 }
             }
         })
@@ -373,8 +373,18 @@ impl Reminders {
 }
 
 impl Done {
+    /// Reads what earlier leaders have done.
+    async fn load(index: &Arc<AuditIndex>) -> Result<Self, SearchError> {
+        index.catch_up().await;
+        let latest = index.latest(Topic::Reminder).await?;
+        Ok(Self {
+            times: latest.into_iter().map(|(key, latest)| (key, latest.time)).collect(),
+            ..Self::default()
+        })
+    }
+
     /// Records the events and sends the mails that are outstanding. An account gets one mail for all of its reminders.
-    async fn remind(&mut self, node: &NodeHandle, due: &[Reminder], now: UnixMillis) {
+    async fn remind(&mut self, node: &NodeHandle, send: Option<&SendMail>, due: &[Reminder], now: UnixMillis) {
         let view = node.view();
         let day = now.0 / DAY.as_millis() as i64;
         if std::mem::replace(&mut self.day, day) != day {
@@ -385,7 +395,6 @@ impl Done {
         let mut handled = 0;
         due.iter()
             .for_each(|reminder| by_account.entry(&reminder.account).or_default().push(reminder));
-        let can_send = view.settings().mail.smtp_server.is_some();
         for (account, mut reminders) in by_account {
             if handled == MAX_ACCOUNTS_PER_ROUND || !node.is_confirmed_leader() {
                 return;
@@ -406,7 +415,7 @@ impl Done {
                 self.times.contains_key(&reminder.key)
                     && !is_done(self.times.get(&format!("mail/{}", reminder.key)), reminder)
             });
-            if can_send
+            if let Some(send) = send
                 && !reminders.is_empty()
                 && today.retry_at < Some(now)
                 && let Some(account) = account.as_deref().and_then(|name| view.account(name))
@@ -414,7 +423,7 @@ impl Done {
                 && account.spec.enabled
             {
                 let keys = Vec::from_iter(reminders.iter().map(|reminder| reminder.key.clone()));
-                let outcome = match send_once(node.clone(), mail(&account.name, &email, &reminders)).await {
+                let outcome = match send(mail(&account.name, &email, &reminders)).await {
                     Ok(()) => {
                         self.times.extend(keys.iter().map(|key| (format!("mail/{key}"), now)));
                         EventOutcome::Success
@@ -470,27 +479,4 @@ fn mail(account: &Name, email: &str, reminders: &[&Reminder]) -> Mail {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn thresholds_follow_the_remaining_time() {
-        let at = |hours: i64| UnixMillis(1_800_000_000_000 + hours * 3_600_000);
-        for (created, expires, expected) in [
-            (None, 721, None),
-            (None, 720, Some(30)),
-            (None, 100, Some(7)),
-            (None, 1, Some(1)),
-            (None, -1, Some(0)),
-            (None, -169, None),
-            (Some(0), 72, Some(7)),
-            (Some(-2), -1, None),
-        ] {
-            assert_eq!(
-                threshold(created.map(at), at(expires), at(0)),
-                expected,
-                "{created:?} {expires}"
-            );
-        }
-    }
-}
+mod tests;

@@ -1,0 +1,279 @@
+//! The fixture of this crate's tests, and the tests of the rows of reports.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use argosy_api::files::AccountFilter;
+use argosy_api::reports::{Report, ReportName};
+use argosy_audit::{AuditIndex, Search};
+use argosy_events::filter::Filter;
+use argosy_events::{Journal, JournalId, JournalStore, Record};
+use argosy_model::catalog::{Kind, Transaction};
+use argosy_model::clock::{Clock, UnixMillis};
+use argosy_model::ids::Name;
+use argosy_node::NodeHandle;
+use argosy_node::testing::FakeCluster;
+use serde_json::{Value, json};
+
+use crate::{ReportRequest, deadlines, produce};
+
+/// 2027-01-15T08:00:00Z.
+pub(crate) const NOW: UnixMillis = UnixMillis(1_800_000_000_000);
+pub(crate) const KEY: &str = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIFhmZmZmZmZmZmZmZmZmZmZmZmZmZmZmZmZmZmZmZmZm";
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+pub(crate) fn name(text: &str) -> Name {
+    Name::parse(text).unwrap()
+}
+
+fn hours_ago(hours: i64) -> UnixMillis {
+    UnixMillis(NOW.0 - hours * 3_600_000)
+}
+
+/// A leader with a catalog, a journal and an index, whose clock stands at [`NOW`].
+pub(crate) struct Fixture {
+    pub cluster: Arc<FakeCluster>,
+    pub node: NodeHandle,
+    pub index: Arc<AuditIndex>,
+    store: JournalStore,
+    _folder: tempfile::TempDir,
+}
+
+impl Fixture {
+    pub(crate) fn new() -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let cluster = FakeCluster::new();
+        let mut node = cluster.handle(Clock::fixed(NOW));
+        node.journal = Journal::open(&folder.path().join("events"), "node-1", node.clock.clone()).unwrap();
+        let store = JournalStore::open(&node.journal, &folder.path().join("journals")).unwrap();
+        let index = AuditIndex::new(folder.path(), store.clone(), Arc::new(Vec::new), &node.metrics);
+        tokio::spawn(index.clone().run());
+        Self {
+            cluster,
+            node,
+            index,
+            store,
+            _folder: folder,
+        }
+    }
+
+    pub(crate) async fn put(&self, kind: Kind, object: &str, spec: Value) {
+        let transaction = Transaction {
+            puts: vec![(name(object), kind.deserialize_spec(&spec).unwrap())],
+            ..Transaction::default()
+        };
+        self.node.propose(transaction).commit(TIMEOUT).await.unwrap();
+    }
+
+    /// Adds an event of another node.
+    fn append(&self, time: UnixMillis, mut event: Value) {
+        let id: JournalId = "other-0123456789ab".parse().unwrap();
+        let head = self.store.extent(&id).map(|extent| extent.head).unwrap_or_default();
+        event["time"] = json!(time);
+        event["node"] = json!("other");
+        event["severity"] = json!("info");
+        event["outcome"] = json!("success");
+        let record = Record::chained(&id, head.sequence + 1, head, event.to_string().as_bytes());
+        self.store.append_replica(&id, &[record]).unwrap();
+    }
+
+    /// Adds the events of an upload of 5 bytes.
+    pub(crate) fn upload(&self, account: &str, file: &str, time: UnixMillis) {
+        let path = format!("/{account}/{file}");
+        for name in ["file-uploaded", "file-arrived"] {
+            let event = json!({"event": name, "tracking_id": format!("{account}-{file}"), "sender": account,
+                "account": account, "storage": "files", "path": path, "storage_path": path, "size": 5});
+            self.append(time, event);
+        }
+    }
+
+    /// Waits until the index has an event of this type, and returns all of them.
+    pub(crate) async fn wait_for(&self, event: &str) -> Vec<Record> {
+        let mut filter = Filter::default();
+        filter
+            .keywords
+            .insert("type".to_owned(), [event.to_owned()].into_iter().collect());
+        let search = Search {
+            filter,
+            oldest_first: true,
+            after: None,
+            limit: 100,
+        };
+        self.node.journal.flush();
+        let found = async {
+            loop {
+                self.index.catch_up().await;
+                let events = self.index.search(search.clone()).await.unwrap().events;
+                if !events.is_empty() {
+                    return events;
+                }
+            }
+        };
+        tokio::time::timeout(TIMEOUT, found).await.unwrap()
+    }
+
+    /// Produces a report about the last 24 hours.
+    async fn report(&self, name: ReportName, account: Option<&str>) -> Report {
+        self.index.catch_up().await;
+        let request = ReportRequest {
+            name,
+            period: hours_ago(24)..NOW,
+            filter: AccountFilter {
+                account: account.map(str::to_owned),
+            },
+            view: self.node.view(),
+            tenants: None,
+            now: NOW,
+        };
+        produce(self.index.clone(), request).await.unwrap()
+    }
+}
+
+/// Returns the rows of a report as arrays with the values of the space-separated `columns`.
+fn cells(report: &Report, columns: &str) -> Value {
+    let rows = report.rows.iter();
+    rows.map(|row| Value::from_iter(columns.split(' ').map(|column| row[column].clone())))
+        .collect()
+}
+
+#[tokio::test]
+async fn volume_counts_the_files_of_each_partner_within_the_period() {
+    let fixture = Fixture::new();
+    fixture.upload("alice", "old", hours_ago(48));
+    fixture.upload("alice", "a", hours_ago(12));
+    fixture.upload("alice", "b", hours_ago(11));
+    fixture.upload("bob", "c", hours_ago(10));
+    let columns = "partner received received_bytes";
+    let all = fixture.report(ReportName::Volume, None).await;
+    assert_eq!(cells(&all, columns), json!([["alice", 2, 10], ["bob", 1, 5]]));
+    assert_eq!(all.gaps, Vec::<String>::new());
+    let one = fixture.report(ReportName::Volume, Some("BOB")).await;
+    assert_eq!(cells(&one, columns), json!([["bob", 1, 5]]));
+}
+
+#[tokio::test]
+async fn report_states_the_gaps_of_its_period() {
+    let fixture = Fixture::new();
+    for (hours, event) in [
+        (48, json!({"event": "events-lost", "count": 9, "reason": "long ago"})),
+        (
+            12,
+            json!({"event": "events-lost", "count": 3, "reason": "the disk was full"}),
+        ),
+        (11, json!({"event": "events-lost", "reason": "the node was killed"})),
+        (10, json!({"event": "audit-verification-failed"})),
+    ] {
+        fixture.append(hours_ago(hours), event);
+    }
+    let gaps = fixture.report(ReportName::Volume, None).await.gaps;
+    let expected = [
+        "other lost 3 events",
+        "other may have lost events",
+        "other found the audit log altered",
+    ];
+    assert_eq!(gaps.len(), expected.len(), "{gaps:?}");
+    for (gap, start) in gaps.iter().zip(expected) {
+        assert!(gap.starts_with(start), "{gap}");
+    }
+    // A report of the configuration does not depend on events.
+    assert_eq!(
+        fixture.report(ReportName::Access, None).await.gaps,
+        Vec::<String>::new()
+    );
+}
+
+#[tokio::test]
+async fn changes_are_listed_under_the_administrator_who_asked_for_them() {
+    let fixture = Fixture::new();
+    for mut event in [
+        json!({"actor": "zoe", "objects": ["delete account `alice`"]}),
+        json!({"actor": "zoe", "requested_by": "anna", "approved_by": "zoe", "objects": ["put account `alice2`"]}),
+        json!({"actor": "max", "emergency_override": true, "objects": ["put group `alice`"]}),
+    ] {
+        event["event"] = json!("catalog-changed");
+        fixture.append(hours_ago(1), event);
+    }
+    let columns = "administrator changes approved_by";
+    let all = json!([
+        ["anna", "put account alice2", "zoe"],
+        ["max", "put group alice", "nobody (emergency override)"],
+        ["zoe", "delete account alice", null],
+    ]);
+    assert_eq!(cells(&fixture.report(ReportName::Changes, None).await, columns), all);
+    let one = fixture.report(ReportName::Changes, Some("alice")).await;
+    assert_eq!(cells(&one, columns), json!([all[2]]));
+}
+
+#[tokio::test]
+async fn deadlines_count_by_their_last_verdict() {
+    let fixture = Fixture::new();
+    fixture.put(Kind::Account, "alice", json!({})).await;
+    let expected = json!({"account": "alice", "cron": "0 6 1 1 *"});
+    fixture.put(Kind::ExpectedFile, "sales", expected).await;
+    // The hours since the event, the due time and the arrival.
+    for (verdict, recorded, due, arrived) in [
+        ("deadline-met", 20, 20, Some(21)),
+        ("deadline-missed", 16, 16, None),
+        ("deadline-recovered", 15, 16, Some(15)),
+        // The file was there in time, but its event came late.
+        ("deadline-missed", 12, 12, None),
+        ("deadline-recovered", 11, 12, Some(13)),
+        ("deadline-missed", 8, 8, None),
+    ] {
+        let event = json!({"event": verdict, "deadline": "sales", "account": "alice", "due": hours_ago(due),
+            "expected": 1, "arrived": u32::from(arrived.is_some()), "arrived_at": arrived.map(hours_ago)});
+        fixture.append(hours_ago(recorded), event);
+    }
+    let report = fixture.report(ReportName::Deadlines, None).await;
+    let counts = cells(&report, "due on_time late missed percent_on_time");
+    assert_eq!(counts, json!([[4, 2, 1, 1, 50]]));
+    let overdue = deadlines::overdue(&fixture.index, &fixture.node.view()).await.unwrap();
+    assert_eq!(Vec::from_iter(overdue.iter().map(|due| due.due)), [hours_ago(8)]);
+}
+
+#[tokio::test]
+async fn access_shows_each_folder_with_the_permissions_of_the_account() {
+    let fixture = Fixture::new();
+    fixture.put(Kind::Storage, "files", json!({"root": "/srv/files"})).await;
+    for (account, folder, operation) in [("alice", "/z", "read"), ("bob", "/a", "write")] {
+        let grants = json!([{"path": "/", "allow": [operation], "deny": []}]);
+        let spec = json!({"home": {"storage": "files", "folder": folder, "grants": grants}});
+        fixture.put(Kind::Account, account, spec).await;
+    }
+    let columns = "folder account permissions";
+    let all = json!([["/a", "bob", "write"], ["/z", "alice", "read"]]);
+    assert_eq!(cells(&fixture.report(ReportName::Access, None).await, columns), all);
+    let one = fixture.report(ReportName::Access, Some("alice")).await;
+    assert_eq!(cells(&one, columns), json!([all[1]]));
+}
+
+#[tokio::test]
+async fn account_that_has_never_logged_in_is_dormant() {
+    let fixture = Fixture::new();
+    fixture.put(Kind::Account, "alice", json!({"enabled": false})).await;
+    let report = fixture.report(ReportName::DormantAccounts, None).await;
+    assert_eq!(
+        cells(&report, "account last_login enabled"),
+        json!([["alice", "never", false]])
+    );
+}
+
+#[tokio::test]
+async fn credentials_are_ordered_by_expiry() {
+    let fixture = Fixture::new();
+    fixture
+        .put(Kind::Account, "alice", json!({"keys": [{"key": KEY}]}))
+        .await;
+    fixture.put(Kind::Account, "bob", json!({"expires_at": NOW})).await;
+    let columns = "kind owner algorithm expires_at";
+    let all = json!([
+        ["account", "account bob", "", NOW],
+        ["ssh-key", "account alice", "ssh-ed25519", null]
+    ]);
+    assert_eq!(
+        cells(&fixture.report(ReportName::Credentials, None).await, columns),
+        all
+    );
+    let one = fixture.report(ReportName::Credentials, Some("alice")).await;
+    assert_eq!(cells(&one, columns), json!([all[1]]));
+}
