@@ -1,7 +1,7 @@
 //! Fast paths that run on the caller's thread when the kernel can serve a request from memory.
 //!
-//! A cached lookup needs no thread switch. Anything that may block or is not straightforward
-//! goes to the pool. No authorization happens here, and a path resolves exactly as it would on the pool.
+//! A cached lookup needs no thread switch. Anything that may block or is not straightforward goes to the pool. No
+//! authorization happens here, and a path resolves exactly as it would on the pool.
 
 use rustix::fs::OFlags;
 
@@ -35,10 +35,8 @@ pub(super) fn try_resolve(context: &OpContext, mounted: &MountedPath, for_readin
         return None;
     }
     let uploads = &context.posix.uploads;
-    if uploads
-        .get(context.caller.client, &mounted.storage.name, &rel)
-        .is_some()
-    {
+    let own_upload = uploads.get(context.caller.client, &mounted.storage.name, &rel);
+    if own_upload.is_some() {
         return None;
     }
     let flags = if for_reading {

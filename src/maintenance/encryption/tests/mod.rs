@@ -125,7 +125,7 @@ impl Fixture {
     async fn put_storage(&self, storage: &str, root: &str, is_encrypted: bool) {
         let root = self.on_disk(root);
         fs::create_dir_all(&root).unwrap();
-        let mut spec = Storage::in_folder(root.to_str().unwrap());
+        let mut spec = Storage::in_folder(root);
         spec.encryption.enabled = is_encrypted;
         let transaction = Transaction {
             puts: vec![(name(storage), spec.into())],
