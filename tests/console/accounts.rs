@@ -71,6 +71,7 @@ fn templates_allow_only_what_they_describe() {
             ("storage", "files"),
             ("credential", "key"),
             ("key", &key),
+            ("networks", "any"),
         ];
         review_and_confirm(&operator, "/console/partners/new", &fields);
         let home = cluster.path("files").join("partners").join(&partner.name);
@@ -95,6 +96,7 @@ fn wizard_warns_about_the_files_of_a_deleted_account() {
             ("layout", "drop-box"),
             ("storage", "files"),
             ("credential", "password"),
+            ("networks", "any"),
         ];
         let review = operator.post("/console/partners/new", &fields).assert_ok().text();
         assert!(review.contains("name=\"confirm\""), "{review}");

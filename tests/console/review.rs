@@ -76,6 +76,8 @@ fn dry_run_marks_every_way_to_widen_access() {
         ("group set partners --share-allow downloads", "+ can now share files"),
         ("account set acme --allowed-network 10.1.0.0/16", "narrows|- can now only log in from 10.1.0.0/16"),
         ("account set acme --allowed-network 192.0.2.0/24", "+ can now log in from 192.0.2.0/24"),
+        ("account set acme --allowed-network any", "+ can now log in from any address"),
+        ("account set acme --allowed-network none", "narrows|- can no longer log in from any address"),
         ("account set acme --home-folder /partners/bolt", "+ can now reach files:/partners/bolt|contains the home of account `bolt`"),
         ("account create all --home-storage files --home-folder /", "no access -> full access|contains the home of"),
         ("account delete acme", "narrows|- can no longer log in"),

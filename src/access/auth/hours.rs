@@ -2,7 +2,7 @@
 //!
 //! The callers of `revalidate` close sessions that outlast the allowed hours.
 
-use argosy_model::catalog::Hours;
+use argosy_model::catalog::{AllowList, Hours};
 use argosy_model::clock::UnixMillis;
 
 /// The reason why access is not allowed at this time.
@@ -19,13 +19,13 @@ pub enum HoursError {
 
 const MINUTES_PER_HOUR: u16 = 60;
 
-/// Checks that `now` falls within one of `hours`. An empty list allows any time.
+/// Checks that `now` falls within one of `hours`.
 ///
 /// An entry with a time zone that is unknown on this node never matches, so the check fails closed.
-pub(super) fn check(hours: &[Hours], now: UnixMillis) -> Result<(), HoursError> {
-    if hours.is_empty() {
+pub(super) fn check(hours: &AllowList<Hours>, now: UnixMillis) -> Result<(), HoursError> {
+    let Some(hours) = hours.listed() else {
         return Ok(());
-    }
+    };
     let mut error = HoursError::Outside;
     for hours in hours {
         match local_day_and_minute(&hours.time_zone, now) {
@@ -74,10 +74,12 @@ mod tests {
         const DAILY: u8 = 0x7f;
         let assert_allowed = |hours: &[Hours], timestamp: &str, allowed: bool| {
             let now = UnixMillis::from_rfc3339(timestamp).unwrap();
-            assert_eq!(check(hours, now).is_ok(), allowed, "{hours:?} at {timestamp}");
+            let hours = AllowList::Only(hours.to_vec());
+            assert_eq!(check(&hours, now).is_ok(), allowed, "{hours:?} at {timestamp}");
         };
+        assert_eq!(check(&AllowList::Any, UnixMillis(0)), Ok(()));
         // 2026-11-23 is a Monday.
-        assert_allowed(&[], "2026-11-23T12:00:00Z", true);
+        assert_allowed(&[], "2026-11-23T12:00:00Z", false);
         assert_allowed(&[hours(MONDAY, 8, 18, "UTC")], "2026-11-23T08:00:00Z", true);
         assert_allowed(&[hours(MONDAY, 8, 18, "UTC")], "2026-11-23T07:59:59Z", false);
         assert_allowed(&[hours(MONDAY, 8, 18, "UTC")], "2026-11-23T18:00:00Z", false);

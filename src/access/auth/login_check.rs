@@ -5,7 +5,6 @@ use std::net::{IpAddr, Ipv4Addr};
 use argosy_model::catalog::{Account, Object, Service, View, inherit};
 
 use crate::lockout::throttle::{AuthMethod, Lockout};
-use crate::revalidate::allows_address;
 use crate::{AuthError, Authenticator, password_policy};
 
 /// What would stop a client that has a valid credential.
@@ -28,10 +27,15 @@ impl Authenticator {
         address: Option<IpAddr>,
     ) -> LoginCheck {
         let of_account = inherit::rule_sets(view, &account.spec).map(|rules| rules.allowed_networks);
-        let lists = Vec::from_iter(of_account.chain([&service.spec.allowed_networks[..]]));
+        let lists = Vec::from_iter(of_account.chain([&service.spec.allowed_networks]));
         // If two networks overlap, one contains the first address of the other.
-        let candidates = || lists.iter().copied().flatten().map(|network| network.network());
-        let allowed = || candidates().find(|address| lists.iter().all(|list| allows_address(list, *address)));
+        let candidates = || {
+            lists
+                .iter()
+                .flat_map(|list| list.items())
+                .map(|network| network.network())
+        };
+        let allowed = || candidates().find(|address| lists.iter().all(|list| list.allows_address(*address)));
         let address = address.or_else(allowed).or_else(|| candidates().next());
         let address = address.map_or(Ipv4Addr::UNSPECIFIED.into(), |address| address.to_canonical());
         let lockout = |method| {

@@ -1,5 +1,5 @@
 use argosy_crypto::host_key::{HostKeyAlgorithm, generate_host_key};
-use argosy_model::catalog::{Account, AuthorizedKey, Object, PasswordHash, Service, Settings, ViewSource};
+use argosy_model::catalog::{Account, AllowList, AuthorizedKey, Object, PasswordHash, Service, Settings, ViewSource};
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::ids::Name;
 use argosy_model::units::TimeSpan;
@@ -28,7 +28,7 @@ pub(super) fn account() -> Account {
         keys: Vec::new(),
         home: None,
         mounts: Vec::new(),
-        allowed_networks: Vec::new(),
+        allowed_networks: AllowList::Any,
         max_sessions: None,
         ..Account::default()
     }
@@ -146,7 +146,7 @@ async fn rejects_unusable_account_despite_correct_password() {
         ),
         (
             Account {
-                allowed_networks: vec!["10.0.0.0/8".parse().unwrap()],
+                allowed_networks: AllowList::Only(vec!["10.0.0.0/8".parse().unwrap()]),
                 ..account.clone()
             },
             "192.0.2.1",
@@ -208,7 +208,7 @@ async fn skips_hash_only_if_login_would_succeed() {
     };
     assert!(skips_hash(CLIENT_IP));
     fixture.set_account(Account {
-        allowed_networks: vec!["192.0.2.0/24".parse().unwrap()],
+        allowed_networks: AllowList::Only(vec!["192.0.2.0/24".parse().unwrap()]),
         ..good.clone()
     });
     assert!(skips_hash(CLIENT_IP) && !skips_hash([10, 0, 0, 1].into()));
@@ -238,7 +238,7 @@ async fn correct_password_on_forbidden_service_counts_as_failure() {
     let service = Object {
         name: sftp(),
         spec: Service {
-            accounts: vec![Name::parse("bob").unwrap()],
+            accounts: AllowList::Only(vec![Name::parse("bob").unwrap()]),
             ..Service::sftp(22, Vec::new())
         },
         revision: 1,
@@ -521,11 +521,11 @@ mod revalidation {
             ..good.clone()
         };
         let other_network = Account {
-            allowed_networks: vec!["10.0.0.0/8".parse().unwrap()],
+            allowed_networks: AllowList::Only(vec!["10.0.0.0/8".parse().unwrap()]),
             ..good.clone()
         };
         let same_network = Account {
-            allowed_networks: vec!["192.0.2.0/24".parse().unwrap()],
+            allowed_networks: AllowList::Only(vec!["192.0.2.0/24".parse().unwrap()]),
             ..good.clone()
         };
         for (credential, account, expected) in [

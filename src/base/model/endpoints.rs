@@ -42,11 +42,8 @@ fn services<'a>(view: &'a View, account: &'a Name, groups: &'a [Name]) -> impl I
     let tenant = view.tenant(local.as_ref().and_then(|local| local.spec.tenant.as_ref()));
     view.services.values().map(|object| &**object).filter(move |object| {
         let service = &object.spec;
-        let is_allowed = (service.accounts.is_empty() && service.groups.is_empty())
-            || service.accounts.contains(account)
-            || service.groups.iter().any(|group| groups.contains(group.name()));
         let is_enabled = service.enabled || service.nodes.values().any(|node| node.enabled == Some(true));
-        is_allowed
+        service.admits(Some(account), groups)
             && is_enabled
             && tenant.is_none_or(|tenant| tenant.uses_service(&object.name))
             && service.http.redirect_port.is_none()

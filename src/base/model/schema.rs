@@ -97,6 +97,11 @@ pub fn is_required(schema: &Value, name: &str) -> bool {
     contains(&schema["required"], name)
 }
 
+/// Returns whether `schema` describes an [`AllowList`](crate::catalog::AllowList): a list that can also be `any`.
+pub fn is_allow_list(schema: &Value) -> bool {
+    schema["x-any"] == true
+}
+
 /// Iterates over the properties of a struct. Other nodes have none.
 pub fn properties(schema: &Value) -> impl Iterator<Item = (&String, &Value)> {
     schema["properties"].as_object().into_iter().flatten()

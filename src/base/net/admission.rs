@@ -225,7 +225,7 @@ impl Admission {
     /// Checks `peer` against the allowed networks and bans.
     fn check_address(&self, peer: SocketAddr, policy: &AdmissionPolicy) -> Result<(), RejectReason> {
         let address = peer.ip();
-        if !policy.allowed_networks.is_empty() && !contains(&policy.allowed_networks, address) {
+        if !policy.allowed_networks.allows_address(address) {
             return Err(RejectReason::AddressNotAllowed(address));
         }
         if let Some(reason) = (self.ban_check)(address) {

@@ -33,6 +33,7 @@ use std::time::Duration;
 use admission::Admission;
 pub use admission::contains;
 use argosy_events::Journal;
+use argosy_model::catalog::{AllowList, Network};
 use argosy_model::ids::Name;
 pub use bulk::{BulkTransfer, BulkTransfers};
 use drain::Connections;
@@ -108,8 +109,8 @@ pub struct AdmissionPolicy {
     pub connections: PermitLimits,
     /// Networks of trusted load balancers. A PROXY header is required from these and rejected from all others.
     pub proxy_networks: Vec<IpNet>,
-    /// Networks from which clients may connect. Empty allows all.
-    pub allowed_networks: Vec<IpNet>,
+    /// Networks from which clients may connect.
+    pub allowed_networks: AllowList<Network>,
 }
 
 /// A future that serves one connection until it closes.

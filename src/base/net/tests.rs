@@ -82,7 +82,7 @@ fn default_policy() -> AdmissionPolicy {
             per_address: 0,
         },
         proxy_networks: Vec::new(),
-        allowed_networks: Vec::new(),
+        allowed_networks: AllowList::Any,
     }
 }
 
@@ -247,7 +247,7 @@ async fn rejects_banned_and_disallowed_addresses() {
     *fixture.banned.lock() = None;
     assert!(read_line(&mut fixture.connect().await).await.is_some());
     let restricted = Fixture::new(AdmissionPolicy {
-        allowed_networks: nets("10.0.0.0/8"),
+        allowed_networks: AllowList::Only(vec!["10.0.0.0/8".parse().unwrap()]),
         ..default_policy()
     });
     assert_eq!(read_line(&mut restricted.connect().await).await, None);
@@ -257,7 +257,7 @@ async fn rejects_banned_and_disallowed_addresses() {
 fn behind_balancer() -> AdmissionPolicy {
     AdmissionPolicy {
         proxy_networks: nets("127.0.0.0/8"),
-        allowed_networks: nets("192.0.2.0/24"),
+        allowed_networks: AllowList::Only(vec!["192.0.2.0/24".parse().unwrap()]),
         ..default_policy()
     }
 }

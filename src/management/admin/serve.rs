@@ -8,6 +8,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::Arc;
 
+use argosy_model::catalog::AllowList;
 use argosy_net::{AcceptedConnection, AdmissionPolicy, BusyReply, Security, Serve, ServeError, ServeFuture, TlsSource};
 use argosy_util::span;
 use axum::Router;
@@ -45,7 +46,7 @@ impl Serve for AdminService {
             unauthenticated: limits::UNAUTHENTICATED_LIMITS,
             connections: limits::CONNECTION_LIMITS,
             proxy_networks: self.proxy_networks.clone(),
-            allowed_networks: Vec::new(),
+            allowed_networks: AllowList::Any,
         })
     }
 

@@ -1,6 +1,6 @@
 //! Parsers for argument values. A value that they reject is a usage error (exit code 2), and nothing is sent.
 
-use argosy_model::catalog::{Kind, Operation};
+use argosy_model::catalog::{ANY, Kind, Operation};
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
@@ -113,6 +113,14 @@ pub fn list(values: impl IntoIterator<Item = impl Into<Value>>) -> Option<Value>
         [] => None,
         [only] if only == NONE => Some(Value::Array(Vec::new())),
         _ => Some(values.into()),
+    }
+}
+
+/// Like [`list`], for the flag of an allow list, where `any` alone lifts the restriction.
+pub fn allow_list(values: Vec<Value>) -> Option<Value> {
+    match values.as_slice() {
+        [only] if only == ANY => Some(ANY.into()),
+        _ => list(values),
     }
 }
 

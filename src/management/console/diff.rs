@@ -101,6 +101,9 @@ fn compare(path: &str, before: &Value, after: &Value, fields: &mut Vec<FieldDiff
             compare(&child(name), &before[name], &after[name], fields);
         }
     } else if sides.iter().flat_map(|side| side.items("")).any(Value::is_object) {
+        // An allow list can be `any` on one side.
+        let [old, new] = sides.map(|side| if side.is_string() { side } else { &Value::Null });
+        compare(path, old, new, fields);
         // The common end is left out, so that adding or removing an entry does not show the later ones as changed.
         let old = before.items("");
         let new = after.items("");

@@ -4,6 +4,7 @@
 
 use std::fmt::Display;
 
+use argosy_model::catalog::AllowList;
 use argosy_util::text::{format_size, plural};
 use askama::Template;
 use axum::response::{Html, IntoResponse};
@@ -21,6 +22,15 @@ pub fn render(page: &impl Template) -> Result {
 /// Returns a value as the API writes it, without quotes. `None` is empty, and the items of a list are separated by commas.
 pub fn text(value: impl Serialize) -> String {
     serde_json::to_value(value).unwrap_or_default().text("")
+}
+
+/// Returns an allow list as `Any`, `None` or its entries, separated by commas.
+pub fn allowed<T: Serialize>(list: &AllowList<T>) -> String {
+    match list.listed() {
+        None => "Any".to_owned(),
+        Some([]) => "None".to_owned(),
+        Some(entries) => text(entries),
+    }
 }
 
 /// Lenient access to schemas and to the specs of any kind. A path is a list of keys or indexes with dots: `spec.mounts.0.path`.

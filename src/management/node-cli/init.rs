@@ -17,8 +17,8 @@ use argosy_cli::{parse, sys};
 use argosy_cluster::{Cluster, InitOptions, Passphrase, PeerAddress, RequestId, StartOptions};
 use argosy_crypto::host_key::{HostKeyAlgorithm, KeyPair, generate_host_key};
 use argosy_model::catalog::{
-    Actor, AdminRole, Administrator, ApiToken, Catalog, Command, HostKey, Kind, Outcome, SETTINGS_NAME, Secret,
-    Service, Settings, Spec, Transaction,
+    Actor, AdminRole, Administrator, AllowList, ApiToken, Catalog, Command, HostKey, Kind, Outcome, SETTINGS_NAME,
+    Secret, Service, Settings, Spec, Transaction,
 };
 use argosy_model::clock::Clock;
 use argosy_model::ids::Name;
@@ -303,7 +303,7 @@ async fn propose_initial_objects(
         administrator: admin.clone().into(),
         secret_hash: argosy_util::crypto::sha256(secret.as_bytes()),
         expires_at: None,
-        tenants: Vec::new(),
+        tenants: AllowList::Any,
     };
     let issuer = Actor::Administrator {
         name: admin.clone(),

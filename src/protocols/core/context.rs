@@ -141,7 +141,7 @@ impl ServiceContext {
                 per_address: settings.max_connections_per_address,
             },
             proxy_networks: Network::to_ip_nets(&settings.proxy_networks),
-            allowed_networks: Network::to_ip_nets(&settings.allowed_networks),
+            allowed_networks: settings.allowed_networks.clone(),
         }
     }
 

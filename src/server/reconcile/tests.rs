@@ -6,7 +6,7 @@ use argosy_certificates::expiry::ExpiryMonitor;
 use argosy_events::Journal;
 use argosy_events::metrics::Metrics;
 use argosy_model::catalog::testing::object;
-use argosy_model::catalog::{Account, PasswordHash, Service, ServiceKind};
+use argosy_model::catalog::{Account, AllowList, PasswordHash, Service, ServiceKind};
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::ids::{Name, SessionId};
 use argosy_net::RemainingConnections;
@@ -56,7 +56,7 @@ fn view(revision: u64, enabled: bool) -> View {
         keys: Vec::new(),
         home: None,
         mounts: Vec::new(),
-        allowed_networks: Vec::new(),
+        allowed_networks: AllowList::Any,
         max_sessions: None,
         ..Account::default()
     };

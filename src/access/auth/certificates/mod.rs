@@ -150,14 +150,8 @@ pub(super) fn validate(
         return Err(AuthError::CertificateExpired);
     }
     let (name, account) = account;
-    let matches_account = |principal: &String| {
-        if account.principals.is_empty() {
-            principal == name.as_str()
-        } else {
-            account.principals.contains(principal)
-        }
-    };
-    if !certified.principals.iter().any(matches_account) {
+    let mut accepted = account.principals_of(name);
+    if !accepted.any(|principal| certified.principals.contains(&principal)) {
         return Err(AuthError::WrongPrincipal(principal_mismatch_message(
             name, account, certified,
         )));
@@ -174,10 +168,12 @@ pub(super) fn validate(
 fn principal_mismatch_message(name: &Name, account: &Account, certified: &CertifiedKey) -> String {
     let principals = certified.principals.iter().take(MAX_LOGGED_PRINCIPALS);
     let principals: Vec<_> = principals.map(|principal| super::sanitize_for_log(principal)).collect();
-    let expected = account.principals.first().map_or(name.as_str(), String::as_str);
+    let alternative = match account.principals_of(name).next() {
+        Some(expected) => format!(", or issue a certificate for `{expected}`"),
+        None => String::new(),
+    };
     format!(
-        "the certificate is for other principals ({}); add one of them to the account's `principals`, or issue a \
-         certificate for `{expected}`",
+        "the certificate is for other principals ({}); add one of them to the account's `principals`{alternative}",
         principals.join(", ")
     )
 }

@@ -185,6 +185,8 @@ fn revalidation_checks_principals_expiry_and_revocation() {
             NOW,
             Some("other principals"),
         ),
+        (&with_principals(&["root", "{username}"]), trusted.clone(), NOW, None),
+        (&with_principals(&[]), trusted.clone(), NOW, Some("other principals")),
         (&account, trusted.clone(), NOW - 61, Some("not valid yet")),
         (&account, trusted.clone(), NOW + 60, Some("has expired")),
         (&account, other_ca, NOW, Some("does not trust")),

@@ -5,7 +5,9 @@ use argosy_crypto::host_key::{HostKeyAlgorithm, generate_host_key};
 use argosy_events::Event;
 use argosy_events::metrics::Metrics;
 use argosy_model::catalog::testing::object;
-use argosy_model::catalog::{Ban, BanTarget, Group, HttpProvider, LdapProvider, Service, Settings, ViewSource};
+use argosy_model::catalog::{
+    AllowList, Ban, BanTarget, Group, HttpProvider, LdapProvider, Service, Settings, ViewSource,
+};
 use argosy_model::clock::Clock;
 use argosy_model::ids::SessionId;
 use argosy_model::units::TimeSpan;
@@ -487,7 +489,7 @@ async fn another_spelling_does_not_bypass_the_second_factor() {
     let mut view = View::clone(&fixture.view.lock());
     let mut portal = IdentityProvider::new(ProviderSource::Http(HttpProvider::default()));
     portal.group_mappings.push(GroupMapping {
-        tenants: Vec::new(),
+        tenants: AllowList::Any,
         external: "admins".to_owned(),
         groups: Vec::new(),
         admin_role: Some(AdminRole::Owner),

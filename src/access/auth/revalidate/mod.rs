@@ -6,7 +6,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use argosy_model::catalog::{Account, Network, Object, RequiredAuth, Service, View, inherit};
+use argosy_model::catalog::{Account, Object, RequiredAuth, Service, View, inherit};
 use argosy_model::clock::UnixMillis;
 use argosy_model::identity::NoAccount;
 use argosy_model::ids::Name;
@@ -98,7 +98,7 @@ pub(super) fn check_account(
     }
     let client_ip = client_ip.to_canonical();
     inherit::rule_sets(view, account).try_for_each(|rules| {
-        let is_allowed = allows_address(rules.allowed_networks, client_ip);
+        let is_allowed = rules.allowed_networks.allows_address(client_ip);
         match (rules.group, hours::check(&rules.restrictions.hours, now)) {
             (None, _) if !is_allowed => Err(AuthError::AccountNetwork(client_ip)),
             (Some(group), _) if !is_allowed => Err(AuthError::GroupNetwork(group.clone(), client_ip)),
@@ -106,11 +106,6 @@ pub(super) fn check_account(
             (Some(group), hours) => hours.map_err(|error| AuthError::GroupHours(group.clone(), error)),
         }
     })
-}
-
-/// Returns `true` if `networks` is empty or contains `address`.
-pub(super) fn allows_address(networks: &[Network], address: IpAddr) -> bool {
-    networks.is_empty() || networks.iter().any(|network| network.contains(&address))
 }
 
 /// Checks that `credential` satisfies the account's required authentication methods.
@@ -225,7 +220,7 @@ impl<'a> AuthContext<'a> {
         if self.provider.is_some_and(|provider| !service.uses_provider(provider)) {
             return Err(AuthError::ProviderNotUsed);
         }
-        if !allows_address(&service.allowed_networks, client_ip) {
+        if !service.allowed_networks.allows_address(client_ip) {
             return Err(AuthError::ServiceNetwork(client_ip));
         }
         hours::check(&service.restrictions.hours, now).map_err(AuthError::ServiceHours)?;
@@ -235,16 +230,12 @@ impl<'a> AuthContext<'a> {
         {
             return Err(AuthError::ServiceNotInTenant);
         }
-        let unrestricted = service.accounts.is_empty() && service.groups.is_empty();
-        if unrestricted || self.provider.is_none() && service.accounts.contains(&account.name) {
+        if service.accounts.is_any() {
             return Ok(());
         }
-        let is_member = inherit::groups(view, &account.spec).is_ok_and(|groups| {
-            groups
-                .iter()
-                .any(|group| service.groups.iter().any(|listed| *listed == group.name))
-        });
-        if is_member {
+        let groups = inherit::groups(view, &account.spec).unwrap_or_default();
+        let groups = Vec::from_iter(groups.iter().map(|group| group.name.clone()));
+        if service.admits(self.provider.is_none().then_some(&account.name), &groups) {
             return Ok(());
         }
         Err(AuthError::ServiceNotAllowed)

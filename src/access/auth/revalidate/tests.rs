@@ -1,7 +1,7 @@
 use std::sync::Arc;
 
 use argosy_model::catalog::testing::object;
-use argosy_model::catalog::{Ban, BanTarget, Group, Hours, Settings};
+use argosy_model::catalog::{AllowList, Ban, BanTarget, Group, Hours, Settings};
 use argosy_model::ids::{Name, SessionId};
 use argosy_model::units::TimeSpan;
 use argosy_session::{NewSession, Principal, Registry};
@@ -76,6 +76,11 @@ fn update_service(view: &mut View, change: impl FnOnce(&mut Service)) {
     view.services.insert(name("sftp"), Arc::new(object));
 }
 
+fn limit_to_group(service: &mut Service, group: &str) {
+    service.accounts = AllowList::Only(Vec::new());
+    service.groups = vec![name(group).into()];
+}
+
 /// Returns allowed hours (01:00 to 02:00 UTC daily) that exclude `NOW`, which is shortly after midnight.
 fn hours_excluding_now() -> Vec<Hours> {
     vec![Hours {
@@ -87,21 +92,40 @@ fn hours_excluding_now() -> Vec<Hours> {
 }
 
 #[test]
+fn empty_allow_lists_admit_no_one() {
+    type Change = fn(&mut Service);
+    let cases: [(Change, &str); 3] = [
+        (
+            |sftp| sftp.accounts = AllowList::Only(Vec::new()),
+            "does not allow this account",
+        ),
+        (
+            |sftp| sftp.allowed_networks = AllowList::Only(Vec::new()),
+            "from 192.0.2.1",
+        ),
+        (|sftp| sftp.restrictions.hours = AllowList::Only(Vec::new()), "hours"),
+    ];
+    for (change, reason) in cases {
+        check(NOW, |view| update_service(view, change), Some(reason));
+    }
+}
+
+#[test]
 fn enforces_allowed_accounts_networks_and_hours() {
     check(NOW, |_| {}, None);
     check(
         NOW,
-        |view| update_service(view, |sftp| sftp.accounts = vec![name("alice")]),
+        |view| update_service(view, |sftp| sftp.accounts = AllowList::Only(vec![name("alice")])),
         None,
     );
     check(
         NOW,
-        |view| update_service(view, |sftp| sftp.accounts = vec![name("bob")]),
+        |view| update_service(view, |sftp| sftp.accounts = AllowList::Only(vec![name("bob")])),
         Some("does not allow this account"),
     );
     check(
         NOW,
-        |view| update_service(view, |sftp| sftp.groups = vec![name("g").into()]),
+        |view| update_service(view, |sftp| limit_to_group(sftp, "g")),
         Some("does not allow this account"),
     );
     let in_group = |view: &mut View| {
@@ -113,7 +137,7 @@ fn enforces_allowed_accounts_networks_and_hours() {
         view.groups.insert(name("inner"), object("inner", inner));
         update_account(view, |alice| alice.groups = vec![name("inner").into()]);
         update_service(view, |sftp| {
-            sftp.accounts = vec![name("bob")];
+            sftp.accounts = AllowList::Only(vec![name("bob")]);
             sftp.groups = vec![name("g").into()];
         });
     };
@@ -121,27 +145,47 @@ fn enforces_allowed_accounts_networks_and_hours() {
     let network = |text: &str| vec![text.parse().unwrap()];
     check(
         NOW,
-        |view| update_service(view, |sftp| sftp.allowed_networks = network("192.0.2.0/24")),
+        |view| {
+            update_service(view, |sftp| {
+                sftp.allowed_networks = AllowList::Only(network("192.0.2.0/24"))
+            })
+        },
         None,
     );
     check(
         NOW,
-        |view| update_service(view, |sftp| sftp.allowed_networks = network("10.0.0.0/8")),
+        |view| {
+            update_service(view, |sftp| {
+                sftp.allowed_networks = AllowList::Only(network("10.0.0.0/8"))
+            })
+        },
         Some("from 192.0.2.1"),
     );
     check(
         NOW,
-        |view| update_service(view, |sftp| sftp.restrictions.hours = hours_excluding_now()),
+        |view| {
+            update_service(view, |sftp| {
+                sftp.restrictions.hours = AllowList::Only(hours_excluding_now())
+            })
+        },
         Some("hours"),
     );
     check(
         NOW,
-        |view| update_account(view, |alice| alice.restrictions.hours = hours_excluding_now()),
+        |view| {
+            update_account(view, |alice| {
+                alice.restrictions.hours = AllowList::Only(hours_excluding_now())
+            })
+        },
         Some("hours"),
     );
     check(
         UnixMillis(DAY + 90 * 60_000),
-        |view| update_account(view, |alice| alice.restrictions.hours = hours_excluding_now()),
+        |view| {
+            update_account(view, |alice| {
+                alice.restrictions.hours = AllowList::Only(hours_excluding_now())
+            })
+        },
         None,
     );
 }
@@ -254,18 +298,18 @@ fn external_session_depends_on_its_provider() {
             .unwrap_err()
             .contains("expired")
     );
-    let for_staff = |view: &mut View| update_service(view, |sftp| sftp.groups = vec![name("staff").into()]);
+    let for_staff = |view: &mut View| update_service(view, |sftp| limit_to_group(sftp, "staff"));
     assert_eq!(revalidate(for_staff, now), Ok(()));
     type Change = fn(&mut View);
     let changes: [(Change, &str); 5] = [
         (|view| view.identity_providers.clear(), "was deleted"),
         (|view| set_provider(view, false), "is disabled"),
         (
-            |view| update_service(view, |sftp| sftp.identity_providers = Some(Vec::new())),
+            |view| update_service(view, |sftp| sftp.identity_providers = AllowList::Only(Vec::new())),
             "does not use",
         ),
         (
-            |view| update_service(view, |sftp| sftp.accounts = vec![name("bob")]),
+            |view| update_service(view, |sftp| sftp.accounts = AllowList::Only(vec![name("bob")])),
             "does not allow this account",
         ),
         (

@@ -1,7 +1,8 @@
 //! Derives the schemas of requests, responses and patches from the schema of a resource.
 
-use argosy_model::schema::{for_each_node, is_required, properties};
-use serde_json::{Value, json};
+use argosy_model::catalog::ANY;
+use argosy_model::schema::{for_each_node, is_allow_list, is_required, properties};
+use serde_json::{Map, Value, json};
 
 /// Returns the simplified schemas of a request and of a response, given a resource and its extension's fields.
 pub(super) fn combine(resource: &Value, extra_input: &Value, extra_output: &Value) -> (Value, Value) {
@@ -69,6 +70,9 @@ pub enum Usage {
 pub fn publish(simplified: &Value, usage: Usage) -> Value {
     let mut schema = simplified.clone();
     for_each_node(&mut schema, &mut |node| {
+        if is_allow_list(node) {
+            publish_allow_list(node);
+        }
         let required: Vec<_> = properties(node)
             .filter(|(name, field)| is_required(node, name) && (usage == Usage::Response || !keeps_null(field)))
             .map(|(name, _)| name.clone())
@@ -88,7 +92,8 @@ pub fn publish(simplified: &Value, usage: Usage) -> Value {
             return;
         };
         for (name, field) in fields {
-            if field["x-optional"] == true || (usage != Usage::Response && !required.contains(name)) {
+            let null_is_default = usage != Usage::Response && !required.contains(name) && !rejects_null(field);
+            if field["x-optional"] == true || null_is_default {
                 *field = nullable(field.take());
             }
         }
@@ -102,6 +107,17 @@ pub fn publish(simplified: &Value, usage: Usage) -> Value {
         loosen(&mut schema);
     }
     schema
+}
+
+/// Turns the schema of a list into a union of `any` and that list.
+fn publish_allow_list(schema: &mut Value) {
+    let Value::Object(keywords) = schema else { return };
+    keywords.remove("x-any");
+    let list: Map<_, _> = ["type", "items", "minItems", "maxItems", "uniqueItems"]
+        .into_iter()
+        .filter_map(|keyword| keywords.remove_entry(keyword))
+        .collect();
+    keywords.insert("anyOf".into(), json!([{ "type": "string", "const": ANY }, list]));
 }
 
 /// In a merge patch, any member of an object may be omitted or null, except inside a list.
@@ -124,19 +140,22 @@ fn loosen(schema: &mut Value) {
         };
         for member in members {
             loosen(member);
-            *member = nullable(member.take());
+            if !rejects_null(member) {
+                *member = nullable(member.take());
+            }
         }
     }
 }
 
-/// After a merge patch, puts back the nulls of the fields that would otherwise keep their current value.
+/// After a merge patch, puts back the nulls of the fields that would otherwise keep their current value, and of
+/// those that validation must reject.
 pub fn restore_nulls(schema: &Value, patch: &Value, merged: &mut Value) {
     let schema = argosy_model::schema::variant(schema, merged);
     for (name, value) in patch.as_object().into_iter().flatten() {
         let (Some(field), Value::Object(merged)) = (argosy_model::schema::member(schema, name), &mut *merged) else {
             continue;
         };
-        if value.is_null() && keeps_null(field) {
+        if value.is_null() && (keeps_null(field) || rejects_null(field)) {
             merged.insert(name.clone(), Value::Null);
         } else if let Some(inner) = merged.get_mut(name) {
             restore_nulls(field, value, inner);
@@ -166,6 +185,11 @@ pub fn nullable(mut schema: Value) -> Value {
 /// Returns whether `schema` describes a secret.
 pub fn is_secret(schema: &Value) -> bool {
     schema["x-secret"] == true
+}
+
+/// Returns whether null is an error instead of standing for the field's default.
+pub fn rejects_null(field: &Value) -> bool {
+    field["x-not-null"] == true
 }
 
 /// Returns whether omitting the field keeps its current value, so that only null removes it.

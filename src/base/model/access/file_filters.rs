@@ -38,7 +38,7 @@ impl Access {
         self.grants()
             .any(|grant| matches!(grant.scope, GrantScope::Matching(_)))
             || restrictions
-                .any(|restrictions| !restrictions.files_denied.is_empty() || !restrictions.files_allowed.is_empty())
+                .any(|restrictions| !restrictions.files_denied.is_empty() || !restrictions.files_allowed.is_any())
     }
 
     /// Returns the maximum size of an uploaded file in bytes, if there is a limit.
@@ -81,8 +81,7 @@ impl Access {
             if let Some(pattern) = restrictions.files_denied.iter().find(denies) {
                 return Err(FileFilterError::Denied(pattern.to_string()));
             }
-            let allowed = &restrictions.files_allowed;
-            if !allowed.is_empty() && !allowed.iter().any(|pattern| matches(pattern, false)) {
+            if !restrictions.files_allowed.allows(|pattern| matches(pattern, false)) {
                 return Err(FileFilterError::NotAllowed);
             }
         }

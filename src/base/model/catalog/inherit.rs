@@ -5,7 +5,9 @@
 use std::sync::Arc;
 
 use super::limits::MAX_INHERITED;
-use super::{Account, Group, Network, Object, PasswordRules, Ref, RequiredAuth, Restrictions, SETTINGS_NAME, View};
+use super::{
+    Account, AllowList, Group, Network, Object, PasswordRules, Ref, RequiredAuth, Restrictions, SETTINGS_NAME, View,
+};
 use crate::ids::Name;
 
 /// More than [`MAX_INHERITED`] groups are inherited. The caller must deny access, because one of the
@@ -63,8 +65,8 @@ fn inherited<'a>(view: &'a View, account: &Account) -> impl Iterator<Item = &'a 
 pub struct RuleSet<'a> {
     /// The group, or `None` for the account itself.
     pub group: Option<&'a Name>,
-    /// Empty if any address is allowed.
-    pub allowed_networks: &'a [Network],
+    /// The networks from which logins are allowed.
+    pub allowed_networks: &'a AllowList<Network>,
     /// The credentials that a login needs.
     pub required_auth: RequiredAuth,
     /// File names, sizes, hours and rates.

@@ -5,7 +5,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::{AdminRole, Kind, Object, ObjectKey, Ref, Service, Settings, Spec, StoragePath, Tenant, TotpOwner, View};
+use super::{
+    AdminRole, AllowList, Kind, Object, ObjectKey, Ref, Service, Settings, Spec, StoragePath, Tenant, TotpOwner, View,
+};
 use crate::ids::Name;
 
 /// The names of tenants.
@@ -27,12 +29,12 @@ impl From<AdminRole> for Rights {
 }
 
 impl Rights {
-    /// Narrows the rights to `tenants`, unless that list is empty.
+    /// Narrows the rights to `tenants`.
     #[must_use]
-    pub fn limited_to(self, tenants: &[Ref<Tenant>]) -> Self {
-        if tenants.is_empty() {
+    pub fn limited_to(self, tenants: &AllowList<Ref<Tenant>>) -> Self {
+        let Some(tenants) = tenants.listed() else {
             return self;
-        }
+        };
         let tenants = tenants.iter().map(Ref::name).filter(|tenant| self.covers(Some(tenant)));
         Self {
             role: self.role.min(AdminRole::Operator),
@@ -164,15 +166,17 @@ impl View {
     /// Returns a service without the users that this view lacks, or `None` if it is only for others.
     fn visible_service(&self, service: &Object<Service>) -> Option<Service> {
         let mut spec = service.spec.clone();
-        let is_for_everyone = |spec: &Service| spec.accounts.is_empty() && spec.groups.is_empty();
-        spec.accounts.retain(|name| self.accounts.contains_key(name));
+        if let AllowList::Only(accounts) = &mut spec.accounts {
+            accounts.retain(|name| self.accounts.contains_key(name));
+        }
         spec.groups.retain(|name| self.groups.contains_key(name.name()));
-        spec.identity_providers = None;
+        spec.identity_providers = AllowList::Any;
+        let has_users = spec.accounts.allows(|_| true) || !spec.groups.is_empty();
         let is_used = self
             .tenants
             .values()
             .any(|tenant| tenant.spec.uses_service(&service.name));
-        (is_used && is_for_everyone(&spec) == is_for_everyone(&service.spec)).then_some(spec)
+        (is_used && has_users).then_some(spec)
     }
 
     /// Returns the settings that concern the tenants in this view, and the defaults of the others.

@@ -286,14 +286,13 @@ impl ExternalIdentity {
 impl Service {
     /// Returns whether the service accepts the users of the identity provider `name`, provided that it is enabled.
     pub fn uses_provider(&self, name: &Name) -> bool {
-        let listed = self.identity_providers.as_ref();
-        listed.is_none_or(|listed| listed.iter().any(|provider| provider == name))
+        self.identity_providers.allows(|provider| provider == name)
     }
 
     /// Returns the enabled identity providers of the service, in the order in which they are asked.
     pub fn providers<'a>(&self, view: &'a View) -> Vec<&'a Arc<Object<IdentityProvider>>> {
         let all = &view.identity_providers;
-        let mut providers: Vec<_> = match &self.identity_providers {
+        let mut providers: Vec<_> = match self.identity_providers.listed() {
             Some(listed) => listed.iter().filter_map(|name| all.get(name.name())).collect(),
             None => all.values().collect(),
         };

@@ -241,7 +241,7 @@ fn service_asks_all_enabled_providers_unless_it_lists_some() {
         view.identity_providers.insert(name(other), object(other, spec));
     }
     for (listed, expected) in [
-        (json!(null), &["a", "corp"][..]),
+        (json!("any"), &["a", "corp"][..]),
         (json!(["corp", "off", "a"]), &["corp", "a"]),
         (json!([]), &[]),
     ] {

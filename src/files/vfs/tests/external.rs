@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_model::catalog::testing::object;
-use argosy_model::catalog::{Group, GroupMapping, IdentityProvider, Operation};
+use argosy_model::catalog::{AllowList, Group, GroupMapping, IdentityProvider, Operation};
 use argosy_model::identity::ExternalIdentity;
 use argosy_session::testing::external;
 
@@ -25,7 +25,7 @@ fn carol_of(fixture: &Fixture, provider: &str) -> User {
         home: Some(mount("/", &format!("/{provider}/{{username}}"), None)),
         groups: vec![name("everyone").into()],
         group_mappings: vec![GroupMapping {
-            tenants: Vec::new(),
+            tenants: AllowList::Any,
             external: "Staff".to_owned(),
             groups: vec![name("staff").into()],
             admin_role: None,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use argosy_events::Journal;
 use argosy_model::catalog::testing::object;
-use argosy_model::catalog::{Account, Grant, GrantScope, Mount, Operation, Operations, Storage, View};
+use argosy_model::catalog::{Account, AllowList, Grant, GrantScope, Mount, Operation, Operations, Storage, View};
 use argosy_model::clock::Clock;
 use argosy_model::ids::{Name, SessionId};
 use argosy_model::path::VirtualPath;
@@ -65,7 +65,7 @@ pub(super) fn account(home: &str) -> Account {
         keys: Vec::new(),
         home: Some(mount("/", home, None)),
         mounts: Vec::new(),
-        allowed_networks: Vec::new(),
+        allowed_networks: AllowList::Any,
         max_sessions: None,
         ..Account::default()
     }

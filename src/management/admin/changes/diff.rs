@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use argosy_api::changes::{Action, FieldDiff, ObjectDiff};
-use argosy_model::catalog::{Administrator, ApiToken, ObjectKey, Spec};
+use argosy_model::catalog::{Administrator, ApiToken, ObjectKey, Spec, USERNAME_PLACEHOLDER};
 use serde_json::{Value, json};
 
 use crate::{dto, limits};
@@ -94,56 +94,60 @@ fn denials(spec: &Spec) -> std::collections::BTreeSet<String> {
         .collect()
 }
 
-/// Describes what `spec` allows because a list of what is allowed has no entry.
+/// Describes what `spec` allows because an allow list is `any`, as it is when the field is omitted.
 fn absent_limits(spec: &Spec) -> Vec<&'static str> {
     let (networks, restrictions, mut limits) = match spec {
         Spec::Account(account) => (
             &account.allowed_networks,
             &*account.restrictions,
             vec![(
-                account.principals.is_empty(),
+                account
+                    .principals
+                    .iter()
+                    .any(|principal| principal == USERNAME_PLACEHOLDER),
                 "SSH certificates for the account's name are now accepted",
             )],
         ),
         Spec::IdentityProvider(provider) => {
-            let admits_everyone = provider.allowed_groups.is_empty() && provider.second_factor().is_none();
+            let admits_everyone = provider.allowed_groups.is_any() && provider.second_factor().is_none();
             return Vec::from_iter(admits_everyone.then_some("every user of the provider can now log in"));
         }
         Spec::Service(service) => (
             &service.allowed_networks,
             &service.restrictions,
             vec![
+                (service.accounts.is_any(), "every user can now use the service"),
                 (
-                    service.accounts.is_empty() && service.groups.is_empty(),
-                    "every user can now use the service",
-                ),
-                (
-                    service.identity_providers.is_none(),
+                    service.identity_providers.is_any(),
                     "the service now uses every identity provider",
                 ),
             ],
         ),
         Spec::Group(group) => (&group.allowed_networks, &*group.restrictions, Vec::new()),
         Spec::Administrator(Administrator { tenants, .. }) | Spec::ApiToken(ApiToken { tenants, .. }) => {
-            return Vec::from_iter(tenants.is_empty().then_some("it is no longer limited to tenants"));
+            return Vec::from_iter(tenants.is_any().then_some("it is no longer limited to tenants"));
         }
         Spec::Tenant(tenant) => {
             return Vec::from_iter(
                 tenant
                     .services
-                    .is_empty()
+                    .is_any()
                     .then_some("its accounts can now use every service"),
             );
+        }
+        Spec::Settings(settings) => {
+            let is_open = settings.metrics_networks.is_any();
+            return Vec::from_iter(is_open.then_some("every address can now read the metrics"));
         }
         _ => return Vec::new(),
     };
     limits.extend([
-        (networks.is_empty(), "every address is now allowed"),
+        (networks.is_any(), "every address is now allowed"),
         (
-            restrictions.files_allowed.is_empty(),
+            restrictions.files_allowed.is_any(),
             "every file name that is not denied is now allowed",
         ),
-        (restrictions.hours.is_empty(), "logins are now allowed at any time"),
+        (restrictions.hours.is_any(), "logins are now allowed at any time"),
     ]);
     limits
         .into_iter()

@@ -135,7 +135,8 @@ fn copy_secrets(current: &Value, old: &mut Value, pointers: &BTreeSet<String>) -
 #[cfg(test)]
 mod tests {
     use argosy_model::catalog::{
-        AdminRole, Administrator, Authority, Ban, BanTarget, ClientCertificates, Kind, PasswordHash, Service, Settings,
+        AdminRole, Administrator, AllowList, Authority, Ban, BanTarget, ClientCertificates, Kind, PasswordHash,
+        Service, Settings,
     };
     use argosy_model::ids::Name;
     use argosy_model::x509::testing::{self, Issuer};
@@ -153,7 +154,7 @@ mod tests {
     fn administrator(enabled: bool, role: AdminRole, password: Option<&str>) -> Spec {
         Spec::Administrator(Administrator {
             email: None,
-            tenants: Vec::new(),
+            tenants: AllowList::Any,
             enabled,
             role,
             password: password.map(|hash| PasswordHash(hash.to_owned())),

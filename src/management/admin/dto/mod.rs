@@ -15,7 +15,7 @@ use std::sync::LazyLock;
 
 use argosy_api::kinds::{Extended, input_fields, input_schema};
 use argosy_api::{Problem, ProblemCode, objects};
-use argosy_model::catalog::{FieldError, Kind, Object, ObjectKey, Registered, Secret, Spec, TenantSet, View};
+use argosy_model::catalog::{ANY, FieldError, Kind, Object, ObjectKey, Registered, Secret, Spec, TenantSet, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::schema::{for_each_node, omit_defaults, properties, retain};
@@ -352,6 +352,18 @@ pub fn build(key: &ObjectKey, mut spec: Value, path: &str, context: &ParseContex
     let api = api(key.kind);
     if let Some(name) = key.kind.metadata().singleton.filter(|name| *name != key.name.as_str()) {
         let reason = format!("must be `{name}`, the only {} object", key.kind);
+        return Err(Problem::invalid("name", reason));
+    }
+    // The flags of allow lists name objects of these kinds, and could not tell such an object from `any`.
+    let is_listed_by_flags = matches!(
+        key.kind,
+        Kind::Account | Kind::IdentityProvider | Kind::Service | Kind::Tenant
+    );
+    if is_listed_by_flags && key.name.as_str() == ANY {
+        let reason = format!(
+            "must not be `{ANY}`, which stands for every {}; choose another name",
+            key.kind
+        );
         return Err(Problem::invalid("name", reason));
     }
     if key.kind == Kind::StorageKey {

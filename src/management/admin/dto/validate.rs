@@ -6,13 +6,13 @@ use std::fmt::Display;
 use std::str::FromStr;
 
 use argosy_api::Problem;
-use argosy_api::kinds::schema::keeps_null;
+use argosy_api::kinds::schema::{keeps_null, rejects_null};
 use argosy_model::catalog::fields::pattern::{Scope, Syntax};
-use argosy_model::catalog::{Network, Pattern};
+use argosy_model::catalog::{ANY, Network, Pattern};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
-use argosy_model::schema::{is_required, member, properties, tag, type_name, variant};
+use argosy_model::schema::{is_allow_list, is_required, member, properties, tag, type_name, variant};
 use argosy_model::units::{ByteSize, TimeSpan};
 use argosy_util::text::truncate;
 use serde::Deserialize;
@@ -28,6 +28,9 @@ pub(super) fn check(schema: &Value, value: &mut Value, path: &str) -> Result<(),
 /// `verbatim` is true inside a field whose strings may contain any character.
 fn check_value(declared: &Value, value: &mut Value, path: &str, verbatim: bool) -> Result<(), Problem> {
     if declared.get("type").is_none() && declared.get("anyOf").is_none() {
+        return Ok(());
+    }
+    if is_allow_list(declared) && *value == ANY {
         return Ok(());
     }
     let schema = variant(declared, value);
@@ -58,6 +61,12 @@ fn check_value(declared: &Value, value: &mut Value, path: &str, verbatim: bool) 
     }
     match value {
         Value::String(text) => check_string(schema, text, path, verbatim),
+        Value::Array(items) if items.is_empty() && is_allow_list(schema) && schema["minItems"] == 1 => {
+            Err(Problem::invalid(
+                path,
+                "is empty; list at least one entry, or write `any` for no restriction",
+            ))
+        }
         Value::Array(items) => {
             check_count(items.len(), "entries", &schema["minItems"], &schema["maxItems"], path)?;
             for index in 0..items.len() {
@@ -90,6 +99,15 @@ fn check_object(schema: &Value, fields: &mut Map<String, Value>, path: &str, ver
         let known = quoted(properties(schema).map(|(name, _)| name.as_str()));
         let reason = format!("is not a known field; expected one of {known}");
         return Err(Problem::invalid(&field_path(unknown), reason));
+    }
+    for (name, field) in properties(schema).filter(|(_, field)| rejects_null(field)) {
+        if fields.get(name).is_some_and(Value::is_null) {
+            let reason = format!(
+                "must be {}, not null; an empty list is written `[]`",
+                describe_type(field)
+            );
+            return Err(Problem::invalid(&field_path(name), reason));
+        }
     }
     fields.retain(|name, value| {
         member(schema, name).is_some_and(|field| field["readOnly"] != true && (!value.is_null() || keeps_null(field)))
@@ -235,6 +253,7 @@ fn describe_type(schema: &Value) -> &'static str {
     match schema["type"].as_str() {
         Some("boolean") => "a boolean",
         Some("integer" | "number") => "a number",
+        Some("array") if is_allow_list(schema) => "a list or `any`",
         Some("array") => "a list",
         Some("object") => "an object",
         _ => "a string",

@@ -176,7 +176,11 @@ fn restrictions(view: &View, account: &Object<Account>) -> Vec<Restriction> {
             let nested = after.as_object().into_iter().flatten();
             let values = nested.map(|(name, value)| (format!("{field}.{name}"), value));
             for (field, value) in values.chain((!after.is_object()).then(|| (field.to_owned(), after))) {
-                let value = value.to_string().replace(['"', '[', ']'], "").replace(',', ", ");
+                let value = if value.as_array().is_some_and(Vec::is_empty) {
+                    "none".to_owned()
+                } else {
+                    value.to_string().replace(['"', '[', ']'], "").replace(',', ", ")
+                };
                 found.push(Restriction {
                     object: key.clone(),
                     field,

@@ -51,10 +51,7 @@ async fn cluster(call: Call<Origin>, _: GetClusterHealth) -> Result<Response, Pr
 async fn metrics(call: Call<Origin>, _: GetMetrics) -> Result<Response, Problem> {
     let networks = call.node.view().settings().metrics_networks;
     if let Origin::Remote(peer) = call.caller
-        && !networks.is_empty()
-        && !networks
-            .iter()
-            .any(|network| network.0.contains(&peer.ip().to_canonical()))
+        && !networks.allows_address(peer.ip())
     {
         return Err(Problem::new(
             ProblemCode::Forbidden,

@@ -367,7 +367,7 @@ fn rename_gains_no_permission_for_content() {
 
 #[test]
 fn account_and_service_restrictions_both_apply() {
-    let limits = |max: u64, allowed: &[&str], denied: &[&str]| {
+    let limits = |max: u64, allowed: serde_json::Value, denied: &[&str]| {
         let spec = serde_json::json!([{"kind": "account", "name": "x", "spec": {"restrictions": {
             "max_upload_size": max, "files_allowed": allowed, "files_denied": denied}}}]);
         view(&spec).account("x").unwrap().spec.restrictions.deref().clone()
@@ -395,8 +395,9 @@ fn account_and_service_restrictions_both_apply() {
         assert_eq!(access.max_upload_size(&name("sftp")), max.map(|size| size.0));
     };
     let none = Restrictions::default();
-    let csv = limits(10, &["*.csv"], &[]);
-    let no_exe = limits(20, &[], &["*.exe"]);
+    let csv = limits(10, serde_json::json!(["*.csv"]), &[]);
+    let no_exe = limits(20, "any".into(), &["*.exe"]);
+    let nothing = limits(20, serde_json::json!([]), &[]);
     check(&none, &none, "/a.exe", true);
     check(&csv, &none, "/in/a.CSV", true);
     check(&csv, &none, "/in.csv/a.txt", false);
@@ -405,6 +406,7 @@ fn account_and_service_restrictions_both_apply() {
     check(&csv, &no_exe, "/a.csv", true);
     check(&csv, &no_exe, "/a.exe", false);
     check(&no_exe, &csv, "/", true);
+    check(&nothing, &csv, "/a.csv", false);
 }
 
 #[test]

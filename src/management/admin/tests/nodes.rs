@@ -120,7 +120,7 @@ async fn wait_reports_enforcement_per_member() {
     };
     node.put("host-keys/main", json!({})).await;
     node.put("groups/staff", json!({})).await;
-    let service = json!({ "port": 22, "host_keys": ["main"], "groups": ["staff"] });
+    let service = json!({ "port": 22, "host_keys": ["main"], "accounts": [], "groups": ["staff"] });
     node.put("services/sftp", service).await;
     let failed = put("host-keys/main", 1).await;
     assert_eq!(failed["node-1"]["state"], "failed");

@@ -47,6 +47,22 @@ async fn patch_changes_only_specified_fields() {
 }
 
 #[tokio::test]
+async fn null_does_not_lift_an_allow_list() {
+    let node = TestNode::new();
+    let limited = json!({ "allowed_networks": [], "restrictions": { "hours": [] } });
+    node.put("accounts/alice", limited).await;
+    for change in [
+        json!({ "allowed_networks": null }),
+        json!({ "restrictions": { "hours": null } }),
+    ] {
+        let refused = patch(&node, "accounts/alice", &[], &change).await;
+        assert!(refused.text.contains("a list or `any`"), "{change}: {}", refused.text);
+    }
+    let lifted = patch(&node, "accounts/alice", &[], &json!({ "allowed_networks": "any" })).await;
+    assert!(lifted.text.contains("every address is now allowed"), "{}", lifted.text);
+}
+
+#[tokio::test]
 async fn tokens_are_removed_only_by_explicit_null() {
     let node = TestNode::new();
     let token = json!({ "name": "laptop", "secret_hash": "ab".repeat(32) });

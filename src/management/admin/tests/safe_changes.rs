@@ -191,7 +191,7 @@ async fn home_contains_another_only_if_allowed() {
 }
 
 #[tokio::test]
-async fn removing_the_last_grant_or_network_gives_a_warning() {
+async fn removing_the_last_grant_or_omitting_the_networks_gives_a_warning() {
     let node = TestNode::new();
     node.put("storages/files", json!({ "root": "/srv/files" })).await;
     let mut fields = home("files", "/acme");

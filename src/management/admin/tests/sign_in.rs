@@ -10,7 +10,7 @@ use argosy_auth::totp::TotpSecret;
 use argosy_auth::{Authenticator, AuthenticatorDeps};
 use argosy_events::metrics::Metrics;
 use argosy_events::{Journal, ReasonCode};
-use argosy_model::catalog::{AdminRole, Administrator, Denial, Rejection};
+use argosy_model::catalog::{AdminRole, Administrator, AllowList, Denial, Rejection};
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::identity::ExternalIdentity;
 use argosy_util::crypto::{random, sha256};
@@ -241,7 +241,7 @@ async fn viewer_changes_only_own_password() {
     let put = async |name: &str, role| {
         let spec = Administrator {
             email: None,
-            tenants: Vec::new(),
+            tenants: AllowList::Any,
             enabled: true,
             role,
             password: None,

@@ -3,7 +3,7 @@
 use argosy_api::kinds::{account, authority, certificate};
 use argosy_api::objects::ObjectStatus;
 use argosy_api::status::{GetStatus, ServiceState, ServiceStatus, StorageStatus};
-use argosy_model::catalog::{As2Partner, Kind};
+use argosy_model::catalog::{As2Partner, Kind, USERNAME_PLACEHOLDER};
 use argosy_model::clock::{Clock, UnixMillis};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -111,6 +111,11 @@ fn describe_account(fields: &mut Value) {
         password += "; must be changed at the next login";
     }
     fields["password"] = password.into();
+    if fields["principals"] == json!([USERNAME_PLACEHOLDER]) {
+        remove(fields, &["principals"]);
+    } else if items(&fields["principals"]).is_empty() {
+        fields["principals"] = crate::parse::NONE.into();
+    }
     for key in fields["keys"].as_array_mut().into_iter().flatten() {
         key["algorithm"] = json!(key["key"].as_str().and_then(|key| key.split(' ').next()));
         remove(key, &["key"]);

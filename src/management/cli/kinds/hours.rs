@@ -1,10 +1,11 @@
 //! The `--hours` flag of accounts, groups and services.
 
+use argosy_model::catalog::ANY;
 use clap::Args;
 use serde_json::{Value, json};
 
 use crate::error::CliError;
-use crate::parse::{NONE, ValueError};
+use crate::parse::{self, NONE, ValueError};
 use crate::resource::{Fields, ToPatch, put};
 
 const DAYS: [&str; 7] = ["mon", "tue", "wed", "thu", "fri", "sat", "sun"];
@@ -12,7 +13,7 @@ const DAYS: [&str; 7] = ["mon", "tue", "wed", "thu", "fri", "sat", "sun"];
 /// The times at which access is allowed.
 #[derive(Debug, Args)]
 pub struct HoursArgs {
-    /// Allowed access hours, such as 'mon-fri 08:00-18:00 Europe/Berlin'; can be repeated
+    /// Allowed access hours, such as 'mon-fri 08:00-18:00 Europe/Berlin'; can be repeated; `any` lifts the restriction
     #[arg(long, value_name = "HOURS", value_parser = parse_hours, help_heading = "Restrictions")]
     hours: Vec<Value>,
 }
@@ -20,9 +21,7 @@ pub struct HoursArgs {
 impl HoursArgs {
     /// Sets `restrictions.hours` if the flag was given.
     pub fn put(self, fields: &mut Fields) {
-        let is_set = !self.hours.is_empty();
-        let hours: Vec<_> = self.hours.into_iter().filter(|hours| !hours.is_null()).collect();
-        put(fields, "restrictions.hours", is_set.then_some(hours));
+        put(fields, "restrictions.hours", parse::allow_list(self.hours));
     }
 }
 
@@ -34,10 +33,10 @@ impl ToPatch for HoursArgs {
     }
 }
 
-/// Parses `[DAYS] [FROM-TO] [ZONE]` into its API representation, and `none` into null.
+/// Parses `[DAYS] [FROM-TO] [ZONE]` into its API representation. `any` and `none` stay as they are.
 fn parse_hours(text: &str) -> Result<Value, ValueError> {
-    if text == NONE {
-        return Ok(Value::Null);
+    if text == ANY || text == NONE {
+        return Ok(text.into());
     }
     let mut hours = Fields::new();
     for token in text.split_whitespace() {
@@ -101,7 +100,8 @@ mod tests {
         check("sat-mon", json!({ "days": ["sat", "sun", "mon"] }));
         check("fri,sun UTC", json!({ "days": ["fri", "sun"], "time_zone": "UTC" }));
         check("22:00-06:00", json!({ "from": "22:00", "to": "06:00" }));
-        check("none", Value::Null);
+        check("any", json!("any"));
+        check("none", json!("none"));
         for text in ["", "08:00", "weekend", "mon tue", "mon-"] {
             assert!(parse_hours(text).is_err(), "{text}");
         }

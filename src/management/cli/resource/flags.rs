@@ -12,6 +12,7 @@
 //! | `x-flag-alias` | A second, hidden name. |
 //! | `x-flag-prefix`, `title` | On a nested object: the prefix and the help heading of its fields' flags. |
 //! | `x-comma` | On a list: values can also be separated by commas. |
+//! | `x-any` | On a list: the flag accepts `any`, which lifts the restriction. |
 //! | `x-exclusive`, `x-exclusive-required` | On the spec: at most one of these flags, and in `create` exactly one. |
 //! | `x-optional` | The flag accepts `none`, which clears the field. |
 //! | `x-secret` | The flag is `--NAME-file FILE`, so that the secret never appears in the process list. |
@@ -23,7 +24,7 @@ use std::sync::OnceLock;
 
 use argosy_api::kinds::input_schema;
 use argosy_model::catalog::Kind;
-use argosy_model::schema::{is_required, properties, tag};
+use argosy_model::schema::{is_allow_list, is_required, properties, tag};
 use argosy_model::units::{ByteSize, TimeSpan, UnitError};
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser, ValueParser};
 use clap::{Arg, ArgAction, ArgMatches};
@@ -312,6 +313,7 @@ impl Flag {
             ),
             (self.field["x-comma"] == true, "comma-separated"),
             (self.is_list(), "can be repeated"),
+            (is_allow_list(self.field), "`any` lifts the restriction"),
             (
                 self.scalar["format"] == "name-pattern",
                 "give each glob or /REGEX/ its own flag, because commas do not separate them",
@@ -393,7 +395,9 @@ impl Flag {
             let values = matches.get_many::<Value>(&self.id).into_iter().flatten();
             values.cloned().collect()
         };
-        Ok(if self.is_list() {
+        Ok(if is_allow_list(self.field) {
+            parse::allow_list(values)
+        } else if self.is_list() {
             parse::list(values)
         } else {
             values.pop()
@@ -489,6 +493,7 @@ mod tests {
             "banner": text,
             "authorities": { "type": "array", "items": { "type": "string", "x-ref": "authority" } },
             "addresses": { "type": "array", "items": { "type": "string", "format": "ip" }, "x-comma": true },
+            "tenants": { "type": "array", "items": { "type": "string", "x-ref": "tenant" }, "x-any": true },
             "peer": { "anyOf": [{ "type": "object" }, text] },
             "api_key": { "type": "string", "x-secret": true },
             "rules": { "type": "object", "x-flag-prefix": "rule", "required": ["renamed"], "properties": inner },
@@ -525,6 +530,10 @@ mod tests {
             ("--authority a --authority b", json!({ "authorities": ["a", "b"] })),
             ("--address ::1,10.0.0.1", json!({ "addresses": ["::1", "10.0.0.1"] })),
             ("--address none", json!({ "addresses": [] })),
+            ("--authority any", json!({ "authorities": ["any"] })),
+            ("--tenant any", json!({ "tenants": "any" })),
+            ("--tenant none", json!({ "tenants": [] })),
+            ("--tenant any --tenant a", json!({ "tenants": ["any", "a"] })),
             ("--peer a,b", json!({ "peer": "a,b" })),
             (
                 "--rule-min-length 3 --other x",

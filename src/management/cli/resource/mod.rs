@@ -12,7 +12,7 @@ pub mod nested;
 pub mod read;
 
 use argosy_api::kinds::input_schema;
-use argosy_model::catalog::Kind;
+use argosy_model::catalog::{ANY, Kind};
 use argosy_model::ids::Name;
 use clap::error::ErrorKind;
 use clap::{ArgMatches, Args, Command, FromArgMatches, Subcommand};
@@ -91,7 +91,7 @@ impl FromArgMatches for ResourceCommand {
 /// `about` is always set last, because clap's `augment_*` functions overwrite it with their type's doc comment.
 fn add_verbs(group: Command) -> Command {
     const SET_NOTES: &str = "Only the given fields change. A repeatable flag replaces the whole list. The value `none` \
-                             empties a list or clears an optional field.";
+                             empties a list or clears an optional field. An empty allow list allows nothing.";
     let Some(kind) = Kind::parse(group.get_name()) else {
         return group;
     };
@@ -326,7 +326,8 @@ pub async fn list(context: &Context, kind: Kind, filter: &ListArgs) -> Result<()
     let is_used = |field: &str| {
         objects
             .iter()
-            .any(|object| !output::describe::is_empty(&object["spec"][field]))
+            .map(|object| &object["spec"][field])
+            .any(|value| !output::describe::is_empty(value) && *value != ANY)
     };
     columns.extend(is_used("tenant").then_some(("TENANT", "spec.tenant")));
     columns.extend(is_used("tenants").then_some(("TENANTS", "spec.tenants")));

@@ -138,7 +138,7 @@ async fn basic_commands_update_catalog() {
     assert_eq!(alice.keys[0].key, key);
     assert_eq!(alice.keys[0].comment, "alice@laptop");
     assert!(alice.keys[0].expires_at.is_some());
-    assert_eq!(alice.allowed_networks.len(), 1);
+    assert_eq!(alice.allowed_networks.items().len(), 1);
     assert_eq!(alice.max_sessions, None);
     assert_eq!(alice.home.as_ref().unwrap().grants.len(), 1);
     assert_eq!(alice.grants.len(), 1);

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use argosy_model::catalog::Grant;
-use argosy_model::schema::{member, properties, tag, variant};
+use argosy_model::catalog::{ANY, Grant};
+use argosy_model::schema::{is_allow_list, member, properties, tag, variant};
 use serde_json::{Map, Value, json};
 
 /// The longest list of choices that is shown as checkboxes.
@@ -154,7 +154,18 @@ impl Submission {
         spec
     }
 
-    fn update(&self, schema: &Value, value: Value, path: &str, with_secrets: bool) -> Value {
+    fn update(&self, schema: &Value, mut value: Value, path: &str, with_secrets: bool) -> Value {
+        // Only the checkbox `PATH.$any` turns a list into `any`; removing the entries does not.
+        if is_allow_list(schema) {
+            let was_any = !value.is_array();
+            let checked = self.get(&format!("{path}.$any")).map(|checked| checked == "true");
+            if checked.unwrap_or_else(|| was_any && !self.contains(path)) {
+                return if was_any { value } else { ANY.into() };
+            }
+            if was_any {
+                value = json!([]);
+            }
+        }
         if has_switch(schema) {
             let is_on = self.get(&format!("{path}.$on")).map(|on| on == "true");
             if !is_on.unwrap_or_else(|| !value.is_null() || self.contains(path)) {
@@ -386,6 +397,28 @@ mod tests {
         for (kind, draft, query, pointer, expected) in cases {
             let (_, spec) = submit(kind, draft, query);
             assert_eq!(spec.pointer(pointer).unwrap_or(&Value::Null), &expected, "{query}");
+        }
+    }
+
+    #[test]
+    fn only_the_checkbox_lifts_an_allow_list() {
+        let listed = json!({ "allowed_networks": ["::1"], "accounts": ["a"] });
+        let unset = json!({});
+        #[rustfmt::skip]
+        let cases = [
+            (&listed, "spec.allowed_networks.$any=false&spec.allowed_networks=", "allowed_networks", json!([])),
+            (&listed, "spec.accounts.$any=false&remove=spec.accounts.0", "accounts", json!([])),
+            (&listed, "spec.accounts.$any=false&spec.accounts.0=", "accounts", json!([])),
+            (&listed, "spec.accounts.$any=false&spec.accounts.$any=true&spec.accounts.0=a", "accounts", json!("any")),
+            (&listed, "", "accounts", json!(["a"])),
+            (&unset, "spec.allowed_networks.$any=false", "allowed_networks", json!([])),
+            (&unset, "spec.allowed_networks=::1", "allowed_networks", json!(["::1"])),
+            (&unset, "spec.accounts.$any=true", "accounts", Value::Null),
+            (&unset, "", "accounts", Value::Null),
+        ];
+        for (draft, query, field, expected) in cases {
+            let (_, spec) = submit(Kind::Service, draft, query);
+            assert_eq!(spec[field], expected, "{query}");
         }
     }
 

@@ -1,7 +1,7 @@
 //! Builds the controls of a form from a schema and a draft.
 
 use argosy_model::catalog::Operation;
-use argosy_model::schema::{properties, variant};
+use argosy_model::schema::{is_allow_list, properties, variant};
 
 use super::draft::{self, Control, alternative_name, alternatives, has_switch, plain_text, shown_text};
 use super::labels::{choice_label, custom_label, event_groups, field_label, hint, noun};
@@ -62,6 +62,8 @@ pub struct Widget<'a> {
     storage_input: Option<String>,
     /// Whether a list or group that can be absent is present.
     switch: Option<bool>,
+    /// Whether an allow list is `any`.
+    any: Option<bool>,
     /// The entries of a list, or the main fields of a group.
     children: Vec<Self>,
     /// The fields of a group under "More options".
@@ -180,6 +182,7 @@ impl<'a> Builder<'a> {
             can_create: false,
             storage_input: None,
             switch: None,
+            any: None,
             children: Vec::new(),
             advanced: Vec::new(),
             sections: Vec::new(),
@@ -197,10 +200,11 @@ impl<'a> Builder<'a> {
         widget.help = hint(&schema.text("description"), &widget.label);
         widget.is_required = schema.flag("x-required");
         widget.switch = has_switch(schema).then_some(!value.is_null());
+        widget.any = is_allow_list(schema).then_some(!value.is_array());
         let is_blank = [Value::Null, json!(""), json!([]), json!({})].contains(value);
         widget.is_set = !is_blank && *value != schema["default"] && (*value != false || !schema["default"].is_null());
         match widget.control {
-            _ if widget.switch == Some(false) => {}
+            _ if widget.switch == Some(false) || widget.any == Some(true) => {}
             Control::Group => self.add_fields(&mut widget, schema, value),
             Control::Union => self.add_alternative(&mut widget, schema, value),
             Control::Rows | Control::Map => self.add_entries(&mut widget, schema, value),
@@ -221,6 +225,7 @@ impl<'a> Builder<'a> {
         let has_set_part =
             !(value.is_array() && *value == schema["default"]) && widget.parts().any(|child| child.is_set);
         widget.is_set |= !widget.error.is_empty() || widget.switch == Some(true) || has_set_part;
+        widget.is_set |= widget.any == Some(false);
         widget
     }
 

@@ -3,7 +3,7 @@
 use argosy_api::accounts::{
     CreateFolders, CreateInvitation, EndpointQuery, Endpoints, Folders, InvitationOptions, ListEndpoints, NewInvitation,
 };
-use argosy_model::catalog::{Account, GrantScope, Operations, SETTINGS_NAME, Settings};
+use argosy_model::catalog::{ANY, Account, GrantScope, Operations, SETTINGS_NAME, Settings};
 use argosy_model::endpoints::{Endpoint, Fingerprint};
 use argosy_model::path::VirtualPath;
 use argosy_util::crypto::fill_random;
@@ -142,7 +142,11 @@ async fn create(ctx: Context) -> Result {
         .get("networks")
         .split([',', ' '])
         .filter(|network| !network.is_empty());
-    let networks: Value = networks.collect();
+    let networks = match Vec::from_iter(networks).as_slice() {
+        [] => return review::reject_input(&Error::invalid("enter the allowed networks, or `any`"), "networks"),
+        [ANY] => json!(ANY),
+        networks => json!(networks),
+    };
     let mut spec = json!({
         "description": ctx.form.get("description").trim(),
         "email": field("email"),

@@ -394,7 +394,9 @@ fn add_filters(account: &mut Account, layers: &[Layer<'_>], version: u32) {
                 account.report(Effect::Skipped, name, "has no equivalent, and does not restrict access");
                 continue;
             }
-            "denied_protocols" => "list the groups that may use each service with `argosy service set NAME --group`",
+            "denied_protocols" => {
+                "list the groups that may use each service with `argosy service set NAME --account none --group GROUP`"
+            }
             "ftp_security" => "offer only FTP services that require TLS",
             "two_factor_protocols" | "2fa_protocols" => {
                 "require a second factor with a rule in `mfa.required_for` of the settings"
@@ -439,7 +441,8 @@ fn add_limits(account: &mut Account, layers: &[Layer<'_>]) {
         }
     }
     let mut hours = Vec::new();
-    for time in layers.iter().flat_map(|layer| &layer.settings.filters.access_time) {
+    let periods = Vec::from_iter(layers.iter().flat_map(|layer| &layer.settings.filters.access_time));
+    for time in &periods {
         let is_time = |text: &str| text.len() == 5 && text.parse::<jiff::civil::Time>().is_ok();
         match ["sun", "mon", "tue", "wed", "thu", "fri", "sat"].get(time.day_of_week) {
             Some(day) if is_time(&time.from) && is_time(&time.to) && time.from < time.to => {
@@ -453,7 +456,7 @@ fn add_limits(account: &mut Account, layers: &[Layer<'_>]) {
             ),
         }
     }
-    if !hours.is_empty() {
+    if !periods.is_empty() {
         account.report(
             Effect::Note,
             "access_time",

@@ -253,7 +253,12 @@ fn sftpgo_settings_are_converted_or_disable_the_account() {
         (
             filters(json!({ "allowed_ip": ["10.0.0.0/8"], "denied_ip": ["0.0.0.0/0"] })),
             &["networks"],
-            json!({}),
+            json!({ "allowed_networks": [] }),
+        ),
+        (
+            filters(json!({ "access_time": [{ "day_of_week": 0, "from": "18:00", "to": "08:00" }] })),
+            &["access_time"],
+            json!({ "restrictions": { "hours": [] } }),
         ),
         (filters(json!({ "denied_ip": ["bad"] })), &["denied_ip"], json!({})),
         (

@@ -5,7 +5,7 @@ use std::time::Duration;
 use argosy_auth::limits::{MAX_RESET_LINKS_PER_ACCOUNT, MAX_RESET_REQUESTS_PER_ADDRESS};
 use argosy_auth::links::{AccountMail, PATH, new_invitation_token};
 use argosy_model::catalog::testing::object;
-use argosy_model::catalog::{Account, CredentialKind, Invitation, RequiredAuth, Settings};
+use argosy_model::catalog::{Account, AllowList, CredentialKind, Invitation, RequiredAuth, Settings};
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::ids::Name;
 use tokio::sync::mpsc;
@@ -123,7 +123,7 @@ async fn requests_are_limited_and_reveal_no_account() {
         |alice| alice.email = Some("other@example.org".to_owned()),
         |alice| alice.required_auth = RequiredAuth::Key,
         |alice| alice.locked_credentials = vec![CredentialKind::Password],
-        |alice| alice.allowed_networks = vec!["192.0.2.0/24".parse().unwrap()],
+        |alice| alice.allowed_networks = AllowList::Only(vec!["192.0.2.0/24".parse().unwrap()]),
     ];
     for (index, change) in changes.into_iter().enumerate() {
         assert_eq!(open(&fixture, &token).await, 200);

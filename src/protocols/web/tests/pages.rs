@@ -1,6 +1,6 @@
 //! Tests of web sessions and pages, with both browser requests and forged ones.
 
-use argosy_model::catalog::{Account, Grant, GrantScope, Operation, Operations};
+use argosy_model::catalog::{Account, AllowList, Grant, GrantScope, Operation, Operations};
 use argosy_model::path::VirtualPath;
 use argosy_model::units::TimeSpan;
 
@@ -159,7 +159,7 @@ async fn account_changes_invalidate_cookie() {
         }),
         ("disabled", |alice| alice.enabled = false),
         ("network not allowed", |alice| {
-            alice.allowed_networks = vec!["192.0.2.0/24".parse().unwrap()]
+            alice.allowed_networks = AllowList::Only(vec!["192.0.2.0/24".parse().unwrap()])
         }),
     ];
     for (case, change) in changes {

@@ -54,7 +54,7 @@ impl StoredKey {
 pub(super) fn public_keys(step: &Step) -> &[Ref<PgpKey>] {
     match step {
         Step::PgpEncrypt(step) => &step.recipients,
-        Step::PgpDecrypt(step) => &step.signers,
+        Step::PgpDecrypt(step) => step.signers.items(),
         Step::PgpVerify(step) => &step.signers,
         _ => &[],
     }

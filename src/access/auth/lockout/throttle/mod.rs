@@ -520,8 +520,7 @@ impl Throttle {
 fn account_key(view: &View, username: &str, client_ip: IpAddr) -> FailureKey {
     let client_ip = client_ip.to_canonical();
     let is_allowed = view.account(username).is_none_or(|account| {
-        inherit::rule_sets(view, &account.spec)
-            .all(|rules| crate::revalidate::allows_address(rules.allowed_networks, client_ip))
+        inherit::rule_sets(view, &account.spec).all(|rules| rules.allowed_networks.allows_address(client_ip))
     });
     if is_allowed {
         FailureKey::account(username)

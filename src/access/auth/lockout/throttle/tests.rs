@@ -1,5 +1,5 @@
-use argosy_model::catalog::Account;
 use argosy_model::catalog::testing::object;
+use argosy_model::catalog::{Account, AllowList};
 use argosy_model::ids::Name;
 use futures_util::FutureExt;
 
@@ -52,16 +52,20 @@ fn cluster(per_address: u32, per_account: u32) -> (Arc<Cluster>, Vec<Throttle>) 
     settings.throttle.max_failures_per_address = per_address;
     settings.throttle.max_failures_per_account = per_account;
     settings.throttle.exempt_networks = vec!["203.0.113.0/24".parse().unwrap(), "2001:db8:1:ee::/64".parse().unwrap()];
-    let add_account = |view: &mut View, name: &str, networks: Vec<ipnet::IpNet>| {
+    let add_account = |view: &mut View, name: &str, allowed_networks| {
         let account = Account {
             enabled: true,
-            allowed_networks: networks.into_iter().map(Into::into).collect(),
+            allowed_networks,
             ..Account::default()
         };
         view.accounts.insert(Name::parse(name).unwrap(), object(name, account));
     };
-    add_account(&mut view, "alice", Vec::new());
-    add_account(&mut view, "bob", vec!["198.51.100.0/24".parse().unwrap()]);
+    add_account(&mut view, "alice", AllowList::Any);
+    add_account(
+        &mut view,
+        "bob",
+        AllowList::Only(vec!["198.51.100.0/24".parse().unwrap()]),
+    );
     view.settings
         .insert(Name::parse("cluster").unwrap(), object("cluster", settings));
     let cluster = Arc::new(Cluster {

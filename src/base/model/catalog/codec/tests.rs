@@ -52,7 +52,7 @@ pub fn one_of_each() -> Vec<Object<Spec>> {
             }],
             quota: Default::default(),
         }],
-        allowed_networks: vec!["10.0.0.0/8".parse().unwrap(), "2001:db8::/32".parse().unwrap()],
+        allowed_networks: AllowList::Only(vec!["10.0.0.0/8".parse().unwrap(), "2001:db8::/32".parse().unwrap()]),
         max_sessions: Some(7),
         required_auth: RequiredAuth::PasswordAndKey,
         allow_nested_homes: false,
@@ -89,9 +89,9 @@ pub fn one_of_each() -> Vec<Object<Spec>> {
     };
     let mut service = Service::sftp(2022, vec![name("main")]);
     service.banner = "Welcome".to_owned();
-    service.allowed_networks = vec!["10.0.0.0/8".parse().unwrap()];
+    service.allowed_networks = AllowList::Only(vec!["10.0.0.0/8".parse().unwrap()]);
     service.proxy_networks = vec!["10.9.0.0/16".parse().unwrap()];
-    service.accounts = vec![name("alice")];
+    service.accounts = AllowList::Only(vec![name("alice")]);
     service.groups = vec![name("partners").into()];
     service.restrictions = restrictions();
     service.user_authorities = vec![name("ca").into()];
@@ -142,7 +142,7 @@ pub fn one_of_each() -> Vec<Object<Spec>> {
             "root",
             Spec::Administrator(Administrator {
                 email: None,
-                tenants: Vec::new(),
+                tenants: AllowList::Any,
                 enabled: true,
                 role: AdminRole::Owner,
                 password: None,
@@ -151,7 +151,7 @@ pub fn one_of_each() -> Vec<Object<Spec>> {
         (
             "first",
             Spec::ApiToken(ApiToken {
-                tenants: Vec::new(),
+                tenants: AllowList::Any,
                 administrator: name("root").into(),
                 secret_hash: [7; 32],
                 expires_at: None,
@@ -277,14 +277,14 @@ pub fn one_of_each() -> Vec<Object<Spec>> {
 fn restrictions() -> Restrictions {
     Restrictions {
         max_upload_size: Some(ByteSize(5)),
-        files_allowed: vec![Pattern::parse(Syntax::Glob, Scope::FileName, "*.csv").unwrap()],
+        files_allowed: AllowList::Only(vec![Pattern::parse(Syntax::Glob, Scope::FileName, "*.csv").unwrap()]),
         files_denied: Vec::new(),
-        hours: vec![Hours {
+        hours: AllowList::Only(vec![Hours {
             days: 0x1f,
             from_minute: 480,
             to_minute: 1080,
             time_zone: "Europe/Berlin".to_owned(),
-        }],
+        }]),
         upload_rate: Some(ByteSize(3)),
         download_rate: Some(ByteSize(4)),
     }

@@ -2,6 +2,7 @@
 
 mod account_token;
 mod after_download;
+mod allow_list;
 mod boxed_default;
 mod client_tls;
 mod cron;
@@ -20,6 +21,7 @@ mod temporary_names;
 
 pub use account_token::{AccountToken, CredentialKind, TokenAccess, TokenScope};
 pub use after_download::{AfterDownload, DownloadAction};
+pub use allow_list::{ANY, AllowList};
 pub use boxed_default::{BoxedDefault, StaticDefault};
 pub(crate) use client_tls::parse_pem;
 pub use client_tls::{ClientTls, TlsTrust};

@@ -10,6 +10,8 @@ use ipnet::IpNet;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
+use super::AllowList;
+
 /// An IP network such as `10.0.0.0/8`. A single address is read as a network with one address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String")]
@@ -24,6 +26,14 @@ impl Network {
     /// Converts a list of networks to [`IpNet`] values.
     pub fn to_ip_nets(networks: &[Self]) -> Vec<IpNet> {
         networks.iter().map(|network| network.0).collect()
+    }
+}
+
+impl AllowList<Network> {
+    /// Returns whether `address` is allowed. An IPv4-mapped address is treated as IPv4.
+    pub fn allows_address(&self, address: IpAddr) -> bool {
+        let address = address.to_canonical();
+        self.allows(|network| network.contains(&address))
     }
 }
 

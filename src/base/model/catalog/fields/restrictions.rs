@@ -7,7 +7,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use smart_default::SmartDefault;
 
 use super::pattern::{Scope, Syntax};
-use super::{Pattern, StaticDefault};
+use super::{AllowList, Pattern, StaticDefault};
 use crate::catalog::FieldError;
 use crate::catalog::limits::{MAX_FILE_PATTERNS, MAX_HOUR_RANGES};
 use crate::units::ByteSize;
@@ -20,18 +20,17 @@ const MINUTES_PER_DAY: u16 = 24 * 60;
 pub struct Restrictions {
     /// Maximum size of an uploaded file.
     pub max_upload_size: Option<ByteSize>,
-    /// If not empty, only files whose name matches one of these patterns may be uploaded, downloaded or created by a
-    /// rename.
-    #[serde(serialize_with = "serialize_patterns", deserialize_with = "deserialize_patterns")]
-    #[schemars(with = "Vec<FilePattern>", length(max = MAX_FILE_PATTERNS))]
-    pub files_allowed: Vec<Pattern>,
+    /// Patterns for the names of the files that may be uploaded, downloaded or created by a rename.
+    #[serde(serialize_with = "serialize_allowed", deserialize_with = "deserialize_allowed")]
+    #[schemars(with = "AllowList<FilePattern>", length(max = MAX_FILE_PATTERNS))]
+    pub files_allowed: AllowList<Pattern>,
     /// Files whose name matches one of these patterns are denied, even if they are also allowed.
     #[serde(serialize_with = "serialize_patterns", deserialize_with = "deserialize_patterns")]
     #[schemars(with = "Vec<FilePattern>", length(max = MAX_FILE_PATTERNS))]
     pub files_denied: Vec<Pattern>,
-    /// If not empty, logins and sessions are allowed only during these hours.
+    /// The hours during which logins and sessions are allowed.
     #[schemars(length(max = MAX_HOUR_RANGES))]
-    pub hours: Vec<Hours>,
+    pub hours: AllowList<Hours>,
     /// Maximum upload rate of all sessions, per second: across the cluster for an account, per node for a service.
     #[schemars(extend("x-min" = "1KiB"))]
     pub upload_rate: Option<ByteSize>,
@@ -50,9 +49,9 @@ impl StaticDefault for Restrictions {
 impl Restrictions {
     /// Checks the rules that the schema cannot express. Error paths start with `restrictions`.
     pub(crate) fn validate(&self) -> Result<(), FieldError> {
-        validate_patterns("restrictions.files_allowed", &self.files_allowed)?;
+        validate_patterns("restrictions.files_allowed", self.files_allowed.items())?;
         validate_patterns("restrictions.files_denied", &self.files_denied)?;
-        for (index, hours) in self.hours.iter().enumerate() {
+        for (index, hours) in self.hours.items().iter().enumerate() {
             if hours.from_minute == hours.to_minute || hours.from_minute == MINUTES_PER_DAY || hours.to_minute == 0 {
                 let reason = "must be before 24:00 and differ from `to`, which must be after 00:00";
                 return Err(FieldError::new(format!("restrictions.hours[{index}].from"), reason));
@@ -85,12 +84,30 @@ pub(crate) fn serialize_patterns<S: Serializer>(patterns: &[Pattern], serializer
     serializer.collect_seq(patterns.iter().map(|pattern| FilePattern(pattern.to_string())))
 }
 
+fn serialize_allowed<S: Serializer>(allowed: &AllowList<Pattern>, serializer: S) -> Result<S::Ok, S::Error> {
+    match allowed {
+        AllowList::Any => serializer.serialize_str(super::ANY),
+        AllowList::Only(patterns) => serialize_patterns(patterns, serializer),
+    }
+}
+
+fn deserialize_allowed<'de, D: Deserializer<'de>>(deserializer: D) -> Result<AllowList<Pattern>, D::Error> {
+    match AllowList::deserialize(deserializer)? {
+        AllowList::Any => Ok(AllowList::Any),
+        AllowList::Only(patterns) => compile_patterns(patterns).map(AllowList::Only),
+    }
+}
+
 pub(crate) fn deserialize_patterns<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Pattern>, D::Error> {
+    compile_patterns(Vec::deserialize(deserializer)?)
+}
+
+fn compile_patterns<E: de::Error>(patterns: Vec<FilePattern>) -> Result<Vec<Pattern>, E> {
     let compile = |FilePattern(text)| {
         let (syntax, source) = Syntax::of_name_pattern(&text);
         Pattern::from_stored(syntax, Scope::FileName, source)
     };
-    let patterns = Vec::<FilePattern>::deserialize(deserializer)?.into_iter().map(compile);
+    let patterns = patterns.into_iter().map(compile);
     patterns.collect::<Result<_, _>>().map_err(de::Error::custom)
 }
 
@@ -101,7 +118,7 @@ pub struct Hours {
     /// The days on which the window starts. In Rust, bit 0 is Monday and bit 6 is Sunday.
     #[default(EVERY_DAY)]
     #[serde(serialize_with = "serialize_days", deserialize_with = "deserialize_days")]
-    #[schemars(with = "Vec<Day>", length(max = 7))]
+    #[schemars(with = "Vec<Day>", length(min = 1, max = 7), extend("x-not-null" = true))]
     pub days: u8,
     /// Start of the window, from 00:00 to 23:59. In Rust, minutes after midnight.
     #[serde(
@@ -149,7 +166,7 @@ fn deserialize_days<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u8, D:
     let bits = Vec::<Day>::deserialize(deserializer)?
         .into_iter()
         .map(|day| 1 << day as u8);
-    Ok(bits.reduce(|days, day| days | day).unwrap_or(EVERY_DAY))
+    Ok(bits.fold(0, |days, day| days | day))
 }
 
 fn serialize_time<S: Serializer>(minutes: &u16, serializer: S) -> Result<S::Ok, S::Error> {

@@ -10,8 +10,8 @@ use crate::catalog::limits::{
     MAX_TEXT_BYTES,
 };
 use crate::catalog::{
-    AccountToken, AdminRole, BoxedDefault, CredentialKind, FieldError, Grant, Group, KindMetadata, Mount, Network,
-    PasswordHash, Ref, Resource, Restrictions, Sharing, TemporaryCredential, Tenant,
+    AccountToken, AdminRole, AllowList, BoxedDefault, CredentialKind, FieldError, Grant, Group, KindMetadata, Mount,
+    Network, PasswordHash, Ref, Resource, Restrictions, Sharing, TemporaryCredential, Tenant, USERNAME_PLACEHOLDER,
 };
 use crate::clock::UnixMillis;
 use crate::credential::Credential;
@@ -54,8 +54,9 @@ pub struct Account {
     /// TLS client certificates that authenticate the account, if the service trusts their issuer.
     #[schemars(length(max = MAX_KEYS))]
     pub certificates: Vec<CertificateRule>,
-    /// SSH certificate principals that authenticate the account. If empty, the account name is used.
-    #[schemars(length(max = MAX_PRINCIPALS), inner(length(min = 1, max = 256)))]
+    /// SSH certificate principals that authenticate the account. `{username}` stands for its name.
+    #[default(vec![USERNAME_PLACEHOLDER.to_owned()])]
+    #[schemars(length(max = MAX_PRINCIPALS), inner(length(min = 1, max = 256)), extend("x-not-null" = true))]
     pub principals: Vec<String>,
     /// Groups that the account is a member of, in order of precedence.
     #[schemars(length(max = MAX_MEMBERSHIPS), extend("uniqueItems" = true))]
@@ -78,9 +79,9 @@ pub struct Account {
     /// Grants that apply to every mount, including those of groups.
     #[schemars(length(max = MAX_GRANTS))]
     pub grants: Vec<Grant>,
-    /// If not empty, the account can log in only from these networks.
+    /// The networks from which the account can log in.
     #[schemars(length(max = MAX_NETWORKS))]
-    pub allowed_networks: Vec<Network>,
+    pub allowed_networks: AllowList<Network>,
     /// Maximum concurrent sessions across all nodes. If unset, the account can use 90% of a service's session limit.
     #[schemars(range(min = 1, max = MAX_CONNECTION_LIMIT))]
     pub max_sessions: Option<u32>,
@@ -120,6 +121,13 @@ impl Account {
         self.password_state.restored_at = unchanged.map_or(Some(now), |current| current.password_state.restored_at);
         self.invitation
             .take_if(|old| unchanged.is_none_or(|current| current.invitation.as_ref() != Some(old)));
+    }
+
+    /// Iterates over the SSH certificate principals that authenticate the account, which is called `name`.
+    pub fn principals_of(&self, name: &Name) -> impl Iterator<Item = String> {
+        self.principals
+            .iter()
+            .map(|principal| principal.replace(USERNAME_PLACEHOLDER, name.as_str()))
     }
 
     /// Returns the temporary credential `name`, if `presented` is its password or key.

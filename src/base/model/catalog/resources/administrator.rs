@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::catalog::limits::MAX_TENANT_REFERENCES;
 use crate::catalog::resource::enabled;
-use crate::catalog::{FieldError, KindMetadata, PasswordHash, Ref, Resource, Rights, Tenant};
+use crate::catalog::{AllowList, FieldError, KindMetadata, PasswordHash, Ref, Resource, Rights, Tenant};
 
 /// A person or program that may use the admin API.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -18,10 +18,10 @@ pub struct Administrator {
     /// The administrator's permission level.
     #[schemars(extend("x-filter" = true))]
     pub role: AdminRole,
-    /// If not empty, the administrator sees and manages only these tenants.
+    /// The tenants that the administrator sees and manages. With `any`, the role applies to the whole cluster.
     #[serde(default)]
-    #[schemars(length(max = MAX_TENANT_REFERENCES), extend("uniqueItems" = true))]
-    pub tenants: Vec<Ref<Tenant>>,
+    #[schemars(length(min = 1, max = MAX_TENANT_REFERENCES), extend("uniqueItems" = true))]
+    pub tenants: AllowList<Ref<Tenant>>,
     /// The address that receives mail about change requests.
     #[serde(default)]
     #[schemars(length(max = 254), extend("format" = "email"))]
@@ -63,7 +63,7 @@ impl Administrator {
         Self {
             enabled: true,
             role,
-            tenants: Vec::new(),
+            tenants: AllowList::Any,
             email: None,
             password: None,
         }
@@ -79,9 +79,9 @@ impl Administrator {
 pub(super) fn validate_tenants(
     field: &str,
     role: Option<AdminRole>,
-    tenants: &[Ref<Tenant>],
+    tenants: &AllowList<Ref<Tenant>>,
 ) -> Result<(), FieldError> {
-    if tenants.is_empty() || role.is_some_and(|role| role < AdminRole::Owner) {
+    if tenants.is_any() || role.is_some_and(|role| role < AdminRole::Owner) {
         return Ok(());
     }
     let reason = "needs the role `viewer`, `auditor` or `operator`; an operator manages everything of these tenants";

@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::limits::MAX_TENANT_REFERENCES;
-use crate::catalog::{Administrator, KindMetadata, Ref, Resource, Tenant};
+use crate::catalog::{Administrator, AllowList, KindMetadata, Ref, Resource, Tenant};
 use crate::clock::UnixMillis;
 
 /// A bearer token for the admin API. Only its hash is stored.
@@ -13,10 +13,10 @@ use crate::clock::UnixMillis;
 pub struct ApiToken {
     /// The administrator that the token authenticates.
     pub administrator: Ref<Administrator>,
-    /// If not empty, the token works only for these tenants, as far as its administrator does, and at most as an operator.
+    /// The tenants for which the token works, as far as its administrator does. With a list, it is at most an operator.
     #[serde(default)]
-    #[schemars(length(max = MAX_TENANT_REFERENCES), extend("uniqueItems" = true))]
-    pub tenants: Vec<Ref<Tenant>>,
+    #[schemars(length(min = 1, max = MAX_TENANT_REFERENCES), extend("uniqueItems" = true))]
+    pub tenants: AllowList<Ref<Tenant>>,
     /// SHA-256 of the secret, which has 256 random bits.
     #[serde(default, with = "hex")]
     #[schemars(skip)]

@@ -8,8 +8,8 @@ use crate::catalog::limits::{
     MAX_GRANTS, MAX_MEMBERSHIPS, MAX_MOUNTS, MAX_NETWORKS, MAX_PASSWORD_HISTORY, MAX_TEXT_BYTES,
 };
 use crate::catalog::{
-    AdminRole, BoxedDefault, FieldError, Grant, KindMetadata, Mount, Network, Quota, Ref, RequiredAuth, Resource,
-    Restrictions, Sharing, Tenant,
+    AdminRole, AllowList, BoxedDefault, FieldError, Grant, KindMetadata, Mount, Network, Quota, Ref, RequiredAuth,
+    Resource, Restrictions, Sharing, Tenant,
 };
 use crate::ids::Name;
 use crate::units::{ByteSize, TimeSpan};
@@ -40,9 +40,9 @@ pub struct Group {
     /// The share links that members may create, unless their account says otherwise.
     #[schemars(title = "Share links", extend("x-flag-prefix" = "share"))]
     pub sharing: BoxedDefault<Sharing>,
-    /// If not empty, members can log in only from these networks, and only if their other lists allow that too.
+    /// The networks from which members can log in, if their account and their other groups allow that too.
     #[schemars(length(max = MAX_NETWORKS))]
-    pub allowed_networks: Vec<Network>,
+    pub allowed_networks: AllowList<Network>,
     /// The credentials that members need to log in, in addition to what their account requires.
     pub required_auth: RequiredAuth,
     /// Restrictions on the file names, file sizes, login hours and bandwidth of each member, in addition to its own.

@@ -15,8 +15,8 @@ use crate::catalog::limits::{
     MAX_TEXT_BYTES,
 };
 use crate::catalog::{
-    Authority, Certificate, FieldError, Group, HostKey, IdentityProvider, KindMetadata, Network, Ref, Resource,
-    Restrictions,
+    AllowList, Authority, Certificate, FieldError, Group, HostKey, IdentityProvider, KindMetadata, Network, Ref,
+    Resource, Restrictions,
 };
 use crate::ids::Name;
 use crate::units::TimeSpan;
@@ -77,23 +77,23 @@ pub struct Service {
     #[default(TimeSpan::secs(30))]
     #[schemars(extend("x-max" = "7d"))]
     pub drain_timeout: TimeSpan,
-    /// If not empty, only these networks may connect.
+    /// The networks that may connect.
     #[schemars(length(max = MAX_NETWORKS))]
-    pub allowed_networks: Vec<Network>,
+    pub allowed_networks: AllowList<Network>,
     /// Networks of load balancers. Their connections must start with a PROXY header, and others must not.
     #[schemars(length(max = MAX_NETWORKS))]
     pub proxy_networks: Vec<Network>,
-    /// Local accounts that may use the service. If no account and no group is listed, all users may.
+    /// Local accounts that may use the service. `any` admits every user, including those of identity providers.
     // Plain names, so that an account can be deleted while it is listed here.
     #[schemars(length(max = MAX_SERVICE_MEMBERS), extend("uniqueItems" = true))]
-    pub accounts: Vec<Name>,
-    /// Groups whose members may use the service.
+    pub accounts: AllowList<Name>,
+    /// Groups whose members may use the service in addition to `accounts`, which must then not be `any`.
     #[schemars(length(max = MAX_SERVICE_MEMBERS), extend("uniqueItems" = true))]
     pub groups: Vec<Ref<Group>>,
-    /// Identity providers to ask about names that are not local accounts, in order. The default is all of them, in the
+    /// Identity providers to ask about names that are not local accounts, in order. `any` asks all of them, in the
     /// order of their names.
     #[schemars(length(max = MAX_MEMBERSHIPS), extend("uniqueItems" = true))]
-    pub identity_providers: Option<Vec<Ref<IdentityProvider>>>,
+    pub identity_providers: AllowList<Ref<IdentityProvider>>,
     /// Restrictions for all users of the service, in addition to each account's own.
     #[schemars(title = "Restrictions")]
     pub restrictions: Restrictions,
@@ -158,6 +158,10 @@ Examples:
         } else if self.tls.client_certificates != ClientCertificates::Off && self.tls.authorities.is_empty() {
             let reason = "is empty, but client certificates are enabled; add the CA that signs them";
             ("tls.authorities", reason)
+        } else if self.accounts.is_any() && !self.groups.is_empty() {
+            let reason = "has no effect while `accounts` is `any`; to admit only the members of these groups, make \
+                          `accounts` empty (`[]` in a file, `none` on the command line)";
+            ("groups", reason)
         } else if self.kind.is_ssh() && self.host_keys.is_empty() {
             let reason = "is empty, but SSH needs a host key; create one with `argosy host-key create NAME`";
             ("host_keys", reason)
@@ -244,6 +248,13 @@ impl Service {
             ServiceKind::Ftps => !self.ftp.require_tls_control || !self.ftp.require_tls_data,
             ServiceKind::FtpsImplicit => !self.ftp.require_tls_data,
         }
+    }
+
+    /// Returns whether `accounts` or `groups` admit a user who is a direct or indirect member of `groups`. `account` is
+    /// `None` for a user of an identity provider.
+    pub fn admits(&self, account: Option<&Name>, groups: &[Name]) -> bool {
+        self.accounts.allows(|listed| Some(listed) == account)
+            || self.groups.iter().any(|listed| groups.contains(listed.name()))
     }
 
     /// Returns the port on `gateway`, if the service is published there and enabled on some node.

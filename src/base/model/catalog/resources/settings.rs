@@ -9,8 +9,8 @@ use smart_default::SmartDefault;
 
 use crate::catalog::limits::{MAX_FILE_PATTERNS, MAX_NETWORKS, MAX_PASSWORD_HISTORY};
 use crate::catalog::{
-    Certificate, FieldError, FilePattern, Kind, KindMetadata, MfaSettings, Network, Ref, Resource, SmtpServer,
-    TemporaryNames,
+    AllowList, Certificate, FieldError, FilePattern, Kind, KindMetadata, MfaSettings, Network, Ref, Resource,
+    SmtpServer, TemporaryNames,
 };
 use crate::units::{ByteSize, TimeSpan};
 
@@ -57,9 +57,9 @@ pub struct Settings {
     #[default(TimeSpan::hours(8))]
     #[schemars(extend("x-min" = "1m", "x-max" = "30d"))]
     pub admin_session_lifetime: TimeSpan,
-    /// If not empty, only these networks can read `/metrics`, which needs no token and names transfers and storages.
+    /// The networks that can read `/metrics`, which needs no token and names transfers and storages.
     #[schemars(length(max = 100))]
-    pub metrics_networks: Vec<crate::catalog::Network>,
+    pub metrics_networks: AllowList<Network>,
     /// Password policy for accounts.
     #[schemars(title = "Passwords", extend("x-flag-prefix" = "password"))]
     pub passwords: PasswordRules,

@@ -6,7 +6,7 @@ use smart_default::SmartDefault;
 
 use crate::catalog::limits::{MAX_TENANT_FOLDERS, MAX_TENANT_REFERENCES, MAX_TEXT_BYTES};
 use crate::catalog::{
-    Calendar, Certificate, FieldError, Group, KindMetadata, PgpKey, Ref, Resource, Scanner, Script, Service,
+    AllowList, Calendar, Certificate, FieldError, Group, KindMetadata, PgpKey, Ref, Resource, Scanner, Script, Service,
     SmtpServer, Storage, StoragePath,
 };
 use crate::ids::Name;
@@ -23,9 +23,9 @@ pub struct Tenant {
     /// The folders that its accounts and transfers may use. They cannot overlap those of another tenant.
     #[schemars(length(max = MAX_TENANT_FOLDERS))]
     pub folders: Vec<TenantFolder>,
-    /// If not empty, its accounts can log in only to these services.
+    /// The services to which its accounts can log in.
     #[schemars(length(max = MAX_TENANT_REFERENCES), extend("uniqueItems" = true))]
-    pub services: Vec<Ref<Service>>,
+    pub services: AllowList<Ref<Service>>,
     /// Objects of no tenant that its administrators may see and refer to.
     #[schemars(title = "Shared objects", extend("x-flag-prefix" = "shared"))]
     pub shared: SharedObjects,
@@ -95,7 +95,7 @@ impl Tenant {
 
     /// Returns whether the tenant's accounts may log in to `service`.
     pub fn uses_service(&self, service: &Name) -> bool {
-        self.services.is_empty() || self.services.iter().any(|listed| listed == service)
+        self.services.allows(|listed| listed == service)
     }
 }
 

@@ -12,8 +12,8 @@ use argosy_model::catalog::fields::pattern::Syntax;
 use argosy_model::catalog::inherit::RuleSet;
 use argosy_model::catalog::tables::shares::SharePolicy;
 use argosy_model::catalog::{
-    Account, GrantScope, Hours, IdentityProvider, Kind, Network, Object, ObjectKey, Operation, Operations, Pattern,
-    RequiredAuth, Restrictions, Rights, StaticDefault, TenantSet, USERNAME_PLACEHOLDER, View, inherit,
+    Account, AllowList, GrantScope, Hours, IdentityProvider, Kind, Network, Object, ObjectKey, Operation, Operations,
+    Pattern, RequiredAuth, Restrictions, Rights, StaticDefault, TenantSet, USERNAME_PLACEHOLDER, View, inherit,
 };
 use argosy_model::clock::UnixMillis;
 use argosy_model::identity::ExternalIdentity;
@@ -145,13 +145,13 @@ fn compare_provider(review: &mut AccessReview, views: [&Arc<View>; 2], name: &st
         }));
         change.role(providers.map(|provider| {
             IdentityProvider {
-                allowed_groups: Vec::new(),
+                allowed_groups: AllowList::Any,
                 ..provider?.spec.clone()
             }
             .admin_rights(&identity)
         }));
         if let [Some(old), Some(new)] = providers {
-            let groups = [old, new].map(|provider| &provider.spec.allowed_groups[..]);
+            let groups = [old, new].map(|provider| provider.spec.allowed_groups.listed());
             change.allow_list(groups, ["log in as members of", "any group"], String::eq, String::clone);
         }
         let which = match groups {
@@ -226,10 +226,7 @@ impl User {
                 .map(|name| format!("log in with an SSH certificate for {name}")),
         );
         for (name, service) in view.services.iter().map(|(name, service)| (name, &service.spec)) {
-            let is_listed = service.accounts.is_empty() && service.groups.is_empty()
-                || service.accounts.contains(&object.name)
-                || service.groups.iter().any(|group| groups.contains(group.name()));
-            let is_listed = is_listed
+            let is_listed = service.admits(provider.is_none().then_some(&object.name), &groups)
                 && view
                     .tenant(account.tenant.as_ref())
                     .is_none_or(|tenant| tenant.uses_service(name));
@@ -385,28 +382,30 @@ impl Difference<'_> {
         }
     }
 
-    /// Compares lists that allow everything while they are empty. `covers` tells whether its first entry includes the second.
+    /// Compares lists of what is allowed, where `None` allows everything. `covers` tells whether its first entry includes the second.
     fn allow_list<T>(
         &mut self,
-        [old, new]: [&[T]; 2],
+        [old, new]: [Option<&[T]>; 2],
         [verb, everything]: [&str; 2],
         covers: fn(&T, &T) -> bool,
         show: fn(&T) -> String,
     ) {
-        let includes = |outer: &[T], inner: &[T]| {
-            outer.is_empty()
-                || !inner.is_empty() && inner.iter().all(|entry| outer.iter().any(|known| covers(known, entry)))
+        let includes = |outer: Option<&[T]>, inner: Option<&[T]>| match (outer, inner) {
+            (None, _) => true,
+            (Some(_), None) => false,
+            (Some(outer), Some(inner)) => inner.iter().all(|entry| outer.iter().any(|known| covers(known, entry))),
         };
-        let entries = Vec::from_iter(new.iter().map(show));
-        let entries = if new.is_empty() {
-            everything.to_owned()
-        } else {
-            enumerate(entries.iter().map(String::as_str))
+        let describe = |list: Option<&[T]>| match list {
+            None => everything.to_owned(),
+            Some(entries) => enumerate(Vec::from_iter(entries.iter().map(show)).iter().map(String::as_str)),
         };
         if !includes(old, new) {
-            self.say(format!("can now {verb} {entries}"), true);
+            self.say(format!("can now {verb} {}", describe(new)), true);
         } else if !includes(new, old) {
-            self.say(format!("can now only {verb} {entries}"), false);
+            match new {
+                Some([]) => self.can(false, &format!("{verb} {everything}")),
+                _ => self.say(format!("can now only {verb} {}", describe(new)), false),
+            }
         }
     }
 
@@ -439,7 +438,7 @@ impl Difference<'_> {
 
     fn expiry(&mut self, times: [Option<UnixMillis>; 2], verb: &str) {
         self.allow_list(
-            times.each_ref().map(Option::as_slice),
+            times.each_ref().map(|time| time.as_ref().map(std::slice::from_ref)),
             [verb, "further notice"],
             UnixMillis::ge,
             |time| argosy_events::prose::format_time(*time),
@@ -489,7 +488,7 @@ impl Difference<'_> {
 
     /// Compares the rules of the account, or of a group that it joins, leaves or stays in.
     fn rule_set(&mut self, sets: [Option<&RuleSet<'_>>; 2]) {
-        let networks = sets.map(|rules| rules.map_or(&[][..], |rules| rules.allowed_networks));
+        let networks = sets.map(|rules| rules?.allowed_networks.listed());
         let restrictions = sets.map(|rules| rules.map_or(Restrictions::static_default(), |rules| rules.restrictions));
         self.allow_list(
             networks,
@@ -498,7 +497,7 @@ impl Difference<'_> {
             Network::to_string,
         );
         self.allow_list(
-            restrictions.map(|all| &all.files_allowed[..]),
+            restrictions.map(|all| all.files_allowed.listed()),
             ["use files named", "anything"],
             Pattern::eq,
             Pattern::to_string,
@@ -515,13 +514,13 @@ impl Difference<'_> {
             .replace('"', "")
         };
         self.allow_list(
-            restrictions.map(|all| &all.hours[..]),
+            restrictions.map(|all| all.hours.listed()),
             ["log in", "at any time"],
             Hours::eq,
             show,
         );
         self.allow_list(
-            restrictions.map(|all| all.max_upload_size.as_slice()),
+            restrictions.map(|all| all.max_upload_size.as_ref().map(std::slice::from_ref)),
             ["upload files up to", "any size"],
             |outer, inner| outer.0 >= inner.0,
             ToString::to_string,

@@ -1,6 +1,6 @@
 //! The fields that protect access but are not permissions, and what it means to weaken them.
 
-use argosy_model::catalog::{Kind, ObjectKey, View};
+use argosy_model::catalog::{ANY, Kind, ObjectKey, View};
 use serde_json::Value;
 
 use self::WeakenedBy::{Adding, AnyChange, Becoming, Removing, Widening};
@@ -11,7 +11,7 @@ enum WeakenedBy {
     Adding,
     /// Each entry forbids something.
     Removing,
-    /// Each entry allows something, and an empty list allows everything.
+    /// Each entry allows something, and `any` or no value allows everything.
     Widening,
     /// This JSON value.
     Becoming(&'static str),
@@ -49,6 +49,7 @@ const SAFEGUARDS: &[(Kind, &str, WeakenedBy, &str)] = &[
     (Kind::Service, "ftp.require_tls_control ftp.require_tls_data", Becoming("false"), "now accepts unencrypted connections"),
     (Kind::Settings, "mfa.required_for_administrators", Becoming("false"), "administrators no longer need a second factor"),
     (Kind::Settings, "mail.password_reset", Becoming("true"), "passwords can now be reset by e-mail"),
+    (Kind::Settings, "metrics_networks", Widening, "further addresses may now read the metrics"),
     (Kind::Settings, "approval.kinds", Removing, "fewer changes now need a second administrator"),
     (Kind::Tenant, "folders", Adding, "can now give its accounts and transfers further folders"),
     (Kind::Tenant, "shared.groups shared.smtp_servers shared.scanners shared.scripts shared.pgp_keys \
@@ -66,18 +67,20 @@ pub(super) fn weakened(views: [&View; 2], key: &ObjectKey) -> Vec<&'static str> 
         return Vec::new();
     }
     let is_weakened = |path: &str, rule: &WeakenedBy| {
-        let [old, new] = specs
+        let values = specs
             .each_ref()
-            .map(|spec| match path.split('.').fold(spec, |value, name| &value[name]) {
-                Value::Null => &[],
-                Value::Array(items) => &items[..],
-                value => std::slice::from_ref(value),
-            });
+            .map(|spec| path.split('.').fold(spec, |value, name| &value[name]));
+        let [was_unlimited, is_unlimited] = values.map(|value| value.is_null() || *value == ANY);
+        let [old, new] = values.map(|value| match value {
+            Value::Null => &[],
+            Value::Array(items) => &items[..],
+            value => std::slice::from_ref(value),
+        });
         let is_added = new.iter().any(|entry| !old.contains(entry));
         match rule {
             Adding => is_added,
             Removing => old.iter().any(|entry| !new.contains(entry)),
-            Widening => !old.is_empty() && (new.is_empty() || is_added),
+            Widening => !was_unlimited && (is_unlimited || is_added),
             Becoming(value) => is_added && value.parse().is_ok_and(|value| new.contains(&value)),
             AnyChange => old != new,
         }

@@ -1,5 +1,6 @@
 //! Specs round-trip through the API, and invalid ones are rejected with the field and a reason.
 
+mod allow_lists;
 mod passwords;
 mod services;
 mod storages;

@@ -227,8 +227,7 @@ fn add_server(import: &mut Import, root: &Path, directives: &[Directive]) {
         let advice = "is not converted; configure the service if it has an equivalent";
         import.report(Effect::Skipped, &directive.keyword, "sshd_config", advice);
     }
-    let advice =
-        "accounts can use every service, not only SSH; limit the others with `argosy service set NAME --group`";
+    let advice = "accounts can use every service, not only SSH; limit the others with `argosy service set NAME --account none --group GROUP`";
     import.report(Effect::Note, "server", "protocols", advice);
 }
 

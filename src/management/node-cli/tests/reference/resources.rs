@@ -2,7 +2,7 @@
 
 use argosy_api::kinds::{input_schema, output_schema};
 use argosy_model::catalog::Kind;
-use argosy_model::schema::{is_required, properties};
+use argosy_model::schema::{is_allow_list, is_required, properties};
 use serde_json::Value;
 
 use super::{code_list, table};
@@ -15,6 +15,8 @@ spec, as `argosy apply` and the admin API accept them.
 
 `a.b` is the field `b` of the object `a`, `a[]` is an item of a list, and `a.*` is a value of a map. Durations are written
 `90s`, `10m` or `30d`, sizes `64KiB` or `5GiB`, and times in RFC 3339. Secrets are never returned.
+
+A field of the type \"`any` or list\" is an allow list: `any` sets no restriction, and an empty list allows nothing.
 ";
 
 pub fn page() -> String {
@@ -105,6 +107,7 @@ fn type_name(field: &Value) -> String {
     }
     match (field["type"].as_str(), field["format"].as_str()) {
         _ if field["x-secret"] == true => "secret".to_owned(),
+        _ if is_allow_list(field) => format!("`any` or list of {}", type_name(&field["items"])),
         (Some("array"), _) => format!("list of {}", type_name(&field["items"])),
         (Some("object"), _) if field["additionalProperties"].is_object() => "map".to_owned(),
         (Some("string") | None, Some(name)) | (Some(name), _) => name.to_owned(),

@@ -13,7 +13,7 @@ use argosy_auth::{Authenticator, AuthenticatorDeps, HostIdentity};
 use argosy_crypto::host_key::{HostKeyAlgorithm, KeyPair, generate_host_key};
 use argosy_events::Journal;
 use argosy_model::catalog::testing::object;
-use argosy_model::catalog::{Account, AuthorizedKey, Mount, Storage, View, ViewSource};
+use argosy_model::catalog::{Account, AllowList, AuthorizedKey, Mount, Storage, View, ViewSource};
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::path::VirtualPath;
 use argosy_model::units::TimeSpan;
@@ -66,7 +66,7 @@ fn account(key: String) -> Account {
             quota: Default::default(),
         }),
         mounts: Vec::new(),
-        allowed_networks: Vec::new(),
+        allowed_networks: AllowList::Any,
         max_sessions: Some(1),
         ..Account::default()
     }

@@ -62,7 +62,7 @@ fn change_beyond_crl_refresh_is_regular_history() {
         secret_hash: [0; 32],
     };
     let token = Spec::ApiToken(ApiToken {
-        tenants: Vec::new(),
+        tenants: AllowList::Any,
         administrator: name("root").into(),
         secret_hash: [0; 32],
         expires_at: None,

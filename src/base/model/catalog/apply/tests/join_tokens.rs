@@ -6,7 +6,7 @@ fn administrator(role: AdminRole, enabled: bool) -> Transaction {
         "anna",
         Spec::Administrator(Administrator {
             email: None,
-            tenants: Vec::new(),
+            tenants: AllowList::Any,
             enabled,
             role,
             password,
@@ -16,7 +16,7 @@ fn administrator(role: AdminRole, enabled: bool) -> Transaction {
 
 fn api_token(administrator: &str, secret: u8, expires_at: Option<i64>) -> Transaction {
     let token = ApiToken {
-        tenants: Vec::new(),
+        tenants: AllowList::Any,
         administrator: name(administrator).into(),
         secret_hash: [secret; 32],
         expires_at: expires_at.map(UnixMillis),

@@ -38,7 +38,7 @@ fn account(storage: &str) -> Spec {
             quota: Default::default(),
         }),
         mounts: Vec::new(),
-        allowed_networks: Vec::new(),
+        allowed_networks: AllowList::Any,
         max_sessions: None,
         ..Account::default()
     })
@@ -51,7 +51,7 @@ fn storage() -> Spec {
 fn owner() -> Spec {
     Spec::Administrator(Administrator {
         email: None,
-        tenants: Vec::new(),
+        tenants: AllowList::Any,
         enabled: true,
         role: AdminRole::Owner,
         password: None,
@@ -235,7 +235,7 @@ fn change_requires_role_and_valid_credential() {
     let mut fixture = Fixture::new();
     let operator = Administrator {
         email: None,
-        tenants: Vec::new(),
+        tenants: AllowList::Any,
         enabled: true,
         role: AdminRole::Operator,
         password: None,
@@ -243,7 +243,7 @@ fn change_requires_role_and_valid_credential() {
     fixture.apply_as_root(put("olga", Spec::Administrator(operator.clone())));
     let token = |expiry| {
         Spec::ApiToken(ApiToken {
-            tenants: Vec::new(),
+            tenants: AllowList::Any,
             administrator: name("olga").into(),
             secret_hash: [0; 32],
             expires_at: expiry,

@@ -52,7 +52,7 @@ fn rejects_unauthorized_actor_with_reason() {
     let administrator = |role, enabled| {
         Spec::Administrator(Administrator {
             email: None,
-            tenants: Vec::new(),
+            tenants: AllowList::Any,
             enabled,
             role,
             password: None,
@@ -60,7 +60,7 @@ fn rejects_unauthorized_actor_with_reason() {
     };
     let token = |owner: &str, expiry: Option<i64>| {
         Spec::ApiToken(ApiToken {
-            tenants: Vec::new(),
+            tenants: AllowList::Any,
             administrator: name(owner).into(),
             secret_hash: [0; 32],
             expires_at: expiry.map(UnixMillis),

@@ -35,7 +35,7 @@ fn account_can_change_only_own_unlocked_credentials() {
         ..plain.clone()
     };
     let with_networks = Account {
-        allowed_networks: vec!["10.0.0.0/8".parse().unwrap()],
+        allowed_networks: AllowList::Only(vec!["10.0.0.0/8".parse().unwrap()]),
         ..with_key.clone()
     };
     let too_many = Account {

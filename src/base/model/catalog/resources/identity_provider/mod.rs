@@ -22,8 +22,8 @@ use crate::catalog::limits::{
     MAX_TEXT_BYTES,
 };
 use crate::catalog::{
-    Account, AdminRole, CredentialKind, FieldError, Group, KindMetadata, Mount, Object, Ref, Resource, Rights, Tenant,
-    View, inherit,
+    Account, AdminRole, AllowList, CredentialKind, FieldError, Group, KindMetadata, Mount, Object, Ref, Resource,
+    Rights, Tenant, View, inherit,
 };
 use crate::identity::ExternalIdentity;
 use crate::path::VirtualPath;
@@ -56,9 +56,9 @@ pub struct IdentityProvider {
     /// restrictions and share links.
     #[schemars(length(max = MAX_MEMBERSHIPS), extend("uniqueItems" = true))]
     pub groups: Vec<Ref<Group>>,
-    /// If not empty, only the members of these external groups can log in.
+    /// The external groups whose members can log in. `any` admits every user of the provider.
     #[schemars(length(max = MAX_EXTERNAL_GROUPS), inner(length(min = 1, max = MAX_EXTERNAL_GROUP_CHARS)))]
-    pub allowed_groups: Vec<String>,
+    pub allowed_groups: AllowList<String>,
     /// What the members of external groups receive, in order of precedence.
     #[schemars(length(max = MAX_EXTERNAL_GROUPS))]
     pub group_mappings: Vec<GroupMapping>,
@@ -129,10 +129,10 @@ pub struct GroupMapping {
     /// The role with which its members can sign in as administrators.
     #[serde(default)]
     pub admin_role: Option<AdminRole>,
-    /// If not empty, that role applies only to these tenants.
+    /// The tenants to which that role applies. With `any`, it applies to the whole cluster.
     #[serde(default)]
-    #[schemars(length(max = MAX_TENANT_REFERENCES), extend("uniqueItems" = true))]
-    pub tenants: Vec<Ref<Tenant>>,
+    #[schemars(length(min = 1, max = MAX_TENANT_REFERENCES), extend("uniqueItems" = true))]
+    pub tenants: AllowList<Ref<Tenant>>,
 }
 
 impl Resource for IdentityProvider {
@@ -245,7 +245,7 @@ impl IdentityProvider {
     /// Iterates over the external groups that the spec mentions, possibly with duplicates.
     pub fn mentioned_groups(&self) -> impl Iterator<Item = &String> {
         let mapped = self.group_mappings.iter().map(|mapping| &mapping.external);
-        self.allowed_groups.iter().chain(mapped)
+        self.allowed_groups.items().iter().chain(mapped)
     }
 
     /// Returns those of a user's external `groups` that the spec mentions, sorted, for [`ExternalIdentity::groups`].
@@ -260,7 +260,7 @@ impl IdentityProvider {
 
     /// Returns whether `allowed_groups` admits the user.
     pub fn admits(&self, identity: &ExternalIdentity) -> bool {
-        self.allowed_groups.is_empty() || self.allowed_groups.iter().any(|group| self.is_member(identity, group))
+        self.allowed_groups.allows(|group| self.is_member(identity, group))
     }
 
     /// Returns the highest administrator role that is mapped to one of the user's groups, for the tenants of all mappings
@@ -277,10 +277,9 @@ impl IdentityProvider {
         let mappings = self
             .mappings_of(identity)
             .filter(|mapping| mapping.admin_role == Some(role));
-        let lists: Option<Vec<_>> = mappings
-            .map(|mapping| Some(&mapping.tenants[..]).filter(|list| !list.is_empty()))
-            .collect();
-        Some(Rights::from(role).limited_to(&lists.unwrap_or_default().concat()))
+        let lists: Option<Vec<_>> = mappings.map(|mapping| mapping.tenants.listed()).collect();
+        let tenants = lists.map_or(AllowList::Any, |lists| AllowList::Only(lists.concat()));
+        Some(Rights::from(role).limited_to(&tenants))
     }
 
     /// Returns the user's Argosy groups in order of precedence, without duplicates.

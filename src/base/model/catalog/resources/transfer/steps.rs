@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
 
-use crate::catalog::{PgpKey, Ref, Scanner, Script};
+use crate::catalog::{AllowList, PgpKey, Ref, Scanner, Script};
 use crate::units::ByteSize;
 
 /// A check or transformation. Each step receives the files that the previous one produced.
@@ -102,9 +102,9 @@ pub struct PgpDecryptStep {
     /// The private keys to try. List the old and the new key while a partner changes over.
     #[schemars(length(min = 1, max = 16), extend("uniqueItems" = true))]
     pub keys: Vec<Ref<PgpKey>>,
-    /// Require a valid signature by one of these keys. Without any, signatures are not checked.
-    #[schemars(length(max = 16), extend("uniqueItems" = true))]
-    pub signers: Vec<Ref<PgpKey>>,
+    /// Require a valid signature by one of these keys. `any` accepts every message, signed or not.
+    #[schemars(length(min = 1, max = 16), extend("uniqueItems" = true))]
+    pub signers: AllowList<Ref<PgpKey>>,
     /// Maximum size of the content after decompression.
     #[default(ByteSize(10 << 30))]
     #[schemars(extend("x-min" = "1KiB", "x-max" = "1TiB"))]
