@@ -14,7 +14,7 @@ spec:
   containers:
     - name: recover
       image: IMAGE
-      args: [recover, --yes, --data, /var/lib/argosy/node]
+      args: [node, recover, --yes, --data, /var/lib/argosy/node]
       securityContext:
         allowPrivilegeEscalation: false
         capabilities: { drop: [ALL] }

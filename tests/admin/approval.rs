@@ -90,7 +90,7 @@ fn applies_exactly_what_a_second_person_has_reviewed() {
     let id = request(&anna, "account enable acme");
     bert.run(&format!("change-request reject {id} --reason no"));
     assert_eq!(state(&anna, &id), "rejected");
-    let id = request(&anna, &format!("rollback {first} --object account/acme --yes"));
+    let id = request(&anna, &format!("history rollback {first} --object account/acme --yes"));
     anna.run(&format!("change-request withdraw {id}"));
     assert_eq!(state(&bert, &id), "withdrawn");
 

@@ -98,7 +98,7 @@ fn failures_across_nodes_trigger_cluster_wide_ban() {
     idle.send("list /");
     assert!(idle.expect("command")["error"].is_null(), "the ban ended a session");
     let output = cluster
-        .cli(2, &["get", "ban", &name, "--output", "json"], b"")
+        .cli(2, &["ban", "show", &name, "--output", "json"], b"")
         .assert_ok();
     assert!(output.stdout.contains("failed logins"), "{}", output.stdout);
     cluster

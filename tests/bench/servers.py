@@ -134,7 +134,7 @@ class ArgosyServer:
         wait_until("the node to start", lambda: run(ARGOSY, "node", "list", "--data", data))
         objects = account_objects(key, roots)
         if max_unauthenticated:
-            service = json.loads(run(ARGOSY, "get", "service", "sftp", "--output", "json", "--data", data).stdout)
+            service = json.loads(run(ARGOSY, "service", "show", "sftp", "--output", "json", "--data", data).stdout)
             spec = service["spec"]
             # The limits on concurrent logins are a tenth and a fiftieth of these.
             spec["max_sessions"] = max(10 * max_unauthenticated, 10_000)

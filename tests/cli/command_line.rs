@@ -68,7 +68,7 @@ fn manages_full_account_lifecycle() {
     account.password = "changed by stdin".to_owned();
     assert!(Login::new(&shared, &account, 0).with_password().succeeds());
     let object: Value = serde_json::from_str(
-        &run(1, &["get", "account", &name, "--output", "json"], "")
+        &run(1, &["account", "show", &name, "--output", "json"], "")
             .assert_ok()
             .stdout,
     )
@@ -105,7 +105,7 @@ fn manages_full_account_lifecycle() {
     assert!(!can_upload("after"), "an upload succeeded with a read-only grant");
     run(1, &["account", "delete", &name, "--wait"], "").assert_ok();
     assert!(!Login::new(&shared, &account, 1).with_password().succeeds());
-    run(1, &["get", "account", &name], "").assert_failed();
+    run(1, &["export", "account", &name], "").assert_failed();
 }
 
 #[test]
@@ -278,7 +278,7 @@ fn errors_go_to_stderr_with_nonzero_exit_code() {
     let mut wrong_token = argosy();
     let node = &shared.nodes[0];
     wrong_token
-        .args(["get", "account", "--server"])
+        .args(["export", "account", "--server"])
         .arg(format!("https://{}", node.socket_addr(ADMIN_PORT)));
     wrong_token
         .arg("--ca")
@@ -286,7 +286,7 @@ fn errors_go_to_stderr_with_nonzero_exit_code() {
         .env("ARGOSY_TOKEN", "argosy_wrong");
     let mut other_ca = argosy();
     other_ca
-        .args(["get", "account", "--server"])
+        .args(["export", "account", "--server"])
         .arg(format!("https://{}", node.socket_addr(ADMIN_PORT)));
     other_ca
         .arg("--ca")
@@ -302,7 +302,7 @@ fn errors_go_to_stderr_with_nonzero_exit_code() {
         run_local(&["account", "key", "add", "nobody", "--file", "/etc/shadow-of-nothing"]),
         run_local(&["service", "set", "sftp", "--port", "0"]),
         run_local(&["service", "set", "sftp", "--port", "70000"]),
-        run_local(&["get", "nothing"]),
+        run_local(&["export", "nothing"]),
         run_local(&["no-such-command"]),
         run_local(&["node", "remove", "n9"]),
     ] {

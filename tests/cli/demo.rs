@@ -183,7 +183,7 @@ fn run_printed_commands(commands: &[&str], dir: &Path, offset: u16) -> Process {
                 let output = process::run(shell_command(dir, line), b"").combined();
                 output.contains("/uploads/cert.pem").then_some(()).ok_or(output)
             });
-        } else if line.contains(" transfer history ") {
+        } else if line.contains(" file list --transfer ") {
             eventually("the transfer has delivered the upload", limits::LINE, || {
                 let output = process::run(shell_command(dir, line), b"").combined();
                 output.contains("/outbox/INV-1041.pdf").then_some(()).ok_or(output)

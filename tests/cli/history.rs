@@ -1,4 +1,4 @@
-//! Tests of the `history`, `diff`, `rollback`, `export` and `apply --dry-run` commands against real nodes.
+//! Tests of the `history`, `export` and `apply --dry-run` commands against real nodes.
 
 use serde_json::Value;
 
@@ -71,30 +71,37 @@ fn rollback_reverts_change_but_not_credentials() {
         details.contains("+ 192.0.2.0/24") && details.contains("max_sessions"),
         "{details}"
     );
-    let diff = run(&shared, &["diff", "account", name, &before]).assert_ok().stdout;
+    let diff = run(&shared, &["history", "diff", "account", name, &before])
+        .assert_ok()
+        .stdout;
     assert!(
         diff.contains("enabled") && diff.contains("yes -> no") && diff.contains("password"),
         "{diff}"
     );
     assert!(!diff.contains(&secret) && !diff.contains("argon2"), "{diff}");
-    let between = run(&shared, &["diff", "account", name, &before, &changed])
+    let between = run(&shared, &["history", "diff", "account", name, &before, &changed])
         .assert_ok()
         .stdout;
     assert!(!between.contains("enabled"), "{between}");
 
     let object = format!("account/{name}");
-    let plan = run(&shared, &["rollback", &before, "--object", &object, "--dry-run"])
-        .assert_ok()
-        .stdout;
+    let plan = run(
+        &shared,
+        &["history", "rollback", &before, "--object", &object, "--dry-run"],
+    )
+    .assert_ok()
+    .stdout;
     assert!(plan.contains("- 192.0.2.0/24") && !plan.contains("yes -> no"), "{plan}");
     assert_eq!(run_json(&shared, &["account", "show", name])["spec"]["max_sessions"], 3);
-    let unconfirmed = run(&shared, &["rollback", &before, "--object", &object]).assert_failed();
+    let unconfirmed = run(&shared, &["history", "rollback", &before, "--object", &object]).assert_failed();
     assert_eq!(unconfirmed.status.code(), Some(2), "{}", unconfirmed.stderr);
     assert!(unconfirmed.stderr.contains("--yes"), "{}", unconfirmed.stderr);
     let on_terminal = |input: &str, expected: &str| {
         let node = shared.nodes[0].data_dir.display().to_string();
         let argosy = env!("CARGO_BIN_EXE_argosy");
-        let command = [argosy, "rollback", &before, "--object", &object, "--data", &node];
+        let command = [
+            argosy, "history", "rollback", &before, "--object", &object, "--data", &node,
+        ];
         let steps = serde_json::json!([["- 192.0.2.0/24", null], ["Proceed? [y/N] ", input], [expected, null]]);
         let arguments = serde_json::json!({"command": command, "steps": steps}).to_string();
         process::run(crate::support::client::python_command("terminal.py", &arguments), b"").assert_ok();
@@ -103,9 +110,17 @@ fn rollback_reverts_change_but_not_credentials() {
     on_terminal("", "nothing was changed");
     assert_eq!(run_json(&shared, &["account", "show", name])["spec"]["max_sessions"], 3);
     on_terminal("y", "keeps enabled");
-    run(&shared, &["rollback", &changed, "--object", &object, "--yes", "--wait"]).assert_ok();
+    run(
+        &shared,
+        &["history", "rollback", &changed, "--object", &object, "--yes", "--wait"],
+    )
+    .assert_ok();
     assert_eq!(run_json(&shared, &["account", "show", name])["spec"]["max_sessions"], 3);
-    let result = run(&shared, &["rollback", &before, "--object", &object, "--yes", "--wait"]).assert_ok();
+    let result = run(
+        &shared,
+        &["history", "rollback", &before, "--object", &object, "--yes", "--wait"],
+    )
+    .assert_ok();
     assert!(result.stdout.contains("keeps enabled"), "{}", result.stdout);
     assert!(!result.combined().contains("Dry run"), "{}", result.combined());
     let current = run_json(&shared, &["account", "show", name]);
@@ -114,6 +129,7 @@ fn rollback_reverts_change_but_not_credentials() {
     run(
         &shared,
         &[
+            "history",
             "rollback",
             &before,
             "--object",
@@ -128,7 +144,7 @@ fn rollback_reverts_change_but_not_credentials() {
 
     let missing = run(&shared, &["history", "99999999"]).assert_failed();
     assert!(missing.stderr.contains("does not exist yet"), "{}", missing.stderr);
-    run(&shared, &["rollback", &before, "--object", "robot/x"]).assert_failed();
+    run(&shared, &["history", "rollback", &before, "--object", "robot/x"]).assert_failed();
 }
 
 #[test]
@@ -190,7 +206,7 @@ fn list_filters_and_openapi_output_work() {
     let unknown_field = run(&shared, &["account", "list", "--where", "colour=red"]).assert_failed();
     assert!(unknown_field.stderr.contains("enabled"), "{}", unknown_field.stderr);
     assert_eq!(
-        run_json(&shared, &["openapi"])["openapi"]
+        run_json(&shared, &["generate", "openapi"])["openapi"]
             .as_str()
             .unwrap()
             .split('.')

@@ -232,15 +232,19 @@ fn exit_codes_distinguish_failure_kinds() {
 fn generates_shell_completions() {
     let home = TempHome::new();
     for shell in ["bash", "zsh", "fish"] {
-        let script = home.run(&["completion", shell], "").assert_ok().stdout;
+        let script = home.run(&["generate", "completion", shell], "").assert_ok().stdout;
         assert!(script.contains("host-key"), "{shell}");
     }
     let file = home.dir.path().join("argosy.bash");
-    std::fs::write(&file, home.run(&["completion", "bash"], "").assert_ok().stdout).unwrap();
+    std::fs::write(
+        &file,
+        home.run(&["generate", "completion", "bash"], "").assert_ok().stdout,
+    )
+    .unwrap();
     let mut bash = process::command("bash");
     let complete = "COMP_WORDS=(argosy acco); COMP_CWORD=1; _argosy argosy acco argosy; echo ${COMPREPLY[@]}";
     bash.args(["--norc", "-c"])
         .arg(format!("source {}; {complete}", file.display()));
     assert_eq!(process::run(bash, b"").assert_ok().stdout.trim(), "account");
-    assert_exit_code(&home.run(&["completion", "tcsh"], ""), 2);
+    assert_exit_code(&home.run(&["generate", "completion", "tcsh"], ""), 2);
 }

@@ -146,7 +146,7 @@ fn administers_a_cluster() {
 
     cluster.nodes[0].kill();
     cluster.leader(1);
-    let copy = expect("get account alice", "", "alice").replace("alice", "bob");
+    let copy = expect("export account alice", "", "alice").replace("alice", "bob");
     wine.write("bob.yaml", &copy);
     expect("apply -f bob.yaml", "", "bob");
     assert_eq!(

@@ -210,7 +210,7 @@ fn recovered_learner_rejects_old_members() {
     cluster.cli(2, &["cluster-ca", "rotate"], b"").assert_ok();
     let old_token = cluster.join_token(0);
     let kept = Account::create(&cluster);
-    let recover = |flags: &[&str]| cluster.cli(2, &[&["recover", "-o", "json"], flags].concat(), b"");
+    let recover = |flags: &[&str]| cluster.cli(2, &[&["node", "recover", "-o", "json"], flags].concat(), b"");
 
     assert_error(recover(&["--yes"]), "stop it first");
     // After a kill, the node's state is only in its log.

@@ -91,7 +91,7 @@ fn init_join_and_seal_support_json_output() {
     let run = |args: &[&str], input: &str| {
         let mut command = crate::support::cluster::argosy();
         command.args(args).args(["--output", "json"]);
-        if args[0] == "node-key" {
+        if args[0] == "node" {
             command.arg("--data").arg(&node.data_dir);
         } else {
             node.add_flags(&mut command);

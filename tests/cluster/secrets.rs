@@ -197,7 +197,7 @@ fn secrets_never_appear_on_disk_in_logs_or_in_responses() {
             responses += &api.get(&path).assert_ok().text();
         }
         responses += &cluster
-            .cli(index, &["get", "account", "--output", "json"], b"")
+            .cli(index, &["account", "list", "--output", "json"], b"")
             .assert_ok()
             .stdout;
         responses += &cluster.cli(index, &["status"], b"").assert_ok().stdout;

@@ -168,7 +168,9 @@ fn empty_nodes_form_one_cluster_and_replace_themselves() {
     wait_for_log(&nodes[0], "argosy recover");
     nodes[2].stop();
     let mut recover = argosy();
-    recover.args(["recover", "--yes", "--data"]).arg(&nodes[2].data_dir);
+    recover
+        .args(["node", "recover", "--yes", "--data"])
+        .arg(&nodes[2].data_dir);
     process::run(recover, b"").assert_ok();
     start_node(&cluster, 2);
     assert_eq!(wait_for_voters(&cluster), id);

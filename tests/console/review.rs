@@ -104,7 +104,7 @@ fn dry_run_marks_every_way_to_widen_access() {
 
     let revision = object(&cluster, "accounts/acme")["revision"].take();
     cli(cases[0].0);
-    assert!(cli(&format!("diff account acme {revision}")).contains("+ can now download from /inbox"));
+    assert!(cli(&format!("history diff account acme {revision}")).contains("+ can now download from /inbox"));
 }
 
 #[test]

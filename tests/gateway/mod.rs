@@ -539,7 +539,7 @@ fn token_works_once_and_revocation_cuts_off_at_once() {
     await_event(&cluster, "gateway-enrolled", |event| event["gateway"] == "dmz-1");
     let server = gateway.port(SFTP_PORT);
     let client = address::allocate_client();
-    let exported = cli(&cluster, "get gateway dmz-1 -o json").assert_ok().stdout;
+    let exported = cli(&cluster, "export gateway dmz-1 -o json").assert_ok().stdout;
     cluster
         .cli(0, &["apply", "-f", "-", "--wait"], exported.as_bytes())
         .assert_ok();
@@ -567,7 +567,7 @@ fn token_works_once_and_revocation_cuts_off_at_once() {
         .unwrap()
         .to_owned();
     await_output(&cluster, "status", "does not have the gateway's identity");
-    cli(&cluster, &format!("rollback {before} --yes"));
+    cli(&cluster, &format!("history rollback {before} --yes"));
     await_event(&cluster, "gateway-down", |_| true);
     assert_refused(cli(&cluster, "status"), "gateway dmz-1: no connection from n1");
     gateway.serve(&cluster, "dmz-1");
@@ -580,7 +580,7 @@ fn token_works_once_and_revocation_cuts_off_at_once() {
 
     let before = cluster.api(0).get("/api/v1/gateways").json()["revision"].clone();
     assert_cut_off("gateway delete dmz-1 --yes --wait");
-    cli(&cluster, &format!("rollback {before} --yes")).assert_ok();
+    cli(&cluster, &format!("history rollback {before} --yes")).assert_ok();
     cli(&cluster, "gateway enable dmz-1 --wait").assert_ok();
     await_output(&cluster, "status", "has no valid token");
 }

@@ -54,7 +54,7 @@ fn root_leaves_files_to_the_owner_of_the_data_directory() {
     let ip = crate::support::address::allocate_cluster()[0];
     for line in [
         format!("init --name n1 --peer {ip}:7400"),
-        "recover --yes".to_owned(),
+        "node recover --yes".to_owned(),
         format!("node-key seal --new-file {passphrase}"),
     ] {
         let mut command = argosy();

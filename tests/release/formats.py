@@ -198,7 +198,7 @@ def check(record):
     (FILES / "alice").mkdir(parents=True)
     shutil.copy(record / "encrypted.pdf", FILES / "alice/sample.pdf")
     assert "findings: 0" in run(BINARY, "audit", "verify", WORK / "journal", DATA)
-    argosy(f"decrypt {backup} --from {FILES}/alice --to {WORK}/plain", input=PASSPHRASE)
+    argosy(f"storage decrypt {backup} --from {FILES}/alice --to {WORK}/plain", input=PASSPHRASE)
     assert (WORK / "plain/sample.pdf").read_text() == CONTENT
     with serving():
         check_node(DATA, expected)

@@ -347,7 +347,7 @@ fn scanners_scripts_and_transfers_put_no_content_on_a_disk() {
     cli(
         &cluster,
         &format!(
-            "decrypt @backup --backup-passphrase-file - --from {}/offsite/order --to @out",
+            "storage decrypt @backup --backup-passphrase-file - --from {}/offsite/order --to @out",
             server.home().display()
         ),
     )
@@ -414,7 +414,7 @@ fn earlier_backups_are_retained_and_serve_no_ciphertext() {
 
     let (restored, warnings) = restore(&first);
     assert!(warnings.contains("The node starts drained"), "{warnings}");
-    assert_refused(cli(&restored, "health"), "drained");
+    assert_refused(cli(&restored, "node health"), "drained");
 }
 
 #[test]
@@ -452,7 +452,7 @@ fn keys_outlast_accidents_and_recover_files() {
     assert_refused(
         cli(
             &cluster,
-            "decrypt @first --backup-passphrase-file - --from @vault --to @out",
+            "storage decrypt @first --backup-passphrase-file - --from @vault --to @out",
         ),
         "home/new: the file needs storage key",
     );
@@ -499,7 +499,7 @@ fn keys_outlast_accidents_and_recover_files() {
             .unwrap()
             .contains("PRIVATE KEY")
     );
-    cli(&cluster, &format!("rollback {before} --with-credentials --yes")).assert_ok();
+    cli(&cluster, &format!("history rollback {before} --with-credentials --yes")).assert_ok();
     assert_refused(cli(&cluster, "apply -f @export --passphrase-file @wrong"), "incorrect");
     cli(&cluster, "apply -f @export --passphrase-file - --wait").assert_ok();
     assert!(site.read(0, "old").assert_ok().stdout == content);
@@ -938,7 +938,7 @@ fn vault_wraps_keys_and_is_needed_only_at_a_start() {
     site.write(Client::Sftp, 0, "during", MARKER).assert_ok();
     assert_eq!(site.read(0, "before").stdout, MARKER);
     cli(&cluster, "storage rotate-key files").assert_failed();
-    let decrypt = "decrypt @backup --backup-passphrase-file - --from @files";
+    let decrypt = "storage decrypt @backup --backup-passphrase-file - --from @files";
     assert_refused(cli(&cluster, decrypt), "Verified 0 of 2");
     cluster.nodes[0].stop();
     cluster.nodes[0].start();

@@ -4,9 +4,9 @@ use std::fs;
 
 use serde_json::{Value, json};
 
-use super::{Fixture, await_file, await_names, names, put_object};
+use super::{Fixture, TIMEOUT, await_file, await_names, names, put_object};
 use crate::support::account::random_bytes;
-use crate::support::{Cluster, Login, concurrent_guard, shared_cluster};
+use crate::support::{Cluster, Login, concurrent_guard, eventually, shared_cluster};
 
 const DISPATCHER: &str = r#"objects:
 - kind: transfer
@@ -61,11 +61,11 @@ fn dispatcher_moves_the_uploads_of_every_node() {
         list.contains("dispatch-pdfs") && list.contains("files:/outbox"),
         "{list}"
     );
-    let history = fixture.cli(0, "history /inbox/a.pdf").assert_ok().stdout;
-    assert!(
-        history.contains("/outbox/a.pdf") && !history.contains("b.pdf"),
-        "{history}"
-    );
+    eventually("the delivery is listed", TIMEOUT, || {
+        let list = fixture.cli(0, "file list --name a.pdf").assert_ok().stdout;
+        assert!(!list.contains("b.pdf"), "{list}");
+        list.contains("/outbox/a.pdf").then_some(()).ok_or(list)
+    });
 }
 
 #[test]

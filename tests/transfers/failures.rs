@@ -48,15 +48,25 @@ fn failed_files_can_be_listed_retried_and_skipped() {
     let run = fixture.cli(0, "run --wait");
     assert_eq!(run.status.code(), Some(6), "{}", run.combined());
     assert!(fixture.cli(0, "run --dry-run").stdout.contains("holds 2 files"));
-    let list: Value = serde_json::from_str(&fixture.cli(0, "file list -o json").assert_ok().stdout).unwrap();
-    assert_eq!(list["files"].as_array().unwrap().len(), 2, "{list}");
-    assert!(list["files"][0]["error"].as_str().unwrap().contains("exists"), "{list}");
+    let status = fixture.await_status(0, |status| status["failed_files"][1].is_object());
+    assert!(
+        status["failed_files"][0]["error"].as_str().unwrap().contains("exists"),
+        "{status}"
+    );
+    let skipped = eventually("the failure is listed", TIMEOUT, || {
+        let output = fixture.cli(0, "file list --state failed --name skipped -o json");
+        let list: Value = serde_json::from_str(&output.assert_ok().stdout).unwrap();
+        list["files"][0]["id"]
+            .as_str()
+            .map(str::to_owned)
+            .ok_or(list.to_string())
+    });
 
     for name in ["retried", "skipped"] {
         fs::remove_file(out.join(name)).unwrap();
     }
     fixture.cli(0, &format!("file retry {inbox}/unknown")).assert_failed();
-    fixture.cli(0, &format!("file skip {inbox}/skipped")).assert_ok();
+    fixture.cli(0, &format!("file skip {skipped}")).assert_ok();
     fixture.cli(0, "file retry --all").assert_ok();
     await_file(&out.join("retried"), b"1");
     fixture.cli(0, "run --wait").assert_ok();

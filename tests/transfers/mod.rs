@@ -72,8 +72,12 @@ impl<'a> Fixture<'a> {
     /// Runs `argosy transfer VERB NAME ARGUMENTS...` on `node`, where `line` is the verb and the arguments.
     fn cli(&self, node: usize, line: &str) -> CommandOutput {
         let mut words: Vec<_> = line.split_whitespace().collect();
-        words.insert(if words[0] == "file" { 2 } else { 1 }, &self.name);
-        words.insert(0, "transfer");
+        if words[0] == "file" {
+            words.extend(["--transfer", self.name.as_str()]);
+        } else {
+            words.insert(1, &self.name);
+            words.insert(0, "transfer");
+        }
         self.cluster.cli(node, &words, b"")
     }
 

@@ -113,7 +113,7 @@ def started(params):
 def recovered(params):
     node.run(["systemctl", "stop", node.UNIT])
     try:
-        report = node.offline("recover", "--yes").stdout
+        report = node.offline("node", "recover", "--yes").stdout
     finally:
         # If the recovery was refused, the node serves clients again as before.
         node.start(params["unit_overrides"])

@@ -4,40 +4,34 @@ use std::net::IpAddr;
 
 use argosy_api::accounts::{AccessQuery, CheckAccess, Restriction, ServiceAccess};
 use argosy_model::ids::Name;
-use clap::Subcommand;
+use clap::Args;
 
 use crate::error::CliError;
 use crate::output::one_line;
 use crate::{Context, Run, parse};
 
-/// Subcommands of `argosy access`.
-#[derive(Debug, Subcommand)]
-pub enum AccessCommand {
-    /// Check what an account may do, and show the rule that decides
-    ///
-    /// No credential is verified and no file is touched. Exits with 0 if some service allows it, and with 1 otherwise.
-    /// For the reason of a past failure, run `argosy events search --account NAME --type login-failed`.
-    Check {
-        /// The name of a local account
-        account: Name,
-        /// The path as the account sees it. Omit it to check only the login
-        #[arg(long)]
-        path: Option<String>,
-        /// The operation, such as read, write or delete [default: list]
-        #[arg(long, requires = "path", value_parser = parse::operation)]
-        operation: Option<String>,
-        /// The client's address [default: any that is allowed]
-        #[arg(long, value_name = "IP")]
-        address: Option<IpAddr>,
-        /// The service [default: every enabled one]
-        #[arg(long)]
-        service: Option<Name>,
-    },
+/// Arguments of `argosy account check-access`.
+#[derive(Debug, Args)]
+pub struct CheckAccessArgs {
+    /// The name of a local account
+    account: Name,
+    /// The path as the account sees it. Omit it to check only the login
+    #[arg(long)]
+    path: Option<String>,
+    /// The operation, such as read, write or delete [default: list]
+    #[arg(long, requires = "path", value_parser = parse::operation)]
+    operation: Option<String>,
+    /// The client's address [default: any that is allowed]
+    #[arg(long, value_name = "IP")]
+    address: Option<IpAddr>,
+    /// The service [default: every enabled one]
+    #[arg(long)]
+    service: Option<Name>,
 }
 
-impl Run for AccessCommand {
+impl Run for CheckAccessArgs {
     async fn run(self, context: &Context) -> Result<(), CliError> {
-        let Self::Check {
+        let Self {
             account,
             path,
             operation,

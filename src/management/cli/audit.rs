@@ -1,4 +1,4 @@
-//! `argosy audit ...`: shows the replication of the audit log, verifies it and exports it.
+//! `argosy events status`, `verify` and `export`, which work on the journals of the audit log.
 
 use std::path::{Path, PathBuf};
 
@@ -17,10 +17,10 @@ use crate::error::{CliError, Exit};
 use crate::output::{self, ColumnOf, Format};
 use crate::sys;
 
-/// Subcommands of `argosy audit`.
+/// The subcommands of `argosy events` that work on journals.
 #[derive(Debug, Subcommand)]
 pub enum AuditCommand {
-    /// Show which part of each journal every node has
+    /// Show which part of each journal of the audit log every node has
     Status,
     /// Check that no event was changed, removed, reordered or cut off
     ///

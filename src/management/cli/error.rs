@@ -3,6 +3,8 @@
 use std::error::Error;
 use std::fmt::{self, Display};
 
+use crate::resource::command_of;
+
 use argosy_api::options::UnreachableNode;
 use argosy_api::problem::split_hint;
 use argosy_api::status::GetReadiness;
@@ -153,19 +155,28 @@ impl CliError {
         let related = [&members.used_by, &members.refers_to, &members.object];
         let related = related.into_iter().flatten().next().map(|key| (key.kind, &key.name));
         let hint = match (problem.code, related) {
-            (ProblemCode::NotFound, Some((kind, _))) => format!("run `argosy {kind} list` to see the existing names"),
+            (ProblemCode::NotFound, Some((kind, name))) => {
+                format!("run `argosy {} list` to see the existing names", command_of(kind, name))
+            }
             (ProblemCode::PreconditionFailed, Some((kind, name))) if members.exists == Some(true) => {
                 message = format!("{kind} `{name}` already exists");
-                format!("choose another name, or change it with `argosy {kind} set {name}`")
+                format!(
+                    "choose another name, or change it with `argosy {} set {name}`",
+                    command_of(kind, name)
+                )
             }
             (ProblemCode::InUse, Some((Kind::Settings, _))) => {
                 "remove the reference first; `argosy settings show` shows it".to_owned()
             }
             (ProblemCode::InUse, Some((kind, name))) => {
-                format!("remove the reference first; `argosy {kind} show {name}` shows it")
+                format!(
+                    "remove the reference first; `argosy {} show {name}` shows it",
+                    command_of(kind, name)
+                )
             }
             (ProblemCode::MissingReference, Some((kind, name))) => {
-                format!("create it with `argosy {kind} create {name}`, or choose one from `argosy {kind} list`")
+                let command = command_of(kind, name);
+                format!("create it with `argosy {command} create {name}`, or choose one from `argosy {command} list`")
             }
             (ProblemCode::Unauthorized, _) => {
                 message = "the API token was rejected".to_owned();

@@ -18,19 +18,18 @@ pub mod backup;
 mod catalog;
 pub mod client;
 mod cluster;
-mod completion;
 pub mod confirm;
 mod console;
 pub mod error;
 mod event_log;
 mod events;
 mod file;
+mod generate;
 mod health;
 pub mod help;
 pub mod input;
 mod kinds;
 pub mod limits;
-mod openapi;
 pub mod output;
 pub mod parse;
 mod report;
@@ -39,6 +38,7 @@ mod resource;
 pub mod standalone;
 mod status;
 pub mod sys;
+mod tree;
 
 use std::error::Error;
 use std::ffi::OsString;
@@ -50,13 +50,13 @@ use clap::{CommandFactory, Parser, Subcommand};
 use futures_util::FutureExt;
 use serde_json::{Value, json};
 
-use self::catalog::{apply, export, get, history, rollback};
+use self::catalog::{apply, export, history};
 use self::client::target::GlobalArgs;
 use self::client::{Client, Reply, login, profile};
-use self::cluster::{job, node, quota, session, share};
+use self::cluster::{node, session};
 use self::error::{CliError, EXIT_CODES};
-pub use self::kinds::gateway::{LocalGatewayCommand, TokenArgs};
 use self::output::Format;
+pub use self::tree::AnyCommand;
 
 /// The data directory used when neither `--data` nor `ARGOSY_DATA` is set.
 pub const DEFAULT_DATA_DIR: &str = "/var/lib/argosy";
@@ -94,7 +94,7 @@ pub struct Cli<C: Subcommand> {
     pub global: GlobalArgs,
     /// The command.
     #[command(subcommand)]
-    pub command: C,
+    pub command: AnyCommand<C>,
 }
 
 /// What the commands need to know about the program that includes them.
@@ -103,88 +103,48 @@ pub struct Program {
     pub command: fn() -> clap::Command,
     /// Returns the `host:port` of the admin port of the node in a data directory.
     pub admin_authority: fn(&Path) -> Result<String, CliError>,
-    /// Runs a command on a gateway's machine.
-    pub run_gateway: fn(&GlobalArgs, LocalGatewayCommand) -> Result<(), CliError>,
 }
 
 /// The commands that need no server code.
 #[derive(Debug, Subcommand)]
-#[allow(missing_docs, reason = "a flattened variant has no help text")]
 pub enum Command {
-    /// Verify and export the audit log, and show its replication
-    #[command(subcommand)]
-    Audit(audit::AuditCommand),
     /// Show the cluster's quorum, leader and nodes
     Status,
-    /// Check that a node is ready for clients
-    ///
-    /// Exits with 0 if it is ready, and with 1 otherwise. Unlike `status`, this does not depend on the other nodes.
-    Health,
-    #[command(flatten)]
+    /// A command of a resource kind, which [`AnyCommand`] adds to the tree and parses.
+    #[command(skip)]
     Resource(resource::ResourceCommand),
     /// List and close sessions
     #[command(subcommand)]
     Session(session::SessionCommand),
-    /// Search and follow the events of all nodes
+    /// Search, follow, verify and export the audit log
     #[command(subcommand)]
     Events(Box<events::EventsCommand>),
-    /// Forward events to the Windows Event Log (Windows only)
-    #[command(subcommand)]
-    EventLog(Box<event_log::EventLogCommand>),
-    /// Follow files from arrival to delivery, and send them again
+    /// Follow files from arrival to delivery, and handle failed and expected files
     #[command(subcommand)]
     File(file::FileCommand),
-    /// Print a report on volume, deadlines, accounts, access, credentials or changes
-    Report(report::ReportArgs),
-    /// Manage cluster nodes
+    /// Print and schedule reports
+    #[command(subcommand)]
+    Report(report::ReportCommand),
+    /// Manage the nodes of the cluster, their keys and their jobs
     #[command(subcommand)]
     Node(node::NodeCommand),
-    /// List, pause and resume background jobs, such as scheduled backups
-    #[command(subcommand)]
-    Job(job::JobCommand),
-    /// Show the usage of quotas, and rescan their folders
-    #[command(subcommand)]
-    Quota(quota::QuotaCommand),
-    /// List and revoke the share links of accounts
-    #[command(subcommand)]
-    Share(share::ShareCommand),
-    /// Check what an account may do, and why
-    #[command(subcommand)]
-    Access(access::AccessCommand),
-    /// Show and rotate the cluster CA
-    #[command(subcommand)]
-    ClusterCa(cluster::ca::ClusterCaCommand),
     /// Create or update objects atomically from a JSON or YAML file
     Apply(apply::ApplyArgs),
-    /// Print objects in the format that `argosy apply` accepts
-    ///
-    /// A copy of an account includes the public keys but not the password. Remove `tokens` from it, because a token
-    /// belongs to one account. To rename an account, keep `folder` unchanged, apply the copy and delete the old
-    /// account. Its files are not deleted.
-    Get(get::GetArgs),
-    /// Export the configuration as a file for `argosy apply`
+    /// Export the configuration, or a part of it, as a file for `argosy apply`
     ///
     /// Without --with-credentials, the importing cluster generates its own host keys, so host certificates are omitted
     /// too and must be signed again. Omitted data is listed on standard error.
     ///
     /// An export omits the history and the private keys of certificates. Use `argosy backup create` for a complete copy.
+    ///
+    /// To rename an account, export it, change `name` but not `folder`, apply the file and delete the old account. Its
+    /// files are not deleted.
     Export(export::ExportArgs),
-    /// Show the history of changes
+    /// Show the history of changes, compare revisions and roll back
     History(history::HistoryArgs),
-    /// Compare an object at two revisions, or at one revision and now
-    Diff(history::DiffArgs),
-    /// Restore objects to their state at a revision, as a new change
-    ///
-    /// The changes made by the given revision are preserved. To undo revision 120, roll back to 119.
-    ///
-    /// Passwords, keys, tokens, bans, `enabled` flags and the CAs that a service trusts are only rolled back with
-    /// --with-credentials.
-    Rollback(rollback::RollbackArgs),
     /// Review, approve and reject the changes that need a second administrator
     #[command(subcommand)]
     ChangeRequest(approval::ChangeRequestCommand),
-    /// Print the OpenAPI description of the admin API
-    Openapi,
     /// Manage connection profiles for remote clusters
     #[command(subcommand)]
     Profile(profile::ProfileCommand),
@@ -201,10 +161,9 @@ pub enum Command {
     ///
     /// The link works on any node, and gives the browser the rights with which this command runs.
     Console,
-    /// Generate shell completions
-    Completion(completion::CompletionArgs),
-    /// Generate man pages
-    Man(help::ManArgs),
+    /// Generate shell completions, man pages or the OpenAPI description
+    #[command(subcommand)]
+    Generate(generate::GenerateCommand),
     /// Print the version of this program
     Version,
 }
@@ -217,6 +176,14 @@ struct Context {
 }
 
 impl Context {
+    /// Prepares a client for the node or the cluster that the global options select.
+    fn new(global: &GlobalArgs) -> Result<Self, CliError> {
+        Ok(Self {
+            client: global.client()?,
+            format: global.output,
+        })
+    }
+
     /// Performs an operation.
     fn call<O: Operation>(&self, operation: O) -> impl Future<Output = Result<Reply<O::Response>, CliError>> {
         self.client.call(operation)
@@ -250,6 +217,10 @@ pub fn execute<C: Subcommand>(
             return 2;
         }
         Err(error) => {
+            if let Some(misplaced) = help::misplaced_command(Cli::<C>::command(), arguments, &error) {
+                eprintln!("{}", error::format_chain(&misplaced));
+                return misplaced.exit as u8;
+            }
             if cfg!(test) {
                 // The test harness captures only the output of the print macros.
                 eprint!("{error}");
@@ -283,11 +254,9 @@ impl Command {
 
     fn dispatch(self, global: &GlobalArgs, program: &Program) -> Result<(), CliError> {
         let format = global.output;
-        let context = || global.client().map(|client| Context { client, format });
+        let context = || Context::new(global);
         match self {
-            Self::Audit(command) => block_on(audit::run(global, &command)),
-            Self::Completion(args) => completion::run((program.command)(), &args),
-            Self::Man(args) => help::write_man_pages((program.command)(), &args, format),
+            Self::Generate(command) => command.run(global, program),
             Self::Version => {
                 let version = env!("CARGO_PKG_VERSION");
                 output::print_message(format, &format!("argosy {version}"), &json!({ "version": version }))
@@ -298,30 +267,16 @@ impl Command {
             Self::Status => block_on(status::run(&context()?)),
             Self::Whoami => block_on(login::whoami(&context()?)),
             Self::Console => block_on(console::run(&context()?, program)),
-            Self::Health => block_on(health::run(&context()?)),
-            Self::Openapi => block_on(openapi::run(&context()?)),
-            Self::Resource(command) => match command.for_local_gateway() {
-                Some(local) => (program.run_gateway)(global, local),
-                None => block_on(command.run(&context()?)),
-            },
+            Self::Resource(command) => block_on(command.run(&context()?)),
             Self::Session(command) => block_on(command.run(&context()?)),
-            Self::Events(command) => block_on(command.run(&context()?)),
-            Self::EventLog(command) => command.run(global),
+            Self::Events(command) => command.run(global),
             Self::File(command) => block_on(command.run(&context()?)),
             Self::Report(command) => block_on(command.run(&context()?)),
             Self::Node(command) => block_on(command.run(&context()?)),
-            Self::Access(command) => block_on(command.run(&context()?)),
-            Self::Quota(command) => block_on(command.run(&context()?)),
-            Self::Share(command) => block_on(command.run(&context()?)),
-            Self::Job(command) => block_on(command.run(&context()?)),
-            Self::ClusterCa(command) => block_on(command.run(&context()?)),
             Self::Apply(command) => block_on(command.run(&context()?)),
             Self::Export(command) => block_on(command.run(&context()?)),
             Self::History(command) => block_on(command.run(&context()?)),
-            Self::Diff(command) => block_on(command.run(&context()?)),
-            Self::Rollback(command) => block_on(command.run(&context()?)),
             Self::ChangeRequest(command) => block_on(command.run(&context()?)),
-            Self::Get(command) => block_on(command.run(&context()?)),
         }
     }
 }

@@ -1,30 +1,43 @@
-//! `argosy report NAME`.
+//! `argosy report ...`: prints reports.
 
 use argosy_api::files::AccountFilter;
 use argosy_api::reports::{AtRevision, GetReport, Report, ReportName};
-use clap::Args;
+use clap::{Args, Subcommand};
 use serde_json::Value;
 
 use crate::error::CliError;
 use crate::file::PeriodArgs;
 use crate::output::{self, Format, one_line};
-use crate::{Context, Run, parse};
+use crate::{Context, Run};
 
-const NAMES: &[&str] = &[
-    "volume",
-    "deadlines",
-    "dormant-accounts",
-    "access",
-    "credentials",
-    "changes",
-];
+/// The subcommands of `argosy report` that print a report.
+#[derive(Debug, Subcommand)]
+pub enum ReportCommand {
+    /// Show the volume and the failures of each partner
+    ///
+    /// The default period is 30 days.
+    Volume(ReportArgs),
+    /// Show how many expected files came in time
+    ///
+    /// The default period is 30 days.
+    Deadlines(ReportArgs),
+    /// List the accounts that have not been used
+    ///
+    /// The default period is 90 days.
+    DormantAccounts(ReportArgs),
+    /// Show who can reach which folder
+    Access(ReportArgs),
+    /// List all keys, certificates and tokens
+    Credentials(ReportArgs),
+    /// Show the changes of each administrator
+    ///
+    /// The default period is 30 days.
+    Changes(ReportArgs),
+}
 
-/// Arguments of `argosy report`.
+/// Arguments of every report.
 #[derive(Debug, Args)]
 pub struct ReportArgs {
-    /// The report; the default period is 30 days, or 90 for dormant-accounts
-    #[arg(value_parser = parse::one_of::<ReportName>(NAMES))]
-    name: ReportName,
     #[command(flatten)]
     period: PeriodArgs,
     /// For access and credentials: an earlier revision, as shown by `argosy history`
@@ -41,11 +54,25 @@ pub struct ReportArgs {
     html: bool,
 }
 
-impl Run for ReportArgs {
+impl Run for ReportCommand {
     async fn run(self, context: &Context) -> Result<(), CliError> {
+        let (name, args) = match self {
+            Self::Volume(args) => (ReportName::Volume, args),
+            Self::Deadlines(args) => (ReportName::Deadlines, args),
+            Self::DormantAccounts(args) => (ReportName::DormantAccounts, args),
+            Self::Access(args) => (ReportName::Access, args),
+            Self::Credentials(args) => (ReportName::Credentials, args),
+            Self::Changes(args) => (ReportName::Changes, args),
+        };
+        args.print(context, name).await
+    }
+}
+
+impl ReportArgs {
+    async fn print(self, context: &Context, name: ReportName) -> Result<(), CliError> {
         let report = context
             .call(GetReport {
-                report: self.name,
+                report: name,
                 period: self.period.into(),
                 filter: AccountFilter { account: self.account },
                 at: AtRevision {
@@ -73,7 +100,7 @@ impl Run for ReportArgs {
                     Value::from_iter(report.columns.iter().map(|column| (column, Report::cell(row, column))))
                 }));
                 let statements = String::from_iter(report.statements().iter().map(|line| one_line(line) + "\n"));
-                output::emit(&format!("{}\n{statements}\n", self.name.title()))?;
+                output::emit(&format!("{}\n{statements}\n", name.title()))?;
                 output::print_rows(Format::Table, &columns, &rows, &Value::Null)
             }
             format => output::print_value(format, &report.json),

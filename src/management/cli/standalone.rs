@@ -9,7 +9,7 @@ use serde_json::json;
 
 use crate::backup::CreateArgs;
 use crate::error::CliError;
-use crate::{Program, output};
+use crate::{AnyCommand, Program, output};
 
 type Cli = crate::Cli<Command>;
 
@@ -19,22 +19,52 @@ const STACK_BYTES: usize = 8 << 20;
 const PROGRAM: Program = Program {
     command: Cli::command,
     admin_authority: |_| Err(needs_linux()),
-    run_gateway: |_, _| Err(needs_linux()),
 };
 
+/// The commands that differ from those of the build for Linux.
 #[derive(Debug, Subcommand)]
-enum Command {
-    /// Create backups
+pub(crate) enum Command {
+    /// Create and schedule backups
     #[command(subcommand)]
     Backup(BackupCommand),
-    #[command(hide = true, aliases = ["decrypt", "demo", "import", "join", "node-key", "recover", "serve"])]
+    #[command(hide = true, aliases = ["demo", "import", "join", "serve"])]
     Init(Ignored),
-    #[command(flatten)]
-    Remote(crate::Command),
+    #[command(subcommand)]
+    Gateway(GatewayCommand),
+    #[command(subcommand)]
+    Node(NodeCommand),
+    #[command(subcommand)]
+    Storage(StorageCommand),
 }
 
 #[derive(Debug, Subcommand)]
-enum BackupCommand {
+pub(crate) enum GatewayCommand {
+    #[command(hide = true, alias = "enroll")]
+    Serve(Ignored),
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum NodeCommand {
+    #[command(hide = true)]
+    Recover(Ignored),
+    #[command(subcommand)]
+    Key(NodeKeyCommand),
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum NodeKeyCommand {
+    #[command(hide = true, alias = "unseal")]
+    Seal(Ignored),
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum StorageCommand {
+    #[command(hide = true)]
+    Decrypt(Ignored),
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum BackupCommand {
     /// Write an encrypted backup of the cluster to a file (owners only)
     ///
     /// The backup contains the configuration, its history, all private keys and the cluster CA, but no uploaded files.
@@ -45,7 +75,8 @@ enum BackupCommand {
 
 /// This command exists only in the build for Linux
 #[derive(Debug, Args)]
-struct Ignored {
+pub(crate) struct Ignored {
+    /// Any arguments
     #[arg(hide = true, trailing_var_arg = true, allow_hyphen_values = true)]
     _arguments: Vec<OsString>,
 }
@@ -65,7 +96,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
 
 fn dispatch(Cli { global, command }: Cli) -> Result<(), Box<dyn Error>> {
     match command {
-        Command::Backup(BackupCommand::Create(args)) => {
+        AnyCommand::Local(Command::Backup(BackupCommand::Create(args))) => {
             let client = global.client()?;
             args.download(&client, &args.backup.passphrase_text(true)?)?.commit()?;
             let file = args.backup.file.display();
@@ -76,8 +107,8 @@ fn dispatch(Cli { global, command }: Cli) -> Result<(), Box<dyn Error>> {
                 &json!({ "file": file.to_string() }),
             )?)
         }
-        Command::Init(_) | Command::Backup(BackupCommand::Verify(_)) => Err(needs_linux().into()),
-        Command::Remote(command) => Ok(command.run(&global, &PROGRAM)?),
+        AnyCommand::Local(_) => Err(needs_linux().into()),
+        AnyCommand::Remote(command) => Ok(command.run(&global, &PROGRAM)?),
     }
 }
 
@@ -96,6 +127,9 @@ mod tests {
             "import csv a.csv",
             "backup restore f",
             "gateway serve",
+            "node recover",
+            "node key unseal --unlock-stdin",
+            "storage decrypt f --from a --to b",
         ] {
             let cli = Cli::try_parse_from(["argosy"].into_iter().chain(line.split(' '))).unwrap();
             assert_eq!(

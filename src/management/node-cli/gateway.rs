@@ -6,10 +6,11 @@ use std::path::{Path, PathBuf};
 
 use argosy_cli::client::target::GlobalArgs;
 use argosy_cli::error::CliError;
-use argosy_cli::{LocalGatewayCommand, TokenArgs, input, output, sys};
+use argosy_cli::{input, output, sys};
 use argosy_crypto::gateway::Token;
 use argosy_gateway::{Identity, Server};
 use argosy_server::config::LogFormat;
+use clap::{Args, Subcommand};
 use sd_notify::NotifyState;
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
@@ -21,15 +22,44 @@ const DEFAULT_DATA_DIR: &str = "/var/lib/argosy-gateway";
 /// The file in a gateway's data directory.
 pub const IDENTITY_FILE: &str = "gateway.json";
 
+/// The subcommands that run on the gateway's machine. Its data directory is /var/lib/argosy-gateway by default.
+#[derive(Debug, Subcommand)]
+pub enum GatewayCommand {
+    /// Run the gateway on this machine
+    ///
+    /// The first start needs the token from `argosy gateway create`. The gateway keeps only its own key, in
+    /// /var/lib/argosy-gateway unless --data is given, and gets its ports from the nodes.
+    Serve {
+        /// Address to listen on for the nodes. It also serves /health/ready and /metrics over plain HTTP
+        #[arg(long, value_name = "ADDRESS:PORT", default_value = "0.0.0.0:7500")]
+        listen: SocketAddr,
+        /// The token, at the first start.
+        #[command(flatten)]
+        token: TokenArgs,
+    },
+    /// Prepare this machine with a token, so that `argosy gateway serve` needs none
+    ///
+    /// The key is stored in /var/lib/argosy-gateway unless --data is given. The nodes accept it when they next connect.
+    Enroll(TokenArgs),
+}
+
+/// Where a gateway's token comes from.
+#[derive(Debug, Args)]
+pub struct TokenArgs {
+    /// Read the gateway's token from the first line of standard input instead of --token-file
+    #[arg(long, conflicts_with = "token_file")]
+    token_stdin: bool,
+}
+
 /// Runs the command.
-pub fn run(global: &GlobalArgs, command: LocalGatewayCommand) -> Result<(), CliError> {
+pub fn run(global: &GlobalArgs, command: GatewayCommand) -> Result<(), CliError> {
     let data = global.data.clone().unwrap_or_else(|| PathBuf::from(DEFAULT_DATA_DIR));
     match command {
-        LocalGatewayCommand::Serve { listen, token } => {
+        GatewayCommand::Serve { listen, token } => {
             let (identity, _) = load_or_create(&data, read_token(global, &token)?)?;
             serve(identity, listen)
         }
-        LocalGatewayCommand::Enroll(token) => {
+        GatewayCommand::Enroll(token) => {
             let token = read_token(global, &token)?.ok_or_else(|| missing_token("a token is required".to_owned()))?;
             let (_, changed) = load_or_create(&data, Some(token))?;
             let state = if changed {

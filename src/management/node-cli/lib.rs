@@ -25,7 +25,7 @@ use std::process::ExitCode;
 
 use argosy_automation::script::sandbox;
 use argosy_cli::error::CliError;
-use argosy_cli::{Program, input};
+use argosy_cli::{AnyCommand, Program, input};
 use argosy_server::config::NodeConfig;
 use clap::{CommandFactory, Subcommand};
 
@@ -34,7 +34,6 @@ type Cli = argosy_cli::Cli<Command>;
 const PROGRAM: Program = Program {
     command: Cli::command,
     admin_authority: |data| load_config(data).map(|config| admin_authority(&config)),
-    run_gateway: gateway::run,
 };
 
 #[derive(Debug, Subcommand)]
@@ -49,24 +48,9 @@ enum Command {
     /// ARGOSY_PEER_ADDRESS. With `auto`, it forms a cluster with ARGOSY_BOOTSTRAP_PEERS or joins theirs, using the secret in
     /// ARGOSY_BOOTSTRAP_SECRET_FILE. `init` creates a cluster; `join` and `join-learner` use ARGOSY_JOIN_TOKEN_FILE.
     Serve(unlock::UnlockArgs),
-    /// Manage the passphrase of this node's key file
-    ///
-    /// The node must be stopped.
-    #[command(subcommand)]
-    NodeKey(node_key::NodeKeyCommand),
-    /// Create, verify and restore backups
+    /// Create, schedule, verify and restore backups
     #[command(subcommand)]
     Backup(backup::BackupCommand),
-    /// Turn this node into a one-node cluster after a permanent loss of quorum
-    ///
-    /// The node must be stopped, and all other nodes must be powered down. It keeps its identity, its keys and every
-    /// change that it has received, and rejects the old members from then on. Jobs are paused until `argosy job resume`.
-    Recover(recover::RecoverArgs),
-    /// Recover files from a copy of an encrypted storage, without a cluster
-    ///
-    /// The keys come from a backup. Each file is verified before it gets its name, and no existing file is replaced. Files
-    /// that cannot be recovered are listed, and make the command fail at its end.
-    Decrypt(decrypt::DecryptArgs),
     /// Run a three-node demo cluster on this machine
     Demo(demo::DemoArgs),
     /// Convert accounts from another server or a CSV file for `argosy apply`
@@ -75,8 +59,33 @@ enum Command {
     /// account gets less access or is imported disabled.
     #[command(subcommand)]
     Import(import::ImportCommand),
-    #[command(flatten)]
-    Remote(argosy_cli::Command),
+    // These are merged into the groups of `argosy_cli`, which have the help texts.
+    #[command(subcommand)]
+    Gateway(gateway::GatewayCommand),
+    #[command(subcommand)]
+    Node(NodeCommand),
+    #[command(subcommand)]
+    Storage(StorageCommand),
+}
+
+#[derive(Debug, Subcommand)]
+enum NodeCommand {
+    #[command(subcommand)]
+    Key(node_key::NodeKeyCommand),
+    /// Turn this node into a one-node cluster after a permanent loss of quorum
+    ///
+    /// The node must be stopped, and all other nodes must be powered down. It keeps its identity, its keys and every
+    /// change that it has received, and rejects the old members from then on. Jobs are paused until `argosy node job resume`.
+    Recover(recover::RecoverArgs),
+}
+
+#[derive(Debug, Subcommand)]
+enum StorageCommand {
+    /// Recover files from a copy of an encrypted storage, without a cluster
+    ///
+    /// The keys come from a backup. Each file is verified before it gets its name, and no existing file is replaced. Files
+    /// that cannot be recovered are listed, and make the command fail at its end.
+    Decrypt(decrypt::DecryptArgs),
 }
 
 /// Parses the arguments, runs the command, prints any error and returns the exit code.
@@ -93,6 +102,10 @@ fn execute(arguments: Vec<OsString>) -> u8 {
 }
 
 fn dispatch(Cli { global, command }: Cli) -> Result<(), Box<dyn Error>> {
+    let command = match command {
+        AnyCommand::Local(command) => command,
+        AnyCommand::Remote(command) => return Ok(command.run(&global, &PROGRAM)?),
+    };
     let data_dir = global.data_dir();
     let format = global.output;
     match command {
@@ -102,13 +115,13 @@ fn dispatch(Cli { global, command }: Cli) -> Result<(), Box<dyn Error>> {
             join::run(&data_dir, &args, &token, args.node.unlock.initial_passphrase()?, format)?;
         }
         Command::Serve(unlock) => serve::run(&data_dir, &unlock)?,
-        Command::NodeKey(command) => node_key::run(&data_dir, &command, format)?,
+        Command::Node(NodeCommand::Key(command)) => node_key::run(&data_dir, &command, format)?,
         Command::Backup(command) => backup::run(&global, &command)?,
-        Command::Recover(args) => recover::recover(&data_dir, &args, format)?,
-        Command::Decrypt(args) => decrypt::run(&args, format)?,
+        Command::Node(NodeCommand::Recover(args)) => recover::recover(&data_dir, &args, format)?,
+        Command::Storage(StorageCommand::Decrypt(args)) => decrypt::run(&args, format)?,
         Command::Import(command) => import::run(&command, format)?,
         Command::Demo(args) => demo::run(&args)?,
-        Command::Remote(command) => command.run(&global, &PROGRAM)?,
+        Command::Gateway(command) => gateway::run(&global, command)?,
     }
     Ok(())
 }

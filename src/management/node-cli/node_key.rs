@@ -17,6 +17,8 @@ use super::unlock::{self, UnlockArgs};
 #[derive(Debug, Subcommand)]
 pub enum NodeKeyCommand {
     /// Seal the key file with a new passphrase, which `argosy serve` then requires
+    ///
+    /// Run this on the node, while it is stopped.
     #[command(after_help = "\
 Prompts for the new passphrase unless --new-file or --new-stdin is given. If the key file is already sealed, the
 current passphrase is read from the same sources as in `argosy serve`.
@@ -30,7 +32,7 @@ Earlier copies of the key file, in backups or in free disk blocks, are not seale
     Seal(SealArgs),
     /// Remove the passphrase from the key file
     ///
-    /// The key is then stored unencrypted, in a file that only its owner can read.
+    /// Run this on the node, while it is stopped. The key is then stored unencrypted, in a file that only its owner can read.
     Unseal(UnlockArgs),
 }
 
@@ -66,8 +68,8 @@ pub fn run(data: &Path, command: &NodeKeyCommand, format: Format) -> Result<(), 
     let name = &config.name;
     let message = match new_passphrase {
         Some(_) => format!(
-            "Sealed the key of node `{name}`. The passphrase is now required at every start; see `argosy \
-                 node-key seal --help` for ways to provide it."
+            "Sealed the key of node `{name}`. The passphrase is now required at every start; see \
+                 `argosy node key seal --help` for ways to provide it."
         ),
         None => format!(
             "Unsealed the key of node `{name}`. It is stored unencrypted, in a file readable only by its owner."

@@ -406,9 +406,9 @@ fn file_is_delivered_only_with_a_valid_receipt() {
     let mut exchange = Exchange::new(&cluster);
     exchange.put(json!({"send": {"receipt_timeout": "1s", "max_resends": 1}}));
     for (behavior, state, reason, count) in [
-        ("refuse", "failed", "unknown-order", 1),
         ("no-receipt", "in-doubt", "no receipt", 2),
         ("wrong-digest", "in-doubt", "digest", 1),
+        ("refuse", "failed", "unknown-order", 1),
     ] {
         exchange.peer.call("behave", json!({"behavior": behavior}));
         let before = exchange.peer.call("received", json!({})).as_array().unwrap().len();
@@ -421,6 +421,12 @@ fn file_is_delivered_only_with_a_valid_receipt() {
             "{requests:?}"
         );
         assert!(exchange.transfer.path("in").join(behavior).exists());
+        if behavior == "wrong-digest" {
+            exchange.transfer.await_status(0, |status| status["in_doubt"] == 2);
+            let all = exchange.transfer.cli(0, "file retry --all").assert_ok();
+            assert!(all.stdout.starts_with("0 files"), "{}", all.stdout);
+            assert!(all.stderr.contains("leaves out 2 files in doubt"), "{}", all.stderr);
+        }
     }
     // The refusal of a repetition says nothing about the first request.
     exchange.peer.call("behave", json!({"behavior": "refuse"}));

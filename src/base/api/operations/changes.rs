@@ -331,6 +331,10 @@ pub struct RollbackTarget {
 pub struct ExportOptions {
     /// Include password hashes and keys. Requires the owner role.
     pub with_credentials: bool,
+    /// Only the objects of this kind.
+    pub kind: Option<Kind>,
+    /// Only the object with this name. Requires `kind`.
+    pub name: Option<Name>,
 }
 
 /// One page of an export.

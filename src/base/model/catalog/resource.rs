@@ -61,8 +61,10 @@ pub trait Registered: Resource + Into<Spec> {
 /// Names and properties of a resource kind.
 #[derive(Debug)]
 pub struct KindMetadata {
-    /// Singular name in files, commands and messages: `host-key`.
+    /// Singular name in files and messages: `host-key`.
     pub name: &'static str,
+    /// The command that manages the kind, in one or two words: `service host-key`. The default is `name`.
+    pub command: &'static str,
     /// Name of the API collection: `host-keys`.
     pub plural: &'static str,
     /// One line for `argosy --help`.
@@ -92,6 +94,7 @@ impl KindMetadata {
     pub const fn new(name: &'static str, plural: &'static str, summary: &'static str) -> Self {
         Self {
             name,
+            command: name,
             plural,
             summary,
             write_role: AdminRole::Owner,
@@ -301,6 +304,11 @@ impl Kind {
     /// Returns the singular name: `host-key`.
     pub fn as_str(self) -> &'static str {
         self.metadata().name
+    }
+
+    /// Returns the command that manages the kind, without the program's name: `service host-key`.
+    pub fn command(self) -> &'static str {
+        self.metadata().command
     }
 
     /// Returns the kind with this singular name.

@@ -4,10 +4,10 @@
 //! them with its own key. Private keys of certificates are never included. `omitted` lists what is missing.
 
 use argosy_api::Problem;
-use argosy_api::changes::{DesiredObject, Export, ExportPage, Omission};
+use argosy_api::changes::{DesiredObject, Export, ExportOptions, ExportPage, Omission};
 use argosy_api::limits::MAX_PAGE_SIZE;
 use argosy_events::Event;
-use argosy_model::catalog::{AdminRole, Kind, Object, ObjectKey, Secret, Spec};
+use argosy_model::catalog::{AdminRole, Kind, Object, ObjectKey, Secret, Spec, View};
 use argosy_model::ids::Name;
 use serde_json::Value;
 
@@ -43,10 +43,11 @@ async fn export_page(call: &Call, request: &Export) -> Result<ExportPage, Proble
     let limit = request.page.limit.unwrap_or(MAX_PAGE_SIZE);
     let after = options::cursor(&request.page, parse_cursor)?;
     let view = read_view(call, &request.read).await?;
+    let selected = selected_name(call, &view, &request.options)?;
     let kinds = Kind::export_order()
         .iter()
         .copied()
-        .filter(|kind| kind.metadata().is_declarative);
+        .filter(|kind| kind.metadata().is_declarative && request.options.kind.is_none_or(|only| only == *kind));
     let kinds = kinds.skip_while(|kind| after.as_ref().is_some_and(|key| key.kind != *kind));
     let mut objects = Vec::new();
     let mut omitted = Vec::new();
@@ -63,7 +64,8 @@ async fn export_page(call: &Call, request: &Export) -> Result<ExportPage, Proble
                 store.names(cursor.as_ref()).next().and_then(|name| store.object(name))
             };
             let Some(object) = object else { break };
-            if !call.caller.rights.covers(object.spec.tenant()) {
+            let is_selected = selected.as_ref().is_none_or(|name| *name == object.name);
+            if !is_selected || !call.caller.rights.covers(object.spec.tenant()) {
                 cursor = Some(object.name);
                 continue;
             }
@@ -103,6 +105,22 @@ async fn export_page(call: &Call, request: &Export) -> Result<ExportPage, Proble
         omitted,
         next,
     })
+}
+
+/// Checks the kind and the name that `options` select. Returns the stored name of the object, if they select one.
+fn selected_name(call: &Call, view: &View, options: &ExportOptions) -> Result<Option<Name>, Problem> {
+    match (options.kind, &options.name) {
+        (Some(kind), _) if !kind.metadata().is_declarative => Err(Problem::invalid(
+            "kind",
+            format!("cannot be `{kind}`, because such objects are never exported"),
+        )),
+        (Some(kind), Some(name)) => match view.objects(kind).object(name.as_str()) {
+            Some(object) if call.caller.rights.covers(object.spec.tenant()) => Ok(Some(object.name)),
+            _ => Err(Problem::not_found(kind, name)),
+        },
+        (None, Some(_)) => Err(Problem::invalid("name", "needs `kind`")),
+        (_, None) => Ok(None),
+    }
 }
 
 /// Parses a pagination cursor of the form `KIND/NAME`.

@@ -112,7 +112,8 @@ pub(super) fn warnings(
     for (kind, name, used) in services.chain(storages) {
         for gateway in used.iter().filter(|gateway| !view.gateways.contains_key(*gateway)) {
             let message = format!(
-                "{kind} {name} uses gateway {gateway}, which has been deleted; create it again, or change the list with `argosy {kind} set {name} --gateway`"
+                "{kind} {name} uses gateway {gateway}, which has been deleted; create it again, or change the list with `argosy {} set {name} --gateway`",
+                kind.command()
             );
             warnings.push(Finding::about(kind, name, message));
         }

@@ -42,7 +42,7 @@ async fn enroll(Call { api, caller, .. }: Call, EnrollTotp { name }: EnrollTotp)
         .map_err(|mut problem| {
             if problem.code == ProblemCode::PreconditionFailed {
                 problem.detail = format!("`{owner}` is already enrolled");
-                problem.hint = Some(format!("run `argosy totp delete {owner}` first"));
+                problem.hint = Some(format!("run `argosy {} delete {owner}` first", owner.command()));
             }
             problem
                 .with_pending_secret("uri", Some(&secret.uri(&owner)))

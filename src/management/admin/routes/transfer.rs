@@ -196,7 +196,7 @@ pub(super) async fn warnings(api: &AdminApi) -> Vec<Finding> {
         }
         if let count @ 1.. = report.failed + report.in_doubt {
             let held = finding(format!(
-                "transfer {name} holds files ({} failed, {} in doubt); run `argosy transfer file list {name}`",
+                "transfer {name} holds files ({} failed, {} in doubt); run `argosy transfer status {name}`",
                 report.failed, report.in_doubt
             ));
             warnings.push(

@@ -1,21 +1,27 @@
-//! `argosy export`: writes the catalog as a file for `argosy apply`.
+//! `argosy export`: writes the catalog, or a part of it, as a file for `argosy apply`.
 
 use std::io::IsTerminal;
 use std::path::PathBuf;
 
 use argosy_api::changes::{Export, ExportOptions};
-use argosy_model::catalog::MIN_BACKUP_PASSPHRASE_CHARS;
+use argosy_model::catalog::{Kind, MIN_BACKUP_PASSPHRASE_CHARS};
+use argosy_model::ids::Name;
+use argosy_util::text::plural;
 use clap::Args;
 use serde_json::json;
 
 use crate::error::CliError;
 use crate::output::{self, Format, one_line};
 use crate::resource::read::ReadArgs;
-use crate::{Context, Run, input, sys};
+use crate::{Context, Run, input, parse, sys};
 
 /// Arguments of `argosy export`.
 #[derive(Debug, Args)]
 pub struct ExportArgs {
+    #[arg(help = format!("Only the objects of this kind: {}", exported_kinds()), value_parser = parse::kind)]
+    kind: Option<Kind>,
+    /// Only the object with this name
+    name: Option<Name>,
     /// Write to this file (mode 0600) instead of standard output
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
@@ -30,6 +36,11 @@ pub struct ExportArgs {
     unencrypted: bool,
     #[command(flatten)]
     read: ReadArgs,
+}
+
+fn exported_kinds() -> String {
+    let kinds = Kind::ALL.into_iter().filter(|kind| kind.metadata().is_declarative);
+    Vec::from_iter(kinds.map(Kind::as_str)).join(", ")
 }
 
 impl Run for ExportArgs {
@@ -52,7 +63,11 @@ impl Run for ExportArgs {
         let export = |page| Export {
             read: self.read.options(),
             page,
-            options: ExportOptions { with_credentials },
+            options: ExportOptions {
+                with_credentials,
+                kind: self.kind,
+                name: self.name.clone(),
+            },
         };
         // Pages are read sequentially, so every object is at least as recent as the first page's revision.
         let export = context.client.list(export).await?;
@@ -75,8 +90,8 @@ impl Run for ExportArgs {
             );
         }
         eprintln!(
-            "exported {} objects at revision {}",
-            export.objects.len(),
+            "exported {} at revision {}",
+            plural(export.objects.len() as u64, "object"),
             export.revision
         );
         Ok(())

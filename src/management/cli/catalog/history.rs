@@ -1,12 +1,13 @@
-//! `argosy history` and `argosy diff`: list past changes and compare revisions of an object.
+//! `argosy history`: lists past changes, and compares revisions of an object.
 
 use argosy_api::changes::{CompareRevisions, ComparisonQuery, HistoryEntry, HistoryFilter, ListHistory};
 use argosy_api::objects::NamePattern;
 use argosy_model::catalog::{Justification, Kind};
 use argosy_model::ids::Name;
-use clap::Args;
+use clap::{Args, Subcommand};
 use serde_json::json;
 
+use super::rollback::RollbackArgs;
 use crate::error::CliError;
 use crate::output::{self, ColumnOf, Format, diff, format_time, one_line};
 use crate::resource::read;
@@ -48,11 +49,26 @@ pub struct HistoryArgs {
     /// Maximum number of entries to list, newest first
     #[arg(long, value_name = "NUMBER", default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..))]
     limit: u32,
+    #[command(subcommand)]
+    command: Option<HistoryCommand>,
+}
+
+#[derive(Debug, Subcommand)]
+enum HistoryCommand {
+    /// Compare an object at two revisions, or at one revision and now
+    Diff(DiffArgs),
+    /// Restore objects to their state at a revision, as a new change
+    ///
+    /// The changes made by the given revision are preserved. To undo revision 120, roll back to 119.
+    ///
+    /// Passwords, keys, tokens, bans, `enabled` flags and the CAs that a service trusts are only rolled back with
+    /// --with-credentials.
+    Rollback(RollbackArgs),
 }
 
 /// Arguments of `argosy diff`.
 #[derive(Debug, Args)]
-pub struct DiffArgs {
+struct DiffArgs {
     /// Kind of the object
     #[arg(value_parser = parse::kind)]
     kind: Kind,
@@ -66,6 +82,17 @@ pub struct DiffArgs {
 
 impl Run for HistoryArgs {
     async fn run(self, context: &Context) -> Result<(), CliError> {
+        if let Some(command) = self.command {
+            // clap's own check for this would also reject the global options.
+            if self.revision.is_some() || self.kind.is_some() || self.name.is_some() || self.actor.is_some() {
+                let message = "a revision or a filter cannot come before `diff` or `rollback`";
+                return Err(CliError::usage(message).with_hint("to roll back only some objects, use --object"));
+            }
+            return match command {
+                HistoryCommand::Diff(args) => args.run(context).await,
+                HistoryCommand::Rollback(args) => args.run(context).await,
+            };
+        }
         if let Some(revision) = self.revision {
             return show_revision(context, revision).await;
         }

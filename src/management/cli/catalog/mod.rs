@@ -1,7 +1,6 @@
-//! Commands that work on objects of any kind: `apply`, `get`, `export`, `history`, `diff` and `rollback`.
+//! Commands that work on objects of any kind: `apply`, `export` and `history`.
 
 pub mod apply;
 pub mod export;
-pub mod get;
 pub mod history;
-pub mod rollback;
+mod rollback;

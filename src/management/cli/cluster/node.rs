@@ -6,11 +6,13 @@ use argosy_api::cluster::{
 use clap::Subcommand;
 use serde_json::json;
 
+use super::ca::ClusterCaCommand;
 use super::drain::{self, DrainArgs};
+use super::job::JobCommand;
 use crate::confirm::ConfirmArgs;
 use crate::error::{CliError, Exit};
 use crate::output::{self, ColumnOf, one_line};
-use crate::{Context, Run};
+use crate::{Context, Run, health};
 
 const COLUMNS: &[ColumnOf<Member>] = &[
     ("ID", |row| json!(row.id)),
@@ -64,17 +66,35 @@ pub enum NodeCommand {
         /// Node ID or name, as shown by `node list`
         node: String,
     },
-    /// Replace the key with which a node authenticates to other nodes
-    ///
-    /// All nodes must be running. No restart is needed. If the node is the leader, it transfers leadership first.
-    RotateKey {
-        /// Node ID or name, as shown by `node list`
-        node: String,
-    },
     /// Transfer leadership to a node
     ///
     /// Use this before restarting the current leader.
     TransferLeader {
+        /// Node ID or name, as shown by `node list`
+        node: String,
+    },
+    /// Check that a node is ready for clients
+    ///
+    /// Exits with 0 if it is ready, and with 1 otherwise. Unlike `argosy status`, this does not depend on the other nodes.
+    Health,
+    /// List, pause and resume background jobs, such as scheduled backups
+    #[command(subcommand)]
+    Job(JobCommand),
+    /// Manage the key of a node
+    #[command(subcommand)]
+    Key(KeyCommand),
+    /// Show and rotate the cluster CA
+    #[command(subcommand)]
+    Ca(ClusterCaCommand),
+}
+
+/// The subcommands of `argosy node key` that use the admin API.
+#[derive(Debug, Subcommand)]
+pub enum KeyCommand {
+    /// Replace the key with which a node authenticates to other nodes
+    ///
+    /// All nodes must be running. No restart is needed. If the node is the leader, it transfers leadership first.
+    Rotate {
         /// Node ID or name, as shown by `node list`
         node: String,
     },
@@ -106,7 +126,10 @@ impl Run for NodeCommand {
                 let node = context.call(DemoteNode { id: node }).await?;
                 context.print(&format!("node {} is a learner", node.name), &node.json)
             }
-            Self::RotateKey { node } => {
+            Self::Health => health::run(context).await,
+            Self::Job(command) => command.run(context).await,
+            Self::Ca(command) => command.run(context).await,
+            Self::Key(KeyCommand::Rotate { node }) => {
                 let node = context.call(RotateNodeKey { id: node }).await?;
                 context.print(&format!("node {} has a new key", node.name), &node.json)
             }

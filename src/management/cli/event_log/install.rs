@@ -191,7 +191,7 @@ fn configure(
         start_type: ServiceStartType::AutoStart,
         error_control: ServiceErrorControl::Normal,
         executable_path: program,
-        launch_arguments: vec!["event-log".into(), "run".into()],
+        launch_arguments: vec!["events".into(), "event-log".into(), "run".into()],
         dependencies: Vec::new(),
         account_name: Some(r"NT AUTHORITY\LocalService".into()),
         account_password: None,

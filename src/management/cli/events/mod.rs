@@ -1,27 +1,50 @@
-//! `argosy events ...`: searches and follows the events of all nodes.
+//! `argosy events ...`: searches and follows the events of all nodes, and works on the audit log that holds them.
 
 pub mod follow;
 mod print;
 
-use argosy_api::ProblemCode;
 use argosy_api::audit::{EventFilter, EventOrder, EventPage, MissingEvents, Order, SearchEvents};
 use argosy_api::options::Paging;
-use argosy_model::catalog::Kind;
 use argosy_model::clock::Clock;
-use argosy_model::ids::Name;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use self::print::Printer;
+use crate::audit::{self, AuditCommand};
 use crate::client::event_stream::Cursor;
+use crate::client::target::GlobalArgs;
 use crate::error::{CliError, Exit};
+use crate::event_log::EventLogCommand;
 use crate::output::{self, Format, format_time, one_line};
-use crate::resource::read;
-use crate::{Context, Run, limits};
+use crate::{Context, Run, block_on, limits};
 
 /// Subcommands of `argosy events`.
 #[derive(Debug, Subcommand)]
+#[allow(clippy::large_enum_variant, reason = "the whole command is boxed")]
 pub enum EventsCommand {
+    #[command(flatten)]
+    Query(QueryCommand),
+    #[command(flatten)]
+    Audit(AuditCommand),
+    /// Forward events to the Windows Event Log (Windows only)
+    #[command(subcommand)]
+    EventLog(EventLogCommand),
+}
+
+impl EventsCommand {
+    /// Runs the command. Not all of them need a node.
+    pub fn run(self, global: &GlobalArgs) -> Result<(), CliError> {
+        match self {
+            Self::Query(command) => block_on(command.run(&Context::new(global)?)),
+            Self::Audit(command) => block_on(audit::run(global, &command)),
+            Self::EventLog(command) => command.run(global),
+        }
+    }
+}
+
+/// The subcommands of `argosy events` that print events.
+#[derive(Debug, Subcommand)]
+pub enum QueryCommand {
     /// Search the events of all nodes, newest first
     ///
     /// An event must match every given filter. Any node can answer, also without a quorum; a warning on standard error
@@ -161,7 +184,7 @@ impl FilterArgs {
     }
 }
 
-impl Run for EventsCommand {
+impl Run for QueryCommand {
     async fn run(self, context: &Context) -> Result<(), CliError> {
         match self {
             Self::Search {
@@ -197,38 +220,6 @@ async fn fetch(context: &Context, filter: &EventFilter, order: Order, page: Pagi
     let filter = filter.clone();
     let order = EventOrder { order };
     Ok(context.call(SearchEvents { filter, order, page }).await?.value)
-}
-
-/// Prints the events of a transfer, or those about its files that match `path`.
-pub async fn transfer_history(
-    context: &Context,
-    name: &Name,
-    path: Option<String>,
-    limit: Option<usize>,
-) -> Result<(), CliError> {
-    let filter = |path| {
-        FilterArgs {
-            transfer: vec![name.to_string()],
-            path,
-            ..FilterArgs::default()
-        }
-        .into_filter(None, None)
-    };
-    // The history of a transfer outlasts it.
-    let one = Paging {
-        limit: Some(1),
-        after: None,
-    };
-    if fetch(context, &filter(None)?, Order::Newest, one)
-        .await?
-        .events
-        .is_empty()
-        && let Err(error) = read::get(context, Kind::Transfer, name).await
-        && error.code == Some(ProblemCode::NotFound)
-    {
-        return Err(error);
-    }
-    search(context, filter(path)?, Order::Newest, limit, false).await
 }
 
 /// Prints up to `limit` events, one page at a time.

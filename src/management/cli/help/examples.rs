@@ -3,22 +3,24 @@
 //! `examples.txt` holds the written ones, separated by blank lines. An example belongs to the command on its first
 //! `argosy` line. A kind's `create` example is in its metadata, and its other standard verbs get derived examples.
 
-use argosy_model::catalog::Kind;
 use clap::{Arg, Command};
 
 use super::full_name;
+use crate::resource::Place;
 
 const WRITTEN: &str = include_str!("examples.txt");
 
 /// Returns the "Examples" section of a command, or `None` if it has none besides any in its `after_help`.
 pub fn section(command: &Command) -> Option<String> {
-    if command.has_subcommands() {
+    if command.is_subcommand_required_set() {
         return None;
     }
-    let prefix = format!("{} ", full_name(command));
     let is_own = |example: &&str| {
         let line = example.lines().find(|line| line.starts_with("argosy "));
-        line.is_some_and(|line| format!("{line} ").starts_with(&prefix))
+        let runs = |command: &Command| {
+            line.is_some_and(|line| format!("{line} ").starts_with(&format!("{} ", full_name(command))))
+        };
+        runs(command) && !command.get_subcommands().any(runs)
     };
     let mut examples: Vec<_> = WRITTEN.split("\n\n").filter(is_own).map(str::to_owned).collect();
     if examples.is_empty() {
@@ -31,9 +33,11 @@ pub fn section(command: &Command) -> Option<String> {
 /// Derives the examples of a standard verb from the kind's metadata and flags.
 fn derive(command: &Command) -> Option<Vec<String>> {
     let full_name = full_name(command);
-    let (kind, verb) = full_name.strip_prefix("argosy ")?.split_once(' ')?;
-    let metadata = Kind::parse(kind)?.metadata();
-    let created = metadata.example.split_once(&format!("argosy {kind} create "));
+    let (place, verb) = Place::of_verb(full_name)?;
+    let metadata = place.kind.metadata();
+    let created = metadata
+        .example
+        .split_once(&format!("argosy {} create ", metadata.command));
     let name = created.and_then(|(_, rest)| rest.split_whitespace().next());
     let name = name.unwrap_or("example");
     let target = match metadata.singleton {

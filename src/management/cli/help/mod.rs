@@ -6,42 +6,36 @@
 mod examples;
 
 use std::ffi::OsString;
-use std::path::PathBuf;
 
-use clap::{Arg, Args, Command};
-use serde_json::json;
+use argosy_model::catalog::Kind;
+use clap::error::{ContextKind, ErrorKind};
+use clap::{Arg, Command};
 
-use super::error::CliError;
-use super::output::{self, Format};
+use crate::error::CliError;
+use crate::output;
+use crate::resource::types;
 
 /// The headings of `argosy --help`, each with its commands. A command that is not listed appears under the last one.
 pub const SUBJECTS: &[(&str, &str)] = &[
-    ("Setup commands", "demo init join serve node-key"),
-    ("Cluster commands", "status health node join-token cluster-ca job"),
     (
-        "Account commands",
-        "account access group totp identity-provider quota share session ban",
+        "Daily commands",
+        "status file account group transfer session events report console",
     ),
     (
-        "Service commands",
-        "service gateway storage storage-key vault-server scanner host-key certificate authority settings",
+        "Server commands",
+        "service storage certificate identity-provider gateway scanner ban",
     ),
+    ("Integration commands", "as2-partner pgp-key event-handler script"),
     (
         "Configuration commands",
-        "apply get export import history diff rollback change-request",
+        "settings apply export import history change-request",
     ),
-    ("File commands", "file expected-file report report-schedule"),
-    ("Transfer commands", "transfer as2-partner calendar pgp-key"),
-    (
-        "Event commands",
-        "events audit event-handler event-log smtp-server script",
-    ),
-    ("Backup commands", "backup backup-schedule recover decrypt"),
+    ("Cluster commands", "demo init join serve node backup"),
     (
         "Admin access commands",
-        "console administrator tenant api-token profile login logout whoami",
+        "administrator tenant profile login logout whoami",
     ),
-    ("Other commands", ""),
+    ("Other commands", "generate version"),
 ];
 
 /// Maximum width of a help screen on a terminal.
@@ -64,10 +58,33 @@ pub fn command_tree(root: Command) -> Command {
     add_examples(root)
 }
 
-/// Returns `command` and all commands below it, parents first.
+/// Returns `command`, which is in the [`command_tree`], and all commands below it, parents first.
 pub fn descendants(command: &Command) -> Vec<&Command> {
-    let below = command.get_subcommands().flat_map(descendants);
+    let below = subcommands(command)
+        .into_iter()
+        .flat_map(|(_, command)| descendants(command));
     [command].into_iter().chain(below).collect()
+}
+
+fn is_root(command: &Command) -> bool {
+    !full_name(command).contains(' ')
+}
+
+/// Returns the subcommands of `command` in the order of its help, each with its heading.
+fn subcommands(command: &Command) -> Vec<(&'static str, &Command)> {
+    let subjects = if is_root(command) { SUBJECTS } else { &[] };
+    let listed: Vec<_> = subjects
+        .iter()
+        .flat_map(|(heading, names)| names.split(' ').map(move |name| (*heading, name)))
+        .collect();
+    let other = listed.last().map_or("Commands", |(heading, _)| *heading);
+    let position = |command: &Command| listed.iter().position(|(_, name)| *name == command.get_name());
+    let mut subcommands: Vec<_> = command.get_subcommands().collect();
+    subcommands.sort_by_key(|command| (position(command).unwrap_or(usize::MAX), command.get_display_order()));
+    subcommands
+        .into_iter()
+        .map(|command| (position(command).map_or(other, |index| listed[index].0), command))
+        .collect()
 }
 
 /// Returns the full name of a command in the [`command_tree`], such as `argosy account create`.
@@ -77,10 +94,41 @@ pub fn full_name(command: &Command) -> &str {
 
 /// Returns the help screen of the command that `arguments` name.
 ///
-/// Descriptions are wrapped only on a terminal, so that `grep` finds a flag together with its description.
+/// It omits the flags of other types than the one in `arguments`. Descriptions are wrapped only on a terminal, so that
+/// `grep` finds a flag together with its description.
 pub fn screen(root: Command, arguments: &[OsString]) -> String {
     let root = command_tree(root);
-    let mut command = &root;
+    let command = types::narrow_help(named_command(&root, arguments).clone(), arguments);
+    let width = output::terminal_width().map_or(usize::MAX, |width| width.min(MAX_WIDTH));
+    render(&command, width)
+}
+
+/// Returns an error that names the right command, if `error` is about a top-level command that is the name of a kind or
+/// of a single subcommand.
+pub fn misplaced_command(root: Command, arguments: &[OsString], error: &clap::Error) -> Option<CliError> {
+    if error.kind() != ErrorKind::InvalidSubcommand {
+        return None;
+    }
+    let name = error.get(ContextKind::InvalidSubcommand)?.to_string();
+    let position = arguments.iter().position(|argument| *argument == *name)?;
+    let root = command_tree(root);
+    if !is_root(named_command(&root, &arguments[..position])) {
+        return None;
+    }
+    let is_named = |kind: &Kind| kind.as_str() == name || kind.metadata().plural == name;
+    let mut namesakes = descendants(&root);
+    namesakes.retain(|command| command.get_name() == name);
+    let right = match (Kind::ALL.into_iter().find(is_named), &namesakes[..]) {
+        (Some(kind), _) => format!("argosy {}", kind.command()),
+        (None, [only]) => full_name(only).to_owned(),
+        (None, _) => return None,
+    };
+    Some(CliError::usage(format!("`{name}` is not a top-level command")).with_hint(format!("use `{right}`")))
+}
+
+/// Returns the innermost command that `arguments` name.
+fn named_command<'a>(root: &'a Command, arguments: &[OsString]) -> &'a Command {
+    let mut command = root;
     let mut arguments = arguments.iter().skip(1);
     while let Some(argument) = arguments.next() {
         let takes_value = |arg: &Arg| {
@@ -94,18 +142,16 @@ pub fn screen(root: Command, arguments: &[OsString]) -> String {
             arguments.next();
         }
     }
-    let width = output::terminal_width().map_or(usize::MAX, |width| width.min(MAX_WIDTH));
-    render(command, width)
+    command
 }
 
 /// Lays out the help screen of a command in the [`command_tree`].
 pub fn render(command: &Command, width: usize) -> String {
-    let is_root = !full_name(command).contains(' ');
     let about = command.get_long_about().or(command.get_about());
     let about = about.map(ToString::to_string).unwrap_or_default();
     let mut parts: Vec<_> = about.split("\n\n").map(|text| wrap(text, 0, width)).collect();
     parts.push(command.clone().render_usage().to_string());
-    for (heading, rows) in sections(command, is_root) {
+    for (heading, rows) in sections(command) {
         let column = rows.iter().map(|(name, _)| name.len()).max().unwrap_or_default();
         let lines = rows
             .iter()
@@ -123,24 +169,14 @@ pub fn render(command: &Command, width: usize) -> String {
 }
 
 /// Returns the subcommands, arguments and flags of a command as names and descriptions under headings.
-fn sections(command: &Command, is_root: bool) -> Vec<(&str, Vec<(String, String)>)> {
+fn sections(command: &Command) -> Vec<(&str, Vec<(String, String)>)> {
+    let is_root = is_root(command);
     let mut rows = Vec::new();
-    let subjects = if is_root { SUBJECTS } else { &[] };
-    let listed: Vec<_> = subjects
-        .iter()
-        .flat_map(|(heading, names)| names.split(' ').map(move |name| (*heading, name)))
-        .collect();
-    let other = listed.last().map_or("Commands", |(heading, _)| *heading);
-    let position = |command: &Command| listed.iter().position(|(_, name)| *name == command.get_name());
-    let mut subcommands: Vec<_> = command
-        .get_subcommands()
-        .filter(|command| !command.is_hide_set())
-        .collect();
-    subcommands.sort_by_key(|subcommand| position(subcommand).unwrap_or(usize::MAX));
-    for subcommand in subcommands {
-        let heading = position(subcommand).map_or(other, |index| listed[index].0);
-        let about = subcommand.get_about().map(ToString::to_string).unwrap_or_default();
-        rows.push((heading, subcommand.get_name().to_owned(), about));
+    for (heading, subcommand) in subcommands(command) {
+        if !subcommand.is_hide_set() {
+            let about = subcommand.get_about().map(ToString::to_string).unwrap_or_default();
+            rows.push((heading, subcommand.get_name().to_owned(), about));
+        }
     }
     let is_shown = |arg: &&Arg| !arg.is_hide_set() && arg.get_id() != "help" && (is_root || !arg.is_global_set());
     let mut args: Vec<_> = command.get_arguments().filter(is_shown).collect();
@@ -200,28 +236,6 @@ fn wrap(text: &str, indent: usize, width: usize) -> String {
         }
     }
     lines.join(&format!("\n{:indent$}", ""))
-}
-
-/// Arguments of `argosy man`.
-#[derive(Debug, Args)]
-pub struct ManArgs {
-    /// Directory to write the pages to; created if necessary
-    dir: PathBuf,
-}
-
-/// Writes one man page for each command.
-pub fn write_man_pages(root: Command, args: &ManArgs, format: Format) -> Result<(), CliError> {
-    let dir = args.dir.display();
-    let failed = |error: std::io::Error| CliError::failed(format!("cannot write to {dir}")).with_source(error);
-    std::fs::create_dir_all(&args.dir).map_err(failed)?;
-    let root = command_tree(root);
-    let commands = descendants(&root);
-    for &command in &commands {
-        let page = clap_mangen::Man::new(command.clone()).source(concat!("argosy ", env!("CARGO_PKG_VERSION")));
-        page.generate_to(&args.dir).map_err(failed)?;
-    }
-    let message = format!("{} man pages written to {dir}", commands.len());
-    output::print_message(format, &message, &json!({ "pages": commands.len() }))
 }
 
 #[cfg(test)]

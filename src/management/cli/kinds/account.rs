@@ -16,6 +16,9 @@ use super::grant::GrantCommand;
 use super::hours::HoursArgs;
 use super::mount::MountCommand;
 use super::temporary_credential::TemporaryCredentialCommand;
+use crate::access::CheckAccessArgs;
+use crate::cluster::quota::QuotaCommand;
+use crate::cluster::share::ShareCommand;
 use crate::error::CliError;
 use crate::input::{self, PasswordArgs};
 use crate::output::{self, Format, format_time};
@@ -61,6 +64,17 @@ pub enum AccountCommand {
     /// Manage an account's permissions on paths
     #[command(subcommand)]
     Grant(GrantCommand),
+    /// Check what an account may do, and show the rule that decides
+    ///
+    /// No credential is verified and no file is touched. Exits with 0 if some service allows it, and with 1 otherwise.
+    /// For the reason of a past failure, run `argosy events search --account NAME --type login-failed`.
+    CheckAccess(CheckAccessArgs),
+    /// Show the usage of quotas, and rescan their folders
+    #[command(subcommand)]
+    Quota(QuotaCommand),
+    /// List and revoke the share links of accounts
+    #[command(subcommand)]
+    Share(ShareCommand),
 }
 
 /// Arguments of `argosy account invite`.
@@ -171,6 +185,9 @@ impl Run for AccountCommand {
             Self::TemporaryCredential(command) => command.run(context).await,
             Self::Mount(command) => command.run(context, Kind::Account).await,
             Self::Grant(command) => command.run(context, Kind::Account).await,
+            Self::CheckAccess(args) => args.run(context).await,
+            Self::Quota(command) => command.run(context).await,
+            Self::Share(command) => command.run(context).await,
         }
     }
 }

@@ -1,7 +1,5 @@
 //! Additional subcommands and flags of `argosy gateway`.
 
-use std::net::SocketAddr;
-
 use argosy_api::credentials::RotateGateway;
 use argosy_api::status::GetStatus;
 use argosy_model::catalog::Kind;
@@ -21,44 +19,11 @@ enum GatewayCommand {
     ///
     /// Use this if the token has expired, or the gateway's data directory is lost or may have been copied.
     Rotate(Target),
-    #[command(flatten)]
-    Local(LocalGatewayCommand),
-}
-
-/// The subcommands that run on the gateway's machine. Its data directory is /var/lib/argosy-gateway by default.
-#[derive(Debug, Subcommand)]
-pub enum LocalGatewayCommand {
-    /// Run the gateway on this machine
-    ///
-    /// The first start needs the token from `argosy gateway create`. The gateway keeps only its own key, in
-    /// /var/lib/argosy-gateway unless --data is given, and gets its ports from the nodes.
-    Serve {
-        /// Address to listen on for the nodes. It also serves /health/ready and /metrics over plain HTTP
-        #[arg(long, value_name = "ADDRESS:PORT", default_value = "0.0.0.0:7500")]
-        listen: SocketAddr,
-        /// The token, at the first start.
-        #[command(flatten)]
-        token: TokenArgs,
-    },
-    /// Prepare this machine with a token, so that `argosy gateway serve` needs none
-    ///
-    /// The key is stored in /var/lib/argosy-gateway unless --data is given. The nodes accept it when they next connect.
-    Enroll(TokenArgs),
-}
-
-/// Where a gateway's token comes from.
-#[derive(Debug, Args)]
-pub struct TokenArgs {
-    /// Read the gateway's token from the first line of standard input instead of --token-file
-    #[arg(long, conflicts_with = "token_file")]
-    pub token_stdin: bool,
 }
 
 impl Run for GatewayCommand {
     async fn run(self, context: &Context) -> Result<(), CliError> {
-        let Self::Rotate(target) = self else {
-            return Err(CliError::usage("this command runs only on the gateway's machine"));
-        };
+        let Self::Rotate(target) = self;
         let change = target.options()?;
         let operation = RotateGateway {
             name: target.name.clone(),

@@ -12,7 +12,7 @@ mod certificate;
 mod display;
 mod encryption;
 mod event_handler;
-pub mod gateway;
+mod gateway;
 mod grant;
 mod group;
 mod host_key;
@@ -28,7 +28,7 @@ mod smtp_server;
 mod storage;
 mod temporary_credential;
 mod tenant;
-mod totp;
+pub mod totp;
 mod transfer;
 
 use argosy_api::diagnostics::TestReport;
@@ -95,6 +95,7 @@ pub fn extension(kind: Kind) -> Extension {
             extension.verbs = CustomVerbs::of::<certificate::CertificateCommand>();
         }
         Kind::EventHandler => event_handler::customize(&mut extension),
+        Kind::ExpectedFile => extension.verbs = CustomVerbs::of::<crate::file::ExpectedCommand>(),
         Kind::Gateway => gateway::customize(&mut extension),
         Kind::Group => {
             extension.create = CustomFlags::of::<hours::HoursArgs>();
@@ -117,12 +118,14 @@ pub fn extension(kind: Kind) -> Extension {
             extension.create = CustomFlags::of::<service::ServiceArgs>();
             extension.set = CustomFlags::of::<service::ServiceArgs>();
             extension.headings = SERVICE_HEADINGS;
+            extension.typed_flags = &[("passive-network", "ftp")];
             extension.verbs = CustomVerbs::of::<service::ServiceCommand>();
             extension.complete = |context, spec| Box::pin(service::add_defaults(context, spec));
         }
         Kind::Storage => {
             extension.create = CustomFlags::of::<storage::StorageArgs>();
             extension.set = CustomFlags::of::<storage::StorageArgs>();
+            extension.typed_flags = &[("generate-key", "private_key")];
             extension.verbs = CustomVerbs::of::<storage::StorageCommand>();
         }
         Kind::StorageKey => extension.verbs = CustomVerbs::of::<encryption::StorageKeyCommand>(),

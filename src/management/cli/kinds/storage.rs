@@ -15,7 +15,7 @@ use crate::{Context, Run, parse};
 #[derive(Debug, Args)]
 pub struct StorageArgs {
     /// For sftp: generate a new key pair with which to log in; `argosy storage show` prints the public key
-    #[arg(long, value_name = "ALGORITHM", value_parser = HostKeyAlgorithm::NAMES, num_args = 0..=1, default_missing_value = "ed25519", conflicts_with = "spec.private_key", help_heading = "Type")]
+    #[arg(long, value_name = "ALGORITHM", value_parser = HostKeyAlgorithm::NAMES, num_args = 0..=1, default_missing_value = "ed25519", conflicts_with = "spec.private_key", help_heading = "Options of the type")]
     generate_key: Option<String>,
 }
 

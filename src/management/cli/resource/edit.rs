@@ -48,7 +48,7 @@ pub struct WriteArgs {
 }
 
 /// Help heading of the options above.
-const HEADING: &str = "Change options";
+pub(super) const HEADING: &str = "Change options";
 
 impl ChangeArgs {
     /// Returns the value of `--request-id`, or a new ID.

@@ -24,6 +24,8 @@ pub struct Extension {
     pub set: CustomFlags,
     /// Help headings of `create` and `set`, each with the names of its flags. Other flags keep their own heading.
     pub headings: &'static [(&'static str, &'static str)],
+    /// The hand-written flags that apply only to some types, each with the dotted path of a field of those types.
+    pub typed_flags: &'static [(&'static str, &'static str)],
     /// Additional verbs.
     pub verbs: CustomVerbs,
     /// Fills in fields of a new object that the flags left out and that depend on other objects.
@@ -44,6 +46,7 @@ impl Default for Extension {
             create: CustomFlags::default(),
             set: CustomFlags::default(),
             headings: &[],
+            typed_flags: &[],
             verbs: CustomVerbs {
                 add_to: |command| command,
                 run: |_, _| Box::pin(async { Err(CliError::usage("unknown subcommand")) }),

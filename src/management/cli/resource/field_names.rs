@@ -68,7 +68,7 @@ mod tests {
 
     #[test]
     fn names_flags_instead_of_fields() {
-        let mut group = crate::resource::add_verbs(Command::new("account"));
+        let mut group = crate::resource::fill_group(Command::new("account"));
         let command = group.find_subcommand_mut("create").unwrap();
         let matches = command.try_get_matches_from_mut("create a --key-file k --password-stdin".split(' '));
         let matches = matches.unwrap();

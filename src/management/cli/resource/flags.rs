@@ -11,6 +11,7 @@
 //! | `x-flag` | A string replaces the flag's name. `false` omits the field and everything inside it, as `readOnly` does. |
 //! | `x-flag-alias` | A second, hidden name. |
 //! | `x-flag-prefix`, `title` | On a nested object: the prefix and the help heading of its fields' flags. |
+//! | `x-types` | The values of the spec's field `type` to which the field applies. See [`super::types`]. |
 //! | `x-comma` | On a list: values can also be separated by commas. |
 //! | `x-any` | On a list: the flag accepts `any`, which lifts the restriction. |
 //! | `x-exclusive`, `x-exclusive-required` | On the spec: at most one of these flags, and in `create` exactly one. |
@@ -40,6 +41,9 @@ pub const ID_PREFIX: &str = "spec.";
 /// The global flags, whose names no field of a tagged union may take.
 const GLOBAL_FLAGS: [&str; 7] = ["data", "server", "ca", "token-file", "profile", "output", "reason"];
 
+/// The name of the field and of the flag that select the type of an object.
+pub const TYPE: &str = "type";
+
 /// A flag that sets one field.
 pub struct Flag {
     /// [`ID_PREFIX`] and the field's dotted path. `#` and a tag follow if another flag has the same path.
@@ -53,6 +57,8 @@ pub struct Flag {
     scalar: &'static Value,
     /// For a field of a tagged union, the tag and the field's schema in each alternative that has it.
     alternatives: Vec<(&'static str, &'static Value)>,
+    /// The types to which `x-types` limits the field. Empty if it does not.
+    types: Vec<&'static str>,
 }
 
 /// Returns the flags of a kind.
@@ -68,6 +74,9 @@ fn derive(schema: &'static Value) -> Vec<Flag> {
     collect(schema, ID_PREFIX, "", None, &mut flags);
     collect_union(schema, ID_PREFIX, true, &mut flags);
     for (name, field) in properties(schema).filter(|(_, field)| field["x-flag"] != false) {
+        for flag in flags.iter_mut().filter(|flag| flag.is_within(name)) {
+            flag.types = strings(&field["x-types"]).collect();
+        }
         collect_union(
             field,
             &format!("{ID_PREFIX}{name}."),
@@ -88,7 +97,7 @@ fn collect_union(union: &'static Value, id: &str, required: bool, flags: &mut Ve
     // A union that is flattened into the spec has the spec's title, and repeats the fields that already have flags.
     let is_flattened = id == ID_PREFIX;
     let heading = if is_flattened {
-        Some("Type")
+        Some("Options of the type")
     } else {
         union["title"].as_str()
     };
@@ -97,11 +106,16 @@ fn collect_union(union: &'static Value, id: &str, required: bool, flags: &mut Ve
     let described = variants
         .iter()
         .map(|((_, tag), variant)| ((*tag).to_owned(), variant["description"].clone()));
+    let description = if is_flattened {
+        json!("The type, on which the other flags depend")
+    } else {
+        union["description"].clone()
+    };
     let default = &first["properties"][*tag_field]["default"];
     let field = leak(json!({
         "type": "string",
         "default": default,
-        "description": union["description"],
+        "description": description,
         "enum": tags,
         "x-enum-descriptions": Value::Object(described.collect()),
     }));
@@ -114,6 +128,7 @@ fn collect_union(union: &'static Value, id: &str, required: bool, flags: &mut Ve
         field,
         scalar: field,
         alternatives: Vec::new(),
+        types: Vec::new(),
     });
     for ((_, tag), variant) in variants {
         let mut own = Vec::new();
@@ -174,6 +189,7 @@ fn collect(object: &'static Value, id: &str, prefix: &str, heading: Option<&'sta
             field,
             scalar,
             alternatives: Vec::new(),
+            types: Vec::new(),
         });
     }
 }
@@ -228,6 +244,28 @@ impl Flag {
     pub fn path(&self) -> &str {
         let path = &self.id[ID_PREFIX.len()..];
         path.split_once('#').map_or(path, |(path, _)| path)
+    }
+
+    /// Returns the types of object to which the flag applies. The list is empty if it applies to all.
+    pub fn types(&self) -> Vec<&'static str> {
+        let tags = self.alternatives.iter().map(|(tag, _)| *tag);
+        tags.chain(self.types.iter().copied()).collect()
+    }
+
+    /// Returns the field's default value, if it is a string.
+    pub fn default_text(&self) -> Option<&'static str> {
+        self.field["default"].as_str()
+    }
+
+    /// Returns the values of an enum.
+    pub fn choices(&self) -> impl Iterator<Item = &'static str> {
+        strings(&self.scalar["enum"])
+    }
+
+    /// Returns the help for one alternative of a union, if the field is in it.
+    pub fn help_for(&self, tag: &str, create: bool) -> Option<String> {
+        let (_, field) = self.alternatives.iter().find(|(other, _)| *other == tag)?;
+        Some(self.describe(field, create))
     }
 
     /// Returns whether `other`, from another alternative of a union, has the same name and takes the same values.

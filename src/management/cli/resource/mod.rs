@@ -10,12 +10,12 @@ mod field_names;
 mod flags;
 pub mod nested;
 pub mod read;
+pub mod types;
 
 use argosy_api::kinds::input_schema;
-use argosy_model::catalog::{ANY, Kind};
+use argosy_model::catalog::{ANY, Kind, TotpOwner};
 use argosy_model::ids::Name;
-use clap::error::ErrorKind;
-use clap::{ArgMatches, Args, Command, FromArgMatches, Subcommand};
+use clap::{ArgMatches, Args, Command, FromArgMatches};
 use serde_json::{Map, Value, json};
 
 use self::edit::{ChangeArgs, Target, WriteArgs};
@@ -23,7 +23,11 @@ pub use self::extension::{CustomFlags, CustomVerbs, Extension, ToPatch};
 use self::read::{ListArgs, ReadArgs};
 use crate::confirm::ConfirmArgs;
 use crate::error::CliError;
-use crate::{Context, LocalGatewayCommand, Run, kinds, output};
+use crate::kinds::totp;
+use crate::{Context, Run, kinds, output};
+
+/// Added to the display order of the kinds within a group, which follow its verbs.
+const NESTED_ORDER: usize = 2_000;
 
 /// Fields of a spec, as a JSON merge patch (RFC 7396).
 pub type Fields = Map<String, Value>;
@@ -43,58 +47,100 @@ struct NamesArg {
     names: Vec<Name>,
 }
 
+/// The place of a kind's verbs in the command tree.
+#[derive(Debug, Clone, Copy)]
+pub struct Place {
+    /// The kind.
+    pub kind: Kind,
+    /// The one or two words before the verb.
+    pub command: &'static str,
+}
+
+impl Place {
+    /// Returns the place of each kind, and that of the administrators' second factors.
+    fn all() -> impl Iterator<Item = Self> {
+        let own = Kind::ALL.map(|kind| Self {
+            kind,
+            command: kind.command(),
+        });
+        own.into_iter().chain([totp::OF_ADMINISTRATORS])
+    }
+
+    /// Returns the place with this command, such as `storage key`.
+    pub fn find(command: &str) -> Option<Self> {
+        Self::all().find(|place| place.command == command)
+    }
+
+    /// Splits the full name of a kind's verb, such as `argosy storage key list`, into the place and the verb.
+    pub fn of_verb(full_name: &str) -> Option<(Self, &str)> {
+        let (_program, words) = full_name.split_once(' ')?;
+        let (command, verb) = words.rsplit_once(' ')?;
+        Some((Self::find(command)?, verb))
+    }
+}
+
+/// Returns the command whose verbs act on an object.
+pub fn command_of(kind: Kind, name: &Name) -> &'static str {
+    match TotpOwner::parse(name.as_str()) {
+        Some(owner) if kind == Kind::Totp => owner.command(),
+        _ => kind.command(),
+    }
+}
+
 /// A parsed `argosy KIND VERB ...` command.
 #[derive(Debug)]
 pub struct ResourceCommand {
-    kind: Kind,
+    place: Place,
+    /// The matches of the group that has the verb.
     matches: ArgMatches,
 }
 
-impl Subcommand for ResourceCommand {
-    fn augment_subcommands(command: Command) -> Command {
-        // Deferred, so that an invocation builds the schema and flags of one kind at most.
-        let group = |kind: Kind| {
-            Command::new(kind.as_str())
-                .about(kind.metadata().summary)
-                .defer(add_verbs)
-        };
-        command.subcommands(Kind::ALL.map(group))
+/// Adds the commands of all kinds to `root`, which may already have groups with the same names.
+///
+/// They are deferred, so that an invocation builds the schemas and flags below one top-level command at most.
+pub fn add_kinds(mut root: Command) -> Command {
+    for place in Place::all() {
+        let name = place
+            .command
+            .split_once(' ')
+            .map_or(place.command, |(parent, _)| parent);
+        if root.find_subcommand(name).is_none() {
+            root = root.subcommand(Command::new(name));
+        }
+        root = root.mut_subcommand(name, |group| {
+            let group = group.defer(fill_group);
+            if name == place.command {
+                group.about(place.kind.metadata().summary)
+            } else {
+                group
+            }
+        });
     }
-
-    fn augment_subcommands_for_update(command: Command) -> Command {
-        Self::augment_subcommands(command)
-    }
-
-    fn has_subcommand(name: &str) -> bool {
-        Kind::parse(name).is_some()
-    }
+    root
 }
 
-impl FromArgMatches for ResourceCommand {
-    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let parsed = matches.subcommand().and_then(|(name, matches)| {
-            let kind = Kind::parse(name)?;
-            let matches = matches.clone();
-            Some(Self { kind, matches })
-        });
-        parsed.ok_or_else(|| clap::Error::new(ErrorKind::InvalidSubcommand))
+/// Adds to a top-level command the verbs of its own kind, if it has one, and the kinds that are placed below it.
+fn fill_group(mut group: Command) -> Command {
+    if let Some(place) = Place::find(group.get_name()) {
+        group = add_verbs(group, place);
     }
-
-    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        *self = Self::from_arg_matches(matches)?;
-        Ok(())
+    for (index, place) in Place::all().enumerate() {
+        if let Some((parent, name)) = place.command.split_once(' ')
+            && parent == group.get_name()
+        {
+            group = group.subcommand(add_verbs(Command::new(name), place).display_order(NESTED_ORDER + index));
+        }
     }
+    group
 }
 
 /// Adds the verbs to the command group of a kind.
 ///
 /// `about` is always set last, because clap's `augment_*` functions overwrite it with their type's doc comment.
-fn add_verbs(group: Command) -> Command {
+fn add_verbs(group: Command, place: Place) -> Command {
     const SET_NOTES: &str = "Only the given fields change. A repeatable flag replaces the whole list. The value `none` \
                              empties a list or clears an optional field. An empty allow list allows nothing.";
-    let Some(kind) = Kind::parse(group.get_name()) else {
-        return group;
-    };
+    let kind = place.kind;
     let metadata = kind.metadata();
     let extension = kinds::extension(kind);
     let singular = display_name(metadata.name);
@@ -126,7 +172,10 @@ fn add_verbs(group: Command) -> Command {
         let create = ChangeArgs::augment_args(extension.create.add_to(named("create"), kind, true));
         let create = group_flags(create, extension.headings)
             .alias("add")
-            .after_help(metadata.example);
+            .after_help(metadata.example.replace(
+                &format!("argosy {} ", metadata.command),
+                &format!("argosy {} ", place.command),
+            ));
         verbs.extend([
             list,
             show.about(format!("Show {with_article}")),
@@ -143,8 +192,13 @@ fn add_verbs(group: Command) -> Command {
         verbs.push(delete.about(format!("Delete {with_article}")));
     }
     let group = (extension.verbs.add_to)(group.subcommands(verbs));
-    add_confirmation(describe_names(group, &singular))
+    let mut group = describe_names(group, &singular);
+    if kind == Kind::Totp {
+        group = totp::name_by_user(group, place);
+    }
+    add_confirmation(group)
         .about(metadata.summary)
+        .long_about(None)
         .subcommand_required(true)
         .arg_required_else_help(true)
 }
@@ -210,14 +264,14 @@ impl Run for ResourceCommand {
         if let Some(action) = verbs.last().and_then(|verb| destructive_action(verb))
             && !is_dry_run
         {
-            let label = label(self.kind, &extract_args::<NameArg>(matches)?.name);
+            let label = label(self.place.kind, &extract_args::<NameArg>(matches)?.name);
             extract_args::<ConfirmArgs>(matches)?.confirm(&match verbs[..] {
                 [part, _] => format!("{action} this {part} from {label}?"),
                 _ => format!("{action} {label}?"),
             })?;
         }
         self.run_verb(context).await.map_err(|mut error| {
-            let group = add_verbs(Command::new(self.kind.as_str()));
+            let group = add_verbs(Command::new(self.place.command), self.place);
             if let Some(command) = verbs
                 .iter()
                 .try_fold(&group, |command, verb| command.find_subcommand(verb))
@@ -230,17 +284,22 @@ impl Run for ResourceCommand {
 }
 
 impl ResourceCommand {
-    /// Returns the command if it runs on a gateway, and so needs no client.
-    pub fn for_local_gateway(&self) -> Option<LocalGatewayCommand> {
-        let is_local =
-            self.kind == Kind::Gateway && LocalGatewayCommand::has_subcommand(self.matches.subcommand_name()?);
-        is_local.then(|| extract_args(&self.matches).ok())?
+    /// Returns the command in the matches of the root, if it is a verb of a kind.
+    pub fn find(root: &ArgMatches) -> Option<Self> {
+        let (first, outer) = root.subcommand()?;
+        let (second, inner) = outer.subcommand()?;
+        let (place, matches) = match Place::find(&format!("{first} {second}")) {
+            Some(place) => (place, inner),
+            None => (Place::find(first)?, outer),
+        };
+        let matches = matches.clone();
+        Some(Self { place, matches })
     }
 
     async fn run_verb(&self, context: &Context) -> Result<(), CliError> {
-        let kind = self.kind;
-        let metadata = self.kind.metadata();
-        let extension = kinds::extension(self.kind);
+        let kind = self.place.kind;
+        let metadata = kind.metadata();
+        let extension = kinds::extension(kind);
         let Some((verb, matches)) = self.matches.subcommand() else {
             return Err(CliError::usage("a subcommand is required"));
         };
@@ -259,6 +318,7 @@ impl ResourceCommand {
             "create" if metadata.is_declarative => {
                 let name = name()?;
                 let label = label(kind, &name);
+                types::check_create(kind, matches)?;
                 let mut spec = extension.create.read(matches, kind, &label)?;
                 (extension.complete)(context, &mut spec).await?;
                 let operation = edit::creation(kind, &name, spec.into(), &extract_args(matches)?)?;
@@ -266,6 +326,7 @@ impl ResourceCommand {
             }
             "set" => {
                 let target = target()?;
+                types::check_set(context, kind, &target.name, matches).await?;
                 let fields = extension.set.read(matches, kind, &label(kind, &target.name))?;
                 let Some(update) = extension.update else {
                     return target.patch(context, kind, fields.into(), "updated").await;
@@ -348,6 +409,8 @@ fn display_name(name: &str) -> String {
     name.replace("api-", "API-")
         .replace("as2-", "AS2-")
         .replace("smtp-", "mail-")
+        .replace("totp-enrollment", "second factor")
+        .replace("totp", "second factor")
         .replace('-', " ")
 }
 

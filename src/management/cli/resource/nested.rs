@@ -94,7 +94,7 @@ impl<'a> NestedList<'a> {
     pub fn missing(&self, Target { name, .. }: &Target, description: &str) -> CliError {
         let Self { kind, noun, .. } = *self;
         CliError::failed(format!("{} has no {noun} {description}", label(kind, name)))
-            .with_hint(format!("see `argosy {kind} {noun} list {name}`"))
+            .with_hint(format!("see `argosy {} {noun} list {name}`", kind.command()))
     }
 }
 

@@ -7,9 +7,11 @@ use argosy_model::catalog::Kind;
 use super::*;
 
 fn group(kind: Kind) -> clap::Command {
-    let mut group = Cli::command();
-    group.build();
-    group.find_subcommand(kind.as_str()).unwrap().clone()
+    let mut root = Cli::command();
+    root.build();
+    let path = kind.command().split(' ');
+    path.fold(&root, |command, name| command.find_subcommand(name).unwrap())
+        .clone()
 }
 
 /// Returns the names and aliases of a command's flags.

@@ -28,12 +28,11 @@ use tokio::sync::watch;
 
 use super::*;
 
-type Cli = crate::Cli<Command>;
+type Cli = crate::Cli<standalone::Command>;
 
 const PROGRAM: Program = Program {
     command: Cli::command,
     admin_authority: |_| Ok("localhost:8443".to_owned()),
-    run_gateway: |_, _| Ok(()),
 };
 
 /// A test node that serves its admin API on a local socket in a temporary directory and on a TLS port.
@@ -103,10 +102,15 @@ impl TestServer {
 fn execute_line(line: &str, expected_code: u8) {
     let arguments: Vec<OsString> = line.split(' ').map(OsString::from).collect();
     // The command starts its own runtime, so it needs a separate thread.
-    let code =
-        std::thread::spawn(move || execute(&arguments, |cli: Cli| Ok(cli.command.run(&cli.global, &PROGRAM)?)))
-            .join()
-            .unwrap();
+    let dispatch = |cli: Cli| -> Result<(), Box<dyn Error>> {
+        match cli.command {
+            AnyCommand::Remote(command) => Ok(command.run(&cli.global, &PROGRAM)?),
+            AnyCommand::Local(command) => panic!("{command:?} does not use the admin API"),
+        }
+    };
+    let code = std::thread::spawn(move || execute(&arguments, dispatch))
+        .join()
+        .unwrap();
     assert_eq!(code, expected_code, "{line}");
 }
 
@@ -182,7 +186,19 @@ async fn basic_commands_update_catalog() {
     let yaml = "kind: account\nname: bob\nspec:\n  home: {storage: files}\n---\nkind: account\nname: eve\nspec: {}\n";
     let file = server.write("objects.yaml", yaml);
     server.run(&format!("apply -f {file} --wait"), 0);
-    server.run("get account bob", 0);
+    let exported = server.path("exported.json");
+    for (selection, expected) in [("account", &["alice", "bob", "eve"][..]), ("account bob", &["bob"])] {
+        server.run(&format!("export {selection} --file {exported} -o json"), 0);
+        let document: Value = serde_json::from_slice(&std::fs::read(&exported).unwrap()).unwrap();
+        let objects = document["objects"].as_array().unwrap().iter();
+        assert_eq!(
+            Vec::from_iter(objects.map(|object| object["name"].as_str().unwrap())),
+            expected
+        );
+    }
+    server.run("export account nobody", 1);
+    server.run("export join-token", 1);
+    server.run("history --kind account rollback 1 --yes", 2);
     server.run("account delete eve", 0);
     server.run("account delete eve", 1);
     server.run("storage delete files", 3);
@@ -381,16 +397,34 @@ async fn new_host_key_is_unused_until_selected() {
     server.run("service create third --port 2024", 2);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn flags_of_another_type_are_refused() {
+    let server = TestServer::new().await;
+    for (line, code) in [
+        ("storage create files --root /srv/files --bucket b", 2),
+        ("storage create files --type s3 --bucket b --root /srv/files", 2),
+        ("storage create files --root /srv/files", 0),
+        ("storage set files --bucket b", 2),
+        ("storage set files --reserve 1GiB", 0),
+        ("service host-key create main", 0),
+        ("service create s --port 2022 --passive-ports 50000-50010", 2),
+        ("service create s --port 2022 --passive-network 10.0.0.0/8=10.0.0.1", 2),
+        ("service create s --port 2022", 0),
+        ("service set s --brand-name Smith", 2),
+        ("service set s --type http --brand-name Smith --host-key none", 0),
+        ("service set s --host-key main", 2),
+    ] {
+        server.run(line, code);
+    }
+}
+
 #[test]
 fn headings_list_existing_flags() {
     let root = help::command_tree(Cli::command());
     let kinds = argosy_model::catalog::Kind::ALL.into_iter();
     for kind in kinds.filter(|kind| kind.metadata().is_declarative) {
-        let set = root
-            .find_subcommand(kind.as_str())
-            .unwrap()
-            .find_subcommand("set")
-            .unwrap();
+        let path = kind.command().split(' ').chain(["set"]);
+        let set = path.fold(&root, |command, name| command.find_subcommand(name).unwrap());
         let headings = kinds::extension(kind).headings.iter();
         for flag in headings.flat_map(|(_, flags)| flags.split_whitespace()) {
             assert!(

@@ -5,6 +5,7 @@
 use argosy_api::cluster::NewJoinToken;
 use argosy_cli::sys;
 use argosy_crypto::host_key::{HostKeyAlgorithm, KeyPair, generate_host_key};
+use argosy_model::catalog::Kind;
 use argosy_server::config::{self, NodeConfig};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -131,7 +132,7 @@ impl Demo {
         self.write_private_file("demo-key.pub", &format!("{public} demo-key\n"))?;
         let password = sys::generate_password()?;
 
-        let host_keys = Vec::from_iter(self.objects(1, "host-key")?.into_iter().map(|key| key.name));
+        let host_keys = Vec::from_iter(self.objects(1, Kind::HostKey)?.into_iter().map(|key| key.name));
         let mut variables = self.initial_ports();
         // JSON strings are valid in YAML.
         variables.extend([
@@ -167,7 +168,7 @@ impl Demo {
     pub(super) fn start_gateway(&mut self) -> Result<(), DemoError> {
         let name = node_name(GATEWAY);
         let Some(gateway) = self
-            .objects(1, "gateway")?
+            .objects(1, Kind::Gateway)?
             .into_iter()
             .find(|object| object.name.as_str() == name)
         else {

@@ -20,7 +20,7 @@ use std::time::Duration;
 use argosy_api::kinds::Shown;
 use argosy_api::objects::Object;
 use argosy_cli::sys::{self, SysError};
-use argosy_model::catalog::{Certificate, Service};
+use argosy_model::catalog::{Certificate, Kind, Service};
 use argosy_server::config::{ConfigError, NodeConfig};
 use serde::Deserialize;
 use serde_json::Value;
@@ -320,7 +320,7 @@ impl Demo {
         let link = self.run_client(1, &["console"], None)?;
         variables.extend(link["url"].as_str().map(|url| ("console", url.to_owned())));
         // The services of an existing cluster may have been changed, disabled or deleted.
-        for object in self.objects(1, "service")? {
+        for object in self.objects(1, Kind::Service)? {
             let service = Shown::<Service>::deserialize(&object.spec)?;
             let known = PORTS
                 .iter()
@@ -330,7 +330,7 @@ impl Demo {
         for (name, template) in CLIENT_FILES {
             self.write_private_file(name, &render(template, &variables))?;
         }
-        let certificates = self.objects(1, "certificate")?;
+        let certificates = self.objects(1, Kind::Certificate)?;
         if let Some(object) = certificates.iter().find(|object| object.name.as_str() == "demo")
             && let Some(chain) = &Shown::<Certificate>::deserialize(&object.spec)?.computed.chain
         {
@@ -392,8 +392,9 @@ impl Demo {
     }
 
     /// Returns the objects of a kind.
-    fn objects(&self, number: u8, kind: &str) -> Result<Vec<Object>, DemoError> {
-        Ok(Vec::deserialize(&self.run_client(number, &["get", kind], None)?)?)
+    fn objects(&self, number: u8, kind: Kind) -> Result<Vec<Object>, DemoError> {
+        let arguments = Vec::from_iter(kind.command().split(' ').chain(["list"]));
+        Ok(Vec::deserialize(&self.run_client(number, &arguments, None)?)?)
     }
 
     /// Runs an `argosy` command for a node and returns its JSON output.

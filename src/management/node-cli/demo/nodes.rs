@@ -8,6 +8,7 @@ use argosy_api::Operation;
 use argosy_api::objects::Object;
 use argosy_api::status::{GatewayState, GetStatus, NodeReport};
 use argosy_cli::SOCKET_NAME;
+use argosy_model::catalog::Kind;
 use futures_util::future::join_all;
 use rustix::fd::OwnedFd;
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
@@ -97,7 +98,7 @@ impl Demo {
 
     fn check_ready(&self, number: u8) -> Result<(), DemoError> {
         let asked = if number == GATEWAY { 1 } else { number };
-        let services = self.objects(asked, "service")?;
+        let services = self.objects(asked, Kind::Service)?;
         let status = GetStatus::decode_response(self.run_client(asked, &["status"], None)?.to_string().as_bytes())?;
         if number == GATEWAY {
             let own = status

@@ -1,6 +1,6 @@
 //! Tests that help texts are accurate and consistent.
 
-use argosy_cli::help::{SUBJECTS, descendants, full_name, screen};
+use argosy_cli::help::{SUBJECTS, descendants, full_name, misplaced_command, screen};
 
 use super::*;
 
@@ -90,6 +90,63 @@ fn headings_list_existing_commands() {
 }
 
 #[test]
+fn has_few_top_level_commands() {
+    let count = command_tree().get_subcommands().count();
+    assert!(
+        count <= 40,
+        "{count} top-level commands; put the new one below an existing one"
+    );
+}
+
+fn arguments(line: &str) -> Vec<OsString> {
+    line.split(' ').map(OsString::from).collect()
+}
+
+#[test]
+fn misplaced_command_names_the_right_one() {
+    for (words, expected) in [
+        (&["host-key", "list"][..], Some("use `argosy service host-key`")),
+        (&["-o", "json", "api-tokens"], Some("use `argosy administrator token`")),
+        (&["rollback", "7"], Some("use `argosy history rollback`")),
+        (&["list"], None),
+        (&["group", "rollback"], None),
+    ] {
+        let arguments = arguments(&format!("argosy {}", words.join(" ")));
+        let error = Cli::try_parse_from(&arguments).unwrap_err();
+        let hint = misplaced_command(Cli::command(), &arguments, &error).and_then(|error| error.hint);
+        assert_eq!(hint.as_deref(), expected, "{words:?}");
+    }
+}
+
+#[test]
+fn help_shows_the_flags_of_one_type() {
+    for (line, shown, hidden) in [
+        ("storage create --type s3", "type read-only bucket", "root container"),
+        ("storage create", "type read-only root", "bucket"),
+        ("storage set files", "type read-only", "root bucket"),
+        (
+            "service create --type=https",
+            "port certificate",
+            "host-key passive-network",
+        ),
+        (
+            "service set s --type ftp",
+            "port passive-network",
+            "host-key brand-name",
+        ),
+        ("event-handler create --type email", "event subject", "url"),
+        ("identity-provider create", "type home-storage", "base-dn"),
+    ] {
+        let text = screen(Cli::command(), &arguments(&format!("argosy {line} --help")));
+        let position = |flag: &str| text.find(&format!("\n  --{flag} "));
+        let positions = Vec::from_iter(shown.split(' ').map(position));
+        assert!(positions[0].is_some() && positions.is_sorted(), "{line}: {text}");
+        assert!(hidden.split(' ').all(|flag| position(flag).is_none()), "{line}: {text}");
+        assert!(text.contains("--type TYPE --help"), "{line}: {text}");
+    }
+}
+
+#[test]
 fn shows_screen_of_named_command() {
     for (line, usage) in [
         ("argosy --help", "argosy [OPTIONS] <COMMAND>"),
@@ -99,7 +156,7 @@ fn shows_screen_of_named_command() {
         ),
         ("argosy help account key", "argosy account key "),
     ] {
-        let text = screen(Cli::command(), &line.split(' ').map(OsString::from).collect::<Vec<_>>());
+        let text = screen(Cli::command(), &arguments(line));
         assert!(text.contains(&format!("Usage: {usage}")), "{line}: {text}");
         assert_eq!(text.contains("Global options:"), line == "argosy --help");
     }
@@ -122,7 +179,7 @@ fn destructive_and_password_flags_are_uniform() {
 #[test]
 fn writes_man_pages() {
     let dir = tempfile::tempdir().unwrap();
-    execute_line(&format!("argosy man {}/man1", dir.path().display()), 0);
+    execute_line(&format!("argosy generate man {}/man1", dir.path().display()), 0);
     let page = std::fs::read_to_string(dir.path().join("man1/argosy-account-key-add.1")).unwrap();
     assert!(page.contains("argosy account key add alice"), "{page}");
 }

@@ -1,4 +1,4 @@
-//! Checks that the `argosy` commands in the README and in `docs/` parse.
+//! Checks that the `argosy` commands in the README and in `docs/` parse, and that those named in any text exist.
 
 use std::path::{Path, PathBuf};
 
@@ -11,14 +11,24 @@ use crate::Cli;
 /// The languages of code blocks that contain commands.
 const SHELLS: [&str; 5] = ["", "sh", "bash", "shell", "console"];
 
-fn find_pages(path: &Path) -> Vec<PathBuf> {
-    if path.is_dir() {
-        let entries = std::fs::read_dir(path).unwrap();
-        return entries.flat_map(|entry| find_pages(&entry.unwrap().path())).collect();
+/// Returns the files with one of `extensions` below the `paths` of the repository.
+fn find_files(paths: &[&str], extensions: &[&str]) -> Vec<PathBuf> {
+    let root = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../.."));
+    let mut pending = Vec::from_iter(paths.iter().map(|path| root.join(path)));
+    let mut files = Vec::new();
+    while let Some(path) = pending.pop() {
+        if path.is_dir() {
+            pending.extend(std::fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path()));
+        } else if extensions
+            .iter()
+            .any(|wanted| path.extension().is_some_and(|found| found == *wanted))
+        {
+            files.push(path);
+        }
     }
     // The CLI reference is generated from the help texts, and contains usage lines.
-    let is_page = path.extension().is_some_and(|extension| extension == "md") && !path.ends_with("reference/cli.md");
-    is_page.then(|| path.to_owned()).into_iter().collect()
+    files.retain(|path| !path.ends_with("reference/cli.md"));
+    files
 }
 
 fn ascii_regex(pattern: &str) -> Regex {
@@ -73,13 +83,9 @@ fn is_placeholder(error: &clap::Error) -> bool {
 
 #[test]
 fn commands_in_documentation_parse() {
-    let root = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../.."));
     let mut count = 0;
     let mut errors = Vec::new();
-    for page in ["README.md", "docs"]
-        .iter()
-        .flat_map(|path| find_pages(&root.join(path)))
-    {
+    for page in find_files(&["README.md", "docs"], &["md"]) {
         for command in extract_commands(&std::fs::read_to_string(&page).unwrap()) {
             count += 1;
             let error = Cli::try_parse_from(&command).err();
@@ -90,6 +96,42 @@ fn commands_in_documentation_parse() {
     }
     assert!(errors.is_empty(), "{}", errors.join("\n"));
     assert!(count > 40, "only {count} commands were found");
+}
+
+#[test]
+fn commands_in_messages_and_prose_exist() {
+    let root = super::command_tree();
+    // The words can continue on the next line of a string, a comment or a paragraph.
+    let mention = ascii_regex(r"(?:`|<code>)argosy((?:(?:\s|\\\n|//[/!])+[a-z][a-z0-9-]*)+)");
+    let mut count = 0;
+    let mut errors = Vec::new();
+    let paths = [
+        "README.md",
+        "CONTRIBUTING.md",
+        "ansible",
+        "cluster",
+        "docs",
+        "packaging/prometheus",
+        "src",
+    ];
+    for file in find_files(&paths, &["html", "md", "py", "rs", "txt", "yml"]) {
+        for found in mention.captures_iter(&std::fs::read(&file).unwrap()) {
+            count += 1;
+            let words = String::from_utf8_lossy(&found[1]).replace(['\\', '/', '!'], " ");
+            let command = words.split_whitespace().try_fold(&root, |command, word| {
+                if command.is_subcommand_required_set() {
+                    command.find_subcommand(word)
+                } else {
+                    Some(command)
+                }
+            });
+            if command.is_none() {
+                errors.push(format!("{}: argosy{words}", file.display()));
+            }
+        }
+    }
+    assert!(errors.is_empty(), "{}", errors.join("\n"));
+    assert!(count > 300, "only {count} commands were found");
 }
 
 #[test]

@@ -139,8 +139,15 @@ fn validates_arguments_before_sending() {
     );
     check("argosy settings set --login-delay 100ms", Ok(()));
     check("argosy apply -f objects.yaml --wait", Ok(()));
-    check("argosy get account alice --output json", Ok(()));
+    check("argosy export account alice --output json", Ok(()));
     check("argosy get robot", Err("valid kinds"));
+    check("argosy history --data /d rollback 7 --yes", Ok(()));
+    check("argosy file retry --all", Err("--transfer"));
+    check("argosy file retry order.csv", Err("tracking ID"));
+    check(
+        "argosy account totp delete administrator:anna",
+        Err("argosy administrator totp"),
+    );
     check("argosy session close 1", Err("32 hexadecimal"));
     check("argosy session close 00112233445566778899aabbccddeeff", Ok(()));
     check("argosy join-token create --ttl 15m", Ok(()));
@@ -185,6 +192,25 @@ fn validates_arguments_before_sending() {
     check("argosy profile use --none", Ok(()));
     check("argosy demo --dir /d", Ok(()));
     check("argosy", Err("Usage"));
+}
+
+#[test]
+fn groups_have_the_subcommands_of_both_crates() {
+    for (line, is_local) in [
+        ("node key seal", true),
+        ("node key rotate node-1", false),
+        ("node recover", true),
+        ("node join-token list", false),
+        ("backup verify f", true),
+        ("backup schedule list", false),
+        ("storage decrypt f --from a --to b", true),
+        ("storage key list", false),
+        ("gateway serve", true),
+        ("gateway list", false),
+    ] {
+        let cli = Cli::try_parse_from(format!("argosy {line}").split(' ')).unwrap();
+        assert_eq!(matches!(cli.command, AnyCommand::Local(_)), is_local, "{line}");
+    }
 }
 
 #[test]

@@ -159,7 +159,11 @@ Examples:
   argosy account create alice --home-storage files --password
   argosy account create bob --home-storage files --home-folder /partners/bob --key-file bob.pub \\
       --allowed-network 192.0.2.0/24 --expires-at 90d --wait",
-        ..KindMetadata::new("account", "accounts", "Manage the accounts that access files")
+        ..KindMetadata::new(
+            "account",
+            "accounts",
+            "Manage the accounts that access files, and their credentials",
+        )
     };
 
     fn tenant(&self) -> Option<&Name> {

@@ -97,7 +97,11 @@ impl Resource for Administrator {
             ("PASSWORD", "spec.password_set"),
         ],
         example: "Example:\n  argosy administrator create anna --role operator",
-        ..KindMetadata::new("administrator", "administrators", "Manage administrators")
+        ..KindMetadata::new(
+            "administrator",
+            "administrators",
+            "Manage administrators and their API tokens",
+        )
     };
 
     fn validate(&mut self) -> Result<(), FieldError> {

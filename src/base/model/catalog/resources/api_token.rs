@@ -28,6 +28,7 @@ pub struct ApiToken {
 
 impl Resource for ApiToken {
     const METADATA: KindMetadata = KindMetadata {
+        command: "administrator token",
         is_credential: true,
         columns: &[
             ("NAME", "name"),

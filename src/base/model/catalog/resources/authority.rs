@@ -65,6 +65,7 @@ impl AuthorityKind {
 
 impl Resource for Authority {
     const METADATA: KindMetadata = KindMetadata {
+        command: "certificate authority",
         is_credential: true,
         columns: &[
             ("NAME", "name"),

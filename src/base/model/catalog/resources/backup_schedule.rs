@@ -46,6 +46,7 @@ fn default_max_backups() -> u32 {
 
 impl Resource for BackupSchedule {
     const METADATA: KindMetadata = KindMetadata {
+        command: "backup schedule",
         columns: &[
             ("NAME", "name"),
             ("STORAGE", "spec.storage"),

@@ -26,6 +26,7 @@ impl Calendar {
 
 impl Resource for Calendar {
     const METADATA: KindMetadata = KindMetadata {
+        command: "transfer calendar",
         columns: &[("NAME", "name"), ("DATES", "spec.dates")],
         example: "\
 Examples:

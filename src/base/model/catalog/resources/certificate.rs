@@ -206,7 +206,11 @@ For a CA without ACME, use `import`, or `request` and then `chain`.
 Examples:
   argosy certificate create main --acme --name files.example.org --acme-contact it@example.org --agree-to-terms
   argosy certificate create main --self-signed --name ftp.example.org --name 192.0.2.7 --valid-for 90d",
-        ..KindMetadata::new("certificate", "certificates", "Manage TLS server certificates")
+        ..KindMetadata::new(
+            "certificate",
+            "certificates",
+            "Manage TLS certificates and trusted authorities",
+        )
     };
 
     fn validate(&mut self) -> Result<(), FieldError> {

@@ -101,6 +101,7 @@ impl ExpectedFile {
 
 impl Resource for ExpectedFile {
     const METADATA: KindMetadata = KindMetadata {
+        command: "file expected",
         allows_tenant: true,
         write_role: AdminRole::Operator,
         columns: &[
@@ -113,7 +114,7 @@ impl Resource for ExpectedFile {
             ("FILES", "spec.min_files"),
         ],
         example: "\
-`argosy file expected` shows whether the files came in time.
+`argosy file expected status` shows whether the files came in time.
 
 Examples:
   argosy expected-file create acme-orders --account acme --folder /inbox --include '*.csv' --cron '0 6 * * MON-FRI'

@@ -27,6 +27,7 @@ pub struct HostKey {
 
 impl Resource for HostKey {
     const METADATA: KindMetadata = KindMetadata {
+        command: "service host-key",
         is_credential: true,
         columns: &[
             ("NAME", "name"),
@@ -43,7 +44,7 @@ Examples:
 
 To announce a new key to partners before a service presents it:
   argosy host-key create next
-  argosy host-key show next                       send `public_key` and `fingerprint` to partners
+  argosy service host-key show next               send `public_key` and `fingerprint` to partners
   argosy service set sftp --host-key next         on the agreed day; list every key to present",
         ..KindMetadata::new("host-key", "host-keys", "Manage SSH host keys")
     };

@@ -26,6 +26,7 @@ pub struct JoinToken {
 
 impl Resource for JoinToken {
     const METADATA: KindMetadata = KindMetadata {
+        command: "node join-token",
         is_declarative: false,
         columns: &[
             ("NAME", "name"),

@@ -96,6 +96,7 @@ pub struct ReportSchedule {
 
 impl Resource for ReportSchedule {
     const METADATA: KindMetadata = KindMetadata {
+        command: "report schedule",
         columns: &[
             ("NAME", "name"),
             ("REPORT", "spec.report"),

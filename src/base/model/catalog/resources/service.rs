@@ -51,6 +51,7 @@ pub struct Service {
     pub publish_unencrypted: bool,
     /// SSH host keys to present. Of several keys with the same algorithm, only the first is used.
     #[schemars(length(max = 16))]
+    #[schemars(extend("x-types" = ["sftp"]))]
     pub host_keys: Vec<Ref<HostKey>>,
     /// Text to show before login.
     #[schemars(length(max = MAX_TEXT_BYTES), extend("x-multiline" = true))]
@@ -99,18 +100,23 @@ pub struct Service {
     pub restrictions: Restrictions,
     /// CAs whose SSH user certificates are accepted.
     #[schemars(length(max = MAX_MEMBERSHIPS), extend("uniqueItems" = true))]
+    #[schemars(extend("x-types" = ["sftp"]))]
     pub user_authorities: Vec<Ref<Authority>>,
     /// SSH algorithms.
     #[schemars(title = "SSH")]
+    #[schemars(extend("x-types" = ["sftp"]))]
     pub ssh: SshSettings,
     /// TLS certificates, versions and algorithms.
     #[schemars(title = "TLS")]
+    #[schemars(extend("x-types" = ["ftp", "ftps", "ftps-implicit", "https"]))]
     pub tls: TlsSettings,
     /// FTP data connections and TLS requirements.
     #[schemars(title = "FTP")]
+    #[schemars(extend("x-types" = ["ftp", "ftps", "ftps-implicit"]))]
     pub ftp: FtpSettings,
     /// HTTP features and timeouts.
     #[schemars(title = "HTTP")]
+    #[schemars(extend("x-types" = ["http", "https"]))]
     pub http: HttpSettings,
     /// Overrides for individual nodes, by node name.
     #[schemars(extend("maxProperties" = MAX_OVERRIDES))]
@@ -132,7 +138,11 @@ impl Resource for Service {
 Examples:
   argosy service create partners --port 2222 --host-key ed25519 --wait
   argosy service create ftps --type ftps --port 21 --certificate main --passive-ports 50000-50100",
-        ..KindMetadata::new("service", "services", "Manage the SFTP, FTP and HTTP services")
+        ..KindMetadata::new(
+            "service",
+            "services",
+            "Manage the SFTP, FTP and HTTP services, and host keys",
+        )
     };
 
     fn dependent_defaults(spec: &Value) -> Value {

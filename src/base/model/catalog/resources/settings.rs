@@ -212,7 +212,7 @@ impl Settings {
 impl Resource for Settings {
     const METADATA: KindMetadata = KindMetadata {
         singleton: Some(SETTINGS_NAME),
-        ..KindMetadata::new("settings", "settings", "Show and change cluster-wide settings")
+        ..KindMetadata::new("settings", "settings", "Manage cluster-wide settings and mail servers")
     };
 
     fn validate(&mut self) -> Result<(), FieldError> {

@@ -137,6 +137,7 @@ impl SmtpServer {
 
 impl Resource for SmtpServer {
     const METADATA: KindMetadata = KindMetadata {
+        command: "settings smtp-server",
         columns: &[
             ("NAME", "name"),
             ("HOST", "spec.host"),

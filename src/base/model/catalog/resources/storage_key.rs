@@ -136,6 +136,7 @@ impl StorageKey {
 
 impl Resource for StorageKey {
     const METADATA: KindMetadata = KindMetadata {
+        command: "storage key",
         is_declarative: false,
         columns: &[
             ("NAME", "name"),

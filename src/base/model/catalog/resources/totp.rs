@@ -60,13 +60,14 @@ pub enum TotpAlgorithm {
 
 impl Resource for Totp {
     const METADATA: KindMetadata = KindMetadata {
+        command: "account totp",
         write_role: AdminRole::Operator,
         allows_tenant: true,
         is_credential: true,
         columns: &[("NAME", "name"), ("CHANGED", "changed_at"), ("BY", "changed_by")],
         example: "\
 Example that imports an existing secret (`argosy totp enroll` generates one):
-  argosy totp create account:alice --secret-file alice.base32",
+  argosy account totp create alice --secret-file alice.base32",
         ..KindMetadata::new("totp", "totp-enrollments", "Manage second factors (one-time codes)")
     };
 }
@@ -86,6 +87,18 @@ pub struct TotpOwner {
 impl TotpOwner {
     /// The forms of a name, for error messages.
     pub const FORMS: &str = "account:NAME, administrator:NAME, account@PROVIDER:NAME or administrator@PROVIDER:NAME";
+
+    /// The command for the second factors of administrators. The kind's own command has those of accounts.
+    pub const ADMINISTRATOR_COMMAND: &str = "administrator totp";
+
+    /// Returns the command that manages the owner's second factor.
+    pub fn command(&self) -> &'static str {
+        if self.is_administrator {
+            Self::ADMINISTRATOR_COMMAND
+        } else {
+            Kind::Totp.command()
+        }
+    }
 
     /// Parses the name of a `totp` object.
     pub fn parse(text: &str) -> Option<Self> {

@@ -30,6 +30,7 @@ pub struct VaultServer {
 
 impl Resource for VaultServer {
     const METADATA: KindMetadata = KindMetadata {
+        command: "storage vault",
         columns: &[
             ("NAME", "name"),
             ("URL", "spec.url"),

@@ -13,7 +13,7 @@ impl Extension for JoinToken {
         let kind = request.key.kind;
         let detail = format!("{key} cannot be applied");
         Err(Problem::new(ProblemCode::Invalid, detail)
-            .with_hint(format!("create a new one with `argosy {kind} create`")))
+            .with_hint(format!("create a new one with `argosy {} create`", kind.command())))
     }
 
     fn output(&self) -> Output {

@@ -2,7 +2,11 @@
 
 use std::io::IsTerminal;
 
-use argosy_api::transfers::{ActiveFile, GetTransferStatus, ListTransferStatus, NotedFile, RunSummary, TransferStatus};
+use argosy_api::ProblemCode;
+use argosy_api::transfers::{
+    ActiveFile, FileFilter, FileState, GetTransferStatus, ListTransferFiles, ListTransferStatus, MAX_NOTED_FILES,
+    NotedFile, RecordedFile, RunSummary, TransferStatus,
+};
 use argosy_model::ids::Name;
 use argosy_util::text::{compact_size, plural};
 use serde_json::{Value, json};
@@ -68,9 +72,11 @@ pub fn describe(fields: &mut Value) {
 pub async fn print(context: &Context, name: &Name, watch: bool) -> Result<(), CliError> {
     let mut previous = String::new();
     loop {
-        let status = context.call(GetTransferStatus { name: name.clone() }).await?;
+        let mut status = context.call(GetTransferStatus { name: name.clone() }).await?;
+        let failed = failed_files(context, &status, if watch { MAX_NOTED_FILES } else { usize::MAX }).await;
+        status.json["failed_files"] = json!(failed);
         let text = match context.format {
-            Format::Table => render(&status),
+            Format::Table => render(&status, &failed),
             Format::Json if watch => format!("{}\n", status.json),
             format => output::render(format, &status.json)?,
         };
@@ -89,7 +95,30 @@ pub async fn print(context: &Context, name: &Name, watch: bool) -> Result<(), Cl
     }
 }
 
-fn render(status: &TransferStatus) -> String {
+/// Returns about `limit` of the files that are being retried, have failed or are in doubt. A viewer gets none.
+async fn failed_files(context: &Context, status: &TransferStatus, limit: usize) -> Vec<RecordedFile> {
+    let report = status.report.as_ref();
+    if report.is_none_or(|report| report.retrying + report.failed + report.in_doubt == 0) {
+        return Vec::new();
+    }
+    let list = |page| ListTransferFiles {
+        name: status.name.clone(),
+        filter: FileFilter::default(),
+        page,
+    };
+    let mut files = match context.client.list_first(limit, list).await {
+        Ok(page) => page.files,
+        Err(error) if error.code == Some(ProblemCode::Forbidden) => Vec::new(),
+        Err(error) => {
+            output::warn(format!("cannot list the failed files: {}", error.message));
+            Vec::new()
+        }
+    };
+    files.retain(|file| file.state != FileState::Active || file.error.is_some());
+    files
+}
+
+fn render(status: &TransferStatus, failed: &[RecordedFile]) -> String {
     let mut lines = vec![
         ("Name", status.name.to_string()),
         ("State", status.state.to_string()),
@@ -125,8 +154,6 @@ fn render(status: &TransferStatus) -> String {
         ("Failed", report.failed.to_string()),
         ("In doubt", report.in_doubt.to_string()),
     ]);
-    let has_errors = report.retrying + report.failed + report.in_doubt > 0;
-    lines.extend(has_errors.then(|| ("Details", format!("argosy transfer file list {}", status.name))));
     let last_run = |run: &RunSummary| format!("{}: {}", format_time(run.finished_at), format_run(run));
     lines.extend(report.last_run.as_ref().map(|run| ("Last run", last_run(run))));
     lines.extend(report.next_run.map(|next| ("Next run", format_time(next))));
@@ -147,7 +174,17 @@ fn render(status: &TransferStatus) -> String {
                 .map(|file| json!({ "path": file.path.to_string(), "reason": file.reason })),
         )
     };
+    let failed = failed.iter().map(|file| {
+        json!({
+            "path": file.path.to_string(),
+            "state": file.state,
+            "attempts": file.attempts,
+            "next_attempt": file.retry_at,
+            "error": file.error,
+        })
+    });
     let tables = json!({
+        "failed_files": Value::from_iter(failed),
         "copying": Value::from_iter(report.active.iter().map(active)),
         "waiting": noted(&report.waiting_files),
         "ignored": noted(&report.ignored_files),
@@ -176,11 +213,11 @@ mod tests {
     fn shows_progress_and_sanitizes_names() {
         let status = json!({ "name": "push", "state": "unreachable", "node": "n2", "error": null });
         let mut status: TransferStatus = serde_json::from_value(status).unwrap();
-        assert_eq!(render(&status), "Name:   push\nState:  unreachable\nNode:   n2\n");
+        assert_eq!(render(&status, &[]), "Name:   push\nState:  unreachable\nNode:   n2\n");
         let active =
             json!([{ "path": "/a\u{1b}", "size": 3 << 19, "copied": 3 << 17, "started_at": "1970-01-01T00:00:00Z" }]);
         status.report.get_or_insert_default().active = serde_json::from_value(active).unwrap();
-        let text = render(&status);
+        let text = render(&status, &[]);
         assert!(
             text.contains("/a\\u{1b}  25% of 1.5MiB  1970-01-01 00:00:00 UTC"),
             "{text}"

@@ -150,7 +150,11 @@ Examples:
   argosy storage create bucket --type s3 --region eu-central-1 --bucket acme-files \\
       --access-key-id AKIAEXAMPLE --secret-access-key-file secret.txt --wait
   argosy storage create partner --type sftp --host sftp.example.org --username acme --generate-key",
-        ..KindMetadata::new("storage", "storages", "Manage the storages that hold files")
+        ..KindMetadata::new(
+            "storage",
+            "storages",
+            "Manage the storages that hold files, and their encryption",
+        )
     };
 
     fn tenant(&self) -> Option<&Name> {

@@ -1,4 +1,6 @@
-//! `argosy file ...`: follows files, and sends them again.
+//! `argosy file ...`: follows files, and acts on them.
+
+mod change;
 
 use argosy_api::audit::{EventFilter, EventOrder, Order, SearchEvents};
 use argosy_api::files::{
@@ -10,6 +12,7 @@ use argosy_util::text::{compact_size, plural};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
+use self::change::ChangeCommand;
 use crate::confirm::ConfirmArgs;
 use crate::error::CliError;
 use crate::output::{self, ColumnOf, Format, describe, format_time, one_line};
@@ -73,7 +76,7 @@ impl From<PeriodArgs> for Period {
 pub enum FileCommand {
     /// List the files that have arrived on any node, the newest first
     ///
-    /// Names are compared without regard to case.
+    /// Names are compared without regard to case. For what a transfer is working on now, run `argosy transfer status`.
     List {
         /// Only files that this account sent or downloaded
         #[arg(long, value_name = "NAME")]
@@ -110,10 +113,11 @@ pub enum FileCommand {
         #[arg(long, value_name = "NAME")]
         partner: Option<String>,
     },
-    /// Deliver files again, from the source or the archive
+    #[command(flatten)]
+    Change(ChangeCommand),
+    /// Send delivered files once more, from the source or the archive
     ///
-    /// A file that a transfer holds as failed or in doubt goes only to the destinations that are not known to have it. The
-    /// `overwrite` rule of each destination applies.
+    /// The `overwrite` rule of each destination applies. A file that has failed or is in doubt is only retried.
     Resend {
         /// The tracking IDs
         #[arg(value_name = "ID", required = true, num_args = 1..=MAX_RESENT_FILES)]
@@ -127,10 +131,15 @@ pub enum FileCommand {
         #[command(flatten)]
         confirm: ConfirmArgs,
     },
+}
+
+/// Additional subcommands of `argosy file expected`.
+#[derive(Debug, Subcommand)]
+pub enum ExpectedCommand {
     /// Show whether expected files came in time
     ///
     /// Lists the due times of each expected-file: by default those of today, and the next.
-    Expected {
+    Status {
         /// Only the expected files of this account
         #[arg(long, value_name = "NAME")]
         account: Option<String>,
@@ -200,6 +209,7 @@ impl Run for FileCommand {
                     format => output::print_value(format, &file.json),
                 }
             }
+            Self::Change(command) => command.run(context).await,
             Self::Receipt { id, partner } => print_receipt(context, id, partner).await,
             Self::Resend {
                 ids,
@@ -240,17 +250,21 @@ impl Run for FileCommand {
                 errors.iter().for_each(output::warn);
                 last.map_or(Ok(()), |error| Err(CliError::other(one_line(&error))))
             }
-            Self::Expected { account, period } => {
-                let list = context
-                    .call(ListDeadlines {
-                        filter: AccountFilter { account },
-                        period: period.into(),
-                    })
-                    .await?;
-                list.gaps.iter().for_each(output::warn);
-                output::print_table(context.format, DUE_COLUMNS, &list.deadlines, &list.json)
-            }
         }
+    }
+}
+
+impl Run for ExpectedCommand {
+    async fn run(self, context: &Context) -> Result<(), CliError> {
+        let Self::Status { account, period } = self;
+        let list = context
+            .call(ListDeadlines {
+                filter: AccountFilter { account },
+                period: period.into(),
+            })
+            .await?;
+        list.gaps.iter().for_each(output::warn);
+        output::print_table(context.format, DUE_COLUMNS, &list.deadlines, &list.json)
     }
 }
 
