@@ -167,6 +167,14 @@ pub fn variant<'s>(schema: &'s Value, value: &Value) -> &'s Value {
     same_type().find(fits).or_else(only).unwrap_or(schema)
 }
 
+/// Returns the properties of a struct whose `x-types` do not include `type_name`.
+pub fn fields_of_other_types<'s>(schema: &'s Value, type_name: &str) -> Vec<&'s str> {
+    properties(schema)
+        .filter(|(_, field)| field["x-types"].is_array() && !contains(&field["x-types"], type_name))
+        .map(|(name, _)| name.as_str())
+        .collect()
+}
+
 /// Returns the name and value of the field that identifies an alternative of a tagged union.
 pub fn tag(variant: &Value) -> Option<(&str, &str)> {
     properties(variant).find_map(|(name, property)| Some((name.as_str(), property["const"].as_str()?)))

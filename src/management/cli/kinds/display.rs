@@ -5,6 +5,7 @@ use argosy_api::objects::ObjectStatus;
 use argosy_api::status::{GetStatus, ServiceState, ServiceStatus, StorageStatus};
 use argosy_model::catalog::{As2Partner, Kind, USERNAME_PLACEHOLDER};
 use argosy_model::clock::{Clock, UnixMillis};
+use argosy_model::schema::fields_of_other_types;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -308,18 +309,11 @@ fn describe_service(fields: &mut Value) {
 
     let kind = format_scalar(&fields["type"]);
     let has_certificate = !items(&fields["tls"]["certificates"]).is_empty();
-    if kind != "sftp" {
-        remove(fields, &["ssh", "host_keys", "user_authorities", "keepalive"]);
-    }
-    if !kind.starts_with("ftp") {
-        remove(fields, &["ftp"]);
-    }
-    if !kind.starts_with("http") {
-        remove(fields, &["http"]);
-    } else if kind == "http" {
+    remove(fields, &fields_of_other_types(Kind::Service.schema(), &kind));
+    if kind == "http" {
         remove(&mut fields["http"], &["hsts"]);
     }
-    if kind == "sftp" || kind == "http" || !has_certificate {
+    if !has_certificate {
         remove(fields, &["tls"]);
     }
 }

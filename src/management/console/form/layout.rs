@@ -182,20 +182,12 @@ pub fn schema(kind: Kind, input: &Value, spec: &Value) -> Value {
         });
     }
     if kind == Kind::Service {
-        for name in unused_service_fields(spec["type"].as_str().unwrap_or("sftp")) {
+        for name in argosy_model::schema::fields_of_other_types(kind.schema(), spec["type"].as_str().unwrap_or("sftp"))
+        {
             schema["properties"][name]["x-unused"] = true.into();
         }
     }
     schema
-}
-
-fn unused_service_fields(protocol: &str) -> &'static [&'static str] {
-    match protocol {
-        "sftp" => &["ftp", "http", "tls"],
-        "http" => &["ftp", "host_keys", "ssh", "tls", "user_authorities"],
-        "https" => &["ftp", "host_keys", "ssh", "user_authorities"],
-        _ => &["host_keys", "http", "ssh", "user_authorities"],
-    }
 }
 
 fn annotate(kind: Kind, schema: &mut Value, path: &str, main: &[&str], defaults: &Value) {

@@ -73,6 +73,7 @@ pub struct Service {
     /// Time between SSH keepalives, which stop firewalls from dropping an idle connection; 0 disables them.
     #[default(TimeSpan::mins(1))]
     #[schemars(extend("x-min" = "1s", "x-max" = "7d", "x-allow-zero" = true))]
+    #[schemars(extend("x-types" = ["sftp"]))]
     pub keepalive: TimeSpan,
     /// Time that running sessions get to finish when the service is disabled or the node stops.
     #[default(TimeSpan::secs(30))]
