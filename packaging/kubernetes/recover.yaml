@@ -1,4 +1,4 @@
-# Runs `argosy recover` on the volume of a stopped node. Set the image and the claim. See "Kubernetes" in the manual.
+# Runs `argosy node recover` on the volume of a stopped node. Set the image and the claim. See "Kubernetes" in the manual.
 apiVersion: v1
 kind: Pod
 metadata:

@@ -340,7 +340,7 @@ impl NodeConfig {
             # Log level (\"error\", \"warn\", \"info\" or \"debug\"), or a filter such as \"info,argosy=debug\".\n\
             log_filter = \"{DEFAULT_LOG_FILTER}\"\n\
             \n\
-            # File that contains the passphrase, if this node's key is sealed; see `argosy node-key seal --help`.\n\
+            # File that contains the passphrase, if this node's key is sealed; see `argosy node key seal --help`.\n\
             {passphrase_file}\n\
             \n\
             # Directory for the files and SQLite databases of event handlers. The default is `output` next to this file.\n\

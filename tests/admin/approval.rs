@@ -139,11 +139,11 @@ fn one_person_cannot_get_around_approval() {
     let token = |output: &str| Administrator::with_token(&cluster, output);
     // What anna has prepared before approval was turned on.
     anna.run("administrator create puppet --role owner");
-    let puppet = token(&anna.run("api-token create puppet --administrator puppet"));
+    let puppet = token(&anna.run("administrator token create puppet --administrator puppet"));
     puppet.run("administrator create grandchild --role owner");
-    let grandchild = token(&puppet.run("api-token create grandchild --administrator grandchild"));
-    let second = token(&anna.run("api-token create second --administrator anna"));
-    let as_bert = token(&anna.run("api-token create as-bert --administrator bert"));
+    let grandchild = token(&puppet.run("administrator token create grandchild --administrator grandchild"));
+    let second = token(&anna.run("administrator token create second --administrator anna"));
+    let as_bert = token(&anna.run("administrator token create as-bert --administrator bert"));
     anna.run("settings set --approval-kind account");
 
     let id = request(&anna, "account set acme --description x");
@@ -163,8 +163,8 @@ fn one_person_cannot_get_around_approval() {
         "settings set --approval-kind none",
         "administrator create another --role owner",
         "administrator disable bert",
-        "api-token rotate bert",
-        "join-token create",
+        "administrator token rotate bert",
+        "node join-token create",
     ] {
         request(&anna, line);
     }
@@ -186,7 +186,7 @@ fn one_person_cannot_get_around_approval() {
     );
 
     // A token that bert has approved is still one that anna knows.
-    let pending = anna.cli("api-token create later --administrator bert --reason x");
+    let pending = anna.cli("administrator token create later --administrator bert --reason x");
     let later = token(&pending.stdout);
     later.api.get("/api/v1/whoami").assert_problem(&[401]);
     bert.run(&format!("change-request approve {}", request_id(&pending)));
@@ -232,6 +232,6 @@ fn administrators_of_a_tenant_decide_only_its_requests() {
 
     // A request ends with the token that made it, which its owner can revoke at once.
     let id = request(&anna, "account set acme --description stolen");
-    anna.run("api-token delete anna");
+    anna.run("administrator token delete anna");
     frank.assert_refused(&format!("change-request approve {id}"), "outdated");
 }

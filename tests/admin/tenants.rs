@@ -137,7 +137,7 @@ pub fn populate(cluster: &Cluster) -> Victim {
         .cli(0, &words("settings set --approval-kind expected-file"), b"")
         .assert_ok();
     vera.assert_refused(
-        "expected-file set victim --include hush-hush-2 --reason hush",
+        "file expected set victim --include hush-hush-2 --reason hush",
         "stored as change request",
     );
     let ids = vec![
@@ -471,7 +471,7 @@ fn objects_cannot_leave_their_tenant() {
 
     let limited = Administrator::with_token(
         &cluster,
-        &owner.run("api-token create limited --administrator admin --tenant finance"),
+        &owner.run("administrator token create limited --administrator admin --tenant finance"),
     );
     assert_eq!(limited.run("whoami").trim(), "admin (operator of finance)");
     limited.assert_refused("node list", "limited to tenants");
@@ -533,7 +533,7 @@ fn tenant_administrator_runs_own_transfers_within_the_limits() {
 
     owner.run("tenant set finance --max-size 5000B --wait");
     eventually("the quota", limits::CLIENT, || {
-        let quotas = fiona.run("quota list -o json");
+        let quotas = fiona.run("account quota list -o json");
         quotas.contains("3000").then_some(()).ok_or(quotas)
     });
     login

@@ -406,7 +406,7 @@ fn restrictions_of_inherited_groups_apply_to_members() {
         b"correct horse battery staple\n",
     );
     assert!(refused.assert_failed().stderr.contains("40"));
-    let report = cli(format!("access check {}", account.name)).assert_ok().stdout;
+    let report = cli(format!("account check-access {}", account.name)).assert_ok().stdout;
     assert!(
         report.contains(&format!("group `{outer}`: restrictions.files_denied")),
         "{report}"
@@ -420,7 +420,7 @@ fn restrictions_of_inherited_groups_apply_to_members() {
     cli(format!("group set {outer} --allowed-network 192.0.2.0/24 --wait")).assert_ok();
     client.expect("ended");
     assert!(!login.succeeds());
-    let report = cli(format!("access check {} --address 10.0.0.1", account.name))
+    let report = cli(format!("account check-access {} --address 10.0.0.1", account.name))
         .assert_failed()
         .stdout;
     assert!(report.lines().next().unwrap().contains(&outer), "{report}");

@@ -57,7 +57,7 @@ class Argosy:
         self.processes.append(self.start_node(0))
         self.wait_until_up(0)
         for index in range(1, nodes):
-            join_token = run(ARGOSY, "join-token", "create", "--data", self.data_dir(0)).stdout.split()[-1]
+            join_token = run(ARGOSY, "node", "join-token", "create", "--data", self.data_dir(0)).stdout.split()[-1]
             run(ARGOSY, "join", *self.node_flags(index), "--token-stdin", input=join_token)
             self.processes.append(self.start_node(index))
             self.wait_until_up(index)

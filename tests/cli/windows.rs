@@ -169,13 +169,13 @@ fn administers_a_cluster() {
     cluster.cli(0, &words(&verify), b"a long backup passphrase").assert_ok();
     for (line, expected) in [
         ("events search --type admin-login", "anna"),
-        ("audit export exported", "exported"),
-        ("audit verify exported", "findings: 0"),
+        ("events export exported", "exported"),
+        ("events verify exported", "findings: 0"),
         ("file list", ""),
         ("report access", "alice"),
         ("history", "bob"),
         ("console", "https://"),
-        ("completion powershell", "Register-ArgumentCompleter"),
+        ("generate completion powershell", "Register-ArgumentCompleter"),
         ("logout", "prod"),
     ] {
         expect(line, "", expected);
@@ -190,7 +190,7 @@ fn service_writes_every_event_once() {
     let wine = Wine::start();
     wine.add_profile(&cluster);
     let refused = wine
-        .argosy("event-log install --token-file owner.token", "")
+        .argosy("events event-log install --token-file owner.token", "")
         .assert_failed();
     assert!(refused.stderr.contains("role `auditor`"), "{}", refused.stderr);
     wine.write(
@@ -198,7 +198,7 @@ fn service_writes_every_event_once() {
         &Administrator::create(&cluster, "event-log", "--role auditor").token,
     );
     let install = || {
-        wine.argosy("event-log install --token-file auditor.token --since 1d", "")
+        wine.argosy("events event-log install --token-file auditor.token --since 1d", "")
             .assert_ok()
     };
     install();
@@ -230,7 +230,7 @@ fn service_writes_every_event_once() {
     );
     assert!(wine.log().contains(&entry), "{entry}");
 
-    wine.argosy("event-log uninstall", "").assert_ok();
+    wine.argosy("events event-log uninstall", "").assert_ok();
     assert!(
         !wine
             .path("prefix/drive_c/windows/ServiceProfiles/LocalService/AppData/Local/Argosy")

@@ -61,10 +61,10 @@ fn restart(cluster: &Cluster, node: usize, change: impl FnOnce()) {
     cluster.wait_ready(node);
 }
 
-/// Runs `argosy audit verify`, and returns its exit code and each finding as `KIND LOCATION FIRST-LAST`.
+/// Runs `argosy events verify`, and returns its exit code and each finding as `KIND LOCATION FIRST-LAST`.
 fn verify(cluster: &Cluster, folder: Option<&Path>) -> (i32, Vec<String>) {
     let mut command = argosy();
-    command.args(["audit", "verify", "-o", "json"]);
+    command.args(["events", "verify", "-o", "json"]);
     match folder {
         Some(folder) => command.arg(folder),
         None => command.arg("--data").arg(&cluster.nodes[0].data_dir),
@@ -153,19 +153,19 @@ fn history_outlives_its_node_and_tampering_is_named() {
     let expected = text(&replica_dir(&cluster, 0, &journal));
     wait_for_text(&replica_dir(&cluster, 3, &journal), &expected);
     wait_until_verified(&cluster);
-    let status = cluster.cli(3, &["audit", "status"], b"").assert_ok().stdout;
+    let status = cluster.cli(3, &["events", "status"], b"").assert_ok().stdout;
     assert_eq!(status.matches(journal.as_str()).count(), 3, "{status}");
 
     let export = cluster.path("export");
     cluster
-        .cli(3, &["audit", "export", export.to_str().unwrap()], b"")
+        .cli(3, &["events", "export", export.to_str().unwrap()], b"")
         .assert_ok();
     assert_eq!(verify(&cluster, Some(&export)), (0, vec![]));
     let exported = export.join("journals").join(journal.as_str());
     assert_eq!(text(&exported), expected);
     let file = list_segments(&exported).unwrap().remove(0).path;
     let mut command = argosy();
-    command.args(["audit", "verify"]).arg(file);
+    command.args(["events", "verify"]).arg(file);
     let output = process::run(command, b"");
     assert!(output.status.code() == Some(2) && output.combined().contains("is a file"));
     forge(&exported, "invoice-1", "invoice-2");
@@ -178,7 +178,7 @@ fn history_outlives_its_node_and_tampering_is_named() {
         (1, vec![format!("changed n2 {changed}-{changed}")])
     );
     wait_for_text(&own_dir(&cluster, 0), "\"audit-verification-failed\"");
-    let status = cluster.cli(0, &["audit", "status"], b"").combined();
+    let status = cluster.cli(0, &["events", "status"], b"").combined();
     assert!(status.contains("the last verification failed"), "{status}");
     cluster.assert_no_panics();
 }

@@ -68,7 +68,7 @@ fn restore_keeps_state_keys_and_tokens() {
         "files.example.com",
     ];
     source.cli(0, &certificate, b"").assert_ok();
-    source.cli(0, &["cluster-ca", "rotate", "--yes"], b"").assert_ok();
+    source.cli(0, &["node", "ca", "rotate", "--yes"], b"").assert_ok();
     let join_token = source.join_token(0);
     let export =
         |cluster: &Cluster| cluster.api(0).get("/api/v1/export?with_credentials=true").json()["objects"].clone();
@@ -148,7 +148,7 @@ fn schedule_retains_own_backups_and_does_not_follow_links() {
     let outside = cluster.path("outside");
     std::fs::create_dir(&outside).unwrap();
     std::os::unix::fs::symlink(&outside, &folder).unwrap();
-    let create = "backup-schedule create often --storage files --folder /backups --interval 1s --max-backups 2 \
+    let create = "backup schedule create often --storage files --folder /backups --interval 1s --max-backups 2 \
                   --backup-passphrase-file -";
     let create: Vec<_> = create.split_whitespace().collect();
     assert_error(cluster.cli(0, &create, b"short\n"), "needs at least 8");
@@ -156,7 +156,10 @@ fn schedule_retains_own_backups_and_does_not_follow_links() {
         .cli(0, &create, format!("{PASSPHRASE}\n").as_bytes())
         .assert_ok();
     eventually("the job to report the link", limits::START, || {
-        let jobs = cluster.cli(0, &["job", "list", "-o", "json"], b"").assert_ok().stdout;
+        let jobs = cluster
+            .cli(0, &["node", "job", "list", "-o", "json"], b"")
+            .assert_ok()
+            .stdout;
         jobs.contains("symbolic link").then_some(()).ok_or(jobs)
     });
     assert_eq!(file_names(&outside), BTreeSet::new());
@@ -207,7 +210,7 @@ fn recovered_learner_rejects_old_members() {
     cluster.nodes.push(learner);
     cluster.wait_ready(2);
     super::certificates::rotate_key(&cluster, 0, "n3");
-    cluster.cli(2, &["cluster-ca", "rotate"], b"").assert_ok();
+    cluster.cli(2, &["node", "ca", "rotate"], b"").assert_ok();
     let old_token = cluster.join_token(0);
     let kept = Account::create(&cluster);
     let recover = |flags: &[&str]| cluster.cli(2, &[&["node", "recover", "-o", "json"], flags].concat(), b"");

@@ -102,7 +102,7 @@ fn init_join_and_seal_support_json_output() {
     let joined = run(&["join", "--token-stdin"], &token);
     assert!(joined["node"] == node.name && joined["id"].is_u64(), "{joined}");
     assert_eq!(
-        run(&["node-key", "seal", "--new-stdin"], "correct horse")["sealed"],
+        run(&["node", "key", "seal", "--new-stdin"], "correct horse")["sealed"],
         true
     );
     std::fs::remove_dir_all(&node.data_dir).unwrap();
@@ -207,12 +207,14 @@ fn join_token_ends_when_revoked_or_with_its_issuer() {
     let anna = api.with_token(created.assert_ok().json()["secrets"][0]["secret"].as_str());
     let [revoked, orphaned] = [(); 2].map(|()| anna.post("/api/v1/join-tokens", &json!({})).assert_ok().json());
     let names = [&revoked, &orphaned].map(|token| token["name"].as_str().unwrap());
-    let listed = cluster.cli(0, &["join-token", "list"], b"").assert_ok().stdout;
+    let listed = cluster.cli(0, &["node", "join-token", "list"], b"").assert_ok().stdout;
     for expected in [names[0], names[1], "anna", "laptop"] {
         assert!(listed.contains(expected), "{listed}");
     }
 
-    cluster.cli(0, &["join-token", "revoke", names[0]], b"").assert_ok();
+    cluster
+        .cli(0, &["node", "join-token", "revoke", names[0]], b"")
+        .assert_ok();
     let rejected = assert_join_rejected(&cluster, revoked["token"].as_str().unwrap(), "a revoked token");
     assert!(rejected.stderr.contains("was revoked"), "{}", rejected.stderr);
     api.delete("/api/v1/api-tokens/laptop").assert_ok();

@@ -33,7 +33,7 @@ fn curl_accepts(cluster: &Cluster, index: usize, host: &str, ca: &Path) -> bool 
 fn cli_accepts(cluster: &Cluster, index: usize, ca: &str, system_ca: &Path) -> bool {
     let server = format!("https://{}", cluster.nodes[index].socket_addr(ADMIN_PORT));
     let mut command = argosy();
-    command.args(["cluster-ca", "show", "--server", &server, "--ca", ca]);
+    command.args(["node", "ca", "show", "--server", &server, "--ca", ca]);
     command
         .env("ARGOSY_TOKEN", &cluster.token)
         .env("SSL_CERT_FILE", system_ca);
@@ -49,9 +49,9 @@ fn cli_accepts(cluster: &Cluster, index: usize, ca: &str, system_ca: &Path) -> b
 /// Saves the current CA as `name`, and returns the file and the fingerprint.
 fn save_ca(cluster: &Cluster, name: &str) -> (PathBuf, String) {
     let file = cluster.path(name);
-    let pem = cluster.cli(0, &["cluster-ca", "show", "--pem"], b"").assert_ok().stdout;
+    let pem = cluster.cli(0, &["node", "ca", "show", "--pem"], b"").assert_ok().stdout;
     std::fs::write(&file, pem).unwrap();
-    let shown = cluster.cli(0, &["cluster-ca", "show", "-o", "json"], b"").assert_ok();
+    let shown = cluster.cli(0, &["node", "ca", "show", "-o", "json"], b"").assert_ok();
     let shown: Value = serde_json::from_str(&shown.stdout).unwrap();
     (file, shown["fingerprint"].as_str().unwrap().to_owned())
 }
@@ -65,7 +65,7 @@ fn expiry(cluster: &Cluster, name: &str) -> f64 {
 pub(super) fn rotate_key(cluster: &Cluster, via: usize, name: &str) {
     // The command fails if an election intervenes, and is then repeated.
     eventually("a new key", limits::START, || {
-        let output = cluster.cli(via, &["node", "rotate-key", name], b"");
+        let output = cluster.cli(via, &["node", "key", "rotate", name], b"");
         output.status.success().then_some(()).ok_or(output.stderr)
     });
 }
@@ -77,10 +77,10 @@ fn clients_can_trust_either_ca_until_old_one_is_retired() {
     let mut cluster = Cluster::start(2);
     let old = save_ca(&cluster, "old.crt");
     let old_token = cluster.join_token(0);
-    let too_long = cluster.cli(0, &["cluster-ca", "rotate", "--overlap", "366d"], b"");
+    let too_long = cluster.cli(0, &["node", "ca", "rotate", "--overlap", "366d"], b"");
     assert!(too_long.assert_failed().stderr.contains("to 365d"));
 
-    cluster.cli(1, &["cluster-ca", "rotate"], b"").assert_ok();
+    cluster.cli(1, &["node", "ca", "rotate"], b"").assert_ok();
     let new = save_ca(&cluster, "new.crt");
     assert_ne!(old.1, new.1);
     let check = |(file, fingerprint): &(PathBuf, String), expected: bool| {
@@ -98,10 +98,10 @@ fn clients_can_trust_either_ca_until_old_one_is_retired() {
     for name in ["cluster-ca", "node", "admin"] {
         assert!(expiry(&cluster, name) > overlap_end, "{name}");
     }
-    let repeated = cluster.cli(0, &["cluster-ca", "rotate"], b"").assert_failed();
-    assert!(repeated.stderr.contains("cluster-ca retire"), "{}", repeated.stderr);
+    let repeated = cluster.cli(0, &["node", "ca", "rotate"], b"").assert_failed();
+    assert!(repeated.stderr.contains("node ca retire"), "{}", repeated.stderr);
 
-    cluster.cli(0, &["cluster-ca", "retire"], b"").assert_ok();
+    cluster.cli(0, &["node", "ca", "retire"], b"").assert_ok();
     check(&old, false);
     check(&new, true);
     assert!(expiry(&cluster, "previous-cluster-ca") < 1.0);

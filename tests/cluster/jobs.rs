@@ -39,7 +39,7 @@ fn job_moves_on_drain_and_failure_and_can_be_paused() {
         holder
     };
 
-    let create = "backup-schedule create often --storage files --folder /backups --interval 1s --max-backups 2";
+    let create = "backup schedule create often --storage files --folder /backups --interval 1s --max-backups 2";
     cli(0, &format!("{create} --backup-passphrase-file -")).assert_ok();
     let first = new_holder(0, None);
     let by_others: usize = (0..3).filter(|node| *node != first).map(backups_by).sum();
@@ -59,18 +59,18 @@ fn job_moves_on_drain_and_failure_and_can_be_paused() {
     // The process may have been paused between a backup and its event.
     assert!(backups_by(second) <= before + 1, "the previous holder continued");
 
-    cli(third, "job pause").assert_ok();
+    cli(third, "node job pause").assert_ok();
     assert_eq!(jobs(third)[0]["state"], "paused");
     let status = cli(third, "status").assert_failed().combined();
-    assert!(status.contains("argosy job resume"), "{status}");
+    assert!(status.contains("argosy node job resume"), "{status}");
     std::thread::sleep(std::time::Duration::from_secs(2));
     let before = backups_by(third);
     std::thread::sleep(std::time::Duration::from_secs(3));
     assert_eq!(backups_by(third), before, "a paused job continued");
-    cli(third, "job resume").assert_ok();
+    cli(third, "node job resume").assert_ok();
     new_holder(third, None);
 
-    cli(third, "backup-schedule delete often --yes").assert_ok();
+    cli(third, "backup schedule delete often --yes").assert_ok();
     eventually("the job to be removed", limits::START, || match jobs(third) {
         Value::Array(jobs) if jobs.is_empty() => Ok(()),
         jobs => Err(jobs.to_string()),

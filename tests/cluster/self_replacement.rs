@@ -165,7 +165,7 @@ fn empty_nodes_form_one_cluster_and_replace_themselves() {
     (0..2).for_each(|index| start_node(&cluster, index));
     wait_for_log(&nodes[0], "a new cluster needs all peers");
     start_node(&cluster, 2);
-    wait_for_log(&nodes[0], "argosy recover");
+    wait_for_log(&nodes[0], "argosy node recover");
     nodes[2].stop();
     let mut recover = argosy();
     recover

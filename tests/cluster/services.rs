@@ -189,7 +189,7 @@ fn host_key_is_shared_and_rotates_during_transfers() {
     }
     let mut readers = start_downloads(&cluster, &account);
     cluster
-        .cli(2, &["host-key", "create", "fresh", "--wait"], b"")
+        .cli(2, &["service", "host-key", "create", "fresh", "--wait"], b"")
         .assert_ok();
     let host_key = cluster.api(0).get("/api/v1/host-keys/fresh").assert_ok().json();
     let public = host_key["spec"]["public_key"].as_str().unwrap().to_owned();

@@ -170,7 +170,7 @@ fn access_check_names_the_deciding_rule() {
         ("--path /shared/a.csv --operation read", false, "no grant"),
         ("--path / --operation rmdir", false, "a mount point"),
     ] {
-        let command = format!("access check {} --service sftp {flags}", account.name);
+        let command = format!("account check-access {} --service sftp {flags}", account.name);
         let output = cluster.cli(0, &command.split_whitespace().collect::<Vec<_>>(), b"");
         let text = if allowed {
             output.assert_ok()

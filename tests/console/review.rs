@@ -83,7 +83,7 @@ fn dry_run_marks_every_way_to_widen_access() {
         ("account delete acme", "narrows|- can no longer log in"),
         ("storage set files --read-only true", "2 accounts|- can no longer upload to /inbox"),
         ("administrator set ann --role owner", "+ can now administer the cluster as owner"),
-        ("api-token create job --administrator ann", "+ can now act as its administrator"),
+        ("administrator token create job --administrator ann", "+ can now act as its administrator"),
         ("identity-provider set corp --url https://127.0.0.1:2/", "+ may now admit other users"),
         ("account set acme --share-max-lifetime 300d", "+ can now keep links"),
         ("storage set vault --restricted false", "+ can now be mounted"),

@@ -140,7 +140,7 @@ class Scenario:
 
     def resume_jobs(self, machine):
         assert "jobs are paused" in machine.run("argosy", "status", check=False)
-        machine.run("argosy", "job", "resume")
+        machine.run("argosy", "node", "job", "resume")
 
     def active_balancer(self):
         def holders():
@@ -317,7 +317,7 @@ class Scenario:
         assert self.playbook("configure", argosy_objects=objects).succeeds() == 1
         assert [group["name"] for group in argosy(node, "group", "list")] == ["partners"]
 
-        token = argosy(node, "api-token", "create", "remote", "--administrator", "admin")["secrets"][0]["secret"]
+        token = argosy(node, "administrator", "token", "create", "remote", "--administrator", "admin")["secrets"][0]["secret"]
         self.client.put("sftp", "before-backup", b"contents")
         self.playbook("backup", "--check", argosy_backup_file="cluster.backup").succeeds()
         assert not (self.folder / "cluster.backup").exists()

@@ -94,7 +94,7 @@ def create_cluster():
         if name == "n1":
             argosy(name, "init", *flags)
         else:
-            argosy(name, "join", *flags, "--token-stdin", input=argosy("n1", "join-token", "create").splitlines()[0])
+            argosy(name, "join", *flags, "--token-stdin", input=argosy("n1", "node", "join-token", "create").splitlines()[0])
         serve(name)
         eventually(name, lambda: argosy(name, "status"))
     token = argosy("n1", "gateway", "create", "dmz-1", "--address", f"{DMZ}:7500", "--service-address", PUBLIC)
@@ -105,7 +105,7 @@ def create_cluster():
     for name in ("files/alice", "files/out"):
         (FOLDER / name).mkdir(parents=True)
     run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", FOLDER / "host-key")
-    argosy("n1", "host-key", "create", "known", "--private-key-file", FOLDER / "host-key")
+    argosy("n1", "service", "host-key", "create", "known", "--private-key-file", FOLDER / "host-key")
     published, tls = {"gateways": ["dmz-1"]}, {"tls": {"certificates": ["files"]}}
     plain = {**published, "publish_unencrypted": True}
     objects = [

@@ -129,7 +129,7 @@ fn every_protocol_asks_for_the_code() {
     let created = api.put("/api/v1/api-tokens/olga", &json!({"administrator": "olga"}));
     let operator = api.with_token(created.json()["secrets"][0]["secret"].as_str());
     let enrolled = cluster
-        .cli(0, &["totp", "enroll", "administrator:olga"], b"")
+        .cli(0, &["administrator", "totp", "enroll", "olga"], b"")
         .assert_ok();
     assert!(
         enrolled.stdout.contains("otpauth://totp/Argosy:olga"),

@@ -19,8 +19,9 @@ fn sends_events_as_configured() {
 
 pub(super) fn create_server(fixture: &Fixture, name: &str, flags: &str, password: &str) {
     let port = &fixture.ports[name];
-    let line =
-        format!("smtp-server create {name} --wait --host localhost --port {port} --from mft@example.org {flags}");
+    let line = format!(
+        "settings smtp-server create {name} --wait --host localhost --port {port} --from mft@example.org {flags}"
+    );
     fixture.cli(&line, password).assert_ok();
 }
 
@@ -37,7 +38,7 @@ fn default_message_waits_for_the_right_password(fixture: &mut Fixture) {
     fixture.assert_test_fails("default", "the user name or password: 535");
 
     fixture
-        .cli("smtp-server set starttls --password-file -", SMTP_PASSWORD)
+        .cli("settings smtp-server set starttls --password-file -", SMTP_PASSWORD)
         .assert_ok();
     let message = fixture.servers.expect("recipients");
     assert_eq!(message["recipients"], to);
@@ -56,7 +57,7 @@ fn default_message_waits_for_the_right_password(fixture: &mut Fixture) {
     assert!(message["headers"]["bcc"].is_null(), "{message}");
 
     let set = format!(
-        "smtp-server set starttls --wait --ca-file {}",
+        "settings smtp-server set starttls --wait --ca-file {}",
         fixture.path("other-ca.pem")
     );
     fixture.cli(&set, "").assert_ok();
@@ -95,7 +96,7 @@ fn starttls_is_required_unless_turned_off(fixture: &mut Fixture) {
     fixture.put_handler("plain", "**/*.plain", action);
     fixture.assert_test_fails("plain", "does not offer STARTTLS");
     fixture
-        .cli("smtp-server set none --wait --security none", "")
+        .cli("settings smtp-server set none --wait --security none", "")
         .assert_ok();
     fixture.upload(&["1.plain"]);
     let message = fixture.servers.expect("recipients");
@@ -156,13 +157,19 @@ fn oauth_tokens_are_cached_and_renewed() {
         fixture.path("ca.pem")
     );
     create_server(&fixture, "starttls", &flags, "an old secret");
-    let output = fixture.cli("smtp-server test starttls", "").assert_failed().combined();
+    let output = fixture
+        .cli("settings smtp-server test starttls", "")
+        .assert_failed()
+        .combined();
     assert!(
         output.contains("401 Unauthorized: invalid_client [redacted] is wrong"),
         "{output}"
     );
     let set = |fixture: &Fixture, flags: &str| {
-        fixture.cli(&format!("smtp-server set starttls --wait {flags}"), SMTP_PASSWORD)
+        fixture.cli(
+            &format!("settings smtp-server set starttls --wait {flags}"),
+            SMTP_PASSWORD,
+        )
     };
     set(&fixture, client).assert_ok();
     for flags in ["--host 127.0.0.1", "--oauth-token-url https://127.0.0.1/1"] {
@@ -191,13 +198,13 @@ fn oauth_tokens_are_cached_and_renewed() {
     let key = fixture.path("account.json");
     let port = &fixture.ports["starttls"];
     let line = format!(
-        "smtp-server create google --host localhost --port {port} --from mft@example.org --username mft@example.org \
+        "settings smtp-server create google --host localhost --port {port} --from mft@example.org --username mft@example.org \
          {endpoint}/3600 --oauth-service-account-key-file {key} --ca-file {}",
         fixture.path("ca.pem")
     );
     fixture.cli(&line, "").assert_ok();
     fixture
-        .cli("smtp-server test google --to ops@example.org", "")
+        .cli("settings smtp-server test google --to ops@example.org", "")
         .assert_ok();
     assert_eq!(fixture.servers.expect("recipients")["token"], "token-5");
     fixture.assert_hidden(&[SMTP_PASSWORD, "an old secret", "token-1", "PRIVATE KEY"]);

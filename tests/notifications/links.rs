@@ -90,7 +90,7 @@ fn links_are_mailed_and_work_once_in_the_cluster() {
         ca.display()
     );
     cli(&format!(
-        "smtp-server create mail --host localhost --port {smtp_port} {flags}"
+        "settings smtp-server create mail --host localhost --port {smtp_port} {flags}"
     ))
     .assert_ok();
     cli("settings set --smtp-server mail --password-reset true --wait").assert_ok();

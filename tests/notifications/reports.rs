@@ -13,7 +13,9 @@ pub(super) fn start() -> Fixture {
     let port = &fixture.ports["none"];
     fixture
         .cli(
-            &format!("smtp-server create mail --host localhost --port {port} --from mft@example.org --security none"),
+            &format!(
+                "settings smtp-server create mail --host localhost --port {port} --from mft@example.org --security none"
+            ),
             "",
         )
         .assert_ok();

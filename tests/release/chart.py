@@ -79,7 +79,7 @@ def recover(cluster):
         kubectl(f"delete --wait=false pvc data-argosy-{index}")
         add_volume()
     kubectl("delete --grace-period=1 pod argosy-0 argosy-1")
-    eventually("the advice", lambda: "argosy recover" in kubectl("logs argosy-0"), 300)
+    eventually("the advice", lambda: "argosy node recover" in kubectl("logs argosy-0"), 300)
     image = kubectl("get pod argosy-2 -o jsonpath={.spec.containers[0].image}")
     kubectl("scale statefulset argosy --replicas 0")
     kubectl("wait --for=delete pod --selector app.kubernetes.io/name=argosy --timeout=100s")
@@ -88,7 +88,7 @@ def recover(cluster):
     kubectl("wait --for=jsonpath={.status.phase}=Succeeded pod/argosy-recover --timeout=100s")
     kubectl("delete pod argosy-recover")
     kubectl("scale statefulset argosy --replicas 3")
-    eventually("the jobs to resume", lambda: on(0)("job resume"), 300)
+    eventually("the jobs to resume", lambda: on(0)("node job resume"), 300)
     wait_for_pods(cluster=cluster)
 
 

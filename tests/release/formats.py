@@ -89,7 +89,7 @@ def freeze():
         eventually("an upload", lambda: run(*CURL, "-T", "-", f"sftp://{ADDRESS}:7422/sample.pdf", input=CONTENT) or True)
         eventually("the transfer", lambda: "sample.pdf" in argosy("events search --type transfer-completed"))
         argosy(f"backup create {record}/cluster.backup --backup-passphrase-file -", input=PASSPHRASE)
-        argosy(f"audit export {WORK}/journal")
+        argosy(f"events export {WORK}/journal")
         (documents, names), objects = interfaces(), json.loads(argosy("export -o json"))
         del objects["revision"]
         (record / "expected.json").write_text(json.dumps({"host_key": host_key(), "objects": objects}, indent=1) + "\n")
@@ -197,7 +197,7 @@ def check(record):
     run("tar", "--extract", "--file", record / "node.tar.xz", "--directory", WORK)
     (FILES / "alice").mkdir(parents=True)
     shutil.copy(record / "encrypted.pdf", FILES / "alice/sample.pdf")
-    assert "findings: 0" in run(BINARY, "audit", "verify", WORK / "journal", DATA)
+    assert "findings: 0" in run(BINARY, "events", "verify", WORK / "journal", DATA)
     argosy(f"storage decrypt {backup} --from {FILES}/alice --to {WORK}/plain", input=PASSPHRASE)
     assert (WORK / "plain/sample.pdf").read_text() == CONTENT
     with serving():

@@ -81,7 +81,7 @@ def upgrade(nodes, level):
     assert install(first, CURRENT)["feature_level"] == level
     on(first)(f"node transfer-leader {first.name}")
     on(first)("group set new --max-upload-size 1GiB")
-    assert "findings: 0" in on(first)("audit verify")
+    assert "findings: 0" in on(first)("events verify")
 
     stage("finish the upgrade")
     install(first, SUCCESSOR)

@@ -57,7 +57,7 @@ fn bucket_is_probed_survives_key_rotation_and_receives_backups() {
     let series = "argosy_storage_requests_total{operation=\"put-part\",result=\"ok\",storage=\"bucket\"}";
     assert!(metric(&cluster, 0, series) >= 2.0);
 
-    let schedule = "backup-schedule create often --storage bucket --folder /backups/all --interval 1s --max-backups 1";
+    let schedule = "backup schedule create often --storage bucket --folder /backups/all --interval 1s --max-backups 1";
     cli(&format!("{schedule} --backup-passphrase-file -"), "a long passphrase").assert_ok();
     let backups = || files.keys("p/backups/all/often-");
     let first = eventually("a backup is written", limits::LINE, || {

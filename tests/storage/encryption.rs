@@ -61,7 +61,7 @@ fn newest_key(cluster: &Cluster, storage: &str) -> String {
 }
 
 fn destroy(cluster: &Cluster, key: &str) -> CommandOutput {
-    cli(cluster, &format!("storage-key destroy {key} --yes"))
+    cli(cluster, &format!("storage key destroy {key} --yes"))
 }
 
 fn count_events(cluster: &Cluster, name: &str) -> usize {
@@ -382,7 +382,7 @@ fn earlier_backups_are_retained_and_serve_no_ciphertext() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
     cluster.create_storage("backups", "relaxed");
-    let schedule = "backup-schedule create daily --storage backups --max-backups 1 --backup-passphrase-file -";
+    let schedule = "backup schedule create daily --storage backups --max-backups 1 --backup-passphrase-file -";
     cli(&cluster, schedule).assert_ok();
     let backups = || {
         let paths = fs::read_dir(cluster.path("backups"))
@@ -442,7 +442,7 @@ fn keys_outlast_accidents_and_recover_files() {
     assert!(!warns());
     let old_key = newest_key(&cluster, "vault");
     assert_refused(
-        cli(&cluster, &format!("storage-key destroy {old_key} --yes --force")),
+        cli(&cluster, &format!("storage key destroy {old_key} --yes --force")),
         "new files",
     );
     cli(&cluster, "storage rotate-key vault").assert_ok();
@@ -465,7 +465,7 @@ fn keys_outlast_accidents_and_recover_files() {
         "{warnings}"
     );
     assert_eq!(
-        cli(&restored, "storage-key list -o json")
+        cli(&restored, "storage key list -o json")
             .stdout
             .matches(r#""backed_up": true"#)
             .count(),
@@ -476,20 +476,20 @@ fn keys_outlast_accidents_and_recover_files() {
     assert_refused(
         cli(
             &cluster,
-            "backup-schedule create daily --storage vault --folder /backups --backup-passphrase-file -",
+            "backup schedule create daily --storage vault --folder /backups --backup-passphrase-file -",
         ),
         "without a backup",
     );
     assert_refused(
         apply(&json!({"deletes": [{"kind": "storage-key", "name": old_key}]}).to_string()),
-        "storage-key destroy",
+        "storage key destroy",
     );
     assert_refused(
-        cli(&cluster, &format!("storage-key destroy {old_key} --force")),
+        cli(&cluster, &format!("storage key destroy {old_key} --force")),
         "confirmation",
     );
     assert_refused(
-        cli(&cluster, &format!("storage-key destroy {old_key} --yes")),
+        cli(&cluster, &format!("storage key destroy {old_key} --yes")),
         "may still need",
     );
     fs::write(cluster.path("wrong"), "wrong").unwrap();
@@ -515,13 +515,13 @@ fn keys_outlast_accidents_and_recover_files() {
         "/home/plain: the file is not encrypted",
     );
     cli(&cluster, "storage encrypt vault --wait").assert_ok();
-    cli(&cluster, &format!("storage-key destroy {old_key} --yes")).assert_ok();
+    cli(&cluster, &format!("storage key destroy {old_key} --yes")).assert_ok();
     for name in ["old", "new", "plain"] {
         assert!(site.read(0, name).assert_ok().stdout == content);
     }
-    cli(&cluster, &format!("storage-key restore {old_key}")).assert_ok();
+    cli(&cluster, &format!("storage key restore {old_key}")).assert_ok();
     assert_refused(destroy(&cluster, &old_key), "may still need");
-    cli(&cluster, &format!("storage-key destroy {old_key} --yes --force")).assert_ok();
+    cli(&cluster, &format!("storage key destroy {old_key} --yes --force")).assert_ok();
 }
 
 /// Runs a migration that must leave `key` in use for `reason`.
@@ -645,7 +645,7 @@ fn stolen_file_is_of_no_use_on_another_storage() {
         cli(&cluster, "storage check moved --wait"),
         "belongs to another storage",
     );
-    cli(&cluster, &format!("storage-key restore {key} --storage moved")).assert_ok();
+    cli(&cluster, &format!("storage key restore {key} --storage moved")).assert_ok();
     cli(&cluster, "storage check moved --wait").assert_ok();
 }
 
@@ -788,7 +788,7 @@ fn assert_migrates_in_use(cluster: &Cluster) {
         await_true("progress", || {
             status(cluster, 0, "files")["migration"]["progress"]["rewritten_files"].as_u64() > Some(0)
         });
-        let jobs = cli(cluster, "job list").stdout;
+        let jobs = cli(cluster, "node job list").stdout;
         let line = jobs.lines().find(|line| line.starts_with("migration/")).expect(&jobs);
         let holder = cluster
             .nodes
@@ -928,7 +928,7 @@ fn vault_wraps_keys_and_is_needed_only_at_a_start() {
         json!({"url": format!("http://{address}"), "access_token": "root"}),
     );
     await_true("the existing key is wrapped", || {
-        cli(&cluster, "storage-key list").stdout.contains("corp")
+        cli(&cluster, "storage key list").stdout.contains("corp")
     });
     process::run(vault("write -f transit/keys/argosy/rotate"), b"").assert_ok();
     cli(&cluster, "storage rotate-key files").assert_ok();

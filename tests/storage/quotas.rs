@@ -62,9 +62,9 @@ fn no_operation_exceeds_a_quota_or_makes_its_usage_drift() {
     login.sftp(&format!("put {} /q/large", local.display())).assert_failed();
 
     std::fs::write(cluster.path("files/limited/outside"), [0; 50]).unwrap();
-    cli(&cluster, &format!("quota rescan --account {}", account.name));
+    cli(&cluster, &format!("account quota rescan --account {}", account.name));
     await_usage(&cluster, 0, &account, 150, 2);
-    let list = cli(&cluster, "quota list").stdout;
+    let list = cli(&cluster, "account quota list").stdout;
     assert!(list.contains("/limited") && list.contains("150B"), "{list}");
     let events = read_journal(&cluster, 0);
     let named = |name: &str| -> Vec<&Value> { events.iter().filter(|event| event["event"] == name).collect() };
@@ -91,7 +91,7 @@ fn quotas_hold_on_a_bucket() {
     cluster.api(0).put(path, &bucket.spec()).assert_enforced();
     let account = check_every_operation(&cluster, "bucket");
     await_usage(&cluster, 0, &account, 100, 1);
-    cli(&cluster, "quota rescan");
+    cli(&cluster, "account quota rescan");
     await_usage(&cluster, 0, &account, 100, 1);
 }
 

@@ -23,7 +23,10 @@ impl<'a> Administrator<'a> {
     pub fn create(cluster: &'a Cluster, name: &str, flags: &str) -> Self {
         let run = |line: String| cluster.cli(0, &words(&line), b"").assert_ok().stdout;
         run(format!("administrator create {name} {flags}"));
-        Self::with_token(cluster, &run(format!("api-token create {name} --administrator {name}")))
+        Self::with_token(
+            cluster,
+            &run(format!("administrator token create {name} --administrator {name}")),
+        )
     }
 
     /// Uses the token on the first line of `output`.

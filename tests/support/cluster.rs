@@ -226,7 +226,7 @@ impl Cluster {
 
     /// Creates a join token through node `index` (zero-based).
     pub fn join_token(&self, index: usize) -> String {
-        let output = self.cli(index, &["join-token", "create"], b"").assert_ok();
+        let output = self.cli(index, &["node", "join-token", "create"], b"").assert_ok();
         last_word(&output.stdout)
     }
 

@@ -195,7 +195,7 @@ fn every_node_answers_both_acme_challenges() {
     // The names do not resolve to the cluster yet.
     create_http(&cluster);
     wait_error(&cluster, 0, "could not validate");
-    for command in ["certificate show main", "job list"] {
+    for command in ["certificate show main", "node job list"] {
         let output = run(&cluster, 0, command);
         assert!(output.contains("could not validate"), "{output}");
     }

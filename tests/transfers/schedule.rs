@@ -148,7 +148,7 @@ fn expected_files_count_before_and_after_the_transfer_takes_them() {
     assert_eq!(fixture.await_events("deadline-recovered", 1)[0]["arrived"], 1);
     assert_eq!(names(&fixture.path("in")), ["a"]);
     cluster
-        .cli(0, &["expected-file", "delete", &often, "--yes"], b"")
+        .cli(0, &["file", "expected", "delete", &often, "--yes"], b"")
         .assert_ok();
 
     fixture.put(json!({"paused": false}));
@@ -164,7 +164,7 @@ fn expected_files_count_before_and_after_the_transfer_takes_them() {
     });
     fixture.cli(0, "delete --yes").assert_failed();
     cluster
-        .cli(0, &["expected-file", "delete", &daily, "--yes"], b"")
+        .cli(0, &["file", "expected", "delete", &daily, "--yes"], b"")
         .assert_ok();
 }
 

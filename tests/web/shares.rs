@@ -165,7 +165,7 @@ fn download_limit_is_exact_across_nodes() {
     );
     site.events(&link, "share-created", 1);
 
-    let list = shared.cli(2, &["share", "list", "--account", &site.account.name], b"");
+    let list = shared.cli(2, &["account", "share", "list", "--account", &site.account.name], b"");
     let list = list.assert_ok().stdout;
     assert!(list.contains(&link.id) && list.contains("used-up"), "{list}");
     let own = site.api(&site.account, SHARES, &[]).text;
@@ -315,7 +315,9 @@ fn revocation_ends_a_download_on_another_node() {
     eventually("the download starts", limits::RESPONSE, || {
         std::fs::metadata(&copy).map(drop).map_err(|error| error.to_string())
     });
-    shared.cli(2, &["share", "revoke", &link.id], b"").assert_ok();
+    shared
+        .cli(2, &["account", "share", "revoke", &link.id], b"")
+        .assert_ok();
     let ended = eventually("the download ends", Duration::from_secs(90), || {
         running.try_wait().unwrap().ok_or_else(|| "still running".to_owned())
     });

@@ -28,7 +28,7 @@ def issue(module):
             raise node.NodeError(f"{name} is a member, but its host has no node; use the replace_node playbook")
         if existing:
             node.argosy("node", "remove", existing["id"], "--yes")
-        tokens[name] = node.query("join-token", "create", "--ttl", "15m")["token"]
+        tokens[name] = node.query("node", "join-token", "create", "--ttl", "15m")["token"]
     return {"changed": True, "tokens": tokens}
 
 

@@ -292,7 +292,7 @@ impl Cluster {
     /// Returns the error of the first step that fails.
     pub fn join(&self, index: usize, via: usize, flags: &[&str]) -> Result<(), HarnessError> {
         let data = self.nodes[via].data.display().to_string();
-        let output = self.run_cli(via, &["join-token", "create", "--data", &data], "")?;
+        let output = self.run_cli(via, &["node", "join-token", "create", "--data", &data], "")?;
         let token = last_word(&output).ok_or("no join token was printed")?;
         self.run_setup(
             index,

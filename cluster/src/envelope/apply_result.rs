@@ -60,10 +60,10 @@ pub enum CommandRejection {
 impl std::fmt::Display for CommandRejection {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
-            Self::TokenUnknown => "unknown join token; create a new one with `argosy join-token create`",
-            Self::TokenUsed => "the join token was already used; create a new one with `argosy join-token create`",
-            Self::TokenExpired => "the join token has expired; create a new one with `argosy join-token create`",
-            Self::TokenRevoked => "the join token was revoked; create a new one with `argosy join-token create`",
+            Self::TokenUnknown => "unknown join token; create a new one with `argosy node join-token create`",
+            Self::TokenUsed => "the join token was already used; create a new one with `argosy node join-token create`",
+            Self::TokenExpired => "the join token has expired; create a new one with `argosy node join-token create`",
+            Self::TokenRevoked => "the join token was revoked; create a new one with `argosy node join-token create`",
             Self::NameTaken => "another member has this name; choose a different name or remove that member first",
             Self::AlreadyBootstrapped => "the cluster already exists",
             Self::StaleValue => "the value is older than the current one",

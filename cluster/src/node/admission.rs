@@ -45,7 +45,7 @@ impl<M: StateMachine> Node<M> {
             .try_acquire()
             .map_err(|_| "it is admitting another node")?;
         self.linearize(limits::TOKEN_LOOKUP_TIMEOUT).await.map_err(|_| {
-            "it has no quorum; start the other nodes, or, if most have lost their data, run `argosy recover` on this peer"
+            "it has no quorum; start the other nodes, or, if most have lost their data, run `argosy node recover` on this peer"
         })?;
         if let Some(former) = former {
             if self.is_running(former).await {

@@ -51,17 +51,17 @@ pub enum CaError {
     /// Another rotation would end the overlap of the previous one without notice.
     #[error(
         "the CA has already been rotated, and clients may still rely on the previous one; nothing was changed; to \
-         rotate again, first run `argosy cluster-ca retire`"
+         rotate again, first run `argosy node ca retire`"
     )]
     OverlapActive,
     /// Another rotation was committed first.
-    #[error("another request has just rotated the CA; nothing was changed; see `argosy cluster-ca show`")]
+    #[error("another request has just rotated the CA; nothing was changed; see `argosy node ca show`")]
     Concurrent,
     /// There is no quorum.
     #[error("{0}; nothing was changed")]
     Unavailable(String),
     /// The change may or may not have been committed.
-    #[error("the outcome is unknown: {0}; check `argosy cluster-ca show`")]
+    #[error("the outcome is unknown: {0}; check `argosy node ca show`")]
     Unknown(String),
     /// This node could not prepare the change.
     #[error(transparent)]

@@ -174,7 +174,7 @@ impl<M: StateMachine> RunningNode<M> {
         let passphrase = options.passphrase.clone();
         let key_store = keys::run_blocking(move || KeyStore::open(&dir, passphrase.as_ref())).await?;
         if options.passphrase.is_some() && !key_store.is_sealed() {
-            tracing::warn!("a passphrase was given, but node.key is not sealed; run `argosy node-key seal` to seal it");
+            tracing::warn!("a passphrase was given, but node.key is not sealed; run `argosy node key seal` to seal it");
         }
         let key_store = Arc::new(key_store);
         // Opening the key store may have updated the certificates.

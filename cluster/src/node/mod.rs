@@ -273,7 +273,7 @@ pub struct JoinOptions {
     pub name: String,
     /// Address at which other nodes will reach this node.
     pub peer_address: PeerAddress,
-    /// Token printed by `join-token create`. Contains the cluster ID, CA fingerprint, addresses and a single-use
+    /// Token printed by `node join-token create`. Contains the cluster ID, CA fingerprint, addresses and a single-use
     /// secret.
     pub token: String,
     /// Keeps the node a learner until it is [promoted](Cluster::set_voter).

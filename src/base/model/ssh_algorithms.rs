@@ -246,7 +246,7 @@ pub fn check(settings: &SshSettings, host_keys: &[&str]) -> Result<(), SshSettin
             field: AlgorithmList::HostKeys.field(),
             reason: format!(
                 "matches no host key: {source} {}, but the service's host keys are {}; create a suitable key with `argosy \
-                 host-key create NAME --algorithm ecdsa-nistp256` (or `ed25519`, `rsa-3072`) and add it to \
+                 service host-key create NAME --algorithm ecdsa-nistp256` (or `ed25519`, `rsa-3072`) and add it to \
                  `host_keys`",
                 offered.join(", "),
                 host_keys.join(", ")

@@ -1,4 +1,4 @@
-//! `argosy access check`: shows whether an account may do something, and which rule decides.
+//! `argosy account check-access`: shows whether an account may do something, and which rule decides.
 
 use std::net::IpAddr;
 

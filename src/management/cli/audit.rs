@@ -62,7 +62,7 @@ pub async fn run(global: &GlobalArgs, command: &AuditCommand) -> Result<(), CliE
                 && report.journals == 0
             {
                 let message = format!("journal {journal} was not found");
-                return Err(CliError::failed(message).with_hint("run `argosy audit status` to see the IDs"));
+                return Err(CliError::failed(message).with_hint("run `argosy events status` to see the IDs"));
             }
             print_report(global.output, &report, folders.is_empty())
         }

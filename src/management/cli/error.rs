@@ -181,7 +181,7 @@ impl CliError {
             (ProblemCode::Unauthorized, _) => {
                 message = "the API token was rejected".to_owned();
                 "check ARGOSY_TOKEN, --token-file or the profile, and that the token has not expired (`argosy \
-                 api-token list` on a node)"
+                 administrator token list` on a node)"
                     .to_owned()
             }
             (ProblemCode::ReasonRequired, _) => "run the command again with --reason 'TEXT'".to_owned(),

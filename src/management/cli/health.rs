@@ -1,4 +1,4 @@
-//! `argosy health`: checks whether one node is ready for clients, for example as the health check of a container.
+//! `argosy node health`: checks whether one node is ready for clients, for example as the health check of a container.
 
 use argosy_api::status::GetReadiness;
 

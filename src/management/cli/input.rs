@@ -116,7 +116,9 @@ pub fn prompt_token(label: &str) -> Result<Option<Zeroizing<String>>, CliError> 
     let token = token.map_err(|error| CliError::usage("failed to prompt for the token").with_source(error))?;
     let token = Zeroizing::new(token.trim().to_owned());
     if token.is_empty() {
-        return Err(CliError::usage("no token was entered").with_hint("create one with `argosy api-token create`"));
+        return Err(
+            CliError::usage("no token was entered").with_hint("create one with `argosy administrator token create`")
+        );
     }
     Ok(Some(token))
 }
@@ -127,7 +129,7 @@ pub fn read_join_token(stdin: bool, file: Option<&Path>) -> Result<Zeroizing<Str
         Some(file) => read_token_file(file),
         None if stdin => read_token_stdin(),
         None => Err(CliError::usage("a join token is required").with_hint(
-            "run `argosy join-token create` on an existing node and pass the token with --token-stdin or \
+            "run `argosy node join-token create` on an existing node and pass the token with --token-stdin or \
                  --token-file FILE",
         )),
     }

@@ -118,7 +118,9 @@ impl Mode {
         let init = || {
             // The token is not printed, because the output of a container is a log.
             init::create(data, args, passphrase.cloned())?;
-            eprintln!("Created a new cluster. For an API token, run `argosy api-token rotate first` on this node.");
+            eprintln!(
+                "Created a new cluster. For an API token, run `argosy administrator token rotate first` on this node."
+            );
             Ok(())
         };
         let join = |token: &str, learner| {

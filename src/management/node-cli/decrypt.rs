@@ -1,4 +1,4 @@
-//! `argosy decrypt`, and the search for files whose key a restored backup lacks.
+//! `argosy storage decrypt`, and the search for files whose key a restored backup lacks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -28,7 +28,7 @@ use serde_json::json;
 /// How long a restore searches the storages. The job that it starts has no limit.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Arguments of `argosy decrypt`.
+/// Arguments of `argosy storage decrypt`.
 #[derive(Debug, Args)]
 pub struct DecryptArgs {
     #[command(flatten)]
@@ -248,7 +248,7 @@ pub fn warn_of_missing_keys(view: &View) -> bool {
     }
     for name in &unaware {
         output::warn(format!(
-            "storage {name} was encrypted after this backup, so clients and transfers would get those files as ciphertext, and new files would not be encrypted. The node starts drained: restore a newer backup. If there is none, run `argosy storage set {name} --encryption-enabled true`, which cannot be undone, before `argosy node undrain` and `argosy job resume`"
+            "storage {name} was encrypted after this backup, so clients and transfers would get those files as ciphertext, and new files would not be encrypted. The node starts drained: restore a newer backup. If there is none, run `argosy storage set {name} --encryption-enabled true`, which cannot be undone, before `argosy node undrain` and `argosy node job resume`"
         ));
     }
     for name in view.storages.keys().filter(|name| view.is_encrypted(name)) {

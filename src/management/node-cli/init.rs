@@ -227,7 +227,7 @@ pub fn run(data: &Path, args: &InitArgs, passphrase: Option<Passphrase>, format:
     // Standard output may be a file on a full disk, and the token is not stored anywhere else.
     output::print_message(format, &message, &output_value).map_err(|error| {
         CliError::failed("the node was created, but its API token could not be printed")
-            .with_hint("start the node and run `argosy api-token rotate first` on it to get a new token")
+            .with_hint("start the node and run `argosy administrator token rotate first` on it to get a new token")
             .with_source(error)
     })
 }

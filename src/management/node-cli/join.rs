@@ -18,7 +18,7 @@ use super::init::{NewNodeArgs, start_command, write_config};
 pub struct JoinArgs {
     #[command(flatten)]
     pub node: NewNodeArgs,
-    /// Read the token from `argosy join-token create` from the first line of standard input instead of --token-file
+    /// Read the token from `argosy node join-token create` from the first line of standard input instead of --token-file
     #[arg(long, conflicts_with = "token_file")]
     pub token_stdin: bool,
     /// Stay a non-voting node until `argosy node promote`; a learner serves clients and holds every secret

@@ -1,4 +1,4 @@
-//! `argosy node-key ...`: manages the passphrase of the key file that contains this node's secrets. The node must be
+//! `argosy node key ...`: manages the passphrase of the key file that contains this node's secrets. The node must be
 //! stopped.
 
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use serde_json::json;
 
 use super::unlock::{self, UnlockArgs};
 
-/// Subcommands of `argosy node-key`.
+/// Subcommands of `argosy node key`.
 #[derive(Debug, Subcommand)]
 pub enum NodeKeyCommand {
     /// Seal the key file with a new passphrase, which `argosy serve` then requires
@@ -36,7 +36,7 @@ Earlier copies of the key file, in backups or in free disk blocks, are not seale
     Unseal(UnlockArgs),
 }
 
-/// Options of `argosy node-key seal`.
+/// Options of `argosy node key seal`.
 #[derive(Debug, Args)]
 pub struct SealArgs {
     /// Read the new passphrase from this file, which must be accessible only to its owner

@@ -1,4 +1,4 @@
-//! `argosy recover` and `argosy backup restore`: turn a survivor or a backup into a cluster with one node.
+//! `argosy node recover` and `argosy backup restore`: turn a survivor or a backup into a cluster with one node.
 
 use std::fs::File;
 use std::path::Path;
@@ -24,7 +24,7 @@ use crate::backup::{open, read_error, summary_value};
 /// The directory in which a restore builds the node. It is renamed to `cluster` once it is complete.
 const STAGING_DIR: &str = "cluster.restoring";
 
-/// Options of `argosy recover`.
+/// Options of `argosy node recover`.
 #[derive(Debug, Args)]
 pub struct RecoverArgs {
     /// Confirm that all other nodes are powered down, instead of prompting
@@ -72,7 +72,7 @@ impl Cutoff {
     }
 }
 
-/// Runs `argosy recover` on the stopped node in `data`.
+/// Runs `argosy node recover` on the stopped node in `data`.
 pub fn recover(data: &Path, args: &RecoverArgs, format: Format) -> Result<(), CliError> {
     let config = crate::load_config(data)?;
     let passphrase = args.unlock.current_passphrase(config.passphrase_file.as_deref())?;
@@ -249,7 +249,7 @@ fn report(
          1. Start the node: {}\n  \
          2. Repeat any lost changes. Check that disabled accounts and revoked keys are still disabled and revoked.\n  \
          3. Join the other nodes with empty data directories and new join tokens.\n  \
-         4. Jobs such as scheduled backups are paused. Resume them: argosy job resume",
+         4. Jobs such as scheduled backups are paused. Resume them: argosy node job resume",
         cutoff.describe(),
         start_command(&config.data_dir),
     );

@@ -243,7 +243,7 @@ impl PortReconciler {
             let keys = host_keys::presented_keys(view, &object.spec, loaded.host_keys);
             let kind = object.spec.kind;
             if keys.is_empty() && kind.is_ssh() {
-                let reason = "no usable host key; create one with `argosy host-key create`".to_owned();
+                let reason = "no usable host key; create one with `argosy service host-key create`".to_owned();
                 self.record_failure(name, address, reason);
                 // An unchanged port keeps its previous keys. A new port would have none to present.
                 let is_unchanged = |port: &Port| port.kind == kind && port.address == address;

@@ -164,7 +164,7 @@ impl Replication {
             retry_at: Instant::now() + CONFLICT_RETRY_INTERVAL,
         };
         if self.state.lock().conflicts.insert(key, conflict).is_none() {
-            tracing::error!(%journal, source, reason, "copies of a journal are in conflict; run `argosy audit verify`");
+            tracing::error!(%journal, source, reason, "copies of a journal are in conflict; run `argosy events verify`");
             self.node.journal.record(Event::AuditConflict {
                 journal: journal.to_string(),
                 source: source.to_owned(),
@@ -196,7 +196,7 @@ impl Replication {
             .iter()
             .map(|((journal, source), Conflict { reason, .. })| {
                 format!(
-                    "audit log: the copy of {journal} on {source} is in conflict: {reason}; run `argosy audit verify`"
+                    "audit log: the copy of {journal} on {source} is in conflict: {reason}; run `argosy events verify`"
                 )
             });
         let failure = state.write_failure.iter();
@@ -218,7 +218,7 @@ impl Replication {
             let reason = match peer.is_reachable {
                 Some(true) if peer.current_at.is_some() && peer.lag_start.elapsed() < MAX_COMPLETE_LAG => continue,
                 Some(false) => "the node is unreachable",
-                Some(true) | None => "replication is behind; run `argosy audit status`",
+                Some(true) | None => "replication is behind; run `argosy events status`",
             };
             missing.insert(peer.name.as_str(), (peer.current_at, reason));
         }

@@ -226,7 +226,7 @@ impl Writer {
         let mut texts = Vec::new();
         let mut previous = -1;
         for record in &records {
-            // `audit verify` reports a damaged record.
+            // `events verify` reports a damaged record.
             let Ok(fields) = record.fields() else { continue };
             let time = UnixMillis::from_rfc3339(&fields.time).unwrap_or(UnixMillis(0));
             let (mut first, mut last) = keys_at(time.0);

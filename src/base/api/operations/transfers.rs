@@ -197,7 +197,7 @@ pub enum TransferReply {
 #[serde(rename_all = "kebab-case")]
 pub enum TransferError {
     /// This node does not run the transfer, or is still loading it. The API tries again.
-    #[error("no node runs the transfer at the moment; retry, or see `argosy job list`")]
+    #[error("no node runs the transfer at the moment; retry, or see `argosy node job list`")]
     NotRunning,
     /// The action does not apply to this file, and no file was changed.
     #[error("the transfer has no {files} file `{0}`, so nothing was changed; use its full path in the source storage", files = .1.describe_files())]

@@ -513,7 +513,7 @@ impl Shared {
         } else {
             "may have lost records"
         };
-        let text = format!("{file} was altered by another program and {result}; run `argosy audit verify`");
+        let text = format!("{file} was altered by another program and {result}; run `argosy events verify`");
         tracing::error!(%file, restored, "another program has altered a file of the audit log");
         self.warnings
             .lock()

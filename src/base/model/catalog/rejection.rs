@@ -174,7 +174,7 @@ pub enum Violation {
     PortConflict { first: Name, second: Name, port: u16 },
     #[error("storage `{inner}` is inside storage `{outer}`; choose prefixes of which neither contains the other")]
     NestedStorages { outer: Name, inner: Name },
-    #[error("files may need storage key `{key}`, so it cannot be deleted; use `argosy storage-key destroy`")]
+    #[error("files may need storage key `{key}`, so it cannot be deleted; use `argosy storage key destroy`")]
     KeyNotDestroyed { key: Name },
     #[error(
         "the encryption of storage `{storage}` cannot be turned off; keep `encryption.enabled`, or move the files to another storage with a transfer"

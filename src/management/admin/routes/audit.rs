@@ -208,7 +208,7 @@ async fn verify_cluster(api: Arc<AdminApi>, only: Option<JournalId>) -> io::Resu
     let findings = report.finding_count();
     if findings > 0 {
         api.node.journal.record(Event::AuditVerificationFailed { findings });
-        let text = "the last verification failed; run `argosy audit verify`".to_owned();
+        let text = "the last verification failed; run `argosy events verify`".to_owned();
         api.node
             .journal
             .set_warning(AuditWarning::VerificationFailed, Some(text));

@@ -47,7 +47,7 @@ fn describe(view: &View, name: &Name) -> EncryptionStatus {
         .operational
         .pause
         .as_ref()
-        .map(|_| "jobs are paused; run `argosy job resume`".to_owned());
+        .map(|_| "jobs are paused; run `argosy node job resume`".to_owned());
     EncryptionStatus {
         key: newest.map(|key| key.name.clone()),
         older_keys: keys

@@ -18,7 +18,7 @@ pub(super) fn problems(view: &View) -> Vec<Finding> {
     let leases = &view.operational.leases;
     match &view.operational.pause {
         Some(pause) if !leases.is_empty() || !view.event_handlers.is_empty() => {
-            let message = format!("jobs are paused ({}); run `argosy job resume`", pause.reason);
+            let message = format!("jobs are paused ({}); run `argosy node job resume`", pause.reason);
             vec![Finding::general(message)]
         }
         _ => leases

@@ -52,8 +52,9 @@ async fn list(call: Call, ListShares { filter, page }: ListShares) -> Result<Sha
 
 async fn revoke(call: Call, RevokeShare { name }: RevokeShare) -> Result<Revision, Problem> {
     let share = call.node.view().operational.shares.all().get(name.as_str()).cloned();
-    let missing =
-        || Problem::new(ProblemCode::NotFound, "no share link has this ID").with_hint("see `argosy share list`");
+    let missing = || {
+        Problem::new(ProblemCode::NotFound, "no share link has this ID").with_hint("see `argosy account share list`")
+    };
     let share = share
         .filter(|share| is_visible(&call, &call.view(), share))
         .ok_or_else(missing)?;

@@ -248,7 +248,7 @@ pub(super) async fn execute(api: &AdminApi, name: &Name, command: TransferComman
         let view = api.node.view();
         if view.operational.pause.is_some() {
             let detail = "all jobs are paused, including this transfer";
-            return Err(Problem::new(ProblemCode::PreconditionFailed, detail).with_hint("run `argosy job resume`"));
+            return Err(Problem::new(ProblemCode::PreconditionFailed, detail).with_hint("run `argosy node job resume`"));
         }
         let mut result = Err(TransferError::NotRunning);
         if let Some(node) = view

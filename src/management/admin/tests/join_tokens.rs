@@ -72,7 +72,7 @@ async fn ended_join_token_cannot_be_restored() {
     assert!(node.cluster.view().api_tokens.contains_key("anna"));
     let apply = json!({ "objects": [object] }).to_string();
     let applied = node.request("POST", "/api/v1/apply", &[], &apply).await;
-    assert_problem(&applied, 422, "invalid", "argosy join-token create");
+    assert_problem(&applied, 422, "invalid", "argosy node join-token create");
     let path = format!("{TOKENS}/{}", object["name"].as_str().unwrap());
     assert_eq!(node.request("PUT", &path, &[], &object.to_string()).await.status, 405);
     assert!(list(&node).await.is_empty());

@@ -66,7 +66,7 @@ enum HistoryCommand {
     Rollback(RollbackArgs),
 }
 
-/// Arguments of `argosy diff`.
+/// Arguments of `argosy history diff`.
 #[derive(Debug, Args)]
 struct DiffArgs {
     /// Kind of the object

@@ -1,4 +1,4 @@
-//! `argosy rollback REVISION`: restores objects to their state at a revision, as a new change.
+//! `argosy history rollback REVISION`: restores objects to their state at a revision, as a new change.
 
 use argosy_api::changes::{Planned, Rollback, RollbackTarget, SkippedFields};
 use argosy_api::options::{DryRun, Idempotency, WriteOptions};
@@ -11,7 +11,7 @@ use crate::parse::{self, ValueError};
 use crate::resource::edit::{self, ChangeArgs};
 use crate::{Context, Run, confirm};
 
-/// Arguments of `argosy rollback`.
+/// Arguments of `argosy history rollback`.
 #[derive(Debug, Args)]
 pub struct RollbackArgs {
     /// Revision to roll back to

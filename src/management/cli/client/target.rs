@@ -170,8 +170,9 @@ impl GlobalArgs {
 
 fn prompt_required_token(label: &str) -> Result<Zeroizing<String>, CliError> {
     input::prompt_token(label)?.ok_or_else(|| {
-        CliError::usage(format!("an API token is required for {label}"))
-            .with_hint("set ARGOSY_TOKEN or use --token-file FILE; `argosy api-token create` on a node creates a token")
+        CliError::usage(format!("an API token is required for {label}")).with_hint(
+            "set ARGOSY_TOKEN or use --token-file FILE; `argosy administrator token create` on a node creates a token",
+        )
     })
 }
 

@@ -1,4 +1,4 @@
-//! `argosy cluster-ca ...`: shows and rotates the cluster CA.
+//! `argosy node ca ...`: shows and rotates the cluster CA.
 
 use argosy_api::cluster::{ClusterCa, GetClusterCa, RetireClusterCa, RotateClusterCa, RotationOptions};
 use argosy_model::units::TimeSpan;
@@ -10,7 +10,7 @@ use crate::error::CliError;
 use crate::output::{self, Format, one_line};
 use crate::{Context, Run};
 
-/// Subcommands of `argosy cluster-ca`.
+/// Subcommands of `argosy node ca`.
 #[derive(Debug, Subcommand)]
 pub enum ClusterCaCommand {
     /// Show the cluster CA
@@ -60,7 +60,7 @@ impl Run for ClusterCaCommand {
         }
         if is_rotation {
             eprintln!(
-                "The CA was rotated. Give the new certificate (DATA/cluster/ca.crt, or `argosy cluster-ca show --pem`) to \
+                "The CA was rotated. Give the new certificate (DATA/cluster/ca.crt, or `argosy node ca show --pem`) to \
                  admin clients, Prometheus and load balancers."
             );
         }

@@ -1,4 +1,4 @@
-//! `argosy job ...`: shows and controls the background work that runs on one node at a time.
+//! `argosy node job ...`: shows and controls the background work that runs on one node at a time.
 
 use argosy_api::cluster::{JobStatus, ListJobs, PauseJobs, ResumeJobs};
 use clap::Subcommand;
@@ -16,7 +16,7 @@ const COLUMNS: &[ColumnOf<JobStatus>] = &[
     ("ERROR", |row| json!(row.error)),
 ];
 
-/// Subcommands of `argosy job`.
+/// Subcommands of `argosy node job`.
 #[derive(Debug, Subcommand)]
 pub enum JobCommand {
     /// List the jobs and the nodes that run them
@@ -47,7 +47,7 @@ async fn list(context: &Context) -> Result<(), CliError> {
     output::print_table(context.format, COLUMNS, &list.jobs, &list.json)?;
     if let Some(pause) = &list.pause {
         let reason = one_line(&pause.reason);
-        eprintln!("warning: jobs are paused ({reason}); run `argosy job resume`");
+        eprintln!("warning: jobs are paused ({reason}); run `argosy node job resume`");
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! `argosy quota ...`: shows and corrects the usage of the folders that have a quota.
+//! `argosy account quota ...`: shows and corrects the usage of the folders that have a quota.
 
 use argosy_api::usage::{ListQuotas, QuotaFilter, QuotaUsage, RescanQuotas};
 use argosy_model::ids::Name;
@@ -28,7 +28,7 @@ const COLUMNS: &[ColumnOf<QuotaUsage>] = &[
     }),
 ];
 
-/// Subcommands of `argosy quota`.
+/// Subcommands of `argosy account quota`.
 #[derive(Debug, Subcommand)]
 pub enum QuotaCommand {
     /// List the folders that have a quota, and their usage
@@ -72,7 +72,7 @@ impl Run for QuotaCommand {
         }
         let rescan = context.call(RescanQuotas { filter: filter() }).await?;
         if rescan.folders == 0 {
-            return Err(CliError::failed("no folder with a quota matches").with_hint("see `argosy quota list`"));
+            return Err(CliError::failed("no folder with a quota matches").with_hint("see `argosy account quota list`"));
         }
         let folders = plural(rescan.folders as u64, "folder");
         context.print(&format!("requested a scan of {folders}"), &rescan.json)

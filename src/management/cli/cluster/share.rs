@@ -1,4 +1,4 @@
-//! `argosy share ...`: lists and revokes the share links of accounts.
+//! `argosy account share ...`: lists and revokes the share links of accounts.
 
 use argosy_api::usage::{ListShares, RevokeShare, ShareFilter};
 use argosy_model::catalog::tables::shares::ShareSummary;
@@ -22,7 +22,7 @@ const COLUMNS: &[ColumnOf<ShareSummary>] = &[
     ("EXPIRES", |row| json!(row.expires_at)),
 ];
 
-/// Subcommands of `argosy share`.
+/// Subcommands of `argosy account share`.
 #[derive(Debug, Subcommand)]
 pub enum ShareCommand {
     /// List the unexpired download links and upload requests
@@ -35,7 +35,7 @@ pub enum ShareCommand {
     },
     /// Revoke a link, and end its downloads and uploads
     Revoke {
-        /// The link's ID, as shown by `argosy share list`
+        /// The link's ID, as shown by `argosy account share list`
         #[arg(value_parser = parse::name)]
         id: String,
     },

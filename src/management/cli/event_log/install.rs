@@ -87,7 +87,7 @@ async fn check_token(client: &Client) -> Result<(), CliError> {
             "the service needs an API token with the role `auditor`, but this is a {credential} with the role `{role}`"
         ))
         .with_hint(
-            "run `argosy administrator create event-log --role auditor` and `argosy api-token create event-log \
+            "run `argosy administrator create event-log --role auditor` and `argosy administrator token create event-log \
              --administrator event-log`",
         ));
     }
@@ -233,7 +233,9 @@ pub fn uninstall(global: &GlobalArgs) -> Result<(), CliError> {
         retry(|| ignore_missing(std::fs::remove_file(&program))).map_err(failed("delete the service's program"))?;
     }
     let message = match service {
-        Some(_) => format!("Removed the service {SERVICE_NAME}. Delete its token with `argosy api-token delete`."),
+        Some(_) => {
+            format!("Removed the service {SERVICE_NAME}. Delete its token with `argosy administrator token delete`.")
+        }
         None => format!("The service {SERVICE_NAME} is not installed."),
     };
     output::print_message(global.output, &message, &json!({ "removed": service.is_some() }))

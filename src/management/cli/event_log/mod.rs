@@ -1,4 +1,4 @@
-//! `argosy event-log ...`: a Windows service that writes the events of a cluster to the Event Log.
+//! `argosy events event-log ...`: a Windows service that writes the events of a cluster to the Event Log.
 
 #[cfg(any(windows, test))]
 mod entry;
@@ -13,7 +13,7 @@ use crate::client::target::GlobalArgs;
 use crate::error::CliError;
 use crate::events::FilterArgs;
 
-/// Subcommands of `argosy event-log`.
+/// Subcommands of `argosy events event-log`.
 #[derive(Debug, Subcommand)]
 #[expect(clippy::large_enum_variant, reason = "the whole command is boxed")]
 pub enum EventLogCommand {

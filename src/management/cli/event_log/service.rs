@@ -71,7 +71,7 @@ pub fn run() -> Result<(), CliError> {
     }
     windows_service::service_dispatcher::start(SERVICE_NAME, main).map_err(|error| {
         CliError::usage("only Windows runs this command")
-            .with_hint("use `argosy event-log install`")
+            .with_hint("use `argosy events event-log install`")
             .with_source(error)
     })
 }

@@ -253,7 +253,7 @@ async fn search(
         {
             eprintln!(
                 "warning: events that were changed or removed on this node are not shown, such as {id}; \
-                 run `argosy audit verify`"
+                 run `argosy events verify`"
             );
         }
         remaining = remaining.saturating_sub(events.len());

@@ -1,4 +1,4 @@
-//! Additional verbs of `argosy api-token`.
+//! Additional verbs of `argosy administrator token`.
 
 use argosy_api::credentials::RotateApiToken;
 use argosy_model::catalog::Kind;
@@ -8,7 +8,7 @@ use crate::error::CliError;
 use crate::resource::edit::Target;
 use crate::{Context, Run};
 
-/// Additional subcommands of `argosy api-token`.
+/// Additional subcommands of `argosy administrator token`.
 #[derive(Debug, Subcommand)]
 pub enum ApiTokenCommand {
     /// Replace a token's secret

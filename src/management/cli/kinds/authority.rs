@@ -1,4 +1,4 @@
-//! `argosy authority ...`: manages trusted certificate authorities and their revocations.
+//! `argosy certificate authority ...`: manages trusted certificate authorities and their revocations.
 
 use std::path::PathBuf;
 
@@ -13,7 +13,7 @@ use crate::resource::nested::{NestedList, items, set_items};
 use crate::resource::{Fields, ToPatch, put};
 use crate::{Context, Run, input};
 
-/// Hand-written flags of `authority create`.
+/// Hand-written flags of `certificate authority create`.
 #[derive(Debug, Args)]
 #[command(
     mut_arg("key_file", |arg| arg.required_unless_present("certificate_file")),
@@ -27,7 +27,7 @@ pub struct NewAuthorityArgs {
     files: AuthorityArgs,
 }
 
-/// Hand-written flags of `authority set`.
+/// Hand-written flags of `certificate authority set`.
 #[derive(Debug, Args)]
 pub struct AuthorityArgs {
     /// File with the CA's public keys in OpenSSH, RFC 4716 or PEM format; can be repeated (SSH)
@@ -107,7 +107,7 @@ fn upsert_crl(crls: &mut Vec<Value>, new: &str) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Additional subcommands of `argosy authority`.
+/// Additional subcommands of `argosy certificate authority`.
 #[derive(Debug, Subcommand)]
 pub enum AuthorityCommand {
     /// Revoke SSH certificates and close their sessions

@@ -1,4 +1,4 @@
-//! The subcommands of `argosy storage` and `argosy storage-key` for encryption at rest.
+//! The subcommands of `argosy storage` and `argosy storage key` for encryption at rest.
 
 use std::time::Duration;
 
@@ -170,13 +170,13 @@ impl Run for EncryptionCommand {
     }
 }
 
-/// Additional subcommands of `argosy storage-key`.
+/// Additional subcommands of `argosy storage key`.
 #[derive(Debug, Subcommand)]
 pub enum StorageKeyCommand {
     /// Destroy a storage key
     ///
     /// Whatever is encrypted with it, including snapshots of the storage, can no longer be read. For 7 days, `argosy
-    /// storage-key restore` brings it back. After that, only an earlier backup has it.
+    /// storage key restore` brings it back. After that, only an earlier backup has it.
     Destroy {
         #[command(flatten)]
         target: NameArg,
@@ -209,7 +209,7 @@ impl Run for StorageKeyCommand {
                     confirm_destruction(&name)?;
                 }
                 let message = format!(
-                    "storage-key `{name}` destroyed; for 7 days, `argosy storage-key restore {name}` brings it back"
+                    "storage-key `{name}` destroyed; for 7 days, `argosy storage key restore {name}` brings it back"
                 );
                 let options = DestroyOptions { force };
                 context.print(&message, &context.call(DestroyStorageKey { name, options }).await?.json)

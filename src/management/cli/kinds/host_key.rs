@@ -1,4 +1,4 @@
-//! Flags of `argosy host-key create` and `set`.
+//! Flags of `argosy service host-key create` and `set`.
 
 use std::path::PathBuf;
 
@@ -10,7 +10,7 @@ use crate::error::CliError;
 use crate::input;
 use crate::resource::{Fields, ToPatch, put};
 
-/// Flags of `argosy host-key set`.
+/// Flags of `argosy service host-key set`.
 #[derive(Debug, Args)]
 pub struct CertificateArgs {
     /// File containing the host certificate, as created by `ssh-keygen -h`; `none` removes the certificate
@@ -30,7 +30,7 @@ impl ToPatch for CertificateArgs {
     }
 }
 
-/// Flags of `argosy host-key create`.
+/// Flags of `argosy service host-key create`.
 #[derive(Debug, Args)]
 pub struct HostKeyArgs {
     /// Algorithm of the generated key

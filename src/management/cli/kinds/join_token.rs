@@ -1,4 +1,4 @@
-//! `argosy join-token ...`: creates and revokes the tokens that let one new node join the cluster.
+//! `argosy node join-token ...`: creates and revokes the tokens that let one new node join the cluster.
 
 use argosy_api::cluster::{CreateJoinToken, JoinTokenOptions};
 use argosy_model::catalog::Kind;
@@ -9,7 +9,7 @@ use crate::error::CliError;
 use crate::resource::edit::Target;
 use crate::{Context, Run};
 
-/// Additional subcommands of `argosy join-token`.
+/// Additional subcommands of `argosy node join-token`.
 #[derive(Debug, Subcommand)]
 pub enum JoinTokenCommand {
     /// Create a one-time token for `argosy join` on a new machine

@@ -134,7 +134,10 @@ async fn default_host_keys(context: &Context) -> Result<Value, CliError> {
     let keys = read::list_all(context, Kind::HostKey, &no_filter).await?;
     let names: Vec<&str> = keys.iter().map(|key| key.name.as_str()).collect();
     match names[..] {
-        [] => Err(CliError::failed("no host key exists").with_hint("create one with `argosy host-key create main`")),
+        [] => {
+            Err(CliError::failed("no host key exists")
+                .with_hint("create one with `argosy service host-key create main`"))
+        }
         [only] => Ok(json!([only])),
         _ => Err(CliError::usage(format!(
             "select a host key with --host-key; available keys: {}",

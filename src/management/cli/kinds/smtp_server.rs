@@ -1,4 +1,4 @@
-//! Additional subcommands of `argosy smtp-server`.
+//! Additional subcommands of `argosy settings smtp-server`.
 
 use argosy_api::diagnostics::{SmtpTestOptions, TestSmtpServer};
 use clap::Subcommand;
@@ -7,7 +7,7 @@ use crate::error::CliError;
 use crate::resource::NameArg;
 use crate::{Context, Run};
 
-/// Additional subcommands of `argosy smtp-server`.
+/// Additional subcommands of `argosy settings smtp-server`.
 #[derive(Debug, Subcommand)]
 pub enum SmtpServerCommand {
     /// Check that the server accepts the login and the sender

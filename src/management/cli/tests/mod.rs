@@ -149,7 +149,7 @@ async fn basic_commands_update_catalog() {
     let fingerprint = argosy_crypto::keys::line_fingerprint(&key);
     server.run(&format!("account key remove alice {fingerprint}"), 0);
     server.run(&format!("account key remove alice {fingerprint}"), 1);
-    server.run("host-key create main", 0);
+    server.run("service host-key create main", 0);
     server.run("service create sftp --port 2022", 0);
     server.run("service set sftp --port 22 --banner hello", 0);
     server.run("service disable sftp", 0);
@@ -169,7 +169,7 @@ async fn basic_commands_update_catalog() {
     for list in [
         "account list",
         "service list",
-        "host-key list",
+        "service host-key list",
         "storage show files",
         "settings show",
         "status",
@@ -182,7 +182,7 @@ async fn basic_commands_update_catalog() {
     server.run("session close 00112233445566778899aabbccddeeff", 1);
     server.run("node list", 0);
     server.run("node transfer-leader 2", 5);
-    server.run("join-token create --ttl 15m", 0);
+    server.run("node join-token create --ttl 15m", 0);
     let yaml = "kind: account\nname: bob\nspec:\n  home: {storage: files}\n---\nkind: account\nname: eve\nspec: {}\n";
     let file = server.write("objects.yaml", yaml);
     server.run(&format!("apply -f {file} --wait"), 0);
@@ -242,9 +242,12 @@ async fn manages_groups_bans_and_authorities() {
     ] {
         server.run(line, 0);
     }
-    server.run(&format!("authority create staff --key-file {key_file}"), 0);
-    server.run("authority revoke staff --serial 7 --serial 8 --id laptop", 0);
-    server.run("authority unrevoke staff --serial 8", 0);
+    server.run(&format!("certificate authority create staff --key-file {key_file}"), 0);
+    server.run(
+        "certificate authority revoke staff --serial 7 --serial 8 --id laptop",
+        0,
+    );
+    server.run("certificate authority unrevoke staff --serial 8", 0);
     let view = server.node.cluster.view();
     let home = view.accounts.get("alice").unwrap().spec.home.clone().unwrap();
     assert_eq!(home.folder.to_string(), "/alice");
@@ -385,10 +388,10 @@ async fn new_host_key_is_unused_until_selected() {
         let keys = view.services.get(service).unwrap().spec.host_keys.clone();
         keys.iter().map(ToString::to_string).collect::<Vec<_>>()
     };
-    server.run("host-key create main", 0);
+    server.run("service host-key create main", 0);
     server.run("service create sftp --port 2022", 0);
-    server.run("host-key create next", 0);
-    server.run("host-key show next", 0);
+    server.run("service host-key create next", 0);
+    server.run("service host-key show next", 0);
     server.run("service create second --port 2023", 0);
     assert_eq!([host_keys("sftp"), host_keys("second")], [["main"]; 2]);
     server.run("service set sftp --host-key next", 0);

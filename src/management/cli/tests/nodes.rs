@@ -7,7 +7,7 @@ use super::*;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_removal_is_partial_until_host_keys_are_resealed() {
     let server = TestServer::new().await;
-    server.run("host-key create main", 0);
+    server.run("service host-key create main", 0);
     // Make the data key that sealed the host key unavailable.
     server.node.cluster.oldest_data_key.store(2, Ordering::SeqCst);
     server.run("node remove 2", 6);

@@ -70,19 +70,22 @@ fn validates_tls_arguments_before_sending() {
     check("certificate chain c", Err("--chain"));
     check("certificate list", Ok(()));
     check("certificate delete c", Ok(()));
-    check("authority create a --type tls-client", Err("--certificate-file"));
     check(
-        "authority create a --type tls-client --certificate-file ca.pem --crl-file ca.crl",
+        "certificate authority create a --type tls-client",
+        Err("--certificate-file"),
+    );
+    check(
+        "certificate authority create a --type tls-client --certificate-file ca.pem --crl-file ca.crl",
         Ok(()),
     );
-    check("authority create a --certificate-file ca.pem", Ok(()));
+    check("certificate authority create a --certificate-file ca.pem", Ok(()));
     check(
-        "authority create a --certificate-file ca.pem --key-file k",
+        "certificate authority create a --certificate-file ca.pem --key-file k",
         Err("cannot be used with"),
     );
-    check("authority set a --crl-url https://a/b", Ok(()));
-    check("authority revocation-list a ca.crl", Ok(()));
-    check("authority revocation-list a", Err("<FILE>"));
+    check("certificate authority set a --crl-url https://a/b", Ok(()));
+    check("certificate authority revocation-list a ca.crl", Ok(()));
+    check("certificate authority revocation-list a", Err("<FILE>"));
     check(
         "service set s --certificate a --certificate b --tls-min 1.2 --tls-max 1.3 --cipher-suite A,B --tls-key-exchange x",
         Ok(()),
@@ -207,18 +210,26 @@ async fn manages_client_cas_and_account_certificate_rules() {
     let newer_crl = file("2.crl", &crl(&partners, 2));
     let foreign = file("3.crl", &crl(&others, 1));
     server.run(
-        &format!("authority create partners --type tls-client --certificate-file {both} --crl-file {older_crl}"),
+        &format!(
+            "certificate authority create partners --type tls-client --certificate-file {both} --crl-file {older_crl}"
+        ),
         0,
     );
-    server.run(&format!("authority revocation-list partners {newer_crl}"), 0);
-    server.run(&format!("authority revocation-list partners {older_crl}"), 1);
-    server.run(&format!("authority revocation-list partners {foreign}"), 0);
-    server.run(&format!("authority revocation-list partners {both}"), 1);
     server.run(
-        "authority set partners --crl-url http://crl.example/ca.crl --allow-stale-crl true",
+        &format!("certificate authority revocation-list partners {newer_crl}"),
         0,
     );
-    server.run("authority list", 0);
+    server.run(
+        &format!("certificate authority revocation-list partners {older_crl}"),
+        1,
+    );
+    server.run(&format!("certificate authority revocation-list partners {foreign}"), 0);
+    server.run(&format!("certificate authority revocation-list partners {both}"), 1);
+    server.run(
+        "certificate authority set partners --crl-url http://crl.example/ca.crl --allow-stale-crl true",
+        0,
+    );
+    server.run("certificate authority list", 0);
     server.run("certificate create main --self-signed --name ftp.example", 0);
     server.run(
         "service create ftps --type ftps-implicit --port 990 --certificate main --trust partners \
@@ -227,7 +238,7 @@ async fn manages_client_cas_and_account_certificate_rules() {
             .as_str(),
         0,
     );
-    server.run("authority set partners --crl-url none", 0);
+    server.run("certificate authority set partners --crl-url none", 0);
     server.run("account create alice", 0);
     server.run("account certificate add alice --subject cn=alice,o=Example", 0);
     server.run("account certificate add alice --subject CN=alice,O=Example", 1);

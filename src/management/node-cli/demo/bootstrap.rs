@@ -87,7 +87,7 @@ impl Demo {
     }
 
     fn join(&self, number: u8) -> Result<Value, DemoError> {
-        let response = self.run_client(1, &["join-token", "create"], None)?;
+        let response = self.run_client(1, &["node", "join-token", "create"], None)?;
         let token = NewJoinToken::deserialize(&response)?.token;
         self.create_node(number, &["join", "--token-stdin"], Some(&token))
     }
@@ -158,7 +158,7 @@ impl Demo {
         )?;
         if !self.dir.join(TOKEN_FILE).exists() {
             // The demo was interrupted before it saved the token that `init` printed.
-            let response = self.run_client(1, &["api-token", "rotate", "first", "--yes"], None)?;
+            let response = self.run_client(1, &["administrator", "token", "rotate", "first", "--yes"], None)?;
             self.save_token(response["secrets"][0]["secret"].as_str())?;
         }
         self.write_private_file(PASSWORD_FILE, &format!("{}\n", *password))

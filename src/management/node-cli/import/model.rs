@@ -169,7 +169,8 @@ impl Account {
     pub fn set_totp(&mut self, setting: &str, text: &str) {
         self.totp = totp_spec(text);
         if self.totp.is_none() {
-            let advice = "the secret is unreadable, or not for 6 digits and 30 seconds; run `argosy totp enroll`";
+            let advice =
+                "the secret is unreadable, or not for 6 digits and 30 seconds; run `argosy account totp enroll`";
             self.report(Effect::Disabled, setting, advice);
         }
     }

@@ -106,16 +106,16 @@ fn validates_arguments_before_sending() {
         "argosy ban create b --network 10.0.0.1 --account a",
         Err("cannot be used with"),
     );
-    check("argosy authority create ca", Err("--key-file"));
-    check("argosy authority revoke ca", Err("required"));
-    check("argosy authority revoke ca --serial 7 --id laptop", Ok(()));
+    check("argosy certificate authority create ca", Err("--key-file"));
+    check("argosy certificate authority revoke ca", Err("required"));
+    check("argosy certificate authority revoke ca --serial 7 --id laptop", Ok(()));
     check("argosy administrator create anna --role owner", Ok(()));
     check(
         "argosy administrator create anna --role god",
         Err("viewer, auditor, operator, owner"),
     );
     check(
-        "argosy api-token create t --administrator anna --expires 2027-01-31T12:00:00Z",
+        "argosy administrator token create t --administrator anna --expires 2027-01-31T12:00:00Z",
         Ok(()),
     );
     check("argosy service create sftp --port 22 --host-key main", Ok(()));
@@ -124,15 +124,15 @@ fn validates_arguments_before_sending() {
         "argosy service set sftp --address 10.0.0.1 --reset-address",
         Err("cannot be used with"),
     );
-    check("argosy host-key create main --algorithm rsa-3072", Ok(()));
+    check("argosy service host-key create main --algorithm rsa-3072", Ok(()));
     check("argosy serve --passphrase-file f", Ok(()));
     check(
         "argosy serve --passphrase-file f --unlock-prompt",
         Err("cannot be used with"),
     );
-    check("argosy node-key seal --unlock-stdin --new-stdin", Ok(()));
-    check("argosy node-key seal secret", Err("unexpected argument"));
-    check("argosy host-key create main --algorithm dsa", Err("ed25519"));
+    check("argosy node key seal --unlock-stdin --new-stdin", Ok(()));
+    check("argosy node key seal secret", Err("unexpected argument"));
+    check("argosy service host-key create main --algorithm dsa", Err("ed25519"));
     check(
         "argosy storage create files --root /srv --case-insensitive true",
         Ok(()),
@@ -140,18 +140,18 @@ fn validates_arguments_before_sending() {
     check("argosy settings set --login-delay 100ms", Ok(()));
     check("argosy apply -f objects.yaml --wait", Ok(()));
     check("argosy export account alice --output json", Ok(()));
-    check("argosy get robot", Err("valid kinds"));
+    check("argosy export robot", Err("valid kinds"));
     check("argosy history --data /d rollback 7 --yes", Ok(()));
     check("argosy file retry --all", Err("--transfer"));
     check("argosy file retry order.csv", Err("tracking ID"));
     check(
-        "argosy account totp delete administrator:anna",
+        "argosy administrator totp delete anna",
         Err("argosy administrator totp"),
     );
     check("argosy session close 1", Err("32 hexadecimal"));
     check("argosy session close 00112233445566778899aabbccddeeff", Ok(()));
-    check("argosy join-token create --ttl 15m", Ok(()));
-    check("argosy join-token create --ttl 15", Err("duration with a unit"));
+    check("argosy node join-token create --ttl 15m", Ok(()));
+    check("argosy node join-token create --ttl 15", Err("duration with a unit"));
     check("argosy node remove 3", Ok(()));
     let new = "--name n1 --peer 10.0.0.1:7400 --service-address 10.0.0.1 --admin 10.0.0.1:8443";
     check(&format!("argosy init --data /d {new} --sftp-port 2022"), Ok(()));
@@ -174,7 +174,7 @@ fn validates_arguments_before_sending() {
         Ok(()),
     );
     check("argosy status --ca sha256:12", Err("64 hexadecimal"));
-    check("argosy completion bash", Ok(()));
+    check("argosy generate completion bash", Ok(()));
     check("argosy completion tcsh", Err("possible values"));
     check(
         "argosy profile add p --server https://a:1 --ca x --token-stdin --use",

@@ -38,7 +38,7 @@ impl Resource for ApiToken {
         example: "\
 Example that writes the secret to a file that only you can read:
   umask 077
-  argosy api-token create anna-laptop --administrator anna --expires-at 90d > anna.token",
+  argosy administrator token create anna-laptop --administrator anna --expires-at 90d > anna.token",
         ..KindMetadata::new("api-token", "api-tokens", "Manage tokens for the admin API")
     };
 }

@@ -77,10 +77,10 @@ impl Resource for Authority {
         ],
         example: "\
 Examples:
-  argosy authority create staff --key-file user_ca.pub
+  argosy certificate authority create staff --key-file user_ca.pub
   argosy service set sftp --user-authority staff
 
-  argosy authority create partners --type tls-client --certificate-file ca.pem --crl-file ca.crl
+  argosy certificate authority create partners --type tls-client --certificate-file ca.pem --crl-file ca.crl
   argosy service set ftps --client-certificates required --tls-authority partners",
         ..KindMetadata::new("authority", "authorities", "Manage trusted certificate authorities")
     };

@@ -55,7 +55,7 @@ impl Resource for BackupSchedule {
             ("MAX BACKUPS", "spec.max_backups"),
             ("ENABLED", "spec.enabled"),
         ],
-        example: "Example:\n  argosy backup-schedule create daily --storage backups --backup-passphrase-file passphrase.txt",
+        example: "Example:\n  argosy backup schedule create daily --storage backups --backup-passphrase-file passphrase.txt",
         ..KindMetadata::new("backup-schedule", "backup-schedules", "Manage scheduled backups")
     };
 }

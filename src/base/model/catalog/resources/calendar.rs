@@ -30,7 +30,7 @@ impl Resource for Calendar {
         columns: &[("NAME", "name"), ("DATES", "spec.dates")],
         example: "\
 Examples:
-  argosy calendar create bank-holidays --date 01-01,12-25,12-26 --date 2027-03-26,2027-03-29
+  argosy transfer calendar create bank-holidays --date 01-01,12-25,12-26 --date 2027-03-26,2027-03-29
   argosy transfer set orders --holidays bank-holidays",
         ..KindMetadata::new("calendar", "calendars", "Manage the holidays of transfers")
     };

@@ -117,8 +117,8 @@ impl Resource for ExpectedFile {
 `argosy file expected status` shows whether the files came in time.
 
 Examples:
-  argosy expected-file create acme-orders --account acme --folder /inbox --include '*.csv' --cron '0 6 * * MON-FRI'
-  argosy expected-file create bank-statements --transfer statements --cron '0 6 * * MON-FRI' --warn-before 30m",
+  argosy file expected create acme-orders --account acme --folder /inbox --include '*.csv' --cron '0 6 * * MON-FRI'
+  argosy file expected create bank-statements --transfer statements --cron '0 6 * * MON-FRI' --warn-before 30m",
         ..KindMetadata::new(
             "expected-file",
             "expected-files",

@@ -39,11 +39,11 @@ impl Resource for HostKey {
 The private key is encrypted before it is stored, and is never shown.
 
 Examples:
-  argosy host-key create main
-  argosy host-key create old-server --private-key-file /etc/ssh/ssh_host_ed25519_key
+  argosy service host-key create main
+  argosy service host-key create old-server --private-key-file /etc/ssh/ssh_host_ed25519_key
 
 To announce a new key to partners before a service presents it:
-  argosy host-key create next
+  argosy service host-key create next
   argosy service host-key show next               send `public_key` and `fingerprint` to partners
   argosy service set sftp --host-key next         on the agreed day; list every key to present",
         ..KindMetadata::new("host-key", "host-keys", "Manage SSH host keys")

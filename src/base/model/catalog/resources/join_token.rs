@@ -12,7 +12,7 @@ use crate::clock::UnixMillis;
 use crate::ids::{Name, NameError};
 
 /// An unused token with which one node can join the cluster. It is deleted when it is used or revoked, or when its
-/// issuer loses access. It is created with `argosy join-token create`, and cannot be changed, exported or rolled back.
+/// issuer loses access. It is created with `argosy node join-token create`, and cannot be changed, exported or rolled back.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct JoinToken {

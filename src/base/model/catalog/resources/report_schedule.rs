@@ -107,8 +107,8 @@ impl Resource for ReportSchedule {
         ],
         example: "\
 Examples:
-  argosy report-schedule create monthly --report volume --cron '0 0 1 * *' --to audit@example.com
-  argosy report-schedule create access --report access --cron '0 6 * * MON' --storage files --folder /reports",
+  argosy report schedule create monthly --report volume --cron '0 0 1 * *' --to audit@example.com
+  argosy report schedule create access --report access --cron '0 6 * * MON' --storage files --folder /reports",
         ..KindMetadata::new("report-schedule", "report-schedules", "Manage scheduled reports")
     };
 

@@ -174,7 +174,7 @@ Examples:
                           `accounts` empty (`[]` in a file, `none` on the command line)";
             ("groups", reason)
         } else if self.kind.is_ssh() && self.host_keys.is_empty() {
-            let reason = "is empty, but SSH needs a host key; create one with `argosy host-key create NAME`";
+            let reason = "is empty, but SSH needs a host key; create one with `argosy service host-key create NAME`";
             ("host_keys", reason)
         } else if self.kind.is_tls() && self.tls.certificates.is_empty() {
             let reason = "is empty, but TLS needs a certificate; create one with `argosy certificate create NAME`";

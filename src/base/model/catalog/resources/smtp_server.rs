@@ -148,7 +148,7 @@ impl Resource for SmtpServer {
         example:
             "\
 Example:
-  argosy smtp-server create mail --host smtp.example.org --from mft@example.org --username mft --password-file smtp.txt",
+  argosy settings smtp-server create mail --host smtp.example.org --from mft@example.org --username mft --password-file smtp.txt",
         ..KindMetadata::new(
             "smtp-server",
             "smtp-servers",

@@ -16,7 +16,7 @@ const MAX_PLACES: usize = 16;
 const OTHER_PLACES: &str = "other places";
 
 /// A key that protects the files of one encrypted storage. The cluster generates it, and its name is in the header of
-/// each file. It outlasts its storage, and only `argosy storage-key destroy` removes it.
+/// each file. It outlasts its storage, and only `argosy storage key destroy` removes it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct StorageKey {
@@ -47,7 +47,7 @@ pub struct StorageKey {
     /// Whether files may need it.
     #[schemars(extend("readOnly" = true))]
     pub state: StorageKeyState,
-    /// If it is destroyed, the time until which `argosy storage-key restore` brings it back.
+    /// If it is destroyed, the time until which `argosy storage key restore` brings it back.
     #[schemars(extend("readOnly" = true))]
     pub restorable_until: Option<UnixMillis>,
     /// Whether a backup contains it.

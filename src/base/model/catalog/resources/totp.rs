@@ -66,7 +66,7 @@ impl Resource for Totp {
         is_credential: true,
         columns: &[("NAME", "name"), ("CHANGED", "changed_at"), ("BY", "changed_by")],
         example: "\
-Example that imports an existing secret (`argosy totp enroll` generates one):
+Example that imports an existing secret (`argosy account totp enroll` generates one):
   argosy account totp create alice --secret-file alice.base32",
         ..KindMetadata::new("totp", "totp-enrollments", "Manage second factors (one-time codes)")
     };

@@ -38,7 +38,7 @@ impl Resource for VaultServer {
         ],
         example: "\
 Examples:
-  argosy vault-server create corp --url https://vault.example.org:8200 --access-token-file vault.token",
+  argosy storage vault create corp --url https://vault.example.org:8200 --access-token-file vault.token",
         ..KindMetadata::new(
             "vault-server",
             "vault-servers",

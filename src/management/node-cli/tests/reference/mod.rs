@@ -32,7 +32,8 @@ fn code_list(names: impl IntoIterator<Item = impl std::fmt::Display>) -> String 
 
 fn cli_page() -> String {
     let mut page =
-        "# Command line\n\nThe output of `--help` for every command. `argosy man DIR` writes man pages.\n".to_owned();
+        "# Command line\n\nThe output of `--help` for every command. `argosy generate man DIR` writes man pages.\n"
+            .to_owned();
     let root = super::command_tree();
     for command in help::descendants(&root) {
         let name = help::full_name(command);
