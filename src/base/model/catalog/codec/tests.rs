@@ -6,7 +6,7 @@ use crate::catalog::tables::{LastUse, Row};
 use crate::catalog::*;
 use crate::clock::UnixMillis;
 use crate::path::VirtualPath;
-use crate::units::{ByteSize, TimeSpan};
+use crate::units::ByteSize;
 use crate::x509;
 
 /// Returns at least one object of each kind, with every field set.

@@ -164,7 +164,7 @@ fn check_self_ban(
             && !view
                 .settings()
                 .throttle
-                .allow
+                .exempt_networks
                 .iter()
                 .any(|network| network.contains(&address))
         {
