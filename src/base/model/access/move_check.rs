@@ -84,7 +84,9 @@ pub fn may_move_folder(access: &Access, from: &VirtualPath, to: &VirtualPath) ->
     });
     let bypassed = mount_denial_bypassed
         || access
-            .global_account_grants()
+            .account()
+            .grants
+            .iter()
             .any(|grant| is_bypassed(true, true, grant))
         || access
             .global_group_grants()
