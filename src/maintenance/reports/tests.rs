@@ -227,7 +227,9 @@ async fn deadlines_count_by_their_last_verdict() {
     let report = fixture.report(ReportName::Deadlines, None).await;
     let counts = cells(&report, "due on_time late missed percent_on_time");
     assert_eq!(counts, json!([[4, 2, 1, 1, 50]]));
-    let overdue = deadlines::overdue(&fixture.index, &fixture.node.view()).await.unwrap();
+    let overdue = deadlines::overdue(&fixture.index, &fixture.node.view(), None)
+        .await
+        .unwrap();
     assert_eq!(Vec::from_iter(overdue.iter().map(|due| due.due)), [hours_ago(8)]);
 }
 
