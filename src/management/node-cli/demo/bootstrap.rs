@@ -144,7 +144,7 @@ impl Demo {
         ]);
         let gateway = node_name(GATEWAY);
         if self
-            .objects(1, "gateway")?
+            .objects(1, Kind::Gateway)?
             .iter()
             .any(|object| object.name.as_str() == gateway)
         {
