@@ -10,7 +10,7 @@ use argosy_api::{Operation, ProblemCode};
 use argosy_cli::client::Client;
 use argosy_cli::client::endpoint::Endpoint;
 use argosy_cli::error::{self, CliError, Exit};
-use argosy_cli::{SOCKET_NAME, input, sys};
+use argosy_cli::{AnyCommand, SOCKET_NAME, input, sys};
 use argosy_cluster::bootstrap::{Decision, DiscoverOptions, discover};
 use argosy_cluster::{Admission, BootstrapKey, NodeId, Passphrase};
 use argosy_server::config;
@@ -67,7 +67,7 @@ fn node_arguments(variable: &dyn Fn(&str) -> Option<String>) -> Result<InitArgs,
             .fold(usage, |usage, (name, flag, _)| usage.rename(flag, name))
     })?;
     match cli.command {
-        Command::Init(args) => Ok(args),
+        AnyCommand::Local(Command::Init(args)) => Ok(args),
         _ => Err(CliError::usage("ARGOSY_BOOTSTRAP does not select a command")),
     }
 }
