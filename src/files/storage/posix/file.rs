@@ -122,11 +122,6 @@ impl PosixFile {
         self.upload()?.hash.as_deref()
     }
 
-    /// Returns whether this is an undecided rewrite. Its operations may have to apply it, so they must run on the pool.
-    pub(super) fn is_undecided(&self) -> bool {
-        self.upload().is_some_and(StagedUpload::is_undecided)
-    }
-
     /// See [`StagedUpload::has_deferred_changes`].
     pub(super) fn has_deferred_changes(&self) -> bool {
         self.upload().is_some_and(StagedUpload::has_deferred_changes)

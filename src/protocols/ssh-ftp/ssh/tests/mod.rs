@@ -281,10 +281,8 @@ async fn closes_connection_that_does_not_log_in() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn scp_mode_of_winscp_is_told_to_use_sftp() {
     let fixture = Fixture::new();
-    let config = russh::client::Config {
-        client_id: SshId::Standard("SSH-2.0-WinSCP_release_6.5".into()),
-        ..russh::client::Config::default()
-    };
+    let mut config = russh::client::Config::default();
+    config.client_id = SshId::Standard("SSH-2.0-WinSCP_release_6.5".into());
     let client = log_in_with(&fixture, config).await;
     let mut channel = client.channel_open_session().await.unwrap();
     channel.request_shell(true).await.unwrap();
