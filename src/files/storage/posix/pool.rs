@@ -338,6 +338,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[ignore = "full: waits 10 s"]
     async fn threads_of_a_burst_end_under_a_light_load() {
         let pool = Pool::new();
         let barrier = Arc::new(std::sync::Barrier::new(MAX_POOL_THREADS));

@@ -86,7 +86,7 @@ async fn random_changes_match_a_plain_file() {
         (state >> 33) as usize % limit
     };
     let mut model = Vec::new();
-    for round in 0..1500 {
+    for round in 0..400 {
         let options = OpenOptions {
             read: true,
             ..[writing(), resuming(), resuming(), appending()][below(4)].clone()

@@ -338,7 +338,7 @@ async fn drain_lets_slow_client_finish_download() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs OpenSSH"]
+#[ignore = "full: makes 200,000 lookups"]
 async fn rejects_glob_that_needs_too_many_lookups() {
     let fixture = Fixture::new();
     for number in 0..2_000 {

@@ -483,14 +483,16 @@ async fn outage_of_one_destination_costs_no_attempt_and_delays_no_other() {
     .await;
     assert!(run.report().error.is_some());
     assert_eq!(fixture.read("files/in").len(), 2);
+    // Not checked after the recovery: an attempt that fails just before it can find the storage healthy, and then counts.
+    assert_eq!(fixture.count("transfer-retrying"), 0);
 
     fs::create_dir(fixture.path("other")).unwrap();
     eventually("the recovery", || fixture.count("transfer-completed") == 2).await;
     assert_eq!(fixture.read("other/out"), ["a=1", "b=2"]);
     assert_eq!((fixture.read("files/out"), run.report().error), (vec![], None));
     assert_eq!(
-        ["transfer-blocked", "transfer-recovered", "transfer-retrying"].map(|event| fixture.count(event)),
-        [1, 1, 0]
+        ["transfer-blocked", "transfer-recovered"].map(|event| fixture.count(event)),
+        [1, 1]
     );
 }
 

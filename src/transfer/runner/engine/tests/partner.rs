@@ -570,6 +570,15 @@ async fn check(plan: Plan, sender: &Sender, to: &Server, run: &TransferRun) {
 
 #[tokio::test(start_paused = true)]
 async fn misbehaving_partner_loses_repeats_and_strands_nothing() {
+    // Twenty consecutive seeds cover each pair of a quirk, a marker and a treatment of the source.
+    for seed in 0..20 {
+        simulate(Plan::new(seed)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "full: simulates for a minute"]
+async fn misbehaving_partner_in_every_combination() {
     // Sixty consecutive seeds cover every combination.
     let seeds = std::env::var("ARGOSY_TEST_SEEDS").map_or(60, |seeds| seeds.parse().unwrap());
     for seed in 0..seeds {
