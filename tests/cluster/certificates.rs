@@ -132,7 +132,12 @@ fn custom_admin_certificate_is_presented_only_for_its_names() {
         let certified = rcgen::generate_simple_self_signed([name.to_owned()]).unwrap();
         std::fs::write(&chain, certified.cert.pem()).unwrap();
         std::fs::write(&key, certified.signing_key.serialize_pem()).unwrap();
-        let files = ["--chain", chain.to_str().unwrap(), "--private", key.to_str().unwrap()];
+        let files = [
+            "--chain",
+            chain.to_str().unwrap(),
+            "--private-key-file",
+            key.to_str().unwrap(),
+        ];
         let args = [&["certificate", "import", "admin", "--wait"], &files[..]].concat();
         cluster.cli(0, &args, b"")
     };
