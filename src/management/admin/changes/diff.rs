@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use argosy_api::changes::{Action, FieldDiff, ObjectDiff};
-use argosy_model::catalog::{Administrator, ApiToken, ObjectKey, Spec, USERNAME_PLACEHOLDER};
+use argosy_model::catalog::{Administrator, ApiToken, ObjectKey, Spec, Step, USERNAME_PLACEHOLDER};
 use serde_json::{Value, json};
 
 use crate::{dto, limits};
@@ -62,6 +62,7 @@ pub(super) fn warnings(before: Option<&Spec>, after: &Spec) -> Vec<&'static str>
     if let Some(before) = before.map(absent_limits) {
         warnings.extend(absent_limits(after).into_iter().filter(|limit| !before.contains(limit)));
     }
+    warnings.extend(before.and_then(|before| lifted_in_entry(before, after)));
     if !lacks_grants(after) && before.is_some_and(|before| !denials(before).is_subset(&denials(after))) {
         warnings.push("a denial is removed, so other grants may now allow what it denied");
     }
@@ -153,6 +154,40 @@ fn absent_limits(spec: &Spec) -> Vec<&'static str> {
         .into_iter()
         .filter_map(|(is_absent, text)| is_absent.then_some(text))
         .collect()
+}
+
+/// Warns if more steps or group mappings have an allow list that is `any` than before, when one of them had a list.
+///
+/// Such entries have no identity, so they are counted instead of compared.
+fn lifted_in_entry(before: &Spec, after: &Spec) -> Option<&'static str> {
+    let (old, _) = entry_lists(before)?;
+    let (new, warning) = entry_lists(after)?;
+    let count_any = |lists: &[bool]| lists.iter().filter(|is_any| **is_any).count();
+    let is_lifted = old.contains(&false) && count_any(&new) > count_any(&old);
+    is_lifted.then_some(warning)
+}
+
+/// Returns whether the allow list of each step or group mapping is `any`, and the warning for a further one that is.
+fn entry_lists(spec: &Spec) -> Option<(Vec<bool>, &'static str)> {
+    match spec {
+        Spec::Transfer(transfer) => {
+            let lists = transfer.all_steps().filter_map(|step| match step {
+                Step::PgpDecrypt(step) => Some(step.signers.is_any()),
+                _ => None,
+            });
+            Some((lists.collect(), "a step now decrypts without checking signatures"))
+        }
+        Spec::IdentityProvider(provider) => {
+            let mappings = provider.group_mappings.iter();
+            let with_role = mappings.filter(|mapping| mapping.admin_role.is_some());
+            let lists = with_role.map(|mapping| mapping.tenants.is_any());
+            Some((
+                lists.collect(),
+                "a group mapping now gives its role for the whole cluster",
+            ))
+        }
+        _ => None,
+    }
 }
 
 /// Returns whether `spec` has a home to which no grant can apply.

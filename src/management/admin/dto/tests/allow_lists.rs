@@ -80,6 +80,13 @@ fn only_any_or_omission_lifts_a_restriction() {
         for value in [json!("any"), json!([entry])] {
             assert_eq!(shown(set(value.clone()).unwrap()), Some(value), "{context}");
         }
+        let listed = set(json!([entry])).unwrap();
+        let unlimited = parse(minimal(kind)).unwrap();
+        let warnings = |before: &Spec, after: &Spec| {
+            crate::changes::diff::between(key(kind, SETTINGS_NAME), Some(before), Some(after)).warnings
+        };
+        assert_eq!(warnings(&listed, &unlimited).len(), 1, "{context}");
+        assert_eq!(warnings(&unlimited, &listed).len(), 0, "{context}");
         for invalid in [json!(null), json!(""), json!("all")] {
             let problem = set(invalid).unwrap_err();
             assert!(problem.detail.contains("a list or `any`"), "{context}: {problem}");
