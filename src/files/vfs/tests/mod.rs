@@ -30,4 +30,5 @@ mod resume;
 mod rewrite;
 mod system;
 mod takeover;
+mod trees;
 mod uploads;

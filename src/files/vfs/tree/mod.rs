@@ -102,6 +102,13 @@ impl FolderCopy<'_> {
     }
 }
 
+/// What the copy of a folder has created.
+enum Created {
+    Folder(VirtualPath),
+    /// A file, and the attributes with which it was published.
+    File(VirtualPath, Attributes),
+}
+
 fn cancelled_error() -> VfsError {
     VfsError::Io("the client disconnected before the copy was complete".to_owned())
 }
@@ -121,6 +128,13 @@ fn not_moved_error(reason: &str) -> VfsError {
 
 pub(super) fn changed_error() -> VfsError {
     not_moved_error("the file changed while it was being copied")
+}
+
+/// Compares the times only on a storage without version tags, because an object store lists more exact ones than it
+/// returns for a single object.
+fn is_same_version(left: &Attributes, right: &Attributes) -> bool {
+    let has_tag = left.version_tag != 0;
+    left.version_tag == right.version_tag && left.size == right.size && (has_tag || left.modified == right.modified)
 }
 
 fn authorize_remove(permissions: &Permissions, path: &VirtualPath, file_type: FileType) -> Result<(), VfsError> {
@@ -407,7 +421,7 @@ impl TreeOps<'_> {
             let moved = self.move_file((&copy.from, &copy.to), source_attributes, self.copy_over(copy, cancel));
             return Ok((true, moved.await?));
         }
-        let entries = self.walk(&copy.from).await?;
+        let entries = self.walk_for_move(&copy.from).await?;
         let vfs = &self.vfs.without_arrivals();
         let temp_ops = TreeOps {
             vfs,
@@ -472,7 +486,7 @@ impl TreeOps<'_> {
                 Some(attributes) if copied && (attributes.file_type != FileType::File || attributes.partial) => {
                     Err(not_moved_error("links and partial uploads are not copied"))
                 }
-                Some(attributes) if copied => self.remove_copied(&path, attributes).await,
+                Some(attributes) if copied => self.remove_unchanged(&path, attributes).await,
                 Some(_) => self.vfs.remove(self.session, &path).await,
             };
             match result {
@@ -488,10 +502,10 @@ impl TreeOps<'_> {
         Ok(failures)
     }
 
-    /// Removes the source of a copied file, unless it no longer matches `source_attributes`.
-    async fn remove_copied(self, path: &VirtualPath, source_attributes: &Attributes) -> Result<(), VfsError> {
+    /// Removes a file, unless it no longer matches `expected`.
+    async fn remove_unchanged(self, path: &VirtualPath, expected: &Attributes) -> Result<(), VfsError> {
         let current = self.vfs.attributes(self.session, path, false).await?;
-        if (current.version_tag, current.size) != (source_attributes.version_tag, source_attributes.size) {
+        if !is_same_version(&current, expected) {
             return Err(changed_error());
         }
         self.vfs
@@ -516,7 +530,22 @@ impl TreeOps<'_> {
         if self.vfs.attributes(self.session, from, false).await?.modified != source.modified {
             return Err(changed_error());
         }
-        self.remove_copied(from, source).await.map(|()| copied)
+        self.remove_unchanged(from, source).await.map(|()| copied)
+    }
+
+    /// Lists a tree with attributes by which [`remove_unchanged`](Self::remove_unchanged) can detect a change.
+    async fn walk_for_move(self, root: &VirtualPath) -> Result<Vec<TreeEntry>, VfsError> {
+        let mut entries = self.walk(root).await?;
+        for entry in &mut entries {
+            // The listing of a remote server can have a less exact time than a lookup.
+            if entry.attributes.file_type == FileType::File
+                && entry.attributes.version_tag == 0
+                && let Ok(attributes) = self.vfs.attributes(self.session, &entry.path, false).await
+            {
+                entry.attributes.modified = attributes.modified;
+            }
+        }
+        Ok(entries)
     }
 
     /// Moves a folder by copying it and then removing the copied entries.
@@ -524,7 +553,7 @@ impl TreeOps<'_> {
     /// Entries that were added or changed in the meantime remain at the source. If any entry cannot be copied, the
     /// whole source remains and the copy is removed.
     async fn move_folder_by_copy(self, from: &VirtualPath, to: &VirtualPath) -> Result<Vec<EntryFailure>, VfsError> {
-        let entries = self.walk(from).await?;
+        let entries = self.walk_for_move(from).await?;
         let folder = FolderCopy {
             from,
             to,
@@ -564,20 +593,20 @@ impl TreeOps<'_> {
 
     /// Creates a folder and fills it in place. Returns the entries that were rejected.
     ///
-    /// If the copy fails, what it has created is removed as far as the account may. Whatever others have put there in the
-    /// meantime remains, and so does everything if the future is dropped.
+    /// If the copy fails, what it has created is removed as far as the account may. Whatever others have added or
+    /// changed in the meantime remains, and so does everything if the future is dropped.
     async fn copy_folder(self, mut copy: FolderCopy<'_>) -> Result<Vec<EntryFailure>, VfsError> {
         self.vfs.create_folder(self.session, copy.to, None).await?;
-        let mut created = vec![(copy.to.clone(), FileType::Folder)];
+        let mut created = vec![Created::Folder(copy.to.clone())];
         let copied = self.copy_entries(&mut copy, &mut created).await;
         let is_kept = copied
             .as_ref()
             .is_ok_and(|failures| failures.is_empty() || copy.on_rejection == OnRejection::Continue);
         if !is_kept {
-            for (path, file_type) in created.into_iter().rev() {
-                let _ = match file_type {
-                    FileType::Folder => self.vfs.remove_folder(self.session, &path).await,
-                    _ => self.vfs.remove(self.session, &path).await,
+            for entry in created.into_iter().rev() {
+                let _ = match entry {
+                    Created::Folder(path) => self.vfs.remove_folder(self.session, &path).await,
+                    Created::File(path, attributes) => self.remove_unchanged(&path, &attributes).await,
                 };
             }
         }
@@ -590,7 +619,7 @@ impl TreeOps<'_> {
     async fn copy_entries(
         self,
         copy: &mut FolderCopy<'_>,
-        created: &mut Vec<(VirtualPath, FileType)>,
+        created: &mut Vec<Created>,
     ) -> Result<Vec<EntryFailure>, VfsError> {
         let _ = self.vfs.copy_xattr(self.session, copy.from, copy.to).await;
         let mut failures: Vec<EntryFailure> = Vec::new();
@@ -606,19 +635,22 @@ impl TreeOps<'_> {
             if failures.iter().any(|failure| target.is_within(&failure.path)) {
                 continue;
             }
-            let file_type = entry.attributes.file_type;
-            let result = match file_type {
-                FileType::Folder => self.vfs.create_folder(self.session, &target, None).await,
-                FileType::File if !entry.attributes.partial => self.copy_file(&entry.path, &target, false).await,
+            let result = match entry.attributes.file_type {
+                FileType::Folder => {
+                    let made = self.vfs.create_folder(self.session, &target, None).await;
+                    if made.is_ok() {
+                        let _ = self.vfs.copy_xattr(self.session, &entry.path, &target).await;
+                    }
+                    made.map(|()| Some(Created::Folder(target.clone())))
+                }
+                FileType::File if !entry.attributes.partial => {
+                    let published = self.publish_copy(&entry.path, &target, false).await;
+                    published.map(|attributes| Some(Created::File(target.clone(), attributes?)))
+                }
                 FileType::File | FileType::Link | FileType::Other => continue,
             };
             match result {
-                Ok(()) => {
-                    if file_type == FileType::Folder {
-                        let _ = self.vfs.copy_xattr(self.session, &entry.path, &target).await;
-                    }
-                    created.push((target, file_type));
-                }
+                Ok(new) => created.extend(new),
                 Err(error @ VfsError::Revoked(_)) => return Err(error),
                 Err(error) if copy.on_rejection == OnRejection::Undo => {
                     return Ok(vec![EntryFailure { path: target, error }]);
@@ -632,6 +664,16 @@ impl TreeOps<'_> {
 
     /// Copies a file. Without `overwrite`, `to` must not exist.
     pub async fn copy_file(self, from: &VirtualPath, to: &VirtualPath, overwrite: bool) -> Result<(), VfsError> {
+        self.publish_copy(from, to, overwrite).await.map(drop)
+    }
+
+    /// Like [`copy_file`](Self::copy_file), but returns the attributes of the published file.
+    async fn publish_copy(
+        self,
+        from: &VirtualPath,
+        to: &VirtualPath,
+        overwrite: bool,
+    ) -> Result<Option<Attributes>, VfsError> {
         let read_options = OpenOptions {
             read: true,
             ..OpenOptions::default()
@@ -664,7 +706,7 @@ impl TreeOps<'_> {
             let _ = target.inner().io_state.original.set(tracking);
         }
         source.commit().await?;
-        target.commit().await
+        target.publish().await
     }
 
     /// Copies a folder recursively to a path that does not exist, skipping links.
@@ -685,5 +727,29 @@ impl TreeOps<'_> {
         };
         let failure = self.copy_folder(folder).await?.pop();
         failure.map_or(Ok(()), |failure| Err(failure.error))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use argosy_model::clock::UnixMillis;
+
+    use super::*;
+
+    #[test]
+    fn time_tells_versions_apart_only_without_a_tag() {
+        let file = |version_tag, size, modified| Attributes {
+            version_tag,
+            ..Attributes::file(size, UnixMillis(modified))
+        };
+        for (left, right, expected) in [
+            (file(0, 5, 1000), file(0, 5, 1000), true),
+            (file(0, 5, 1000), file(0, 5, 2000), false),
+            (file(0, 5, 1000), file(0, 6, 1000), false),
+            (file(7, 5, 1000), file(7, 5, 1234), true),
+            (file(7, 5, 1000), file(8, 5, 1000), false),
+        ] {
+            assert_eq!(is_same_version(&left, &right), expected, "{left:?} {right:?}");
+        }
     }
 }
