@@ -67,6 +67,8 @@ impl Throttle {
 pub struct Content {
     size: u64,
     origin: Origin,
+    /// Whether this is the copy of a remote file, to whose download the bandwidth limit has applied.
+    is_download: bool,
 }
 
 type LocalRead = dyn Fn(u64) -> BoxStream<'static, io::Result<Bytes>> + Send + Sync;
@@ -84,13 +86,21 @@ impl Content {
         read: impl Fn(u64) -> BoxStream<'static, io::Result<Bytes>> + Send + Sync + 'static,
     ) -> Self {
         let origin = Origin::Local(Arc::new(read));
-        Self { size, origin }
+        Self {
+            size,
+            origin,
+            is_download: false,
+        }
     }
 
     pub(crate) fn stored(file: StoredFile) -> Self {
         let size = file.version.size;
         let origin = Origin::Stored(Arc::new(file));
-        Self { size, origin }
+        Self {
+            size,
+            origin,
+            is_download: false,
+        }
     }
 
     /// Returns the size in bytes. If the storage ignores sizes, it is right only once the content is repeatable.
@@ -121,6 +131,12 @@ impl Content {
     pub(crate) fn is_remote(&self) -> bool {
         self.file()
             .is_some_and(|file| file.endpoint.storage().spec.remote().is_some())
+    }
+
+    /// Returns whether the bandwidth limit applies to writing the content. A download counts once, unless it is sent on.
+    pub(crate) fn needs_throttle(&self, is_to_remote: bool) -> bool {
+        // The reader of a remote file applies the limit itself.
+        !self.is_remote() && (is_to_remote || !self.is_download)
     }
 
     /// Returns the same content in a form that can be read again, and whose size is known.
@@ -159,7 +175,8 @@ impl Content {
         let mut reader = self.open(PrefixHash::default()).await?;
         let mut unchecked = 0;
         reader.max_size = self.size.saturating_add(MAX_EXCESS_BYTES);
-        let mut next = reader.next().await;
+        let mut opened_at = 0;
+        let mut next = reader.next_or_continue(&mut opened_at).await;
         while let Ok(Some(data)) = next {
             unchecked += data.len() as u64;
             if unchecked >= SPACE_CHECK_BYTES {
@@ -174,7 +191,7 @@ impl Content {
             file.write_all(encrypted.as_deref().unwrap_or(&data))
                 .await
                 .map_err(failed)?;
-            next = reader.next().await;
+            next = reader.next_or_continue(&mut opened_at).await;
         }
         if let Some(encryptor) = encryptor {
             file.write_all(&encryptor.finish().map_err(unencrypted)?)
@@ -185,7 +202,7 @@ impl Content {
         next?;
         let file = Arc::new(file.into_std().await);
         let size = reader.hash.length();
-        Ok(Self::local(size, move |start| {
+        let mut copy = Self::local(size, move |start| {
             let file = file.clone();
             let cipher = cipher.clone();
             let read = move |offset: u64| {
@@ -195,7 +212,9 @@ impl Content {
             };
             let offsets = (start..size).step_by(SPOOL_READ_BYTES as usize);
             stream::iter(offsets).then(read).boxed()
-        }))
+        });
+        copy.is_download = self.is_remote();
+        Ok(copy)
     }
 
     /// Starts to read after the bytes that `hash` covers.
@@ -205,7 +224,10 @@ impl Content {
                 .map_err(|error| VfsError::Io(error.to_string()))
                 .boxed(),
             Origin::Stored(file) => match file.endpoint.read(&file.path, hash.length()).await {
-                Ok(chunks) => chunks,
+                Ok(chunks) => {
+                    file.note_opened();
+                    chunks
+                }
                 Err(error) => return Err(file.explain(error).await),
             },
         };
@@ -249,6 +271,29 @@ pub(crate) struct Reader {
 }
 
 impl Reader {
+    /// Like [`next`](Self::next), but continues a download that was interrupted after it had advanced from `opened_at`.
+    async fn next_or_continue(&mut self, opened_at: &mut u64) -> Result<Option<Bytes>, Fault> {
+        let fault = match self.next().await {
+            Err(fault) => fault,
+            data => return data,
+        };
+        let position = self.hash.length();
+        let is_partial = *opened_at < position && position < self.content.size;
+        let may_continue = is_partial && self.content.is_remote() && fault.kind != FaultKind::Changed;
+        let Some(file) = self.content.file() else {
+            return Err(fault);
+        };
+        if !may_continue || !file.can_continue() {
+            return Err(fault);
+        }
+        let Ok(chunks) = file.endpoint.read(&file.path, position).await else {
+            return Err(fault);
+        };
+        self.chunks = Some(chunks);
+        *opened_at = position;
+        self.next().await
+    }
+
     /// Returns more data, or `None` once all of it has been read and is known to be the expected version.
     async fn next(&mut self) -> Result<Option<Bytes>, Fault> {
         let Some(mut chunks) = self.chunks.take() else {
@@ -301,11 +346,9 @@ pub(crate) enum CopyError {
 pub(crate) async fn copy(
     mut reader: Reader,
     writer: &mut dyn FileWriter,
-    throttle: &Throttle,
+    throttle: Option<&Throttle>,
     progress: &AtomicU64,
 ) -> Result<String, CopyError> {
-    // The reader of a remote file applies the limit itself.
-    let throttle = (!reader.content.is_remote()).then_some(throttle);
     let mut position = reader.hash.length();
     let start = writer.resumed_size();
     progress.store(start, Ordering::Relaxed);

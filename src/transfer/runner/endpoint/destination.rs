@@ -260,6 +260,10 @@ impl<'a> Destination<'a> {
         self.endpoint.storage().spec.remote().is_some()
     }
 
+    fn throttle(&self, content: &Content) -> Option<&crate::copy::Throttle> {
+        content.needs_throttle(self.is_remote()).then_some(&self.run.throttle)
+    }
+
     fn location(&self) -> String {
         short_digest(&format!("{:?}", self.endpoint.storage().spec.location()))
     }
@@ -443,7 +447,7 @@ impl<'a> Destination<'a> {
                 hash = hash_prefix(chunks, start).await.map_err(CopyError::Write)?;
             }
             let reader = content.open(hash).await.map_err(CopyError::Read)?;
-            copy(reader, &mut *writer, &self.run.throttle, progress).await
+            copy(reader, &mut *writer, self.throttle(content), progress).await
         };
         let sha256 = match copied.await {
             Ok(sha256) => sha256,
@@ -514,7 +518,7 @@ impl<'a> Destination<'a> {
                 return Err(if may_exist { unknown(fault) } else { fault });
             }
         };
-        let sha256 = match copy(reader, &mut *writer, &self.run.throttle, progress).await {
+        let sha256 = match copy(reader, &mut *writer, self.throttle(content), progress).await {
             Ok(sha256) => sha256,
             Err(error) => {
                 let is_removed = writer.abort().await;

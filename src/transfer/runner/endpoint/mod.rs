@@ -9,6 +9,7 @@ mod tests;
 use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
+use std::sync::atomic::AtomicU64;
 
 use argosy_delivery::{Fault, FaultKind};
 use argosy_model::clock::UnixMillis;
@@ -56,6 +57,8 @@ pub struct EndpointContext {
     separate_folders: Mutex<HashSet<(VirtualPath, Name, VirtualPath)>>,
     /// The files that their server has given out for the only time, and that are not delivered yet.
     spools: Mutex<HashMap<VirtualPath, Spool>>,
+    /// The total size of the downloads that are being saved on the node's disk.
+    saving_bytes: AtomicU64,
     salvaged: Mutex<Vec<(VirtualPath, u64, PathBuf)>>,
     aside_listing: tokio::sync::Mutex<Option<source::AsideListing>>,
 }
@@ -78,6 +81,7 @@ impl EndpointContext {
             reserved: Mutex::default(),
             ftp_folders: Mutex::default(),
             spools: Mutex::default(),
+            saving_bytes: AtomicU64::new(0),
             salvaged: Mutex::default(),
             aside_listing: tokio::sync::Mutex::default(),
         }

@@ -143,6 +143,11 @@ impl SourcePath {
         self.known.alias.lock().map(|(version, _)| version)
     }
 
+    /// Returns whether a remote server has begun to give the file out in this attempt.
+    pub fn was_opened(&self) -> bool {
+        self.known.was_opened.load(Ordering::Relaxed)
+    }
+
     /// Returns where this attempt has moved the file.
     pub fn moved_to(&self) -> Option<&StoragePath> {
         self.moved_to.get()

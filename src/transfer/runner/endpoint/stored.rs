@@ -1,17 +1,18 @@
 //! Reads one version of a source file, and keeps a copy if its server gives it out only once.
 //!
-//! A download is saved on the node's disk first. If the file is gone afterwards, it is delivered from that copy. With
+//! A download is saved on the node's disk first, unless it does not fit. If the file is gone afterwards, it is delivered from that copy. With
 //! `read_once`, the copy also goes to a storage that every node has.
 
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use argosy_delivery::{Fault, FaultKind};
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::VirtualPath;
 use argosy_storage::Attributes;
+use argosy_storage::spool::check_space;
 use argosy_util::task::blocking;
 use argosy_vfs::{Endpoint, FileType, FileVersion, VfsError};
 use futures_util::TryStreamExt;
@@ -23,8 +24,6 @@ use crate::copy::{Content, has_content, spool_fault};
 
 /// Maximum number of only copies that a run holds on the node's disk.
 const MAX_SPOOLED_FILES: usize = 512;
-/// The size up to which a download is saved before its delivery, unless the storage has `read_once`.
-const MAX_SAVED_BYTES: u64 = 64 << 20;
 /// Maximum length of the part of a copy's name that comes from the source.
 const MAX_COPY_NAME_BYTES: usize = 200;
 /// How long after an upload a client may set a later time, in milliseconds.
@@ -43,6 +42,18 @@ pub(super) struct Download {
     file: NamedTempFile,
     version: FileVersion,
     content: Content,
+}
+
+/// Counts the size of a download in progress, so that downloads that fit only one by one are not all saved at once.
+struct Saving<'a> {
+    total: &'a AtomicU64,
+    size: u64,
+}
+
+impl Drop for Saving<'_> {
+    fn drop(&mut self) {
+        self.total.fetch_sub(self.size, Ordering::Relaxed);
+    }
 }
 
 /// The place on a shared storage for the only copy of a file.
@@ -70,6 +81,8 @@ pub(super) struct Knowledge {
     /// A version with another time that was found to have the same content, and its change time.
     pub alias: Mutex<Option<(FileVersion, UnixMillis)>>,
     pub backup: OnceLock<Backup>,
+    /// Whether its remote server has begun to give the file out, and no operator has been left the result.
+    pub was_opened: AtomicBool,
     /// Whether the file was gone after it had been read.
     is_consumed: AtomicBool,
     /// The copy that has been made for this attempt.
@@ -184,6 +197,17 @@ impl StoredFile {
         is_read_once(&self.endpoint)
     }
 
+    /// Notes that the storage has accepted a request to read the file.
+    pub(crate) fn note_opened(&self) {
+        let is_remote = self.endpoint.storage().spec.remote().is_some();
+        self.known.was_opened.store(is_remote, Ordering::Relaxed);
+    }
+
+    /// Returns whether a read that was interrupted can continue where it has stopped.
+    pub(crate) fn can_continue(&self) -> bool {
+        !self.is_read_once() && !self.endpoint.storage().spec.ignores_sizes()
+    }
+
     async fn check_version(&self) -> Result<(), Fault> {
         let found = self.endpoint.version(&self.path).or_fault(&self.endpoint).await?;
         (found == Some(self.version)).then_some(()).ok_or_else(changed)
@@ -234,18 +258,19 @@ impl StoredFile {
         }
         let copy = match self.known.backup.get() {
             Some(backup) if let Some(copy) = backup.content(&self.run).await? => copy,
-            _ if self.is_read_once() || content.is_remote() && self.version.size <= MAX_SAVED_BYTES => {
-                self.download(content).await?
-            }
-            _ if self.endpoint.storage().spec.ignores_sizes() => content.spool(self.run.spool_dir()).await?,
+            _ if content.is_remote() => match self.download(content).await? {
+                Some(copy) => copy,
+                None => return Ok(None),
+            },
             _ => return Ok(None),
         };
         *self.known.copy.lock() = Some(copy.clone());
         Ok(Some(copy))
     }
 
-    /// Downloads the file to the node's disk, and keeps that copy if it is the only one.
-    async fn download(&self, content: &Content) -> Result<Content, Fault> {
+    /// Downloads the file to the node's disk, and keeps that copy if it is the only one. Returns `None` if the file does
+    /// not fit, and can be read where it is.
+    async fn download(&self, content: &Content) -> Result<Option<Content>, Fault> {
         if self.run.spools.lock().len() >= MAX_SPOOLED_FILES {
             let message =
                 format!("{MAX_SPOOLED_FILES} files that their server has deleted are not delivered yet; retry them");
@@ -262,6 +287,17 @@ impl StoredFile {
             NamedTempFile::with_prefix_in("partial-", owned).and_then(|file| Ok((file.reopen()?, file)))
         };
         let (handle, file) = blocking(create).await.flatten().map_err(failed)?;
+        let size = self.version.size;
+        let total = &self.run.saving_bytes;
+        let others = total.fetch_add(size, Ordering::Relaxed);
+        let _saving = Saving { total, size };
+        // A disk that is already full blocks the transfer instead.
+        let is_too_large =
+            check_space(&handle, 0).is_ok() && check_space(&handle, others.saturating_add(size)).is_err();
+        if is_too_large && self.can_continue() {
+            tracing::warn!(path = %self.path, size, "a download does not fit on the node's disk, and is delivered without a copy");
+            return Ok(None);
+        }
         let content = match content.spool_to(handle, folder).await {
             Ok(content) => content,
             Err(fault) => {
@@ -281,7 +317,7 @@ impl StoredFile {
         } else {
             *self.known.download.lock() = Some(download);
         }
-        Ok(content)
+        Ok(Some(content))
     }
 
     /// Leaves a download to an operator if it cannot be trusted, and yet may be all that remains of the file.
@@ -297,6 +333,7 @@ impl StoredFile {
             && (may_be_complete || self.is_read_once() || self.endpoint.version(&self.path).await == Ok(None))
             && let Some(copy) = self.run.persist(file, &self.path).await
         {
+            self.known.was_opened.store(false, Ordering::Relaxed);
             self.run.salvaged.lock().push((self.path.clone(), length, copy));
         }
     }

@@ -368,6 +368,8 @@ async fn check_resume(fixture: &Fixture, folder: PathBuf) {
     let mut data = pattern(80 * MIB);
     fs::write(server.home().join("big"), &data).unwrap();
     let partner = Fixture::new(sftp(&server));
+    // Other downloads take up the node's disk, so this one goes straight to its destination.
+    partner.run.saving_bytes.store(1 << 60, Ordering::Relaxed);
     let content = partner.content("/big").await.unwrap();
     let destination = fixture.destination();
     let handle = fixture.reserve("/big").await;

@@ -563,7 +563,9 @@ impl Attempt<'_> {
             Outcome::Gone { incomplete: false } if self.is_batch() => {}
             Outcome::Gone { incomplete: false } => {
                 // An outdated listing is no news, but a file that leaves after it was tried is.
-                let was_tried = self.has_failed_before || self.progress.copied.load(Ordering::Relaxed) > 0;
+                let was_tried = self.has_failed_before
+                    || self.source.was_opened()
+                    || self.progress.copied.load(Ordering::Relaxed) > 0;
                 let may_be_lost = self.was_recorded && self.source.storage().remote().is_some();
                 if (was_tried || may_be_lost) && self.source.version(None).await == Ok(None) {
                     run.state.lock().totals.failed += 1;

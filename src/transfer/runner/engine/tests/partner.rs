@@ -151,6 +151,38 @@ async fn successor_without_the_download_names_its_place_and_read_once() {
 }
 
 #[tokio::test]
+async fn interrupted_download_continues_where_it_has_stopped() {
+    let from = Server::default();
+    let to = Server::default();
+    from.create("in/a", "message");
+    from.disk().breaks_after = Some(3);
+    let mut fixture = between_servers(&from, &to, json!({"retry": {"max_attempts": 1}}));
+    let (run, _work) = fixture.start();
+    run_once(&run).await;
+    assert_eq!(to.read("out"), ["a=message"]);
+    assert_eq!(from.disk().downloads, 3);
+}
+
+#[tokio::test]
+async fn incomplete_download_whose_source_has_vanished_fails_and_names_read_once() {
+    for length in [0, 3] {
+        let (mailbox, mut fixture) = pull_from_mailbox(json!({}));
+        mailbox.create("in/a", "message");
+        mailbox.disk().breaks_after = Some(length);
+        fs::create_dir(fixture.path("other")).unwrap();
+        let _running = fixture.start();
+        eventually("the failure", || {
+            let events = fixture.events.lock();
+            events
+                .iter()
+                .any(|event| matches!(event, Event::TransferFailed { reason, .. } if reason.contains("`read_once`")))
+        })
+        .await;
+        assert!(fixture.read("files/out").is_empty());
+    }
+}
+
+#[tokio::test]
 async fn download_is_kept_whatever_a_mailbox_does_afterwards() {
     let fields = json!({"trigger": {"manual": true}, "retry": {"max_attempts": 1}, "destination": {"name": "refused"}});
     // The next message has the same name; the file is longer than its size; the deletion comes after our lookup.

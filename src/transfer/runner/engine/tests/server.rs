@@ -40,6 +40,8 @@ pub struct Disk {
     pub downloads: usize,
     pub listings: u64,
     pub deletes_downloads: bool,
+    /// Each download fails after this many bytes, and is then treated as ended.
+    pub breaks_after: Option<usize>,
     /// Is called at the end of each download.
     pub on_download: Option<Arc<dyn Fn() + Send + Sync>>,
     pub on_change: Option<ChangeHook>,
@@ -196,6 +198,7 @@ impl Client for Server {
             path: text(path),
             file,
             offset: offset as usize,
+            start: offset as usize,
         }))
     }
 
@@ -210,6 +213,7 @@ impl Client for Server {
             path: text(path),
             file,
             offset: 0,
+            start: 0,
         }))
     }
 
@@ -269,19 +273,28 @@ struct Open {
     path: String,
     file: File,
     offset: usize,
+    start: usize,
 }
 
 #[async_trait]
 impl Reader for Open {
     async fn next(&mut self) -> Result<Option<Bytes>, RemoteError> {
         self.server.wait().await;
-        let data = Bytes::from(self.file.content().split_off(self.offset));
+        let mut data = Bytes::from(self.file.content().split_off(self.offset));
+        let has_more = !data.is_empty();
+        let limit = self.server.disk().breaks_after;
+        if let Some(limit) = limit {
+            data.truncate(self.start + limit - self.offset);
+        }
         self.offset += data.len();
         let on_download = self.server.disk().on_download.take_if(|_| data.is_empty());
         on_download.inspect(|hook| hook());
         let mut disk = self.server.disk();
         if data.is_empty() && disk.deletes_downloads {
             disk.files.retain(|_, file| !Arc::ptr_eq(&file.0, &self.file.0));
+        }
+        if data.is_empty() && has_more {
+            return Err(RemoteError::NotFound);
         }
         Ok(Some(data).filter(|data| !data.is_empty()))
     }
