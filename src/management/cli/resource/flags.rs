@@ -59,6 +59,8 @@ pub struct Flag {
     alternatives: Vec<(&'static str, &'static Value)>,
     /// The types to which `x-types` limits the field. Empty if it does not.
     types: Vec<&'static str>,
+    /// The tags of the alternatives that require the field.
+    required_in: Vec<&'static str>,
 }
 
 /// Returns the flags of a kind.
@@ -129,11 +131,15 @@ fn collect_union(union: &'static Value, id: &str, required: bool, flags: &mut Ve
         scalar: field,
         alternatives: Vec::new(),
         types: Vec::new(),
+        required_in: Vec::new(),
     });
     for ((_, tag), variant) in variants {
         let mut own = Vec::new();
         collect(variant, id, "", None, &mut own);
         for mut flag in own.into_iter().filter(|flag| flag.id != tag_id && !is_common(flag)) {
+            if is_required(variant, &flag.id[id.len()..]) {
+                flag.required_in.push(tag);
+            }
             if let Some(shared) = flags.iter_mut().find(|other| other.is_like(&flag)) {
                 shared.share_with(tag, &flag);
                 continue;
@@ -190,6 +196,7 @@ fn collect(object: &'static Value, id: &str, prefix: &str, heading: Option<&'sta
             scalar,
             alternatives: Vec::new(),
             types: Vec::new(),
+            required_in: Vec::new(),
         });
     }
 }
@@ -252,6 +259,11 @@ impl Flag {
         tags.chain(self.types.iter().copied()).collect()
     }
 
+    /// Returns whether an object of this type must have the field.
+    pub fn is_required_for(&self, type_name: &str) -> bool {
+        self.required || self.required_in.contains(&type_name)
+    }
+
     /// Returns the field's default value, if it is a string.
     pub fn default_text(&self) -> Option<&'static str> {
         self.field["default"].as_str()
@@ -281,6 +293,7 @@ impl Flag {
     /// Makes the flag also stand for `other`, in the alternative `tag`.
     fn share_with(&mut self, tag: &'static str, other: &Self) {
         self.alternatives.push((tag, other.field));
+        self.required_in.extend_from_slice(&other.required_in);
         if self.scalar["enum"].is_array() && self.scalar["enum"] != other.scalar["enum"] {
             let mut names: Vec<_> = strings(&self.scalar["enum"])
                 .chain(strings(&other.scalar["enum"]))

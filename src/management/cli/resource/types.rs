@@ -16,8 +16,19 @@ use crate::help::full_name;
 use crate::parse::NONE;
 use crate::{Context, kinds};
 
-/// The distance between the display orders of the common flags, the type's flags and the change options.
+/// The distance between the display orders of two ranks.
 const ORDER_STEP: usize = 10_000;
+
+/// The order of the flags in the help. Those up to `InExample` share the first heading.
+enum Rank {
+    Selector,
+    Required,
+    /// The kind's examples use the flag, so it is often needed.
+    InExample,
+    OfType,
+    OfAllTypes,
+    Change,
+}
 
 /// A flag that applies only to some types.
 struct TypedFlag {
@@ -109,7 +120,7 @@ fn check(kind: Kind, verb: &str, chosen: &str, given: &[TypedFlag]) -> Result<()
     )))
 }
 
-/// Hides the flags of `create` or `set` that do not apply to the type in `arguments`, and puts the common flags first.
+/// Hides the flags of `create` or `set` that do not apply to the type in `arguments`, and sorts the others by [`Rank`].
 ///
 /// Without a type in `arguments`, `create` shows the flags of the default type, if there is one. Other commands are
 /// returned unchanged.
@@ -128,26 +139,40 @@ pub fn narrow_help(command: Command, arguments: &[OsString]) -> Command {
     let is_create = verb == "create";
     let default = if is_create { selector.default_text() } else { None };
     let chosen = selector.choices().find(|name| names_type(arguments, name)).or(default);
-    let narrow = |arg: Arg| {
-        let order = arg.get_display_order() + 1;
-        if arg.get_id() == selector.id() {
-            return arg.help_heading(None).display_order(0);
-        }
-        if arg.get_help_heading() == Some(edit::HEADING) {
-            return arg.display_order(2 * ORDER_STEP + order);
-        }
-        let Some(flag) = typed.iter().find(|flag| arg.get_id() == flag.id.as_str()) else {
-            return arg.display_order(order);
-        };
-        let Some(chosen) = chosen.filter(|chosen| flag.types.contains(chosen)) else {
+    let narrow = |mut arg: Arg| {
+        let typed = typed.iter().find(|flag| arg.get_id() == flag.id.as_str());
+        if typed.is_some_and(|flag| chosen.is_none_or(|chosen| !flag.types.contains(&chosen))) {
             return arg.hide(true);
-        };
-        let arg = arg.display_order(ORDER_STEP + order);
-        let derived = flags::for_kind(kind).iter().find(|derived| derived.id() == flag.id);
-        match derived.and_then(|derived| derived.help_for(chosen, is_create)) {
-            Some(help) => arg.help(help),
-            None => arg,
         }
+        if arg.is_positional() {
+            return arg;
+        }
+        let derived = flags::for_kind(kind).iter().find(|flag| arg.get_id() == flag.id());
+        let long = format!("--{}", arg.get_long().unwrap_or_default());
+        let rank = if arg.get_id() == selector.id() {
+            Rank::Selector
+        } else if arg.get_help_heading() == Some(edit::HEADING) {
+            Rank::Change
+        } else if derived.is_some_and(|flag| flag.is_required_for(chosen.unwrap_or_default())) {
+            Rank::Required
+        } else if kind.metadata().example.split_whitespace().any(|word| word == long) {
+            Rank::InExample
+        } else if typed.is_some() {
+            Rank::OfType
+        } else {
+            Rank::OfAllTypes
+        };
+        if let Some(help) = derived.and_then(|flag| flag.help_for(chosen?, is_create)) {
+            arg = arg.help(help);
+        }
+        let is_ungrouped = arg.get_help_heading().is_none_or(|heading| heading == "Options");
+        arg = match rank {
+            Rank::Selector | Rank::Required | Rank::InExample => arg.help_heading(None),
+            Rank::OfAllTypes if is_ungrouped => arg.help_heading("Options of all types"),
+            _ => arg,
+        };
+        let order = rank as usize * ORDER_STEP + arg.get_display_order();
+        arg.display_order(order)
     };
     let note = match chosen {
         Some(chosen) => format!("These are the flags of the type {chosen}. For another type"),

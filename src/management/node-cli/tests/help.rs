@@ -121,12 +121,16 @@ fn misplaced_command_names_the_right_one() {
 #[test]
 fn help_shows_the_flags_of_one_type() {
     for (line, shown, hidden) in [
-        ("storage create --type s3", "type read-only bucket", "root container"),
-        ("storage create", "type read-only root", "bucket"),
+        (
+            "storage create --type s3",
+            "type bucket access-key-id endpoint read-only",
+            "root container",
+        ),
+        ("storage create", "type root reserve read-only", "bucket"),
         ("storage set files", "type read-only", "root bucket"),
         (
             "service create --type=https",
-            "port certificate",
+            "port certificate webdav banner",
             "host-key passive-network",
         ),
         (
@@ -134,7 +138,7 @@ fn help_shows_the_flags_of_one_type() {
             "port passive-network",
             "host-key brand-name",
         ),
-        ("event-handler create --type email", "event subject", "url"),
+        ("event-handler create --type email", "event subject max-attempts", "url"),
         ("identity-provider create", "type home-storage", "base-dn"),
     ] {
         let text = screen(Cli::command(), &arguments(&format!("argosy {line} --help")));
