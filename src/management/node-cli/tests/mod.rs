@@ -145,7 +145,7 @@ fn validates_arguments_before_sending() {
     check("argosy file retry --all", Err("--transfer"));
     check("argosy file retry order.csv", Err("tracking ID"));
     check(
-        "argosy administrator totp delete anna",
+        "argosy account totp delete administrator:anna",
         Err("argosy administrator totp"),
     );
     check("argosy session close 1", Err("32 hexadecimal"));
