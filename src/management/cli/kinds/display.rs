@@ -114,7 +114,7 @@ fn describe_account(fields: &mut Value) {
     fields["password"] = password.into();
     if fields["principals"] == json!([USERNAME_PLACEHOLDER]) {
         remove(fields, &["principals"]);
-    } else if items(&fields["principals"]).is_empty() {
+    } else if fields["principals"] == json!([]) {
         fields["principals"] = crate::parse::NONE.into();
     }
     for key in fields["keys"].as_array_mut().into_iter().flatten() {

@@ -227,7 +227,10 @@ fn account_spec(account: &mut Account, storages: &[StorageRoot], accepted: &[Str
     spec["required_auth"] = json!(Some(account.required_auth).filter(|auth| *auth != RequiredAuth::Any));
     if let Some(fields) = spec.as_object_mut() {
         let is_default = |value: &Value| value.is_null() || *value == json!([]) || *value == json!("");
-        fields.retain(|name, value| name == "password" || !is_default(value));
+        // An empty allow list allows nothing, whereas an omitted one allows everything.
+        let is_allow_list =
+            |name: &str| argosy_model::schema::is_allow_list(&Kind::Account.schema()["properties"][name]);
+        fields.retain(|name, value| name == "password" || is_allow_list(name) || !is_default(value));
     }
     spec
 }

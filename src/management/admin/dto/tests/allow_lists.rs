@@ -99,7 +99,7 @@ fn only_any_or_omission_lifts_a_restriction() {
             }
             Empty::IsRefused => {
                 let problem = set(json!([])).unwrap_err();
-                assert!(problem.detail.contains("write `any`"), "{context}: {problem}");
+                assert!(problem.to_string().contains("write `any`"), "{context}: {problem}");
             }
         }
     }
