@@ -339,7 +339,7 @@ mod tests {
         });
         let expected = "\
 Name:      web
-Kind:      http
+Type:      http
 Port:      80
 Revision:  4
 

@@ -10,7 +10,7 @@ use super::{format_scalar, render_table, sanitize};
 /// Fields that come first, in this order. The others follow alphabetically.
 #[rustfmt::skip]
 const FIRST: &[&str] = &[
-    "name", "description", "email", "node", "kind", "enabled", "state", "address", "port", "root", "in", "path", "glob",
+    "name", "description", "email", "node", "type", "enabled", "state", "address", "port", "root", "in", "path", "glob",
     "regex", "storage", "folder", "days", "from", "to", "subject", "names", "issuer", "algorithm", "fingerprint",
     "not_before", "not_after", "days_left", "this_update", "min_version", "max_version", "nodes", "mounts", "grants",
 ];

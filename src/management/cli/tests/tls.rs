@@ -160,6 +160,8 @@ async fn creates_imports_requests_and_assigns_certificates() {
     let tls = &view.services.get("ftps").unwrap().spec.tls;
     assert_eq!((tls.certificates.len(), tls.min_version), (2, TlsVersion::V13));
     server.run("certificate set main --self-signed --name ftp.example", 0);
+    assert_eq!(serial(&server.node.cluster.view()), serial(&view));
+    server.run("certificate renew main --new-key", 0);
     assert_ne!(serial(&server.node.cluster.view()), serial(&view));
 
     // The CA signs the certificate signing request.

@@ -25,7 +25,7 @@ impl Extension for Authority {
         }
         for (field, values) in [("certificates", &input.certificates), ("crls", &input.crls)] {
             if !values.is_empty() {
-                return Err(request.invalid(field, "is not allowed for the kind `ssh-user`"));
+                return Err(request.invalid(field, "is not allowed for the type `ssh-user`"));
             }
         }
         if authority.keys.is_empty() {

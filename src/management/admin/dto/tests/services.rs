@@ -135,7 +135,7 @@ fn invalid_section_reports_field_and_reason() {
         "http",
         json!({"redirect_port": 443}),
         ".redirect_port",
-        "kind `http`",
+        "type `http`",
     );
     let http = |value, field, reason| check("http", "http", value, field, reason);
     http(json!([]), "", "object");

@@ -277,7 +277,7 @@ fn rejects_inconsistent_objects_with_reason() {
         ),
         (
             put("two", Spec::Service(with_ssh_ca)),
-            "service `two` cannot trust authority `ssh` here; an authority of kind `tls-client` is required",
+            "service `two` cannot trust authority `ssh` here; an authority of type `tls-client` is required",
         ),
     ];
     check(&mut fixture, cases.map(|(change, message)| (root(), change, message)));
