@@ -426,9 +426,12 @@ async fn restart_that_is_shorter_than_the_interrupted_upload_is_not_published() 
     client.command("ALLO 100").await;
     assert_eq!(client.upload("STOR f", b"interrupted").await, 426);
     drop(client);
-    fixture
-        .wait_until("the session ends", |fixture| fixture.registry.count() == 0)
-        .await;
+    // The event follows the release of the upload, which can outlast the session.
+    let is_released = |fixture: &Fixture| {
+        let operations = fixture.journal.counters().counts().operations;
+        operations.keys().any(|(event, _)| *event == "upload-aborted")
+    };
+    fixture.wait_until("the upload is released", is_released).await;
     let mut client = fixture.alice().await;
     let _data = client.connect_passive().await;
     assert_eq!((client.code("REST 3").await, client.code("STOR f").await), (350, 550));
