@@ -62,7 +62,7 @@ fn secrets_are_set_kept_and_removed_but_never_shown() {
         assert!(!page.contains(SECRET) && !page.contains("<img src=x"), "{page}");
     }
     for (edits, is_set) in [
-        ([("spec.timeout", "30s"), ("spec.password", "")], true),
+        ([("spec.from_name", "Files"), ("spec.password", "")], true),
         ([("spec.username", ""), ("spec.password.$remove", "true")], false),
     ] {
         let draft = stored()["spec"].to_string();
