@@ -394,7 +394,12 @@ impl Demo {
     /// Returns the objects of a kind.
     fn objects(&self, number: u8, kind: Kind) -> Result<Vec<Object>, DemoError> {
         let arguments = Vec::from_iter(kind.command().split(' ').chain(["list"]));
-        Ok(Vec::deserialize(&self.run_client(number, &arguments, None)?)?)
+        let mut objects = self.run_client(number, &arguments, None)?;
+        // `list` adds a status of its own, which is not that of an API object.
+        for object in objects.as_array_mut().into_iter().flatten() {
+            object["status"] = Value::Null;
+        }
+        Ok(Vec::deserialize(&objects)?)
     }
 
     /// Runs an `argosy` command for a node and returns its JSON output.
