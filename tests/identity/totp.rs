@@ -143,7 +143,7 @@ fn every_protocol_asks_for_the_code() {
     let repeated = operator
         .post(&format!("{path}/enroll"), &json!({}))
         .assert_problem(&[412]);
-    assert!(repeated.text().contains("argosy administrator totp delete"));
+    assert!(repeated.text().contains("argosy account totp delete"));
     operator.delete(&path).assert_ok();
     operator.post(&format!("{path}/enroll"), &json!({})).assert_ok();
     api.put(&path, &json!({"secret": "too short"})).assert_problem(&[422]);
