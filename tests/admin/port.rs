@@ -140,6 +140,7 @@ fn flood_spares_health_checks_and_follower_which_ends_on_stop() {
 }
 
 #[test]
+#[ignore = "full: starts a cluster for one case"]
 fn stopping_node_hands_over_and_serves_during_delay() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(2);

@@ -114,6 +114,7 @@ fn auditor_follows_another_node_until_the_token_is_revoked() {
 }
 
 #[test]
+#[ignore = "full: starts a cluster for one case"]
 fn search_works_without_a_quorum_and_names_the_lost_node() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(2);

@@ -137,30 +137,38 @@ fn sftp_and_scp_follow_access_matrix() {
 }
 
 #[test]
-fn ftp_and_ftps_follow_access_matrix() {
-    let shared = shared_cluster();
-    let operations: Vec<_> = OPERATIONS.into_iter().filter(|(name, _)| *name != "links").collect();
-    for kind in ["ftp", "ftps", "ftps-implicit"] {
-        let service = Service::create_with_tls(&shared, kind, &json!({}));
-        check_matrix(&shared, kind, &operations, |account, node| {
-            let login = service.login(account, node).with_password();
-            login.spawn_python("ftp_matrix.py", json!({"protocol": kind}))
-        });
-    }
+fn ftps_follows_access_matrix() {
+    check_matrix_over_ftp(&shared_cluster(), "ftps");
 }
-
-/// Operations that neither the file API nor WebDAV supports.
-const UNSUPPORTED_OVER_HTTP: [&str; 2] = ["append", "links"];
 
 #[test]
 fn file_api_and_webdav_follow_access_matrix() {
     let shared = shared_cluster();
-    for kind in ["http", "https"] {
-        for interface in ["api", "dav"] {
-            check_matrix_over_http(&shared, kind, interface);
-        }
-    }
+    check_matrix_over_http(&shared, "https", "api");
+    check_matrix_over_http(&shared, "https", "dav");
 }
+
+#[test]
+#[ignore = "full: runs the matrix four times"]
+fn plain_and_implicit_tls_services_follow_access_matrix() {
+    let shared = shared_cluster();
+    check_matrix_over_ftp(&shared, "ftp");
+    check_matrix_over_ftp(&shared, "ftps-implicit");
+    check_matrix_over_http(&shared, "http", "api");
+    check_matrix_over_http(&shared, "http", "dav");
+}
+
+fn check_matrix_over_ftp(shared: &Cluster, kind: &str) {
+    let operations: Vec<_> = OPERATIONS.into_iter().filter(|(name, _)| *name != "links").collect();
+    let service = Service::create_with_tls(shared, kind, &json!({}));
+    check_matrix(shared, kind, &operations, |account, node| {
+        let login = service.login(account, node).with_password();
+        login.spawn_python("ftp_matrix.py", json!({"protocol": kind}))
+    });
+}
+
+/// Operations that neither the file API nor WebDAV supports.
+const UNSUPPORTED_OVER_HTTP: [&str; 2] = ["append", "links"];
 
 fn check_matrix_over_http(shared: &Cluster, kind: &str, interface: &str) {
     let operations: Vec<_> = OPERATIONS

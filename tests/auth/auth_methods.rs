@@ -44,6 +44,7 @@ fn accepts_only_required_method() {
 }
 
 #[test]
+#[ignore = "full: waits for login delays"]
 fn requires_password_and_key_in_either_order() {
     let shared = shared_cluster();
     let account = account_requiring(&shared, "password+key");
@@ -321,6 +322,7 @@ fn forced_password_change_over_keyboard_interactive() {
 }
 
 #[test]
+#[ignore = "full: waits for login delays"]
 fn forced_password_change_requires_key_first() {
     let shared = shared_cluster();
     let fields = json!({"password_must_change": true, "required_auth": "password+key"});

@@ -85,6 +85,7 @@ fn login_delay_grows_per_address() {
 }
 
 #[test]
+#[ignore = "full: waits for login delays"]
 fn login_delay_grows_per_account() {
     let shared = shared_cluster();
     let account = Account::create(&shared);

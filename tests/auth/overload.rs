@@ -74,6 +74,7 @@ fn idle_connections_lock_nobody_out() {
 }
 
 #[test]
+#[ignore = "full: runs alone"]
 fn simultaneous_logins_from_one_address_all_succeed() {
     let cluster = shared_cluster().cluster();
     let _exclusive = exclusive_guard();
@@ -120,6 +121,7 @@ fn rejected_client_is_told_why() {
 }
 
 #[test]
+#[ignore = "full: starts a cluster for one case"]
 fn probes_are_counted_but_not_recorded() {
     let _guard = concurrent_guard();
     // No other test may cause a rejection on this node.

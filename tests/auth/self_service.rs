@@ -458,6 +458,7 @@ fn disabled_expired_or_deleted_account_is_signed_out() {
 }
 
 #[test]
+#[ignore = "full: starts a cluster for one case"]
 fn sign_in_and_reads_work_without_quorum() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(3);

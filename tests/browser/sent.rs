@@ -6,6 +6,7 @@ use super::fixture::BrowserFixture;
 use crate::support::{Account, Login, eventually, limits, shared_cluster};
 
 #[test]
+#[ignore = "full: starts Chromium"]
 fn account_sees_only_its_own_files() {
     let shared = shared_cluster();
     let mut fixture = BrowserFixture::new(&shared, "https", 0);

@@ -281,6 +281,7 @@ fn demo_recovers_from_kill_during_setup() {
 }
 
 #[test]
+#[ignore = "full: starts the demo"]
 fn stopping_demo_during_setup_leaves_no_nodes() {
     let temp = temp_dir();
     let log = temp.path().join("demo.log");
@@ -296,6 +297,7 @@ fn stopping_demo_during_setup_leaves_no_nodes() {
 }
 
 #[test]
+#[ignore = "full: starts the demo"]
 fn closing_terminal_leaves_no_nodes() {
     let temp = temp_dir();
     let offset = free_offset();

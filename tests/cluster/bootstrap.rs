@@ -83,6 +83,7 @@ fn init_rejects_existing_node_directory() {
 }
 
 #[test]
+#[ignore = "full: starts a cluster for one case"]
 fn init_join_and_seal_support_json_output() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

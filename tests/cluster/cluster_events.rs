@@ -73,6 +73,7 @@ fn membership_leader_and_quorum_changes_are_journaled() {
 }
 
 #[test]
+#[ignore = "full: starts a cluster for one case"]
 fn peer_outage_is_logged_once() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(3);

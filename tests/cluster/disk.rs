@@ -75,6 +75,7 @@ fn raft_log_fsync_failure_stops_node_without_data_loss() {
 }
 
 #[test]
+#[ignore = "full: starts a cluster for one case"]
 fn damaged_raft_log_stops_node_with_advice() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
@@ -98,6 +99,7 @@ fn damaged_raft_log_stops_node_with_advice() {
 }
 
 #[test]
+#[ignore = "full: starts a cluster for one case"]
 fn node_serves_when_stderr_is_unwritable() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

@@ -195,6 +195,7 @@ fn account_session_limit_is_cluster_wide() {
 }
 
 #[test]
+#[ignore = "full: starts a cluster for one case"]
 fn session_slots_are_released_when_node_stops_or_dies() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(3);

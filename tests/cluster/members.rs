@@ -147,6 +147,7 @@ fn drain_closes_idle_connections_and_waits_for_transfers() {
 }
 
 #[test]
+#[ignore = "full: starts a cluster for one case"]
 fn standby_gives_up_leadership_stays_drained_and_is_undrained_without_quorum() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(2);

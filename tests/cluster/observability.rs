@@ -164,6 +164,7 @@ fn raft_metrics_match_status() {
 }
 
 #[test]
+#[ignore = "full: starts a cluster for one case"]
 fn json_log_has_one_object_per_line() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

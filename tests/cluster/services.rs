@@ -178,6 +178,7 @@ fn bind_failure_is_reported_and_other_services_keep_running() {
 }
 
 #[test]
+#[ignore = "full: starts a cluster for one case"]
 fn host_key_is_shared_and_rotates_during_transfers() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(3);
@@ -219,6 +220,7 @@ fn host_key_is_shared_and_rotates_during_transfers() {
 }
 
 #[test]
+#[ignore = "full: starts a cluster for one case"]
 fn service_supports_per_node_overrides() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(2);

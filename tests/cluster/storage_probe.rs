@@ -55,6 +55,7 @@ fn await_nodes(cluster: &Cluster, expected: &[(&str, u16)]) {
 }
 
 #[test]
+#[ignore = "full: starts a cluster for one case"]
 fn storage_that_is_missing_or_not_shared_is_reported() {
     let _guard = concurrent_guard();
     let (cluster, root) = start_with_private_roots();

@@ -266,28 +266,32 @@ fn scp_conforms_on_every_node() {
     });
 }
 
-#[test]
-fn ftp_and_ftps_conform_on_every_node() {
-    let shared = shared_cluster();
-    for kind in ["ftp", "ftps", "ftps-implicit"] {
-        let service = Service::create_with_tls(&shared, kind, &json!({}));
-        assert_conforms(&shared, Protocol::Ftp, kind, |account, node| {
+fn assert_service_conforms(cluster: &Cluster, kind: &str, protocols: &[Protocol]) {
+    let service = Service::create_with_tls(cluster, kind, &json!({}));
+    for protocol in protocols {
+        assert_conforms(cluster, *protocol, kind, |account, node| {
             service.login(account, node).with_password()
         });
     }
 }
 
 #[test]
+fn ftps_conforms_on_every_node() {
+    assert_service_conforms(&shared_cluster(), "ftps", &[Protocol::Ftp]);
+}
+
+#[test]
 fn file_api_and_webdav_conform_on_every_node() {
+    assert_service_conforms(&shared_cluster(), "https", &[Protocol::Http, Protocol::Dav]);
+}
+
+#[test]
+#[ignore = "full: runs the table four times"]
+fn plain_and_implicit_tls_services_conform_on_every_node() {
     let shared = shared_cluster();
-    for kind in ["http", "https"] {
-        let service = Service::create_with_tls(&shared, kind, &json!({}));
-        for protocol in [Protocol::Http, Protocol::Dav] {
-            assert_conforms(&shared, protocol, kind, |account, node| {
-                service.login(account, node).with_password()
-            });
-        }
-    }
+    assert_service_conforms(&shared, "ftp", &[Protocol::Ftp]);
+    assert_service_conforms(&shared, "ftps-implicit", &[Protocol::Ftp]);
+    assert_service_conforms(&shared, "http", &[Protocol::Http, Protocol::Dav]);
 }
 
 #[test]

@@ -111,6 +111,7 @@ fn wizard_warns_about_the_files_of_a_deleted_account() {
 }
 
 #[test]
+#[ignore = "full: starts Chromium"]
 fn finds_why_a_login_failed() {
     let cluster = shared_cluster();
     let mut account = Account::create(&cluster);

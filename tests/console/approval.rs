@@ -4,6 +4,7 @@ use super::*;
 use crate::support::{Account, Login, concurrent_guard};
 
 #[test]
+#[ignore = "full: starts Chromium"]
 fn request_on_one_node_is_approved_on_another() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(2);

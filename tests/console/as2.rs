@@ -5,6 +5,7 @@ use crate::support::{Account, Service, concurrent_guard, eventually};
 use crate::transfers::as2::Peer;
 
 #[test]
+#[ignore = "full: starts Chromium"]
 fn wizard_leads_to_a_working_partner() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

@@ -25,6 +25,7 @@ fn zone_at(hour: i64) -> String {
 }
 
 #[test]
+#[ignore = "full: starts Chromium"]
 fn each_question_takes_two_clicks() {
     let _guard = concurrent_guard();
     let mut cluster = Cluster::empty();

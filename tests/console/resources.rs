@@ -204,6 +204,7 @@ fn oversized_forms_are_not_drawn() {
 }
 
 #[test]
+#[ignore = "full: starts Chromium"]
 fn undo_a_change() {
     let cluster = shared_cluster();
     let api = cluster.api(0);

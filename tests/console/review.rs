@@ -173,6 +173,7 @@ fn review_shows_consequences() {
 }
 
 #[test]
+#[ignore = "full: starts Chromium"]
 fn failed_tests_and_unused_storages_leave_the_cluster_healthy() {
     let _guard = concurrent_guard();
     let cluster = start();

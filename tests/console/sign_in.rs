@@ -134,6 +134,7 @@ fn search_finds_pages_and_objects() {
 }
 
 #[test]
+#[ignore = "full: starts a cluster for one case"]
 fn link_works_once_and_session_outlasts_its_node_and_the_quorum() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(2);

@@ -15,6 +15,7 @@ fn texts(client: &Client) -> Vec<(String, String)> {
 }
 
 #[test]
+#[ignore = "full: starts a cluster for one case"]
 fn console_does_not_mention_tenants_without_any() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
@@ -26,6 +27,7 @@ fn console_does_not_mention_tenants_without_any() {
 }
 
 #[test]
+#[ignore = "full: starts Chromium"]
 fn tenant_administrator_creates_a_partner_and_sees_nothing_else() {
     let _guard = concurrent_guard();
     let cluster = start();

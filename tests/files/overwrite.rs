@@ -251,6 +251,7 @@ fn killed_ssh_client_leaves_old_file() {
 }
 
 #[test]
+#[ignore = "full: slow client test"]
 fn killed_ssh_library_leaves_old_file() {
     kill_each(&shared_cluster(), SSH_LIBRARIES.iter().map(|line| ("sftp", *line)));
 }

@@ -271,6 +271,7 @@ fn full_disk_fails_upload_with_reason_and_node_keeps_serving() {
 }
 
 #[test]
+#[ignore = "full: starts a cluster for one case"]
 fn exhausted_inodes_and_reserve_reject_writes() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
@@ -299,6 +300,7 @@ fn exhausted_inodes_and_reserve_reject_writes() {
 }
 
 #[test]
+#[ignore = "full: starts a cluster for one case"]
 fn reserve_stops_upload_on_disk_shared_with_data_directory() {
     /// Space available to uploads above the reserve. An upload checks the reserve after every 16 MiB.
     const UPLOAD_SPACE: u64 = 40 << 20;

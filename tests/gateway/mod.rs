@@ -262,6 +262,7 @@ fn clients_of_every_protocol_keep_their_addresses() {
 }
 
 #[test]
+#[ignore = "full: starts a cluster for one case"]
 fn clients_follow_weights_drains_and_failures() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(3);

@@ -31,6 +31,7 @@ fn await_refusal(cluster: &Cluster, account: &str, reason: &str) {
 }
 
 #[test]
+#[ignore = "full: starts Chromium"]
 fn callback_completes_on_another_node_without_a_quorum() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(2);

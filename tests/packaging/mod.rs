@@ -18,6 +18,7 @@ const BUILD_TIMEOUT: Duration = Duration::from_secs(600);
 const SERVICE_ID: u32 = 740;
 
 #[test]
+#[ignore = "full: starts a cluster for one case"]
 fn systemd_is_notified_without_a_quorum() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(2);

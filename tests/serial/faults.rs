@@ -231,6 +231,7 @@ fn assert_files_intact(account: &Account, files: &BTreeMap<String, String>) {
 }
 
 #[test]
+#[ignore = "full: runs alone"]
 fn leader_kill_does_not_stall_transfer_on_other_node() {
     let _exclusive = exclusive_guard();
     let cluster = Cluster::start(3);

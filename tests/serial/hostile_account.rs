@@ -23,6 +23,7 @@ fn size(path: &Path) -> u64 {
 }
 
 #[test]
+#[ignore = "full: runs alone"]
 fn hostile_account_does_not_hurt_another_partner() {
     let _guard = exclusive_guard();
     let cluster = Cluster::start(3);

@@ -70,6 +70,7 @@ fn stalled_clients_use_bounded_memory_and_block_no_others() {
 }
 
 #[test]
+#[ignore = "full: runs alone"]
 fn http2_streams_use_bounded_memory() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

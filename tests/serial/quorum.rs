@@ -121,6 +121,7 @@ fn last_node_keeps_serving_and_rejects_changes_promptly() {
 }
 
 #[test]
+#[ignore = "full: runs alone"]
 fn isolated_leader_and_follower_reject_changes_promptly() {
     let _exclusive = exclusive_guard();
     let cluster = Cluster::start(3);
@@ -197,6 +198,7 @@ fn change_as_root(node: &Node, writer: usize, number: usize) {
 }
 
 #[test]
+#[ignore = "full: runs alone"]
 fn returning_node_enforces_missed_revocation() {
     let _exclusive = exclusive_guard();
     let cluster = Cluster::start(3);

@@ -17,6 +17,7 @@ fn login_seconds(login: &Login) -> f64 {
 }
 
 #[test]
+#[ignore = "full: runs alone"]
 fn junk_connections_from_one_address_do_not_delay_logins() {
     let cluster = shared_cluster().cluster();
     let _exclusive = exclusive_guard();
@@ -72,6 +73,7 @@ fn change_is_enforced_quickly() {
 }
 
 #[test]
+#[ignore = "full: runs alone"]
 fn unknown_name_and_wrong_password_are_indistinguishable() {
     let cluster = shared_cluster().cluster();
     let _exclusive = exclusive_guard();

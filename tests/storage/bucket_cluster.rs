@@ -176,6 +176,7 @@ fn garage_keeps_its_reserve_and_can_still_delete() {
 }
 
 #[test]
+#[ignore = "full: starts a cluster for one case"]
 fn small_files_take_few_requests_and_move_between_storages() {
     let _guard = concurrent_guard();
     let files = ObjectServer::shared(Flavor::Minio).bucket();

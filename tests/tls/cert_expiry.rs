@@ -114,6 +114,7 @@ fn certificate_import_reads_password_from_stdin() {
 }
 
 #[test]
+#[ignore = "full: starts a cluster for one case"]
 fn certificate_keys_are_resealed_after_member_removal() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(3);

@@ -58,6 +58,7 @@ fn create_storage(cluster: &Cluster, quirk: &Quirk) {
 }
 
 #[test]
+#[ignore = "full: slow client test"]
 fn odd_servers_work_as_source_and_as_destination() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

@@ -65,6 +65,7 @@ fn header(head: &str, name: &str) -> Option<String> {
 }
 
 #[test]
+#[ignore = "full: starts a cluster for one case"]
 fn upload_resumes_on_other_node_after_node_is_killed() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(3);

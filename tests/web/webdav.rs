@@ -119,6 +119,7 @@ fn forward_request(mut client: TcpStream, node: SocketAddr) -> Option<()> {
 }
 
 #[test]
+#[ignore = "full: slow client test"]
 fn litmus_passes_on_one_node() {
     let shared = shared_cluster();
     let account = Account::create(&shared);
