@@ -175,7 +175,7 @@ fn validates_arguments_before_sending() {
     );
     check("argosy status --ca sha256:12", Err("64 hexadecimal"));
     check("argosy generate completion bash", Ok(()));
-    check("argosy completion tcsh", Err("possible values"));
+    check("argosy generate completion tcsh", Err("possible values"));
     check(
         "argosy profile add p --server https://a:1 --ca x --token-stdin --use",
         Ok(()),
