@@ -27,6 +27,8 @@ pub enum GenerateCommand {
         dir: PathBuf,
     },
     /// Print the OpenAPI description of the admin API
+    ///
+    /// This needs a running node, from which the description is fetched.
     Openapi,
 }
 

@@ -37,7 +37,8 @@ pub enum ChangeCommand {
     },
     /// Make a transfer treat kept or skipped files in its source as new
     ///
-    /// They are delivered again, to every destination.
+    /// They are delivered again, to every destination. Its `overwrite` rule applies, so by default the earlier copy must be
+    /// removed first.
     Forget {
         #[command(flatten)]
         selection: Selection,

@@ -117,7 +117,8 @@ pub enum FileCommand {
     Change(ChangeCommand),
     /// Send delivered files once more, from the source or the archive
     ///
-    /// The `overwrite` rule of each destination applies. A file that has failed or is in doubt is only retried.
+    /// The `overwrite` rule of each destination applies, so by default the earlier copy must be removed first. A file
+    /// that has failed or is in doubt is only retried.
     Resend {
         /// The tracking IDs
         #[arg(value_name = "ID", required = true, num_args = 1..=MAX_RESENT_FILES)]
