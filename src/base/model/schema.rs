@@ -254,6 +254,29 @@ pub fn pack_bitmasks(schema: &Value, value: &mut Value) {
     }
 }
 
+fn name_empty_allow_lists(schema: &Value, value: &mut Value) {
+    match value {
+        Value::Array(entries) if entries.is_empty() && is_allow_list(schema) => *value = "none".into(),
+        Value::Object(members) => {
+            for (name, value) in members {
+                name_empty_allow_lists(member(schema, name).unwrap_or(&Value::Null), value);
+            }
+        }
+        _ => {}
+    }
+}
+
+/// Returns `value`, which is at the dotted `path` within `schema`, with `none` for each empty allow list. Such a list
+/// denies everything, so it must not look like an unset field.
+pub fn for_display(schema: &Value, path: &str, value: &Value) -> Value {
+    let mut names = path.split('.').filter(|name| !name.is_empty());
+    let mut value = value.clone();
+    if let Some(field) = names.try_fold(schema, |parent, name| member(parent, name)) {
+        name_empty_allow_lists(field, &mut value);
+    }
+    value
+}
+
 /// Returns the highest `x-since` feature level of the fields in `value` that differ from their defaults.
 pub fn feature_level(schema: &Value, mut value: Value) -> u32 {
     omit_defaults(schema, &mut value);
@@ -322,6 +345,23 @@ mod tests {
             let mut value = full(&minimal);
             omit_defaults(&of::<Sample>(), &mut value);
             assert_eq!(value, minimal);
+        }
+    }
+
+    #[test]
+    fn only_empty_allow_lists_are_displayed_as_none() {
+        let schema = of::<crate::catalog::Account>();
+        for (path, value, expected) in [
+            ("allowed_networks", json!([]), json!("none")),
+            ("restrictions.hours", json!([]), json!("none")),
+            ("groups", json!([]), json!([])),
+            (
+                "",
+                json!({ "allowed_networks": [] }),
+                json!({ "allowed_networks": "none" }),
+            ),
+        ] {
+            assert_eq!(for_display(&schema, path, &value), expected, "{path}");
         }
     }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use argosy_api::changes::{self, Action};
 use argosy_model::catalog::Operation;
+use argosy_model::schema::for_display;
 use argosy_util::text::visible;
 
 use crate::form::compact_spec;
@@ -52,14 +53,21 @@ impl ObjectDiff {
     pub fn new(change: &changes::ObjectDiff, spec: &Value) -> Self {
         let action = change.action;
         let mut fields = Vec::new();
+        let shown = |path: &str, value: &Value| for_display(change.kind.schema(), path, value);
+        let whole = || shown("", &compact_spec(change.kind, spec));
         match action {
-            Action::Create => compare("", &Value::Null, &compact_spec(change.kind, spec), &mut fields),
-            Action::Delete => compare("", &compact_spec(change.kind, spec), &Value::Null, &mut fields),
+            Action::Create => compare("", &Value::Null, &whole(), &mut fields),
+            Action::Delete => compare("", &whole(), &Value::Null, &mut fields),
             Action::Update | Action::Unchanged => {}
         }
         for field in &change.fields {
             let path = field.field.trim_start_matches("spec.");
-            compare(path, &field.before, &field.after, &mut fields);
+            compare(
+                path,
+                &shown(path, &field.before),
+                &shown(path, &field.after),
+                &mut fields,
+            );
         }
         for path in change.secrets_changed.iter().cloned() {
             let flag = format!("{path}_set");
@@ -101,7 +109,7 @@ fn compare(path: &str, before: &Value, after: &Value, fields: &mut Vec<FieldDiff
             compare(&child(name), &before[name], &after[name], fields);
         }
     } else if sides.iter().flat_map(|side| side.items("")).any(Value::is_object) {
-        // An allow list can be `any` on one side.
+        // An allow list can be `any` or `none` on one side.
         let [old, new] = sides.map(|side| if side.is_string() { side } else { &Value::Null });
         compare(path, old, new, fields);
         // The common end is left out, so that adding or removing an entry does not show the later ones as changed.

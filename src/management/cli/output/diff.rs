@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use argosy_api::changes::{AccessReview, Action, FieldDiff, ObjectDiff, Planned};
+use argosy_model::schema::for_display;
 use serde_json::Value;
 
 use crate::output;
@@ -13,10 +14,17 @@ use crate::output;
 pub fn render_change(change: &ObjectDiff, after: Option<&Value>) -> String {
     let mut rows: Vec<(String, String)> = Vec::new();
     for FieldDiff { field, before, after } in &change.fields {
-        diff_value(field.strip_prefix("spec.").unwrap_or(field), before, after, &mut rows);
+        let path = field.strip_prefix("spec.").unwrap_or(field);
+        let [before, after] = [before, after].map(|value| for_display(change.kind.schema(), path, value));
+        diff_value(path, &before, &after, &mut rows);
     }
     if let (Action::Create, Some(spec)) = (change.action, after) {
-        diff_value("", &Value::Null, spec, &mut rows);
+        diff_value(
+            "",
+            &Value::Null,
+            &for_display(change.kind.schema(), "", spec),
+            &mut rows,
+        );
     }
     for secret in &change.secrets_changed {
         rows.push((secret.clone(), "(changed)".to_owned()));

@@ -8,7 +8,7 @@ use argosy_api::objects::{GetObject, ListObjects, NamePattern, Object};
 use argosy_api::options::{Consistency, Paging, ReadOptions};
 use argosy_model::catalog::Kind;
 use argosy_model::ids::Name;
-use argosy_model::schema::{is_allow_list, member};
+use argosy_model::schema::for_display;
 use clap::Args;
 use serde::Deserialize;
 use serde_json::Value;
@@ -16,7 +16,7 @@ use serde_json::Value;
 use crate::client::{Reply, unexpected_response};
 use crate::error::CliError;
 use crate::output::{self, Format};
-use crate::parse::{NONE, ValueError};
+use crate::parse::ValueError;
 use crate::{Context, kinds, limits};
 
 /// Options of every read command.
@@ -125,8 +125,7 @@ pub async fn show(context: &Context, kind: Kind, name: Name, options: ReadArgs) 
 
 /// Renders an object for reading.
 pub fn describe(kind: Kind, object: &Value) -> String {
-    let mut fields = object[field!(Object, spec)].clone();
-    show_empty_allow_lists(kind.schema(), &mut fields);
+    let mut fields = for_display(kind.schema(), "", &object[field!(Object, spec)]);
     if kind.metadata().singleton.is_none() {
         fields["name"] = object[field!(Object, name)].clone();
     }
@@ -141,32 +140,4 @@ pub fn describe(kind: Kind, object: &Value) -> String {
     }
     (kinds::extension(kind).describe)(&mut fields);
     output::describe::render(&fields)
-}
-
-/// Replaces each empty allow list with `none`. It denies everything, so it must not be omitted like other empty fields.
-fn show_empty_allow_lists(schema: &Value, value: &mut Value) {
-    match value {
-        Value::Array(entries) if entries.is_empty() && is_allow_list(schema) => *value = NONE.into(),
-        Value::Object(fields) => {
-            for (name, value) in fields {
-                show_empty_allow_lists(member(schema, name).unwrap_or(&Value::Null), value);
-            }
-        }
-        _ => {}
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn shows_empty_allow_lists_but_not_other_empty_lists() {
-        let mut spec = json!({ "allowed_networks": [], "groups": [], "restrictions": { "hours": [] } });
-        show_empty_allow_lists(Kind::Account.schema(), &mut spec);
-        let expected = json!({ "allowed_networks": "none", "groups": [], "restrictions": { "hours": "none" } });
-        assert_eq!(spec, expected);
-    }
 }

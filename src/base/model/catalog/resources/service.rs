@@ -89,7 +89,8 @@ pub struct Service {
     // Plain names, so that an account can be deleted while it is listed here.
     #[schemars(length(max = MAX_SERVICE_MEMBERS), extend("uniqueItems" = true))]
     pub accounts: AllowList<Name>,
-    /// Groups whose members may use the service in addition to `accounts`, which must then not be `any`.
+    /// Groups whose members may use the service in addition to `accounts`, which must then not be `any`. To admit only
+    /// groups, make `accounts` empty (`--account none`).
     #[schemars(length(max = MAX_SERVICE_MEMBERS), extend("uniqueItems" = true))]
     pub groups: Vec<Ref<Group>>,
     /// Identity providers to ask about names that are not local accounts, in order. `any` asks all of them, in the
