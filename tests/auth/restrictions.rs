@@ -72,7 +72,7 @@ fn file_filters_apply_to_transfers_and_renames() {
     account.write_file("setup.exe", b"program");
     account.write_file("notes.txt", b"text");
     std::fs::create_dir_all(account.home.join("folder.d")).unwrap();
-    let restrictions = json!({"files_denied": ["*.exe"], "files_allowed": ["*.txt", "*.exe", "/[0-9]+/"]});
+    let restrictions = json!({"files_denied": ["*.exe"], "files_allowed": ["*.txt", "*.exe", "/^[0-9]+$/"]});
     account.update(&shared, 0, json!({"restrictions": restrictions}));
     let mut client = start_client(&shared, &account, 1);
     let denied = Some("ermission");

@@ -337,7 +337,7 @@ fn samples(cluster: &Cluster) -> Vec<(&'static str, &'static str, Value)> {
     let ca = std::fs::read_to_string("src/base/crypto/certificates/fixtures/ca.pem").unwrap();
     let grants = json!([{ "path": "/", "allow": ["list", "read"] }, { "regex": ".*\\.tmp", "deny": ["all"] }]);
     let mounts = json!([{ "path": "/m", "storage": "files", "folder": "/m", "grants": [], "quota_size": "1GiB" }]);
-    let restrictions = json!({ "files_denied": ["*.exe", "/a+/"], "hours": [{ "days": ["sun", "mon"] }] });
+    let restrictions = json!({ "files_denied": ["*.exe", "/^a+$/"], "hours": [{ "days": ["sun", "mon"] }] });
     cluster.create_storage("files", "relaxed");
     #[rustfmt::skip]
     let samples = vec![

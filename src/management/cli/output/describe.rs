@@ -142,7 +142,7 @@ mod tests {
     fn renders_labels_sections_and_tables_without_empty_fields() {
         let object = json!({
             "name": "ftp", "revision": 7, "banner": "one\ntwo\u{1b}", "enabled": true, "groups": [], "address": null,
-            "files_denied": ["*.exe", "/a+/"],
+            "files_denied": ["*.exe", "/^a+$/"],
             "restrictions": { "hours": [], "max_upload_size": null },
             "tls": { "certificates": ["a", "b"], "cipher_suites": [] },
             "grants": [{ "allow": ["read", "list"], "deny": [], "path": "/" }, { "allow": [], "path": "/in" }],
@@ -152,7 +152,7 @@ Name:          ftp
 Enabled:       yes
 Banner:        one
                two\u{FFFD}
-Files denied:  *.exe, /a+/
+Files denied:  *.exe, /^a+$/
 Revision:      7
 
 Grants:

@@ -367,7 +367,7 @@ impl Flag {
             (is_allow_list(self.field), "`any` lifts the restriction"),
             (
                 self.scalar["format"] == "name-pattern",
-                "give each glob or /REGEX/ its own flag, because commas do not separate them",
+                "give each glob or /^REGEX$/ its own flag, because commas do not separate them",
             ),
         ];
         let mut help = summary(&field["description"]);

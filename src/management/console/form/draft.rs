@@ -383,7 +383,7 @@ mod tests {
             (Kind::Transfer, &steps, "remove=spec.steps.7&up=spec.steps.0", "/steps", steps["steps"].clone()),
             (Kind::Transfer, &steps, "add=spec.steps", "/steps/2", json!({ "type": "scan" })),
             (Kind::Transfer, &empty, "spec.source.include=*.a&spec.source.include=*.b", "/source/include", json!(["*.a", "*.b"])),
-            (Kind::Transfer, &empty, "spec.source.include=/a,b/", "/source/include", json!(["/a,b/"])),
+            (Kind::Transfer, &empty, "spec.source.include=/^a,b$/", "/source/include", json!(["/^a,b$/"])),
             (Kind::Transfer, &empty, "spec.archive.path=/old", "/archive", json!({ "path": "/old" })),
             (Kind::Transfer, &empty, "spec.archive.$on=false&spec.archive.path=/old", "/archive", Value::Null),
             (Kind::Storage, &sftp, "spec.type=s3&spec.host=h", "", json!({ "type": "s3", "read_only": true, "tls": {}, "node_endpoints": {}, "garage": {}, "encryption": {} })),

@@ -347,7 +347,7 @@ fn describe_input(widget: &mut Widget<'_>, schema: &Value, value: &Value) {
     widget.picker = schema["x-ref"].as_str().and_then(Kind::parse);
     widget.is_multiline = schema.flag("x-multiline") || schema.flag("x-verbatim") || widget.text.contains('\n');
     let example = match schema["format"].as_str() {
-        _ if schema["items"]["format"] == "name-pattern" => "One per line, such as *.csv or /REGEX/",
+        _ if schema["items"]["format"] == "name-pattern" => "One per line, such as *.csv or /^REGEX$/",
         _ if widget.control == Control::Lines => "One per line",
         _ if widget.picker.is_some() => "Choose or search",
         Some("duration") => "Such as 90s, 10m or 30d",

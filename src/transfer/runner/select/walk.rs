@@ -112,7 +112,7 @@ impl Selector {
             .source
             .include
             .iter()
-            .map(|pattern| pattern.source().as_bytes().to_vec());
+            .map(|pattern| pattern.to_string().into_bytes());
         let mut names: Vec<_> = names.collect();
         if names.is_empty() || names.iter().flatten().any(|byte| b"*?[{(|\\/".contains(byte)) {
             let reason = "an HTTP server has no listings; put the exact file names in source.include";

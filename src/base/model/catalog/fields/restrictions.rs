@@ -66,8 +66,12 @@ pub(crate) fn validate_patterns(field: &str, patterns: &[Pattern]) -> Result<(),
     for (index, pattern) in patterns.iter().enumerate() {
         let path = format!("{field}[{index}]");
         if pattern.source().contains('/') {
-            let reason = "contains `/`; it matches file names, not paths, and is either a glob or `/REGEX/`";
+            let reason = "contains `/`; it matches file names, not paths, and is either a glob or `/^REGEX$/`";
             return Err(FieldError::new(path, reason));
+        }
+        // Other tools search for `/REGEX/` within a name. With both anchors, the two readings agree.
+        if !pattern.is_anchored() {
+            return Err(FieldError::new(path, anchoring_advice(pattern.source())));
         }
         Pattern::parse(pattern.syntax(), Scope::FileName, pattern.source())
             .map_err(|error| FieldError::new(path, error))?;
@@ -75,8 +79,25 @@ pub(crate) fn validate_patterns(field: &str, patterns: &[Pattern]) -> Result<(),
     Ok(())
 }
 
-/// A glob such as `*.csv`, or a regular expression between slashes such as `/[0-9]+[.]csv/`. It must match the entire
-/// file name. ASCII case is ignored.
+/// Explains how to write a regular expression that lacks an anchor.
+fn anchoring_advice(source: &str) -> String {
+    let after_start = source.strip_prefix('^');
+    let rest = after_start.unwrap_or(source);
+    let before_end = rest.strip_suffix('$').filter(|text| !text.ends_with('\\'));
+    let core = before_end.unwrap_or(rest);
+    if core.contains('|') {
+        return "must match the entire name, so each alternative needs `^` and `$`, as in `/^(a.*|.*b)$/`".to_owned();
+    }
+    let head = if after_start.is_some() { "" } else { ".*" };
+    let tail = if before_end.is_some() { "" } else { ".*" };
+    format!(
+        "must begin with `^` and end with `$`; write `/^{head}{core}{tail}$/` to match a part of the name, or \
+         `/^{core}$/` to match all of it"
+    )
+}
+
+/// A glob such as `*.csv`, or a regular expression of the form `/^REGEX$/` such as `/^[0-9]+[.]csv$/`. It must match
+/// the entire file name. ASCII case is ignored.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub(crate) struct FilePattern(#[schemars(extend("format" = "name-pattern"))] String);
 
@@ -197,8 +218,14 @@ mod tests {
         for (text, expected) in [
             ("*.csv", Some(true)),
             ("[0-9]+.csv", Some(false)),
-            ("/[0-9]{1,3}[.]csv/", Some(true)),
-            ("/[0-9]+/", Some(false)),
+            ("/^[0-9]{1,3}[.]csv$/", Some(true)),
+            ("/^[0-9]+$/", Some(false)),
+            ("/^(a.*|.*csv)$/", Some(true)),
+            ("/^a.*$|^.*csv$/", Some(true)),
+            ("/[.]csv$/", None),
+            ("/^12/", None),
+            ("/^a|csv$/", None),
+            (r"/^12\$/", None),
             ("/*.csv/", None),
             ("/in/*.csv", None),
             ("/in/.*/", None),
@@ -212,6 +239,17 @@ mod tests {
                 restrictions.files_denied[0].matches(b"12.CSV")
             });
             assert_eq!(matches, expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn advice_shows_the_anchored_form() {
+        for (source, corrected) in [
+            (r"\.exe$", r"`/^.*\.exe$/`"),
+            ("^tmp", "`/^tmp.*$/`"),
+            ("[0-9]+", "`/^[0-9]+$/`"),
+        ] {
+            assert!(anchoring_advice(source).contains(corrected), "{source}");
         }
     }
 }

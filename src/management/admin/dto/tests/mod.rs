@@ -94,7 +94,7 @@ fn specs_round_trip() {
                 "grants": [{ "glob": "/in/**/*.csv", "allow": ["write"], "deny": [] },
                            { "regex": "/out/[0-9]+", "allow": [], "deny": ["read"] }],
                 "restrictions": {
-                    "max_upload_size": "10B", "files_allowed": ["*.csv"], "files_denied": ["/.*[.]exe/"],
+                    "max_upload_size": "10B", "files_allowed": ["*.csv"], "files_denied": ["/^.*[.]exe$/"],
                     "hours": [{ "days": ["mon", "sun"], "from": "22:00", "to": "06:30", "time_zone": "Europe/Berlin" }],
                     "upload_rate": "2KiB",
                     "download_rate": null,

@@ -12,7 +12,7 @@ use regex_automata::hybrid::dfa::{Cache, DFA};
 use regex_automata::nfa::thompson;
 use regex_automata::util::syntax;
 use regex_automata::{Anchored, Input, meta};
-use regex_syntax::hir::Hir;
+use regex_syntax::hir::{Hir, Look};
 
 use crate::catalog::limits::{
     MAX_COMPILED_PATTERN_BYTES, MAX_COMPILED_STORED_PATTERN_BYTES, MAX_PATTERN_BYTES, MAX_PATTERN_NESTING,
@@ -29,7 +29,7 @@ pub enum Syntax {
 }
 
 impl Syntax {
-    /// Returns the syntax and the source of a pattern for file names, which is written as a glob or as `/REGEX/`. No glob
+    /// Returns the syntax and the source of a pattern for file names, which is written as a glob or as `/^REGEX$/`. No glob
     /// has that form, because a name cannot contain a slash.
     pub fn of_name_pattern(text: &str) -> (Self, &str) {
         match text.strip_prefix('/').and_then(|rest| rest.strip_suffix('/')) {
@@ -215,6 +215,19 @@ impl Pattern {
             });
         }
         Some(states)
+    }
+
+    /// Returns whether the source shows that it matches the entire input. A regular expression does so if each of its
+    /// alternatives begins with `^` and ends with `$`.
+    pub(crate) fn is_anchored(&self) -> bool {
+        if self.syntax == Syntax::Glob {
+            return true;
+        }
+        let config = syntax::Config::new().unicode(false).utf8(false);
+        syntax::parse_with(&self.source, &config).is_ok_and(|expression| {
+            let properties = expression.properties();
+            properties.look_set_prefix().contains(Look::Start) && properties.look_set_suffix().contains(Look::End)
+        })
     }
 
     /// Returns the pattern's syntax.
