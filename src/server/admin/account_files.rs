@@ -10,7 +10,7 @@ use argosy_model::catalog::{Object, Operation, Storage, Transaction};
 use argosy_model::health::DiskSpace;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
-use argosy_storage::names::is_staging;
+use argosy_storage::names::is_reserved;
 use argosy_vfs::{FileType, Vfs, VfsError};
 use futures_util::future::BoxFuture;
 
@@ -55,6 +55,9 @@ impl AccountFiles for VfsFiles {
         text: String,
     ) -> BoxFuture<'_, io::Result<FolderListing>> {
         Box::pin(async move {
+            if path.components().any(is_reserved) {
+                return Err(to_io(VfsError::NotFound));
+            }
             let mut folder = self.0.for_administrator(&storage).list(&path).await.map_err(to_io)?;
             let text = text.to_lowercase();
             let mut entries = Vec::new();
@@ -67,7 +70,7 @@ impl AccountFiles for VfsFiles {
                 read += batch.len();
                 let batch = batch
                     .iter()
-                    .filter(|entry| !is_staging(&entry.name))
+                    .filter(|entry| !is_reserved(&entry.name))
                     .map(|entry| FolderEntry {
                         name: String::from_utf8_lossy(&entry.name).into_owned(),
                         size: (entry.attributes.file_type != FileType::Folder).then_some(entry.attributes.size),

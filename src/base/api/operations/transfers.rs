@@ -200,7 +200,7 @@ pub enum TransferError {
     #[error("no node runs the transfer at the moment; retry, or see `argosy node job list`")]
     NotRunning,
     /// The action does not apply to this file, and no file was changed.
-    #[error("the transfer has no {files} file `{0}`, so nothing was changed; use its full path in the source storage", files = .1.describe_files())]
+    #[error("the transfer has no {files} file `{0}`, so nothing was changed; use the full path that `argosy transfer status` shows", files = .1.describe_files())]
     UnknownFile(VirtualPath, FileAction),
     /// The file cannot be sent again, for this reason.
     #[error("{0}")]

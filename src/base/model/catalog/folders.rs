@@ -9,6 +9,15 @@ use super::{
 use crate::ids::Name;
 use crate::path::{VirtualPath, fold_case, windows};
 
+/// Rejects a folder that is or is below one of Argosy's own, such as the default archive. `path` is the value of `field`.
+pub(crate) fn check_not_reserved(field: &str, path: &VirtualPath) -> Result<(), super::FieldError> {
+    if path.components().any(|name| fold_case(name).starts_with(b".argosy-")) {
+        let reason = "must not contain a name that starts with `.argosy-`, because Argosy reserves those";
+        return Err(super::FieldError::new(field, reason));
+    }
+    Ok(())
+}
+
 /// Returns a key of the mount's folder that is a prefix of the keys of all folders within it. Case and final dots are
 /// ignored, as SMB does.
 pub(crate) fn key(mount: &Mount) -> Vec<u8> {

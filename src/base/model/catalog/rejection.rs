@@ -241,7 +241,8 @@ pub enum Violation {
     TransferReadOnly { transfer: Name, storage: Name },
     #[error(
         "transfer `{transfer}` has no place for its default archive, which needs a source or a destination that is not on a \
-         remote server, and is encrypted if one of them is; name a folder in `archive`, or choose another `after`"
+         remote server, is encrypted if one of them is, and is not on a storage whose root another tenant has; \
+         name a folder in `archive`, or choose another `after`"
     )]
     NoDefaultArchive { transfer: Name },
     #[error("transfer `{transfer}` signs or decrypts with pgp-key `{key}`, which has no private key")]

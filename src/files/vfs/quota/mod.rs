@@ -174,7 +174,9 @@ impl Inner {
         };
         let folder = refusal.folder.path;
         Err(if amount.fits(refusal.limit) {
-            VfsError::QuotaExceeded(format!("{folder} may hold {limit}; delete files to make room"))
+            VfsError::QuotaExceeded(format!(
+                "{folder} may hold {limit}, including any default archive in it; delete files to make room, or raise the limit"
+            ))
         } else {
             VfsError::Limit(format!(
                 "the file is larger than the quota of {folder}, which is {limit}"

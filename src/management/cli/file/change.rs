@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use argosy_api::files::{Delivery, GetFile, TrackedFile, TrackingState};
+use argosy_api::files::{Delivery, GetFile, LocationRole, TrackedFile, TrackingState};
 use argosy_api::transfers::{
     FileAction, FileFilter, FileSelection, FileState, ForgetFiles, ListTransferFiles, RetryFiles, SkipFiles,
 };
@@ -94,13 +94,23 @@ impl Selection {
                     let file = context.call(GetFile { id }).await?;
                     for delivery in deliveries(&file, action, transfer.as_ref())? {
                         let paths = &mut selected.entry(delivery.transfer.clone()).or_default().paths;
-                        paths.push(delivery.source.location.path.clone());
+                        paths.push(recorded_path(&file, delivery).clone());
                     }
                 }
             }
         }
         Ok(selected)
     }
+}
+
+/// Returns the path under which the transfer has the record of `delivery`. For a resend, that is the path of its copy.
+fn recorded_path<'a>(file: &'a TrackedFile, delivery: &'a Delivery) -> &'a VirtualPath {
+    let source = &delivery.source.location;
+    if delivery.resent_at.is_none() || file.copies.iter().any(|copy| copy.location == *source) {
+        return &source.path;
+    }
+    let copy = file.copies.iter().find(|copy| copy.role != LocationRole::Delivered);
+    copy.map_or(&source.path, |copy| &copy.location.path)
 }
 
 /// Returns the deliveries of `file` that `action` is meant for. They all belong to one transfer.

@@ -34,6 +34,13 @@ pub fn customize(kind: Kind, extension: &mut Extension) {
             extension.rows = certificate_rows;
             extension.describe = describe_certificate;
         }
+        Kind::ExpectedFile => {
+            extension.rows = |mut row| {
+                hide_folder_of_transfer(&mut row["spec"]);
+                vec![row]
+            };
+            extension.describe = hide_folder_of_transfer;
+        }
         Kind::Group => extension.describe = describe_mounts,
         Kind::HostKey => extension.describe = |fields| remove(fields, &["private_key_set"]),
         Kind::Service => {
@@ -47,6 +54,13 @@ pub fn customize(kind: Kind, extension: &mut Extension) {
             extension.add_status = |context, storages| Box::pin(add_node_states(context, Kind::Storage, storages));
         }
         _ => {}
+    }
+}
+
+/// Leaves out the fields of an `expected-file` that apply only to an account.
+fn hide_folder_of_transfer(fields: &mut Value) {
+    if fields["transfer"].is_string() {
+        remove(fields, &["folder", "recursive"]);
     }
 }
 

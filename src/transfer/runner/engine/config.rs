@@ -4,9 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use argosy_delivery::{Fault, FaultKind};
-use argosy_model::catalog::{
-    NameTemplate, OverwriteRule, Pattern, SETTINGS_NAME, StoragePath, Transfer, TransferDestination, View,
-};
+use argosy_model::catalog::{NameTemplate, OverwriteRule, Pattern, StoragePath, Transfer, TransferDestination, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
@@ -69,13 +67,13 @@ pub(super) struct Config {
     regex: Option<Pattern>,
 }
 
-/// Returns the revisions of the objects that the configuration of the transfer `name` is made from.
+/// Returns the revisions of the objects that the configuration of the transfer `name` is made from, and a hash of
+/// what else it uses.
 pub(super) fn revisions(view: &View, name: &Name) -> Vec<u64> {
     let Some(transfer) = view.transfers.get(name) else {
         return Vec::new();
     };
     let mut revisions = vec![transfer.revision];
-    revisions.extend(view.settings.get(SETTINGS_NAME).map(|settings| settings.revision));
     revisions.extend(
         transfer
             .spec
@@ -84,8 +82,15 @@ pub(super) fn revisions(view: &View, name: &Name) -> Vec<u64> {
     );
     revisions
         .extend((transfer.spec.holidays.iter()).filter_map(|name| Some(view.calendars.get(name.name())?.revision)));
-    let tenant = transfer.spec.tenant.as_deref().and_then(|name| view.tenants.get(name));
-    revisions.extend(tenant.map(|tenant| tenant.revision));
+    // A new configuration ends every back-off, so the settings and the tenants count only with what the transfer uses.
+    let spec = transfer.spec.with_time_zone(view);
+    let archive = if spec.uses_default_archive() {
+        spec.default_archive_base(view).map(|base| base.to_string())
+    } else {
+        None
+    };
+    let used = serde_json::json!([spec.time_zone(), view.settings().temporary_names, archive]);
+    revisions.push(short_hash(used.to_string().as_bytes()));
     revisions
 }
 

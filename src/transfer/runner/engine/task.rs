@@ -486,7 +486,20 @@ impl Attempt<'_> {
             return Ok(Duration::ZERO);
         };
         if self.run.state.lock().queue.state(self.key) != Some(FileState::Active) {
-            self.delivery().resume(record).await?;
+            let has_failed = record.hold == Some(Hold::Failed) && record.stage == Stage::Sending;
+            let has_progress = record.has_progress();
+            let outcome = self.delivery().resume(record).await?;
+            // Its server may have deleted it after the download, and an earlier run may have had the only copy.
+            let is_remote_source =
+                self.source.storage().remote().is_some() && !self.is_batch() && self.resend.is_none();
+            if has_failed
+                && is_remote_source
+                && matches!(outcome, Outcome::Gone { .. })
+                && (has_progress || self.source.version(None).boxed().await == Ok(None))
+            {
+                self.run.state.lock().totals.failed += 1;
+                self.record_departure("the file had failed, and has left the source before every destination had it");
+            }
             return Ok(Duration::ZERO);
         }
         let is_source = self.info.lock().storage == *self.config.source_storage();

@@ -116,6 +116,7 @@ Examples:
         if self.to.is_empty() && self.storage.is_none() {
             return Err(FieldError::new("to", "is empty; add a recipient, or set `storage`"));
         }
+        crate::catalog::folders::check_not_reserved("folder", &self.folder)?;
         validate_cron(&self.cron)
     }
 }

@@ -59,9 +59,9 @@ pub(in crate::catalog) fn check(next: &View, touched: &Touched) -> Result<(), Re
     if touches(&[Kind::Storage]) {
         check_prefixes(next)?;
     }
-    if touches(&[Kind::Storage, Kind::Transfer]) {
+    if touches(&[Kind::Storage, Kind::Tenant, Kind::Transfer]) {
         let kind = Kind::Transfer;
-        let is_any_affected = touches(&[Kind::Storage]);
+        let is_any_affected = touches(&[Kind::Storage, Kind::Tenant]);
         check_transfers(next, |name| {
             is_any_affected
                 || touched.contains_key(&ObjectKey {

@@ -694,3 +694,21 @@ async fn no_file_is_started_while_the_records_are_at_their_limit() {
     run.request_scan();
     eventually("the other files", || fixture.count("transfer-completed") == 900).await;
 }
+
+#[tokio::test]
+async fn only_the_settings_that_a_transfer_uses_reconfigure_it() {
+    use argosy_model::catalog::{SETTINGS_NAME, Settings};
+
+    let fixture = Fixture::new(json!({}));
+    let mut view = View::clone(&fixture.view.lock());
+    let before = config::revisions(&view, &name("t"));
+    for (settings, is_same) in [
+        (json!({"organization": "Acme"}), true),
+        (json!({"time_zone": "Asia/Tokyo"}), false),
+        (json!({"temporary_names": ["*.x"]}), false),
+    ] {
+        let spec: Settings = serde_json::from_value(settings.clone()).unwrap();
+        view.settings.insert(name(SETTINGS_NAME), object(SETTINGS_NAME, spec));
+        assert_eq!(config::revisions(&view, &name("t")) == before, is_same, "{settings}");
+    }
+}

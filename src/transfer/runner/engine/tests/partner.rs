@@ -151,6 +151,23 @@ async fn successor_without_the_download_names_its_place_and_read_once() {
 }
 
 #[tokio::test]
+async fn successor_reports_a_failed_file_whose_only_copy_it_lacks() {
+    let (_mailbox, mut fixture) = pull_from_mailbox(json!({}));
+    fixture.write("other/out/a", "in the way");
+    let (run, work) = fixture.start();
+    eventually("the failure", || run.report().failed == 1).await;
+    work.abort();
+    work.await.unwrap_err();
+    let _second = fixture.start();
+    eventually("the report of the copy", || {
+        fixture.events.lock().iter().any(
+            |event| matches!(event, Event::TransferFailed { reason, .. } if reason.contains("transfer-undelivered")),
+        )
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn interrupted_download_continues_where_it_has_stopped() {
     let from = Server::default();
     let to = Server::default();

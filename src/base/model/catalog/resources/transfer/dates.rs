@@ -4,6 +4,7 @@ use jiff::ZonedDateTime;
 use jiff::tz::TimeZone;
 
 use super::Transfer;
+use crate::catalog::folders::check_not_reserved;
 use crate::catalog::pattern::{Scope, Syntax};
 use crate::catalog::{FieldError, NameTemplate, Pattern, View};
 use crate::clock::UnixMillis;
@@ -23,6 +24,7 @@ fn expand(field: &str, text: &str, time: &ZonedDateTime) -> Result<String, Field
 
 /// Replaces the dates in the folder `path`, which is the value of `field`.
 pub fn expand_folder(field: &str, path: &VirtualPath, time: &ZonedDateTime) -> Result<VirtualPath, FieldError> {
+    check_not_reserved(field, path)?;
     let Ok(text) = str::from_utf8(path.as_bytes()) else {
         return Ok(path.clone());
     };
@@ -33,7 +35,9 @@ pub fn expand_folder(field: &str, path: &VirtualPath, time: &ZonedDateTime) -> R
     {
         return Err(FieldError::new(field, "has a date that would be written as `..`"));
     }
-    VirtualPath::parse(expanded.as_bytes()).map_err(|error| FieldError::new(field, error))
+    let path = VirtualPath::parse(expanded.as_bytes()).map_err(|error| FieldError::new(field, error))?;
+    check_not_reserved(field, &path)?;
+    Ok(path)
 }
 
 pub(crate) fn expand_globs(field: &str, patterns: &mut [Pattern], time: &ZonedDateTime) -> Result<(), FieldError> {

@@ -24,6 +24,7 @@ pub(crate) use self::loops::check_transfers;
 pub use self::schedule::*;
 pub use self::source::*;
 pub use self::steps::*;
+use crate::catalog::folders::physical_key;
 use crate::catalog::{
     Calendar, FieldError, JobId, KindMetadata, NameTemplate, Ref, Resource, Script, Storage, StoragePath, Tenant, View,
 };
@@ -197,25 +198,50 @@ impl Transfer {
 
     /// Returns the folder that holds the default archive: the root of a storage, or a folder of the transfer's tenant.
     ///
-    /// The storage is that of the source or, if that is remote, of the first destination that is not. The copy of a
-    /// remote file is encrypted if any storage of the transfer is. Returns `None` if there is no such storage.
+    /// The storage is the first among those of the source and the destinations that is not remote, and on which that
+    /// folder is not one of another tenant. A copy on another storage than the source is encrypted if any storage of the
+    /// transfer is. Returns `None` if there is no such storage.
     pub fn default_archive_base(&self, view: &View) -> Option<StoragePath> {
-        let is_own = |name: &Name| {
-            let storage = view.storages.get(name);
-            storage.is_some_and(|storage| storage.spec.remote().is_none())
+        let needs_encryption = self.storages().any(|name| view.is_encrypted(name));
+        let is_usable = |name: &Name| {
+            let is_own = view
+                .storages
+                .get(name)
+                .is_some_and(|storage| storage.spec.remote().is_none());
+            is_own && (name == self.source.storage.name() || !needs_encryption || view.is_encrypted(name))
         };
-        let folder = if is_own(self.source.storage.name()) {
-            StoragePath::new(&self.source.storage, &self.source.path)
-        } else {
-            let needs_encryption = self.storages().any(|name| view.is_encrypted(name));
-            self.destinations
-                .iter()
-                .filter_map(|to| Some(StoragePath::new(to.storage.as_ref()?, &to.path)))
-                .find(|to| is_own(&to.storage) && (!needs_encryption || view.is_encrypted(&to.storage)))?
+        let tenant = view.tenant(self.tenant.as_ref());
+        let base_of = |folder: StoragePath| {
+            let base = tenant.and_then(|tenant| tenant.locations().find(|base| folder.is_within(base)));
+            base.unwrap_or_else(|| StoragePath::new(&folder.storage, &VirtualPath::root()))
         };
-        let tenant = self.tenant.as_deref().and_then(|name| view.tenants.get(name));
-        let base = tenant.and_then(|tenant| tenant.spec.locations().find(|base| folder.is_within(base)));
-        Some(base.unwrap_or_else(|| StoragePath::new(&folder.storage, &VirtualPath::root())))
+        let destinations = self
+            .destinations
+            .iter()
+            .filter_map(|to| Some(StoragePath::new(to.storage.as_ref()?, &to.path)));
+        std::iter::once(StoragePath::new(&self.source.storage, &self.source.path))
+            .chain(destinations)
+            .filter(|folder| is_usable(&folder.storage))
+            .map(base_of)
+            .find(|base| !self.is_in_other_tenant(view, base))
+    }
+
+    /// Returns whether `folder` is in a tenant other than that of the transfer, through any storage.
+    fn is_in_other_tenant(&self, view: &View, folder: &StoragePath) -> bool {
+        let is_other = |tenant: &Name| Some(tenant) != self.tenant.as_deref();
+        let storage = view.storages.get(&folder.storage);
+        if storage
+            .and_then(|storage| storage.spec.tenant.as_deref())
+            .is_some_and(is_other)
+        {
+            return true;
+        }
+        let key = physical_key(view, folder).unwrap_or_default();
+        view.tenants
+            .values()
+            .filter(|tenant| is_other(&tenant.name))
+            .flat_map(|tenant| tenant.spec.locations())
+            .any(|other| physical_key(view, &other).is_some_and(|other| key.starts_with(&other)))
     }
 
     /// Returns the error folder as a destination that never replaces a file.

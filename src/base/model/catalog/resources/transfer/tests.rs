@@ -57,6 +57,12 @@ fn rejects_contradictory_specs() {
         (json!({ "after": "rename" }), "rename"),
         (json!({ "after": "rename", "rename": "{stem}-sent{ext}" }), "rename"),
         (json!({ "batch": { "zip": "{name}.zip" } }), "batch.zip"),
+        (source("path", json!("/fin/.ARGOSY-archive/a")), "source.path"),
+        (destination("path", "/.argosy{date:-}keys"), "destinations[0].path"),
+        (
+            json!({ "error_folder": { "path": "/.argosy-archive" } }),
+            "error_folder.path",
+        ),
         (destination("path", "/out/{sender}"), "destinations[0].path"),
         (destination("marker", "{name}"), "destinations[0].marker"),
         (
@@ -88,6 +94,8 @@ fn default_archive_is_on_an_own_storage_and_within_the_tenant() {
             json!({ "type": "posix", "root": "/b", "encryption": { "enabled": true } }),
         ),
         ("partner", json!({ "type": "sftp", "host": "a" })),
+        ("sales", json!({ "type": "posix", "root": "/c" })),
+        ("alias", json!({ "type": "posix", "root": "/c/d" })),
     ] {
         let storage = object::<Storage>(name, serde_json::from_value(spec).unwrap());
         view.storages.insert(storage.name.clone(), storage);
@@ -95,12 +103,18 @@ fn default_archive_is_on_an_own_storage_and_within_the_tenant() {
     let tenant = json!({ "folders": [{ "storage": "files", "path": "/hr" }, { "storage": "files", "path": "/in" }] });
     let tenant = object::<Tenant>("finance", serde_json::from_value(tenant).unwrap());
     view.tenants.insert(tenant.name.clone(), tenant);
+    let sales = json!({ "folders": [{ "storage": "sales", "path": "/" }] });
+    let sales = object::<Tenant>("sales", serde_json::from_value(sales).unwrap());
+    view.tenants.insert(sales.name.clone(), sales);
     for (from, to, tenant, expected) in [
         ("files", &["safe"][..], None, Some("files:/")),
         ("files", &["partner"], Some("finance"), Some("files:/in")),
         ("partner", &["partner", "files"], None, Some("files:/")),
         ("partner", &["files", "safe"], None, Some("safe:/")),
         ("partner", &["partner"], None, None),
+        ("partner", &["sales", "files"], None, Some("files:/")),
+        ("sales", &["alias"], None, None),
+        ("sales", &["partner"], Some("sales"), Some("sales:/")),
     ] {
         let destinations = Vec::from_iter(to.iter().map(|storage| json!({ "storage": storage })));
         let fields =
