@@ -268,7 +268,8 @@ fn newcomer_creates_a_storage_a_transfer_and_a_mail_handler() {
     console.click_text("Steps");
     console.click_text("Add step");
     console.fill("Type", "zip");
-    console.wait_for_text("Level");
+    // The scanner of the first type is gone, and a ZIP step has no options.
+    console.wait_until("!document.querySelector(\"[name='spec.steps.0.scanner']\")");
     console.click_text("Route");
     console.click("[name='spec.destinations.0.storage']");
     console.wait_until("document.querySelector('datalist option[value=acme]')");
