@@ -166,10 +166,10 @@ pub fn build_image(program: &Path, kernel: Option<&Path>, folder: &Path) -> Resu
     Ok(BootImage { kernel, initramfs })
 }
 
-/// Reads the binary, without debug symbols if `strip` is available, because the initramfs takes up guest memory.
+/// Reads the binary, without symbols if `strip` is available, because the initramfs takes up guest memory.
 fn read_stripped(program: &Path, folder: &Path) -> Result<Vec<u8>, HarnessError> {
     let stripped = folder.join("argosy-stripped");
-    match run_command(&["strip", "--strip-debug", "-o", path_str(&stripped)?, path_str(program)?]) {
+    match run_command(&["strip", "--strip-all", "-o", path_str(&stripped)?, path_str(program)?]) {
         Ok(_) => read(&stripped),
         Err(_) => read(program),
     }

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 /// Size of the virtual disk in bytes, enough for all uploads of one seed.
 pub const DISK_BYTES: u64 = 2 * 1024 * 1024 * 1024;
-/// Memory of a virtual machine in MiB. This includes the initramfs with the binary and its libraries.
-pub const MEMORY_MIB: u32 = 640;
+/// Memory of a virtual machine in MiB. The initramfs, with a debug build of about 200 MB, is in it twice while it is
+/// unpacked, and can use only half of it.
+pub const MEMORY_MIB: u32 = 1536;
 /// Maximum size of an NBD request in bytes. QEMU never sends more.
 pub const MAX_REQUEST_BYTES: u32 = 32 * 1024 * 1024;
 /// Maximum size of an NBD negotiation option in bytes.
