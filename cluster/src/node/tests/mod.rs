@@ -24,6 +24,8 @@ use crate::{Applied, ApplyContext, Change, CodecError, StoredRow, TokenRedemptio
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const SNAPSHOT_INTERVAL: u64 = 100;
+/// Time for a dropped node to close its store. A store that has failed is never closed.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Key-value state machine. The outcome of a command is the previous value.
 #[derive(Default)]
@@ -131,6 +133,20 @@ struct TestCluster {
     machines_created: u64,
 }
 
+impl Drop for TestCluster {
+    /// Keeps the folder until the nodes have closed their stores. If it vanishes during a write, sled waits forever with
+    /// a lock that all its databases in this process share, which blocks the other tests.
+    fn drop(&mut self) {
+        for machine in &mut self.machines {
+            machine.running = None;
+        }
+        let deadline = Instant::now() + CLOSE_TIMEOUT;
+        while self.machines.iter().any(Machine::has_open_store) && Instant::now() < deadline {
+            std::thread::sleep(Duration::from_millis(10));
+        }
+    }
+}
+
 /// Returns an unused address that stays free while no node listens on it.
 ///
 /// The ports are below the ephemeral range, and each test process starts at a different offset.
@@ -171,6 +187,10 @@ impl Machine {
     /// Simulates `kill -9`, with no leadership transfer and no clean-shutdown marker.
     fn kill(&mut self) {
         drop(self.running.take().unwrap());
+    }
+
+    fn has_open_store(&self) -> bool {
+        std::fs::File::open(self.folder.join("state/db")).is_ok_and(|file| file.try_lock().is_err())
     }
 
     fn node(&self) -> &Cluster<Map> {
