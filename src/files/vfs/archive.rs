@@ -46,7 +46,7 @@ impl Vfs {
             let Some(storage) = view.storages.get(&base.storage) else {
                 continue;
             };
-            if storage.spec.remote().is_some() || storage.spec.read_only {
+            if storage.spec.is_remote() || storage.spec.read_only {
                 continue;
             }
             match remove_expired(&self.for_job(JOB, storage), &base.path, now).await {

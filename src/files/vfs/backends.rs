@@ -114,7 +114,7 @@ impl Inner {
     ) -> Arc<dyn Backend> {
         match (&storage.spec.backend, self.hooks.remote_factory.as_ref()) {
             (StorageBackend::Posix(_), _) => posix.backend(storage.clone()),
-            (_, Some(build)) if storage.spec.remote().is_some() => build(storage, environment),
+            (_, Some(build)) if storage.spec.is_remote() => build(storage, environment),
             _ => {
                 let context = self
                     .hooks

@@ -439,7 +439,7 @@ pub(super) fn locate_in_mount(view: &View, mount: &Mount, path: &VirtualPath) ->
         )));
     }
     // A server that runs Windows would resolve such a name to a file that has other grants.
-    if storage.spec.remote().is_some() {
+    if storage.spec.is_remote() {
         check_names(&storage.spec, path.components().skip(mount.path.components().count()))?;
     }
     Ok(MountedPath {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use argosy_model::catalog::tables::quota_usage::Amount;
-use argosy_model::catalog::{Durability, Object, ScanFailurePolicy, Storage, StorageBackend};
+use argosy_model::catalog::{Durability, Object, ScanFailurePolicy, Storage, StorageBackend, StorageCapabilities};
 use argosy_model::path::VirtualPath;
 use argosy_storage::{ByteStream, FileVersion, FileWriter, Move, TemporaryState};
 use bytes::Bytes;
@@ -54,19 +54,14 @@ impl Endpoint {
         &self.0.storage
     }
 
-    /// Returns whether a listing may give a file another time than [`version`](Self::version) does.
-    pub fn has_coarse_listings(&self) -> bool {
-        matches!(self.storage().spec.backend, StorageBackend::Ftp(_))
+    /// Returns what the storage can do.
+    pub fn capabilities(&self) -> StorageCapabilities {
+        self.storage().spec.capabilities()
     }
 
-    /// Returns whether the storage renames a file in one step.
-    pub fn can_rename(&self) -> bool {
-        let spec = &self.storage().spec;
-        match spec.backend {
-            StorageBackend::Posix(_) => true,
-            StorageBackend::Http(_) => false,
-            _ => spec.remote().is_some_and(|remote| remote.rename),
-        }
+    /// Returns whether the storage is a server that someone else manages.
+    pub fn is_remote(&self) -> bool {
+        self.storage().spec.is_remote()
     }
 
     /// Fails if the storage as a whole does not respond.

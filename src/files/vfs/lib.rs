@@ -552,7 +552,7 @@ impl Vfs {
         let (backend, request) = context.request(context.locate_entry(Operation::Delete, path, VfsError::IsFolder)?);
         let spec = &request.mounted.storage.spec;
         let removal = async {
-            let expected = if spec.posix().is_none() && spec.remote().is_none() {
+            let expected = if spec.capabilities().conditional_changes {
                 expected
             } else {
                 None

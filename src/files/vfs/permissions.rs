@@ -132,7 +132,7 @@ impl Permissions {
             .mounts()
             .filter(|mount| self.allows_within(Operation::Write, &mount.path));
         let mut storages = writable.filter_map(|mount| self.access.view().storages.get(mount.storage.name()));
-        storages.all(|storage| storage.spec.keeps_times())
+        storages.all(|storage| storage.spec.capabilities().keeps_times)
     }
 
     /// Returns whether permissions depend on patterns, which makes checking every entry of a large folder slow.

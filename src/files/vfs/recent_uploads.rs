@@ -31,12 +31,12 @@ struct UploadedFile {
 
 impl UploadedFile {
     fn new(mounted: &MountedPath, attributes: &Attributes) -> Self {
-        let is_posix = mounted.storage.spec.posix().is_some();
+        let has_id = mounted.storage.spec.capabilities().file_ids;
         Self {
             storage: mounted.storage.name.clone(),
             size: attributes.size,
-            identity: if is_posix { attributes.version_tag >> 32 } else { 0 },
-            path: (!is_posix).then(|| mounted.path.clone()),
+            identity: if has_id { attributes.version_tag >> 32 } else { 0 },
+            path: (!has_id).then(|| mounted.path.clone()),
         }
     }
 }

@@ -234,7 +234,7 @@ impl StorageProbes {
                 "argosy_storage_partner",
                 "1 if the storage is on a remote server and is not `required`.",
                 &[("storage", name.as_str())],
-                entry.storage.spec.remote().is_some() && !entry.storage.spec.required,
+                entry.storage.spec.is_remote() && !entry.storage.spec.required,
             );
             if let Some(store) = entry.target.object_store() {
                 samples.gauge(
@@ -409,7 +409,7 @@ impl Prober {
         let spec = &self.entry.storage.spec;
         let error = with_timeout(target.check()).await.err();
         let is_missing = matches!(error, Some(ProbeError::Unreachable(_) | ProbeError::Replaced(_)));
-        if spec.read_only || spec.remote().is_some() || is_missing {
+        if spec.read_only || spec.is_remote() || is_missing {
             return Finding::without_marker(error);
         }
         let marker = match with_timeout(target.create_marker()).await {

@@ -78,7 +78,7 @@ pub(crate) async fn write_next_markers(
 }
 
 fn needs_markers(view: &View, storage: &Object<Storage>) -> bool {
-    view.is_encrypted(&storage.name) && !storage.spec.read_only && storage.spec.remote().is_none()
+    view.is_encrypted(&storage.name) && !storage.spec.read_only && !storage.spec.is_remote()
 }
 
 /// Returns whether this node has found that it sees the same storage as the others.

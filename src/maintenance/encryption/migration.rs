@@ -245,7 +245,7 @@ impl<'a> Run<'a> {
     }
 
     async fn rewrite_all(&self) -> Result<(), JobError> {
-        if self.storage.spec.read_only || self.storage.spec.remote().is_some() {
+        if self.storage.spec.read_only || self.storage.spec.is_remote() {
             return Err("the storage is read-only or remote, so its files cannot be rewritten".into());
         }
         self.await_markers().await?;
@@ -470,10 +470,10 @@ impl<'a> Run<'a> {
     }
 
     async fn file_system(&self, folder: &VirtualPath) -> Result<Option<u64>, VfsError> {
-        match self.storage.spec.posix() {
-            Some(_) => self.files.caller().file_system(folder).await.map(Some),
-            None => Ok(None),
+        if !self.storage.spec.capabilities().mounted {
+            return Ok(None);
         }
+        self.files.caller().file_system(folder).await.map(Some)
     }
 
     async fn visit_folder(

@@ -275,7 +275,7 @@ impl Test {
             .map_or(".", |(folder, _)| if folder.is_empty() { "/" } else { folder });
         let problem = if found.file_type != FileType::File {
             return Err(TestError::Mismatch);
-        } else if found.size != Some(CONTENT.len() as u64) && !storage.ignores_sizes() {
+        } else if found.size != Some(CONTENT.len() as u64) && storage.capabilities().exact_sizes {
             "the server reports no size or a wrong one; use `--ignore-sizes true`"
         } else if found.modified != again.modified && !settings.ignore_times {
             "each lookup reports a different time; use `--ignore-times true`"

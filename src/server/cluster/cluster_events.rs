@@ -30,7 +30,7 @@ pub async fn record(mut cx: Components) {
             // storage that nothing uses.
             let view = node.view();
             let spec = view.storages.get(&storage).map(|storage| &storage.spec);
-            if spec.is_some_and(|spec| spec.required || spec.remote().is_none()) && view.uses_storage(&storage) {
+            if spec.is_some_and(|spec| spec.required || !spec.is_remote()) && view.uses_storage(&storage) {
                 let cause = probes.problem(&storage);
                 let cause = cause.as_deref().unwrap_or("the node's log has the cause");
                 current.push(format!("storage/{storage}: unhealthy: {cause}"));

@@ -129,8 +129,7 @@ impl Content {
     }
 
     pub(crate) fn is_remote(&self) -> bool {
-        self.file()
-            .is_some_and(|file| file.endpoint.storage().spec.remote().is_some())
+        self.file().is_some_and(|file| file.endpoint.is_remote())
     }
 
     /// Returns whether the bandwidth limit applies to writing the content. A download counts once, unless it is sent on.
@@ -301,7 +300,7 @@ impl Reader {
         };
         let size = self.content.size;
         let file = self.content.file();
-        let has_any_size = file.is_some_and(|file| file.endpoint.storage().spec.ignores_sizes());
+        let has_any_size = file.is_some_and(|file| !file.endpoint.capabilities().exact_sizes);
         let wrong_size = || {
             let advice = "if the server's sizes are missing or wrong, set `ignore_sizes`";
             VfsError::Io(format!(

@@ -93,7 +93,7 @@ impl ScriptRunner {
         let storage = view
             .storages
             .get(fields.get("storage")?.as_str()?)
-            .filter(|storage| storage.spec.encryption.enabled && storage.spec.posix().is_some())?;
+            .filter(|storage| storage.spec.encryption.enabled && storage.spec.capabilities().mounted)?;
         let path = argosy_model::path::VirtualPath::parse(&field_bytes(&fields, "storage_path")?).ok()?;
         self.context.local.read_file.as_ref()?(storage.clone(), path)
             .await

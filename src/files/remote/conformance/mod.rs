@@ -82,7 +82,7 @@ fn stored_backend(storage: &Arc<Object<Storage>>, environment: Environment) -> A
     if storage.spec.posix().is_some() {
         return Posix::new(environment, Faults::default()).backend(storage.clone());
     }
-    if storage.spec.remote().is_some() {
+    if storage.spec.is_remote() {
         let context = RemoteContext {
             gateways: Vec::new(),
             unseal,

@@ -91,7 +91,7 @@ impl Origins {
 impl EncryptedBackend {
     /// Returns whether a migration may have written the file. No other file has its header read for its version.
     pub(super) fn may_be_rewritten(&self, storage: &Storage, stored: &Attributes) -> bool {
-        if storage.remote().is_some() || stored.file_type != FileType::File || stored.partial {
+        if storage.is_remote() || stored.file_type != FileType::File || stored.partial {
             return false;
         }
         let view = (self.view)();
@@ -131,7 +131,7 @@ impl EncryptedBackend {
     pub(super) async fn with_origin(&self, request: &Request, accepts: Option<Precondition>) -> Option<Precondition> {
         let accepts = accepts?;
         let storage = request.mounted.storage.clone();
-        if storage.spec.remote().is_some() {
+        if storage.spec.is_remote() {
             return Some(accepts);
         }
         self.learn_origin(request).await;

@@ -349,7 +349,7 @@ impl StagedFile {
             && !self.is_finished
             && length > 0
             && self.withheld.is_none()
-            && storage.spec.remote().is_none()
+            && !storage.spec.is_remote()
         {
             self.store(index, length, false)?;
             self.is_tail_stored = true;

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use argosy_model::catalog::{Object, Operation, Storage, StorageBackend};
+use argosy_model::catalog::{Object, Operation, Storage};
 use argosy_storage::{Backend, File, FileState, HiddenUpload, Location, MountedPath, Policy, Published, Request};
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -98,7 +98,7 @@ impl Draft {
             reader: None,
             hidden_upload: opened.hidden_upload,
             is_verified: false,
-            stages_size: options.may_replace() || opened.location.mounted.storage.spec.remote().is_some(),
+            stages_size: options.may_replace() || opened.location.mounted.storage.spec.is_remote(),
             early_size: None,
             changes: Changes::default(),
             prefix: None,
@@ -114,20 +114,13 @@ impl Draft {
     }
 
     pub fn is_remote(&self) -> bool {
-        self.status.lock().location.mounted.storage.spec.remote().is_some()
+        self.status.lock().location.mounted.storage.spec.is_remote()
     }
 
     /// Returns whether the files of the storage, and its uploads, can be read without side effects.
     fn can_read_back(&self) -> bool {
         let status = self.status.lock();
-        let spec = &status.location.mounted.storage.spec;
-        match &spec.backend {
-            StorageBackend::Http(_) => false,
-            StorageBackend::Ftp(ftp) if ftp.ascii => false,
-            _ => spec
-                .remote()
-                .is_none_or(|remote| remote.rename && !remote.read_once && !remote.ignore_sizes),
-        }
+        status.location.mounted.storage.spec.capabilities().readable_uploads
     }
 
     pub fn size(&self) -> u64 {

@@ -58,7 +58,7 @@ impl FileKind {
 
     fn of(opened: &OpenResult, options: &OpenOptions) -> Self {
         let is_new = opened.existing_size.is_none() && opened.resumed_size == 0;
-        let is_remote = opened.location.mounted.storage.spec.remote().is_some();
+        let is_remote = opened.location.mounted.storage.spec.is_remote();
         if !options.write || options.starts_new_file() || !is_new || is_remote {
             Self::Ordinary
         } else if options.append {

@@ -262,7 +262,7 @@ impl OpContext {
     pub(crate) fn check_races(&self, locations: &[&Location]) -> Option<RaceCheck> {
         let affected = locations
             .iter()
-            .filter(|location| location.mounted.storage.spec.posix().is_none());
+            .filter(|location| !location.mounted.storage.spec.capabilities().exact_replacements);
         let targets: Targets = affected.flat_map(|location| self.quota_targets(location)).collect();
         let paths = || locations.iter().copied().map(storage_path).collect();
         (!targets.is_empty()).then(|| self.inner.quotas.check_races(targets, paths()))

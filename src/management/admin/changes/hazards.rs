@@ -7,8 +7,8 @@ use std::sync::Arc;
 use argosy_model::access::Access;
 use argosy_model::catalog::tables::change_requests::Person;
 use argosy_model::catalog::{
-    Account, AdminRole, AfterDelivery, FtpSecurity, Grant, GrantScope, Kind, ObjectKey, Operations, ProviderSource,
-    Spec, StorageBackend, StoragePath, Transfer, View, folders,
+    Account, AdminRole, AfterDelivery, FtpSecurity, Grant, GrantScope, Kind, Listings, ObjectKey, Operations,
+    ProviderSource, Spec, StorageBackend, StoragePath, Transfer, View, folders,
 };
 use argosy_util::text::enumerate;
 use futures_util::{StreamExt, stream};
@@ -242,13 +242,10 @@ async fn source(api: &AdminApi, before: &View, after: &View, key: &ObjectKey) ->
         .storages
         .get(&storage.name)
         .filter(|saved| saved.spec == storage.spec);
+    let capabilities = storage.spec.capabilities();
     // A new server may not trust us yet, and plain HTTP has no folders.
-    if storage
-        .spec
-        .remote()
-        .is_some_and(|remote| saved.is_none() || !remote.stat)
-        || matches!(storage.spec.backend, StorageBackend::Http(_))
-    {
+    let is_new_server = storage.spec.is_remote() && saved.is_none();
+    if is_new_server || !capabilities.lookups || capabilities.listings == Listings::None {
         return None;
     }
     let place = format!("the source {}:{path}", storage.name);

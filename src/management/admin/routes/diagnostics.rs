@@ -119,7 +119,7 @@ async fn test_storage(call: Call, TestStorage { name, mut options }: TestStorage
     if write && storage.spec.read_only {
         return Err(Problem::invalid("write", "cannot be used with a read-only storage"));
     }
-    if !options.folder.is_root() && storage.spec.remote().is_none() {
+    if !options.folder.is_root() && !storage.spec.is_remote() {
         return Err(Problem::invalid("folder", "can be used only with a remote storage"));
     }
     let mut test = (call.storage_tester)(storage, options).await;

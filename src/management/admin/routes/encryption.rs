@@ -84,7 +84,7 @@ async fn rotate(call: Call, RotateStorageKey { name }: RotateStorageKey) -> Resu
 
 async fn migrate(call: Call, MigrateStorage { name, options }: MigrateStorage) -> Result<EncryptionStatus, Problem> {
     let storage = find_encrypted(&*current_view(&call).await?, &name)?;
-    if options.mode != MigrationMode::Check && (storage.spec.read_only || storage.spec.remote().is_some()) {
+    if options.mode != MigrationMode::Check && (storage.spec.read_only || storage.spec.is_remote()) {
         return Err(Problem::new(
             ProblemCode::Invalid,
             "the files of a read-only or remote storage cannot be rewritten",

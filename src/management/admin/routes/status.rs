@@ -231,7 +231,7 @@ fn node_status(
             StorageStatus {
                 state,
                 reason,
-                remote: storage.spec.remote().is_some(),
+                remote: storage.spec.is_remote(),
                 object_store,
             },
         )

@@ -27,7 +27,7 @@ async fn usage(call: Call, GetStorageUsage { name }: GetStorageUsage) -> Result<
     let view = call.view();
     let mut usage = StorageUsage::default();
     let storage = find(&view.storages, &name)?;
-    if storage.spec.posix().is_some() && call.caller.tenants().is_none() {
+    if storage.spec.capabilities().mounted && call.caller.tenants().is_none() {
         usage.space = timeout(limits::PEER_DEADLINE, files(&call)?.space(storage))
             .await
             .ok()

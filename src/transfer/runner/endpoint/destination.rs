@@ -4,7 +4,7 @@ use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use argosy_delivery::{Completion, Fault, FaultKind, Probe};
-use argosy_model::catalog::{OverwriteRule, StorageBackend, TransferDestination, Verification};
+use argosy_model::catalog::{OverwriteRule, TransferDestination, Verification};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::path::{VirtualPath, fold_case};
@@ -153,7 +153,7 @@ impl<'a> Destination<'a> {
         };
         let is_visible = async {
             match folders.0.join(name.as_bytes()) {
-                Ok(twin) if source.storage().spec.remote().is_none() => Ok(source.version(&twin).await?.is_some()),
+                Ok(twin) if !source.is_remote() => Ok(source.version(&twin).await?.is_some()),
                 _ => Ok(source.temporary_state(path, name).await? == TemporaryState::Present),
             }
         };
@@ -186,7 +186,7 @@ impl<'a> Destination<'a> {
         if self.spec.overwrite == OverwriteRule::Fail || name_of(target) != name_of(source.location().1) {
             return Ok(());
         }
-        let has_any_size = source.storage().ignores_sizes() || self.endpoint.storage().spec.ignores_sizes();
+        let has_any_size = !source.storage().capabilities().exact_sizes || !self.endpoint.capabilities().exact_sizes;
         match self.endpoint.version(target).or_fault(self.endpoint).await {
             Ok(Some(found)) if has_any_size || found.size == size => {}
             Err(fault) if fault.kind == FaultKind::Outage => return Err(fault),
@@ -243,9 +243,9 @@ impl<'a> Destination<'a> {
         let spec = &self.endpoint.storage().spec;
         // The size alone could be that of an older file. A read could use up the partner's only download.
         let matches = async {
-            let has_size =
-                (endpoint.version(path).await?).is_some_and(|found| spec.ignores_sizes() || found.size == size);
-            if !has_size || spec.remote().is_some_and(|remote| remote.read_once) {
+            let has_size = (endpoint.version(path).await?)
+                .is_some_and(|found| !spec.capabilities().exact_sizes || found.size == size);
+            if !has_size || !spec.capabilities().repeatable_reads {
                 return Ok(false);
             }
             has_content(endpoint.read(path, 0).await?, size, sha256).await
@@ -257,7 +257,7 @@ impl<'a> Destination<'a> {
     }
 
     fn is_remote(&self) -> bool {
-        self.endpoint.storage().spec.remote().is_some()
+        self.endpoint.is_remote()
     }
 
     fn throttle(&self, content: &Content) -> Option<&crate::copy::Throttle> {
@@ -265,7 +265,7 @@ impl<'a> Destination<'a> {
     }
 
     fn location(&self) -> String {
-        short_digest(&format!("{:?}", self.endpoint.storage().spec.location()))
+        short_digest(&serde_json::json!(self.endpoint.storage().spec.location()).to_string())
     }
 
     fn replaces(&self) -> bool {
@@ -297,7 +297,7 @@ impl<'a> Destination<'a> {
         };
         let id = self.run.new_id()?;
         let temporary = if self.is_remote() {
-            if self.endpoint.can_rename() {
+            if self.endpoint.capabilities().atomic_rename {
                 self.spec.temporary_name_for(&id)
             } else {
                 None
@@ -341,7 +341,7 @@ impl<'a> Destination<'a> {
         let is_stable = content.file().is_some();
         let content = self.checked_content(&handle.path, content).await?;
         let folder = (handle.storage.clone(), handle.path.parent().unwrap_or_default());
-        self.ensure_ftp_folder(&folder).await;
+        self.ensure_folder(&folder).await;
         let written = match &handle.temporary {
             Some(name) => {
                 let written = self.write_temporary(&handle.path, name, &content, is_stable, progress);
@@ -366,7 +366,7 @@ impl<'a> Destination<'a> {
             }
         };
         let sha256 = written.inspect_err(|_| {
-            self.run.ftp_folders.lock().remove(&folder);
+            self.run.created_folders.lock().remove(&folder);
         })?;
         if let Some(name) = handle.temporary.as_ref()
             && self.is_remote()
@@ -381,14 +381,13 @@ impl<'a> Destination<'a> {
     }
 
     /// Creates a folder before its first upload, because some FTP servers report a missing one only after the data.
-    async fn ensure_ftp_folder(&self, folder: &(Name, VirtualPath)) {
-        let is_ftp = matches!(self.endpoint.storage().spec.backend, StorageBackend::Ftp(_));
-        if !is_ftp || self.run.ftp_folders.lock().contains(folder) {
+    async fn ensure_folder(&self, folder: &(Name, VirtualPath)) {
+        if self.endpoint.capabilities().reports_missing_folders || self.run.created_folders.lock().contains(folder) {
             return;
         }
         // A server may refuse this for a folder that exists. The upload reports any real problem.
         let _ = self.endpoint.caller().create_folder_all(&folder.1).await;
-        let mut folders = self.run.ftp_folders.lock();
+        let mut folders = self.run.created_folders.lock();
         if folders.len() >= MAX_KNOWN_FOLDERS {
             folders.clear();
         }
@@ -456,8 +455,7 @@ impl<'a> Destination<'a> {
                 let fault = self.copy_fault(error).await;
                 let written = progress.load(Ordering::Relaxed);
                 let has_advanced = written > start || written > 0 && fault.kind == FaultKind::Outage;
-                let can_resume = self.writes_in_place() && !endpoint.storage().spec.ignores_sizes()
-                    || endpoint.storage().spec.posix().is_some();
+                let can_resume = endpoint.capabilities().resumable_writes;
                 if is_stable && can_resume && has_advanced && fault.kind != FaultKind::Changed {
                     self.run.resumable.lock().insert(name.to_owned());
                 }
@@ -513,7 +511,7 @@ impl<'a> Destination<'a> {
         let mut writer = match endpoint.begin_direct(path, replace).await {
             Ok(writer) => writer,
             Err(error) => {
-                let may_exist = matches!(error, VfsError::Io(_)) && self.writes_in_place();
+                let may_exist = matches!(error, VfsError::Io(_)) && endpoint.capabilities().visible_uploads;
                 let fault = fault(endpoint, error).await;
                 return Err(if may_exist { unknown(fault) } else { fault });
             }
@@ -533,7 +531,7 @@ impl<'a> Destination<'a> {
             Ok(()) => {}
             // An HTTP server refuses a file only after it has been sent.
             Err(error @ (VfsError::Exists | VfsError::StorageDenied | VfsError::NotFound))
-                if !self.writes_in_place() =>
+                if !endpoint.capabilities().visible_uploads =>
             {
                 return Err(fault(endpoint, error).await);
             }
@@ -541,10 +539,10 @@ impl<'a> Destination<'a> {
         }
         // The partner may have collected the file already, or may not allow a lookup.
         if self.spec.verify != Verification::None
-            && !endpoint.storage().spec.ignores_sizes()
+            && endpoint.capabilities().exact_sizes
             && let Ok(Some(stored)) = endpoint.version(path).await
             && stored.size != content.size()
-            && (stored.size > 0 || self.writes_in_place())
+            && (stored.size > 0 || endpoint.capabilities().visible_uploads)
         {
             let message = format!("the destination has stored {} of {} bytes", stored.size, content.size());
             return Err(Fault::new(FaultKind::Unknown, message));
@@ -552,14 +550,6 @@ impl<'a> Destination<'a> {
         let counted = endpoint.count_file(path, content.size(), replaced);
         counted.map_err(|error| Fault::new(FaultKind::Unknown, error))?;
         Ok(sha256)
-    }
-
-    /// Returns whether the server shows a file while it is written, and always reports its size.
-    fn writes_in_place(&self) -> bool {
-        matches!(
-            self.endpoint.storage().spec.backend,
-            StorageBackend::Ftp(_) | StorageBackend::Sftp(_)
-        )
     }
 
     async fn copy_fault(&self, error: CopyError) -> Fault {
@@ -603,8 +593,8 @@ impl<'a> Destination<'a> {
         if state == TemporaryState::Aborted {
             return Ok(Probe::Aborted);
         }
-        let remote = endpoint.storage().spec.remote();
-        let is_safe = state == TemporaryState::Consumed || remote.is_some() && self.spec.safe_temporary_files;
+
+        let is_safe = state == TemporaryState::Consumed || self.is_remote() && self.spec.safe_temporary_files;
         if is_safe && handle.location == self.location() {
             return Ok(Probe::Published);
         }

@@ -51,8 +51,8 @@ pub struct EndpointContext {
     resumable: Mutex<HashSet<String>>,
     /// The final names that `overwrite: rename` has chosen or that are being written directly, and that are not published yet.
     reserved: Mutex<HashSet<(Name, VirtualPath)>>,
-    /// The folders on FTP servers that this run has tried to create, and to which no upload has failed since.
-    ftp_folders: Mutex<HashSet<(Name, VirtualPath)>>,
+    /// The folders that this run has tried to create, and to which no upload has failed since.
+    created_folders: Mutex<HashSet<(Name, VirtualPath)>>,
     /// The source folders and the destination folders that are known not to be the same.
     separate_folders: Mutex<HashSet<(VirtualPath, Name, VirtualPath)>>,
     /// The files that their server has given out for the only time, and that are not delivered yet.
@@ -79,7 +79,7 @@ impl EndpointContext {
             encryption: Mutex::default(),
             resumable: Mutex::default(),
             reserved: Mutex::default(),
-            ftp_folders: Mutex::default(),
+            created_folders: Mutex::default(),
             spools: Mutex::default(),
             saving_bytes: AtomicU64::new(0),
             salvaged: Mutex::default(),

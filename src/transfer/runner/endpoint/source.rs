@@ -194,7 +194,7 @@ impl SourcePath {
     }
 
     fn can_set_aside(&self) -> bool {
-        self.endpoint.can_rename() && !is_read_once(&self.endpoint)
+        self.endpoint.capabilities().atomic_rename && !is_read_once(&self.endpoint)
     }
 
     /// Returns the version of the file if its server has given it out for the only time, and there is a copy.
@@ -236,9 +236,8 @@ impl SourcePath {
             Disposal::Delete => {}
             Disposal::Rename(targets) => return self.rename_in_place(&path, parsed, targets).await,
             Disposal::Archive(archive, target) => {
-                let is_object_store = self.storage().posix().is_none() && self.storage().remote().is_none();
-                let can_move =
-                    archive.storage().name == endpoint.storage().name && (self.can_set_aside() || is_object_store);
+                let can_move = archive.storage().name == endpoint.storage().name
+                    && (self.can_set_aside() || endpoint.capabilities().conditional_changes);
                 if can_move && !is_copy && self.move_to(&path, parsed, target).await? {
                     return Ok(());
                 }

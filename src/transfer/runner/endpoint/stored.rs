@@ -175,7 +175,11 @@ async fn has_same_content(
     if read.size != found.size || read.identity != found.identity && !is_migrated().await || is_read_once(endpoint) {
         return Ok(false);
     }
-    let size = if spec.ignores_sizes() { u64::MAX } else { read.size };
+    let size = if !spec.capabilities().exact_sizes {
+        u64::MAX
+    } else {
+        read.size
+    };
     has_content(endpoint.read(path, 0).await?, size, sha256).await
 }
 
@@ -199,13 +203,13 @@ impl StoredFile {
 
     /// Notes that the storage has accepted a request to read the file.
     pub(crate) fn note_opened(&self) {
-        let is_remote = self.endpoint.storage().spec.remote().is_some();
+        let is_remote = self.endpoint.is_remote();
         self.known.was_opened.store(is_remote, Ordering::Relaxed);
     }
 
     /// Returns whether a read that was interrupted can continue where it has stopped.
     pub(crate) fn can_continue(&self) -> bool {
-        !self.is_read_once() && !self.endpoint.storage().spec.ignores_sizes()
+        !self.is_read_once() && self.endpoint.capabilities().exact_sizes
     }
 
     async fn check_version(&self) -> Result<(), Fault> {
@@ -228,7 +232,7 @@ impl StoredFile {
         // The content that this version is known to have is right whatever time the file has now.
         if !self.is_read_once() && self.known.hashed.get() != Some(&hashed) {
             let found = file_attributes(endpoint, &self.path).or_fault(endpoint).await?;
-            let is_remote = endpoint.storage().spec.remote().is_some();
+            let is_remote = endpoint.is_remote();
             match found.as_ref().map(|found| (FileVersion::of(found), is_time_set(found))) {
                 Some((found, _)) if found == self.version => {}
                 Some((found, _))
@@ -328,7 +332,7 @@ impl StoredFile {
         } else {
             length
         };
-        let may_be_complete = length == self.version.size || self.endpoint.storage().spec.ignores_sizes();
+        let may_be_complete = length == self.version.size || !self.endpoint.capabilities().exact_sizes;
         if length > 0
             && (may_be_complete || self.is_read_once() || self.endpoint.version(&self.path).await == Ok(None))
             && let Some(copy) = self.run.persist(file, &self.path).await

@@ -330,7 +330,7 @@ async fn check_removal(fixture: &mut Fixture) {
     source.dispose(None, &old).await.unwrap();
     let new = source.version(None).await.unwrap().expect("the new version stays");
     let mut aside = None;
-    if fixture.endpoint.can_rename() {
+    if fixture.endpoint.capabilities().atomic_rename {
         let id = set_aside(&source).await;
         assert_eq!(source.set_aside().await, Ok(SetAside::Missing));
         assert_eq!(source.list_aside().await.unwrap(), [id.as_str()]);

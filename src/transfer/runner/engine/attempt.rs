@@ -340,7 +340,7 @@ impl Records<Handle> for Attempt<'_> {
         let mut file = self.info.lock().clone();
         let stage = record.map(|record| record.stage);
         // Otherwise a new time cannot be distinguished from a new file with the same content.
-        let may_be_retimed = self.source.storage().posix().is_some()
+        let may_be_retimed = self.source.storage().capabilities().file_ids
             || matches!(stage, Some(Stage::Delivered | Stage::Rejected))
             || file.is_announced && stage == Some(Stage::Sending);
         file.sha256 = if may_be_retimed {

@@ -369,12 +369,14 @@ async fn look_up_members(config: &Config, members: &mut [Member], scan: &mut Sca
     let endpoint = config.source_endpoint()?;
     let spec = &endpoint.storage().spec;
     let mut culprit = None;
-    if spec.remote().is_some() {
+    if spec.is_remote() {
         for chunk in members.chunks_mut(ARRIVAL_BATCH) {
             let versions = join_all(chunk.iter().map(|member| endpoint.version(&member.file.path))).await;
             for (member, version) in chunk.iter_mut().zip(versions) {
                 match version {
-                    Ok(Some(version)) if spec.ignores_sizes() || version.size == member.file.version.size => {
+                    Ok(Some(version))
+                        if !spec.capabilities().exact_sizes || version.size == member.file.version.size =>
+                    {
                         member.file.version = version
                     }
                     _ => culprit = Some(member.file.path.clone()),

@@ -123,14 +123,12 @@ impl Config {
         };
         let selector = Selector::new(&spec, &view, source.caller().clone(), context)?;
         // A copy holds a connection throughout, and one must remain for listing, renaming and deleting.
-        let remotes = endpoints
+        let connections = endpoints
             .values()
-            .filter_map(|endpoint| endpoint.storage().spec.remote());
-        let slots = remotes.fold(spec.parallel, |slots, remote| {
-            slots.min(remote.max_connections.saturating_sub(1))
-        });
+            .filter_map(|endpoint| endpoint.capabilities().max_connections);
+        let slots = connections.fold(spec.parallel, |slots, max| slots.min(max.saturating_sub(1)));
         let is_own = |name: &&Name| {
-            (view.storages.get(*name)).is_some_and(|storage| storage.spec.remote().is_none() && !storage.spec.read_only)
+            (view.storages.get(*name)).is_some_and(|storage| !storage.spec.is_remote() && !storage.spec.read_only)
         };
 
         let encryption = spec

@@ -380,7 +380,7 @@ impl Attempt<'_> {
             Output::File(number) => self.output_file(route, number)?.content,
             marker => self.marker_content(route, &marker).await?,
         };
-        if self.source.storage().ignores_sizes() {
+        if !self.source.storage().capabilities().exact_sizes {
             content = content.repeatable().await?;
         }
         self.progress.size.store(content.size(), Ordering::Relaxed);

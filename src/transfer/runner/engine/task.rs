@@ -8,7 +8,7 @@ use argosy_api::transfers::{FileAction, FileState};
 use argosy_delivery::{FaultKind, Fenced, Hold, Outcome, Record, Records, Source, Stage};
 use argosy_events::tracking::Tracking;
 use argosy_events::{Event, EventOutcome, FileOrigin, TransferredFile};
-use argosy_model::catalog::AfterDelivery;
+use argosy_model::catalog::{AfterDelivery, Listings};
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::VirtualPath;
 use argosy_util::backoff;
@@ -173,10 +173,12 @@ impl<'a> Task<'a> {
         // The listing is the same as when the file was last found to be different.
         let is_repeated =
             (self.run.state.lock().queue.unstable.get(&self.key)).is_some_and(|last| last.listed == *listed);
-        let has_other_time = spec.remote().is_some()
-            && (is_repeated || endpoint.has_coarse_listings() || self.run.lookups_differ.load(Ordering::Relaxed));
+        let has_other_time = spec.is_remote()
+            && (is_repeated
+                || endpoint.capabilities().listings == Listings::Coarse
+                || self.run.lookups_differ.load(Ordering::Relaxed));
         // A listing can be outdated. Reading the file shows that too, so an SFTP server is not asked twice.
-        if spec.sftp().is_some() && !has_other_time && !self.config.spec.has_batches() {
+        if endpoint.capabilities().cheap_open && !has_other_time && !self.config.spec.has_batches() {
             return Ok(true);
         }
         let attributes = match file_attributes(endpoint, &file.path).await {
@@ -187,7 +189,7 @@ impl<'a> Task<'a> {
         };
         let found = FileVersion::of(&attributes);
         let version = std::mem::replace(&mut file.version, FileVersion::of(&attributes));
-        if has_other_time && (found.size == version.size || spec.ignores_sizes()) {
+        if has_other_time && (found.size == version.size || !spec.capabilities().exact_sizes) {
             self.run.lookups_differ.fetch_or(found != version, Ordering::Relaxed);
             return Ok(true);
         }
@@ -254,9 +256,7 @@ impl<'a> Task<'a> {
         if !self.look_up(&mut file, &mut listed).await? {
             // A server of a store that has missed a deletion lists the file until it has caught up.
             let endpoint = self.config.source_endpoint()?;
-            if endpoint.storage().spec.remote().is_none()
-                && matches!(file_attributes(endpoint, &file.path).await, Ok(None))
-            {
+            if !endpoint.is_remote() && matches!(file_attributes(endpoint, &file.path).await, Ok(None)) {
                 return Ok(Duration::ZERO);
             }
             return self.count_change(as_listed).await;
@@ -490,8 +490,7 @@ impl Attempt<'_> {
             let has_progress = record.has_progress();
             let outcome = self.delivery().resume(record).await?;
             // Its server may have deleted it after the download, and an earlier run may have had the only copy.
-            let is_remote_source =
-                self.source.storage().remote().is_some() && !self.is_batch() && self.resend.is_none();
+            let is_remote_source = self.source.storage().is_remote() && !self.is_batch() && self.resend.is_none();
             if has_failed
                 && is_remote_source
                 && matches!(outcome, Outcome::Gone { .. })
@@ -579,7 +578,7 @@ impl Attempt<'_> {
                 let was_tried = self.has_failed_before
                     || self.source.was_opened()
                     || self.progress.copied.load(Ordering::Relaxed) > 0;
-                let may_be_lost = self.was_recorded && self.source.storage().remote().is_some();
+                let may_be_lost = self.was_recorded && self.source.storage().is_remote();
                 if (was_tried || may_be_lost) && self.source.version(None).await == Ok(None) {
                     run.state.lock().totals.failed += 1;
                     self.record_departure("the file left the source before it was delivered");

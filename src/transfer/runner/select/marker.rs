@@ -188,7 +188,8 @@ impl Selector {
         for marker in &scan.spent_markers {
             let current = self.tree.attributes(&marker.path).await;
             // FTP listings can have coarser times than a lookup, and can be in another time zone.
-            if current.is_ok_and(|current| self.kind == SourceKind::Ftp || FileVersion::of(&current) == marker.version)
+            if current
+                .is_ok_and(|current| self.kind == SourceKind::Coarse || FileVersion::of(&current) == marker.version)
             {
                 if let Err(error) = self.tree.remove(&marker.path).await {
                     tracing::warn!(path = %marker.path, %error, "failed to remove a marker; will retry");

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use argosy_model::catalog::pattern::PatternError;
 use argosy_model::catalog::{
-    AfterDelivery, NameTemplate, NameTemplateError, Pattern, SETTINGS_NAME, Storage, StorageBackend, StoragePath,
+    AfterDelivery, Listings, NameTemplate, NameTemplateError, Pattern, SETTINGS_NAME, Storage, StoragePath,
     TemporaryNames, Transfer, TransferDestination, TransferMode, TransferSource, View, ViewSource,
 };
 use argosy_model::clock::{Clock, UnixMillis};
@@ -128,18 +128,18 @@ enum SourceKind {
     /// Its times can be preserved, coarse, missing or in another time zone.
     Remote,
     /// A remote server whose listings can differ from its lookups.
-    Ftp,
+    Coarse,
     /// A remote server without listings. The names in `include` are looked up.
     Unlisted,
 }
 
 impl SourceKind {
     fn of(storage: &Storage) -> Self {
-        match (&storage.backend, storage.remote()) {
-            (StorageBackend::Http(_), _) => Self::Unlisted,
-            (StorageBackend::Ftp(_), _) => Self::Ftp,
-            (_, Some(_)) => Self::Remote,
-            (_, None) => Self::Own,
+        match storage.capabilities().listings {
+            Listings::None => Self::Unlisted,
+            Listings::Coarse => Self::Coarse,
+            Listings::Exact if storage.is_remote() => Self::Remote,
+            Listings::Exact => Self::Own,
         }
     }
 }
@@ -175,7 +175,7 @@ pub struct Selector {
     is_retention: bool,
     removes_files: bool,
     kind: SourceKind,
-    /// The `root` of a remote storage, which is empty for the login folder.
+    /// The root of the storage, which is empty for the login folder of a server.
     root: String,
     tree: Arc<dyn SourceTree>,
     clock: Clock,
@@ -199,8 +199,8 @@ impl Selector {
         selector.used_markers = context.used_markers;
         selector.has_dated_folder = context.has_dated_folder;
         selector.views = Some(context.views);
-        if let Some(remote) = storage.and_then(|storage| storage.spec.remote()) {
-            selector.root.clone_from(&remote.root);
+        if let Some(storage) = storage {
+            selector.root = storage.spec.location().path.to_owned();
         }
         if let Some(settings) = view.settings.get(SETTINGS_NAME) {
             selector.temporary_names = settings.spec.temporary_names.clone();

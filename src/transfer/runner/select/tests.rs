@@ -307,7 +307,7 @@ async fn a_marker_releases_a_later_file_only_if_it_is_unused() {
         (SourceKind::Own, "{name}.done", "a.done"),
         (SourceKind::Own, "READY", "READY"),
         (SourceKind::Remote, "{name}.done", "a.done"),
-        (SourceKind::Ftp, "READY", "READY"),
+        (SourceKind::Coarse, "READY", "READY"),
     ] {
         let fixture = Fixture::of_kind(kind, json!({"source": {"marker": marker}}));
         fixture.write(name, 0, 0);

@@ -44,7 +44,7 @@ fn storage_violation(before: &View, next: &View, name: &Name) -> Option<Violatio
         return Some(Violation::EncryptionDisabled { storage });
     }
     if is_encrypted
-        && spec.remote().is_some()
+        && spec.is_remote()
         && before
             .storages
             .get(name)

@@ -45,7 +45,7 @@ pub fn is_remote(spec: &Value) -> bool {
 /// Returns the cluster's own storages. Those that suit the files of accounts come first.
 pub async fn own(ctx: &Context) -> Result<Vec<Typed<Storage>>> {
     let mut storages = Typed::<Storage>::all(ctx.objects(Kind::Storage, MAX_STORAGES).await?)?;
-    storages.retain(|storage| storage.spec.remote().is_none());
+    storages.retain(|storage| !storage.spec.is_remote());
     storages.sort_by_key(|storage| {
         (
             storage.spec.read_only,
@@ -115,7 +115,7 @@ struct StoragePage<'a> {
 
 async fn show(ctx: Context, Path(name): Path<String>) -> Result {
     let storage = ctx.read::<Storage>(&name).await?;
-    if storage.spec.remote().is_some() && !ctx.uri.path().starts_with(SERVERS) {
+    if storage.spec.is_remote() && !ctx.uri.path().starts_with(SERVERS) {
         return Ok(ctx.redirect(&format!("{SERVERS}/{}", encode(&name)), ""));
     }
     let (usage, status) = tokio::try_join!(
@@ -125,7 +125,7 @@ async fn show(ctx: Context, Path(name): Path<String>) -> Result {
         ctx.call(GetStatus {})
     )?;
     // A partner's server or a failed storage can take long, and is listed only on request.
-    let is_quick = storage.spec.remote().is_none()
+    let is_quick = !storage.spec.is_remote()
         && status
             .nodes
             .iter()

@@ -64,7 +64,7 @@ fn values(spec: &Value, storages: &[Typed<Storage>]) -> Option<Fields> {
         storages
             .iter()
             .find(|storage| place["storage"] == storage.name.as_str())
-            .map(|storage| storage.spec.remote().is_some())
+            .map(|storage| storage.spec.is_remote())
     };
     let direction = match [is_remote(places[0])?, is_remote(places[1])?] {
         [false, true] => "push",

@@ -1,5 +1,6 @@
 //! The `storage` resource.
 
+mod capabilities;
 mod object;
 mod remote;
 
@@ -10,6 +11,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value, json};
 use smart_default::SmartDefault;
 
+pub use self::capabilities::{Listings, StorageCapabilities};
 pub use self::object::*;
 pub use self::remote::*;
 use crate::catalog::{FieldError, KindMetadata, Ref, Resource, Scanner, Tenant, VaultServer};
@@ -169,7 +171,8 @@ Examples:
     }
 
     fn validate(&mut self) -> Result<(), FieldError> {
-        if self.encryption.enabled && (self.ignores_sizes() || self.remote().is_some_and(|remote| remote.read_once)) {
+        let capabilities = self.capabilities();
+        if self.encryption.enabled && !(capabilities.exact_sizes && capabilities.repeatable_reads) {
             return Err(FieldError::new(
                 "encryption.enabled",
                 "cannot be combined with `ascii`, `ignore_sizes` or `read_once`",
@@ -216,7 +219,7 @@ impl PosixStorage {
 }
 
 /// Where the files of a storage are. Running uploads and downloads are aborted when it changes, and only then.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct StorageLocation<'a> {
     /// The value of the field `type`.
     pub type_name: &'static str,
@@ -325,20 +328,6 @@ impl Storage {
     /// Returns whether the storage is configured as case-insensitive, which only the type `posix` can be.
     pub fn ignores_case(&self) -> bool {
         self.posix().is_some_and(|posix| posix.case_insensitive)
-    }
-
-    /// Returns whether a file keeps the modification time that a client sets.
-    pub fn keeps_times(&self) -> bool {
-        matches!(
-            self.backend,
-            StorageBackend::Posix(_) | StorageBackend::Sftp(_) | StorageBackend::Ftp(_)
-        )
-    }
-
-    /// Returns whether the content of a file can have another length than its reported size.
-    pub fn ignores_sizes(&self) -> bool {
-        matches!(&self.backend, StorageBackend::Ftp(ftp) if ftp.ascii)
-            || self.remote().is_some_and(|remote| remote.ignore_sizes)
     }
 
     /// Returns where the files are. Two storages with the same location hold the same files.

@@ -204,10 +204,7 @@ impl Transfer {
     pub fn default_archive_base(&self, view: &View) -> Option<StoragePath> {
         let needs_encryption = self.storages().any(|name| view.is_encrypted(name));
         let is_usable = |name: &Name| {
-            let is_own = view
-                .storages
-                .get(name)
-                .is_some_and(|storage| storage.spec.remote().is_none());
+            let is_own = view.storages.get(name).is_some_and(|storage| !storage.spec.is_remote());
             is_own && (name == self.source.storage.name() || !needs_encryption || view.is_encrypted(name))
         };
         let tenant = view.tenant(self.tenant.as_ref());
