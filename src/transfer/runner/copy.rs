@@ -128,14 +128,21 @@ impl Content {
         }
     }
 
-    pub(crate) fn is_remote(&self) -> bool {
+    /// Returns the content as the copy of a remote file.
+    pub(crate) fn into_download(self) -> Self {
+        Self {
+            is_download: true,
+            ..self
+        }
+    }
+
+    fn is_remote(&self) -> bool {
         self.file().is_some_and(|file| file.endpoint.is_remote())
     }
 
     /// Returns whether the bandwidth limit applies to writing the content. A download counts once, unless it is sent on.
     pub(crate) fn needs_throttle(&self, is_to_remote: bool) -> bool {
-        // The reader of a remote file applies the limit itself.
-        !self.is_remote() && (is_to_remote || !self.is_download)
+        is_to_remote || !self.is_download
     }
 
     /// Returns the same content in a form that can be read again, and whose size is known.
@@ -148,60 +155,27 @@ impl Content {
 
     /// Returns a copy on this node's disk, in a file without a name.
     pub(crate) async fn spool(&self, folder: &Path) -> Result<Self, Fault> {
-        if self.file().is_none() {
+        let Some(stored) = self.file() else {
             return Ok(self.clone());
-        }
+        };
+        let failed = |error| spool_fault(folder, &error);
         let owned = folder.to_owned();
-        let file = blocking(move || tempfile::tempfile_in(owned)).await.flatten();
-        self.spool_to(file.map_err(|error| spool_fault(folder, &error))?, folder)
+        let file = blocking(move || tempfile::tempfile_in(owned))
             .await
+            .flatten()
+            .map_err(failed)?;
+        check_space(&file, 0).map_err(failed)?;
+        // A file that is too large must not hold up the others.
+        check_space(&file, self.size).map_err(|error| Fault::new(FaultKind::Failed, failed(error)))?;
+        let cipher = stored.run.new_cipher().await?;
+        let mut reader = self.open(PrefixHash::default()).await?;
+        reader.spool(file, folder, cipher).await
     }
 
-    /// Copies the content to `file`, which is in `folder`, and returns the copy.
-    pub(crate) async fn spool_to(&self, file: std::fs::File, folder: &Path) -> Result<Self, Fault> {
-        let failed = |error| spool_fault(folder, &error);
-        let mut file = tokio::fs::File::from_std(file);
-        check_space(&file, 0).map_err(failed)?;
-        // A file that is too large must not hold up the others, nor use up its only read.
-        check_space(&file, self.size).map_err(|error| Fault::new(FaultKind::Failed, failed(error)))?;
-        let unencrypted = |error: VfsError| Fault::new(FaultKind::Outage, error);
-        let encryption = self.file().and_then(|file| file.run.encryption.lock().clone());
-        let cipher = match encryption {
-            Some(encryption) => Some(encryption.new_cipher().await.map_err(unencrypted)?),
-            None => None,
-        };
-        let mut encryptor = cipher.clone().map(|cipher| Encryptor::new(cipher, 0));
-        let mut reader = self.open(PrefixHash::default()).await?;
-        let mut unchecked = 0;
-        reader.max_size = self.size.saturating_add(MAX_EXCESS_BYTES);
-        let mut opened_at = 0;
-        let mut next = reader.next_or_continue(&mut opened_at).await;
-        while let Ok(Some(data)) = next {
-            unchecked += data.len() as u64;
-            if unchecked >= SPACE_CHECK_BYTES {
-                unchecked = 0;
-                check_space(&file, 0).map_err(failed)?;
-            }
-            let encrypted = encryptor
-                .as_mut()
-                .map(|encryptor| encryptor.update(&data))
-                .transpose()
-                .map_err(unencrypted)?;
-            file.write_all(encrypted.as_deref().unwrap_or(&data))
-                .await
-                .map_err(failed)?;
-            next = reader.next_or_continue(&mut opened_at).await;
-        }
-        if let Some(encryptor) = encryptor {
-            file.write_all(&encryptor.finish().map_err(unencrypted)?)
-                .await
-                .map_err(failed)?;
-        }
-        file.flush().await.map_err(failed)?;
-        next?;
-        let file = Arc::new(file.into_std().await);
-        let size = reader.hash.length();
-        let mut copy = Self::local(size, move |start| {
+    /// Returns the content of a file on this node, which has `size` bytes once it is decrypted.
+    pub(crate) fn in_file(file: std::fs::File, cipher: Option<Arc<Cipher>>, size: u64) -> Self {
+        let file = Arc::new(file);
+        Self::local(size, move |start| {
             let file = file.clone();
             let cipher = cipher.clone();
             let read = move |offset: u64| {
@@ -211,9 +185,15 @@ impl Content {
             };
             let offsets = (start..size).step_by(SPOOL_READ_BYTES as usize);
             stream::iter(offsets).then(read).boxed()
-        });
-        copy.is_download = self.is_remote();
-        Ok(copy)
+        })
+    }
+
+    /// Starts to read a remote file. The caller must check at the end whether the file has changed.
+    pub(crate) async fn open_download(&self) -> Result<Reader, Fault> {
+        let mut reader = self.open(PrefixHash::default()).await?;
+        reader.max_size = self.size.saturating_add(MAX_EXCESS_BYTES);
+        reader.checks_version = false;
+        Ok(reader)
     }
 
     /// Starts to read after the bytes that `hash` covers.
@@ -234,6 +214,8 @@ impl Content {
             content: self.clone(),
             chunks: Some(chunks),
             max_size: self.size,
+            opened_at: hash.length(),
+            checks_version: true,
             hash,
         })
     }
@@ -266,18 +248,63 @@ pub(crate) struct Reader {
     chunks: Option<ByteStream>,
     /// The length at which a content that is too long fails at the latest.
     max_size: u64,
+    /// The offset at which `chunks` began.
+    opened_at: u64,
+    /// Whether the end of a stored file is an error unless the file is unchanged.
+    checks_version: bool,
     hash: PrefixHash,
 }
 
 impl Reader {
-    /// Like [`next`](Self::next), but continues a download that was interrupted after it had advanced from `opened_at`.
-    async fn next_or_continue(&mut self, opened_at: &mut u64) -> Result<Option<Bytes>, Fault> {
+    /// Returns the SHA-256 of what has been read, in hexadecimal.
+    pub(crate) fn sha256(&self) -> String {
+        self.hash.finish()
+    }
+
+    /// Copies the content to `file`, which is in `folder`, and returns the copy. After a failed read, the file keeps what came before.
+    pub(crate) async fn spool(
+        &mut self,
+        file: std::fs::File,
+        folder: &Path,
+        cipher: Option<Arc<Cipher>>,
+    ) -> Result<Content, Fault> {
+        let failed = |error| spool_fault(folder, &error);
+        let unencrypted = |error: VfsError| Fault::new(FaultKind::Outage, error);
+        let mut file = tokio::fs::File::from_std(file);
+        let mut encryptor = cipher.clone().map(|cipher| Encryptor::new(cipher, 0));
+        let mut unchecked = 0;
+        let mut next = self.next_or_continue().await;
+        while let Ok(Some(mut data)) = next {
+            unchecked += data.len() as u64;
+            if unchecked >= SPACE_CHECK_BYTES {
+                unchecked = 0;
+                check_space(&file, 0).map_err(failed)?;
+            }
+            if let Some(encryptor) = &mut encryptor {
+                data = encryptor.update(&data).map_err(unencrypted)?.into();
+            }
+            file.write_all(&data).await.map_err(failed)?;
+            next = self.next_or_continue().await;
+        }
+        if let Some(encryptor) = encryptor {
+            let last = encryptor.finish().map_err(unencrypted)?;
+            file.write_all(&last).await.map_err(failed)?;
+        }
+        file.flush().await.map_err(failed)?;
+        next?;
+        let mut copy = Content::in_file(file.into_std().await, cipher, self.hash.length());
+        copy.is_download = self.content.is_download || self.content.is_remote();
+        Ok(copy)
+    }
+
+    /// Like [`next`](Self::next), but continues a download that was interrupted after it had advanced.
+    pub(crate) async fn next_or_continue(&mut self) -> Result<Option<Bytes>, Fault> {
         let fault = match self.next().await {
             Err(fault) => fault,
             data => return data,
         };
         let position = self.hash.length();
-        let is_partial = *opened_at < position && position < self.content.size;
+        let is_partial = self.opened_at < position && position < self.content.size;
         let may_continue = is_partial && self.content.is_remote() && fault.kind != FaultKind::Changed;
         let Some(file) = self.content.file() else {
             return Err(fault);
@@ -289,7 +316,7 @@ impl Reader {
             return Err(fault);
         };
         self.chunks = Some(chunks);
-        *opened_at = position;
+        self.opened_at = position;
         self.next().await
     }
 
@@ -326,8 +353,10 @@ impl Reader {
         };
         drop(chunks);
         match (error, file) {
-            (None, None) => Ok(None),
-            (None, Some(file)) => file.finish_read(self.hash.finish()).boxed().await.map(|()| None),
+            (None, Some(file)) if self.checks_version => {
+                file.finish_read(self.hash.finish()).boxed().await.map(|()| None)
+            }
+            (None, _) => Ok(None),
             (Some(error), Some(file)) => Err(file.explain(error).boxed().await),
             (Some(error), None) => Err(Fault::new(FaultKind::Failed, error)),
         }
@@ -339,6 +368,12 @@ pub(crate) enum CopyError {
     Read(Fault),
     /// To be classified once the writer has given up its connection.
     Write(VfsError),
+}
+
+impl From<VfsError> for CopyError {
+    fn from(error: VfsError) -> Self {
+        Self::Write(error)
+    }
 }
 
 /// Writes what `reader` yields beyond the data that `writer` has resumed, and returns the SHA-256 of the whole content.

@@ -140,7 +140,7 @@ impl EncryptedBackend {
     }
 
     /// Returns the cipher of the file that begins with `start`.
-    async fn cipher(&self, start: &[u8]) -> Result<Result<Arc<Cipher>, DecryptError>, StorageError> {
+    pub async fn cipher(&self, start: &[u8]) -> Result<Result<Arc<Cipher>, DecryptError>, StorageError> {
         let header = match Header::parse(start) {
             Ok(header) => header,
             Err(error) => return Ok(Err(error)),

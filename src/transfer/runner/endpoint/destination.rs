@@ -7,7 +7,7 @@ use argosy_delivery::{Completion, Fault, FaultKind, Probe};
 use argosy_model::catalog::{OverwriteRule, TransferDestination, Verification};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
-use argosy_model::path::{VirtualPath, fold_case};
+use argosy_model::path::VirtualPath;
 use argosy_storage::PrefixHash;
 use argosy_vfs::{Endpoint, FileWriter, TemporaryState, VfsError};
 use futures_util::{StreamExt, TryStreamExt};
@@ -108,11 +108,6 @@ pub struct Destination<'a> {
     pub modified: Option<UnixMillis>,
 }
 
-fn same_folder() -> Fault {
-    let message = "the destination is the source folder, reached in another way; change one of them";
-    Fault::new(FaultKind::Permanent, message)
-}
-
 fn vanished() -> Fault {
     Fault::new(
         FaultKind::Vanished,
@@ -131,99 +126,6 @@ impl<'a> Destination<'a> {
             deletes_source: false,
             modified: None,
         }
-    }
-
-    /// Returns the source folder and the folder of `target`, unless they are known to be separate.
-    fn unchecked_folders(&self, target: &VirtualPath) -> Option<(VirtualPath, Name, VirtualPath)> {
-        let (source, path) = self.source?.location();
-        let storage = &self.endpoint.storage().name;
-        let folders = (path.parent()?, storage.clone(), target.parent()?);
-        // Validation covers the paths of one storage, in which transfers follow no link.
-        let is_known = source.storage().name == *storage && !self.is_remote();
-        (!is_known && !self.run.separate_folders.lock().contains(&folders)).then_some(folders)
-    }
-
-    /// Fails if the file `name`, which has just been written next to `target`, appears in the source folder.
-    async fn check_separate(&self, target: &VirtualPath, name: &str) -> Result<(), Fault> {
-        let Some((folders, (source, path))) = self
-            .unchecked_folders(target)
-            .zip(self.source.map(SourcePath::location))
-        else {
-            return Ok(());
-        };
-        let is_visible = async {
-            match folders.0.join(name.as_bytes()) {
-                Ok(twin) if !source.is_remote() => Ok(source.version(&twin).await?.is_some()),
-                _ => Ok(source.temporary_state(path, name).await? == TemporaryState::Present),
-            }
-        };
-        match is_visible.or_fault(source).await {
-            Ok(true) => return Err(same_folder()),
-            Err(fault) if fault.kind == FaultKind::Outage => return Err(fault),
-            // A server that refuses the name does not have the file.
-            Ok(false) | Err(_) => {}
-        }
-        let mut known = self.run.separate_folders.lock();
-        if known.len() >= MAX_KNOWN_FOLDERS {
-            known.clear();
-        }
-        known.insert(folders);
-        Ok(())
-    }
-
-    /// Fails if `target` is the source itself. If it might be, an empty temporary file next to it finds that out.
-    pub async fn check_not_source(&self, target: &VirtualPath, size: u64) -> Result<(), Fault> {
-        // Validation cannot compare folders that have dates.
-        if self.source.map(SourcePath::location).is_some_and(|(source, path)| {
-            source.storage().name == self.endpoint.storage().name && path.parent() == target.parent()
-        }) {
-            return Err(same_folder());
-        }
-        let (Some(source), Some((_, _, folder))) = (self.source, self.unchecked_folders(target)) else {
-            return Ok(());
-        };
-        let name_of = |path: &VirtualPath| fold_case(path.file_name().unwrap_or_default()).to_vec();
-        if self.spec.overwrite == OverwriteRule::Fail || name_of(target) != name_of(source.location().1) {
-            return Ok(());
-        }
-        let has_any_size = !source.storage().capabilities().exact_sizes || !self.endpoint.capabilities().exact_sizes;
-        match self.endpoint.version(target).or_fault(self.endpoint).await {
-            Ok(Some(found)) if has_any_size || found.size == size => {}
-            Err(fault) if fault.kind == FaultKind::Outage => return Err(fault),
-            _ => return Ok(()),
-        }
-        let id = self.run.new_id()?;
-        let name = match self.spec.temporary_name_for(&id) {
-            Some(name) if self.is_remote() => name,
-            _ => format!(".argosy-{id}.tmp"),
-        };
-        let probe = folder
-            .join(name.as_bytes())
-            .map_err(|error| Fault::new(FaultKind::Permanent, error))?;
-        // The temporary objects of other storages are not in the folder.
-        let create = async {
-            if self.is_remote() {
-                return self.endpoint.begin(target, &name, false).await?.finish(false).await;
-            }
-            self.endpoint
-                .caller()
-                .create_file::<VfsError>(&probe, futures_util::stream::empty())
-                .await
-        };
-        let result = match create.or_fault(self.endpoint).await {
-            Ok(()) => self.check_separate(target, &name).await,
-            Err(Fault { kind, message }) => {
-                let problem =
-                    format!("cannot tell whether {target} is the source itself: {message}; check `temporary_name`");
-                Err(Fault::new(kind, problem))
-            }
-        };
-        let _ = if self.is_remote() {
-            self.endpoint.discard(target, &name).await
-        } else {
-            self.endpoint.caller().remove(&probe).await
-        };
-        result
     }
 
     /// Fails unless a file with this size and hash may be skipped because `target` exists.
@@ -342,6 +244,7 @@ impl<'a> Destination<'a> {
         let content = self.checked_content(&handle.path, content).await?;
         let folder = (handle.storage.clone(), handle.path.parent().unwrap_or_default());
         self.ensure_folder(&folder).await;
+        self.run.note_output(self.endpoint, &handle.path, content.size());
         let written = match &handle.temporary {
             Some(name) => {
                 let written = self.write_temporary(&handle.path, name, &content, is_stable, progress);
@@ -403,12 +306,8 @@ impl<'a> Destination<'a> {
             endpoint.check_available().or_fault(endpoint).await?;
         }
         let content = content.repeatable().await?;
-        let is_same_storage = content
-            .file()
-            .is_some_and(|file| file.endpoint.storage().name == storage.name);
-        // Copies within one server would each hold a connection while they wait for a second one. A source could also
-        // give the scanner other bytes than the destination.
-        if storage.spec.scanner.is_none() && !(is_same_storage && self.is_remote()) {
+        // A source could give the scanner other bytes than the destination.
+        if storage.spec.scanner.is_none() {
             return Ok(content);
         }
         let spool = content.spool(self.run.spool_dir()).await?;

@@ -1,31 +1,35 @@
 //! Connects the delivery protocol to storages.
 
+mod copies;
 mod destination;
+pub mod identity;
+mod loops;
 mod source;
 mod stored;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
-use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, OnceLock};
 
 use argosy_delivery::{Fault, FaultKind};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
+use argosy_storage::encrypted::{Cipher, EncryptedBackend};
 use argosy_storage::names::random_bits;
 use argosy_util::crypto::sha256;
 use argosy_vfs::{Endpoint, FileVersion, VfsError};
 use aws_lc_rs::hmac;
 use parking_lot::Mutex;
 
+use self::copies::Downloads;
+pub use self::copies::{CopyPlace, Salvaged, SharedPlace, SourceCopies, copy_name};
 pub use self::destination::{Destination, Handle};
+use self::loops::OutputPlaces;
 pub use self::source::{Disposal, SourcePath};
-use self::stored::Spool;
 pub(crate) use self::stored::StoredFile;
-pub use self::stored::{Backup, copy_name, file_attributes, is_migrated, is_read_once, is_time_set};
 use crate::copy::Throttle;
 
 /// Maximum number of folders that a run remembers having created or checked.
@@ -43,46 +47,37 @@ pub struct EndpointContext {
     /// Authenticates the names of files that are set aside.
     claim_key: OnceLock<hmac::Key>,
     spool_dir: PathBuf,
-    undelivered_dir: PathBuf,
+    downloads: Downloads,
     pub(crate) throttle: Throttle,
     /// Encrypts the copies on the node's disk, if the transfer has an encrypted storage.
-    pub(crate) encryption: Mutex<Option<argosy_storage::encrypted::EncryptedBackend>>,
+    encryption: Mutex<Option<EncryptedBackend>>,
     /// The temporary objects that this run has written a part of.
     resumable: Mutex<HashSet<String>>,
     /// The final names that `overwrite: rename` has chosen or that are being written directly, and that are not published yet.
     reserved: Mutex<HashSet<(Name, VirtualPath)>>,
     /// The folders that this run has tried to create, and to which no upload has failed since.
     created_folders: Mutex<HashSet<(Name, VirtualPath)>>,
-    /// The source folders and the destination folders that are known not to be the same.
-    separate_folders: Mutex<HashSet<(VirtualPath, Name, VirtualPath)>>,
-    /// The files that their server has given out for the only time, and that are not delivered yet.
-    spools: Mutex<HashMap<VirtualPath, Spool>>,
-    /// The total size of the downloads that are being saved on the node's disk.
-    saving_bytes: AtomicU64,
-    salvaged: Mutex<Vec<(VirtualPath, u64, PathBuf)>>,
+    outputs: Mutex<OutputPlaces>,
     aside_listing: tokio::sync::Mutex<Option<source::AsideListing>>,
 }
 
 impl EndpointContext {
     /// Creates the context of the run with the fencing token `token`. `scope` distinguishes the transfer from all others
     /// that use the same folders, including those of other clusters. The only copy of a file stays in
-    /// `undelivered_dir` until it has a [`Backup`] or is delivered, even if the run ends first.
+    /// `undelivered_dir` until it is on a shared storage or is delivered, even if the run ends first.
     pub fn new(scope: &str, token: u64, spool_dir: PathBuf, undelivered_dir: PathBuf) -> Self {
         Self {
             tag: short_digest(scope),
             token,
             claim_key: OnceLock::new(),
-            separate_folders: Mutex::default(),
+            outputs: Mutex::default(),
             spool_dir,
-            undelivered_dir,
+            downloads: Downloads::new(undelivered_dir),
             throttle: Throttle::default(),
             encryption: Mutex::default(),
             resumable: Mutex::default(),
             reserved: Mutex::default(),
             created_folders: Mutex::default(),
-            spools: Mutex::default(),
-            saving_bytes: AtomicU64::new(0),
-            salvaged: Mutex::default(),
             aside_listing: tokio::sync::Mutex::default(),
         }
     }
@@ -98,13 +93,33 @@ impl EndpointContext {
         let _ = self.claim_key.set(hmac::Key::new(hmac::HMAC_SHA256, secret));
     }
 
-    /// Forgets what was found out about the storages, which may have been edited.
-    pub fn forget_storages(&self) {
-        self.separate_folders.lock().clear();
+    /// Sets the storage whose keys encrypt the copies on the node's disk.
+    pub fn set_encryption(&self, encryption: Option<EncryptedBackend>) {
+        *self.encryption.lock() = encryption;
+    }
+
+    /// Returns the cipher of a new copy on the node's disk, if it needs one.
+    pub(crate) async fn new_cipher(&self) -> Result<Option<Arc<Cipher>>, Fault> {
+        let Some(encryption) = self.encryption.lock().clone() else {
+            return Ok(None);
+        };
+        let cipher = encryption.new_cipher().await;
+        cipher.map(Some).map_err(|error| Fault::new(FaultKind::Outage, error))
+    }
+
+    /// Returns the cipher of the copy with this header, unless the transfer does not have its key.
+    async fn cipher(&self, header: &[u8]) -> Result<Option<Arc<Cipher>>, Fault> {
+        let Some(encryption) = self.encryption.lock().clone() else {
+            return Ok(None);
+        };
+        let cipher = encryption.cipher(header).await;
+        cipher
+            .map(Result::ok)
+            .map_err(|error| Fault::new(FaultKind::Outage, error))
     }
 
     /// Returns an ID that has never been used.
-    fn new_id(&self) -> Result<String, Fault> {
+    pub(crate) fn new_id(&self) -> Result<String, Fault> {
         let random = || random_bits().map_err(|error| Fault::new(FaultKind::Outage, error));
         let token = self.token.min((1 << 48) - 1);
         Ok(format!("{}{token:012x}{:08x}{:08x}", self.tag, random()?, random()?))

@@ -1,20 +1,20 @@
 //! Reads, sets aside, deletes and archives a source file.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use argosy_delivery::{Fault, FaultKind, SetAside, Source};
-use argosy_model::catalog::{OverwriteRule, Storage, StoragePath, TransferDestination};
+use argosy_model::catalog::{OverwriteRule, StoragePath, TransferDestination};
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_vfs::{CLAIM_PREFIX, Endpoint, FileVersion, Move, VfsError};
 use aws_lc_rs::hmac;
 
-use super::stored::{Knowledge, StoredFile, is_read_once};
+use super::identity::{Expected, Found, Identity};
 use super::{
-    Backup, Destination, EndpointContext, ID_DIGITS, MAX_NAME_ATTEMPTS, OrFault, decode_version, encode_version, fault,
-    no_free_name, numbered,
+    CopyPlace, Destination, EndpointContext, ID_DIGITS, MAX_NAME_ATTEMPTS, OrFault, SourceCopies, StoredFile,
+    decode_version, encode_version, fault, no_free_name, numbered,
 };
 use crate::copy::Content;
 
@@ -77,7 +77,8 @@ pub struct SourcePath {
     disposal: Disposal,
     /// What happens to the file if it fails.
     rejection: Disposal,
-    known: Arc<Knowledge>,
+    identity: Arc<Identity>,
+    copies: Arc<SourceCopies>,
     moved_to: OnceLock<StoragePath>,
 }
 
@@ -89,33 +90,25 @@ impl SourcePath {
     /// Creates the source for one attempt.
     pub fn new(run: Arc<EndpointContext>, endpoint: Endpoint, path: VirtualPath, disposal: Disposal) -> Self {
         Self {
+            copies: Arc::new(SourceCopies::new(run.clone(), path.clone(), None)),
             run,
             endpoint,
             path,
             disposal,
             rejection: Disposal::Keep,
-            known: Arc::default(),
+            identity: Arc::default(),
             moved_to: OnceLock::new(),
         }
     }
 
-    /// Notes the SHA-256 that an earlier attempt has found for `version`. Unless `may_be_renamed`, the same content with
-    /// a later time is a new version.
-    pub fn remember(&self, version: FileVersion, sha256: String, may_be_renamed: bool) {
-        let is_new = self.known.hashed.set((version, sha256)).is_ok();
-        self.known
-            .is_remembered
-            .store(is_new && !may_be_renamed, Ordering::Relaxed);
-    }
-
-    /// Notes that the file has arrived through Argosy.
-    pub fn set_announced(&self) {
-        self.known.is_announced.store(true, Ordering::Relaxed);
+    /// Sets the file that the attempt is about, and whether it has arrived through Argosy.
+    pub fn set_expected(&mut self, expected: Expected, is_announced: bool) {
+        self.identity = Arc::new(Identity::new(expected, is_announced));
     }
 
     /// Sets where the only copy of the file is or would be stored.
-    pub fn set_backup(&self, backup: Backup) {
-        let _ = self.known.backup.set(backup);
+    pub fn set_copy_place(&mut self, place: CopyPlace) {
+        self.copies = Arc::new(SourceCopies::new(self.run.clone(), self.path.clone(), Some(place)));
     }
 
     /// Sets what [`reject`](Self::reject) does.
@@ -133,19 +126,19 @@ impl SourcePath {
         self.dispose_as(&self.rejection, aside, version).await
     }
 
-    /// Notes the version that the attempt is about, so that it is recognized after a migration.
-    pub fn set_expected(&self, version: FileVersion) {
-        let _ = self.known.expected.set(version);
+    /// Returns what [`reject`](Self::reject) does.
+    pub fn rejection(&self) -> &Disposal {
+        &self.rejection
     }
 
-    /// Returns the version that the file was last found to have, if only its time differs from the one that was read.
-    pub fn retimed_version(&self) -> Option<FileVersion> {
-        self.known.alias.lock().map(|(version, _)| version)
+    /// Returns the last lookup, if that was the expected file. Its version can differ from the expected one.
+    pub fn confirmed(&self) -> Option<Found> {
+        self.identity.confirmed()
     }
 
-    /// Returns whether a remote server has begun to give the file out in this attempt.
-    pub fn was_opened(&self) -> bool {
-        self.known.was_opened.load(Ordering::Relaxed)
+    /// Returns the copies that have been made of a remote file.
+    pub fn copies(&self) -> &SourceCopies {
+        &self.copies
     }
 
     /// Returns where this attempt has moved the file.
@@ -157,14 +150,14 @@ impl SourcePath {
         let _ = self.moved_to.set(StoragePath::new(&endpoint.storage().name, target));
     }
 
-    /// Returns the storage and the path.
-    pub fn location(&self) -> (&Endpoint, &VirtualPath) {
-        (&self.endpoint, &self.path)
+    /// Returns the storage that holds the file.
+    pub fn endpoint(&self) -> &Endpoint {
+        &self.endpoint
     }
 
-    /// Returns the storage that holds the file.
-    pub fn storage(&self) -> &Storage {
-        &self.endpoint.storage().spec
+    /// Returns the path on that storage.
+    pub fn path(&self) -> &VirtualPath {
+        &self.path
     }
 
     /// Returns the bytes of a version. Sends no request.
@@ -174,13 +167,14 @@ impl SourcePath {
             endpoint: self.endpoint.clone(),
             path: self.locate(content.aside)?,
             version: parse_version(content.version)?,
-            known: self.known.clone(),
+            identity: self.identity.clone(),
+            copies: self.copies.clone(),
         }))
     }
 
     /// Returns the SHA-256 of the source in hexadecimal, if it has been read.
-    pub fn sha256(&self) -> Option<&str> {
-        self.known.hashed.get().map(|(_, sha256)| sha256.as_str())
+    pub fn sha256(&self) -> Option<String> {
+        self.identity.sha256()
     }
 
     fn locate(&self, aside: Option<&str>) -> Result<VirtualPath, Fault> {
@@ -194,31 +188,30 @@ impl SourcePath {
     }
 
     fn can_set_aside(&self) -> bool {
-        self.endpoint.capabilities().atomic_rename && !is_read_once(&self.endpoint)
+        let storage = self.endpoint.capabilities();
+        storage.atomic_rename && storage.repeatable_reads
     }
 
-    /// Returns the version of the file if its server has given it out for the only time, and there is a copy.
-    pub async fn copied_version(&self) -> Result<Option<FileVersion>, Fault> {
-        match (self.run.spooled(&self.path), self.known.backup.get()) {
-            (Some((version, _)), _) => Ok(Some(version)),
-            (None, Some(backup)) => Ok(backup.content(&self.run).await?.map(|_| backup.version)),
-            (None, None) => Ok(None),
-        }
-    }
-
-    /// Keeps the download of an attempt that has not delivered the file, if that has left its server meanwhile.
+    /// Makes the download the only copy if the file has left its server meanwhile, and moves such a copy to a shared storage.
     pub async fn secure_download(&self) {
-        let has_download = self.known.download.lock().is_some();
-        if has_download {
+        if self.copies.has_download() {
             let _ = self.version(None).await;
+        } else {
+            self.copies.share().await;
         }
     }
 
-    async fn remove_copies(&self) -> Result<(), Fault> {
-        if let Some(Backup { endpoint, path, .. }) = self.known.backup.get() {
-            endpoint.caller().remove(path).or_fault(endpoint).await?;
+    /// Deletes the copy of a file that was too large for the node's disk, if its server still has it.
+    pub async fn remove_redundant_copy(&self) -> Result<(), Fault> {
+        let endpoint = &self.endpoint;
+        // Without times, the next file of a mailbox can have the same version.
+        if endpoint.capabilities().repeatable_reads
+            && let Some(copy) = self.copies.only_copy().await?
+            && copy.version.modified.0 != 0
+            && self.identity.version(endpoint, &self.path).await == Ok(Some(copy.version))
+        {
+            self.copies.remove_only_copy().await?;
         }
-        self.run.remove_spool(&self.path).await;
         Ok(())
     }
 
@@ -227,7 +220,7 @@ impl SourcePath {
         let path = self.locate(aside)?;
         let parsed = parse_version(version)?;
         // The server may have another file of that name by now.
-        let is_copy = aside.is_none() && self.copied_version().await?.is_some();
+        let is_copy = aside.is_none() && self.copies.has_only_copy().await?;
         match disposal {
             Disposal::Keep => {
                 let message = "the transfer no longer says where the file goes; retry or skip it";
@@ -250,7 +243,7 @@ impl SourcePath {
                 }
             }
         }
-        let current = self.retimed_version().unwrap_or(parsed);
+        let current = self.confirmed().map_or(parsed, |found| found.version);
         if let Err(error) = endpoint.remove(&path, current, aside.is_none()).await {
             // Each further attempt would only keep the file hidden for longer.
             let is_denied = error == VfsError::StorageDenied;
@@ -260,7 +253,7 @@ impl SourcePath {
             );
             return Err(Fault::new(if is_denied { FaultKind::Permanent } else { kind }, message));
         }
-        self.remove_copies().await
+        self.copies.remove_only_copy().await
     }
 
     async fn rename_in_place(
@@ -322,6 +315,7 @@ impl SourcePath {
         };
         for attempt in 0..MAX_NAME_ATTEMPTS {
             let target = numbered(target, attempt)?;
+            self.run.note_output(&self.endpoint, &target, version.size);
             let mut moved = self.endpoint.rename(path, &target, how).await;
             // WebDAV servers report a missing folder in many ways.
             if matches!(
@@ -377,30 +371,28 @@ impl SourcePath {
 impl Source for SourcePath {
     async fn version(&self, aside: Option<&str>) -> Result<Option<String>, Fault> {
         if aside.is_none()
-            && let Some(version) = self.copied_version().await?
+            && let Some(copy) = self.copies.only_copy().await?
         {
-            return Ok(Some(encode_version(version)));
+            return Ok(Some(encode_version(copy.version)));
         }
         let path = self.locate(aside)?;
-        let version = self
-            .known
+        let mut version = self
+            .identity
             .version(&self.endpoint, &path)
             .or_fault(&self.endpoint)
             .await?;
-        let download = self
-            .known
-            .download
-            .lock()
-            .take_if(|_| aside.is_none() && version.is_none());
-        if let Some(download) = download {
-            self.known.keep(&self.run, &self.path, download).await;
-            return Ok(self.copied_version().await?.map(encode_version));
+        if aside.is_none()
+            && version.is_none()
+            && let Some(download) = self.copies.take_download()
+        {
+            version = Some(download.version);
+            self.copies.keep(download).await;
         }
         Ok(version.map(encode_version))
     }
 
     async fn set_aside(&self) -> Result<SetAside, Fault> {
-        *self.known.download.lock() = None;
+        self.copies.discard_download();
         let id = self.run.new_id()?;
         // The tag is followed by random digits and the signature. The name may leave no room for the prefix.
         let start = [&self.run.tag, &id[id.len() - (ID_DIGITS - SIGNATURE_DIGITS)..]].concat();
@@ -412,7 +404,7 @@ impl Source for SourcePath {
         let Some((aside, id)) = id.and_then(|id| Some((self.locate(Some(&id)).ok()?, id))) else {
             return Ok(SetAside::Unsupported);
         };
-        if self.copied_version().await?.is_some() {
+        if self.copies.has_only_copy().await? {
             return Ok(SetAside::Unsupported);
         }
         let how = Move {
@@ -466,10 +458,14 @@ impl Source for SourcePath {
     }
 
     async fn after_delivery(&self) -> Result<(), Fault> {
-        *self.known.download.lock() = None;
-        match self.disposal {
+        self.copies.discard_download();
+        match &self.disposal {
+            // A move on the server is cheaper than sending the copy back.
+            Disposal::Archive(archive, _) if archive.storage().name == self.endpoint.storage().name => {
+                self.remove_redundant_copy().await
+            }
             Disposal::Archive(..) => Ok(()),
-            _ => self.remove_copies().await,
+            _ => self.copies.remove_only_copy().await,
         }
     }
 }

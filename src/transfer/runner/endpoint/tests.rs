@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use argosy_delivery::{Completion, FaultKind, Probe, SetAside, Source};
 use argosy_events::Journal;
@@ -361,30 +361,29 @@ async fn check_removal(fixture: &mut Fixture) {
     }
 }
 
-/// Interrupts a copy from an SFTP server, and marks its temporary file in `folder` to see that it is not written again.
+/// Interrupts a copy, and marks its temporary file in `folder` to see that it is not written again.
 async fn check_resume(fixture: &Fixture, folder: PathBuf) {
-    // The copy can use up one read-ahead and receive another before the interruption runs, so the file must be longer.
-    let server = Sshd::start();
-    let mut data = pattern(80 * MIB);
-    fs::write(server.home().join("big"), &data).unwrap();
-    let partner = Fixture::new(sftp(&server));
-    // Other downloads take up the node's disk, so this one goes straight to its destination.
-    partner.run.saving_bytes.store(1 << 60, Ordering::Relaxed);
-    let content = partner.content("/big").await.unwrap();
+    let mut data = pattern(24 * MIB);
+    let root = tempfile::tempdir().unwrap();
+    fs::write(root.path().join("big"), &data).unwrap();
+    let own = Fixture::posix(&root);
+    let source = own.source("/big", Disposal::Keep);
+    let all = Bytes::from(data.clone());
+    let has_failed = AtomicBool::new(false);
+    source
+        .copies()
+        .set_content(Content::local(all.len() as u64, move |offset| {
+            let chunks = all[offset as usize..].chunks(MIB);
+            let mut chunks: Vec<_> = chunks.map(|chunk| Ok(all.slice_ref(chunk))).collect();
+            if !has_failed.swap(true, Ordering::Relaxed) {
+                chunks[20] = Err(std::io::Error::other("interrupted"));
+            }
+            stream::iter(chunks).boxed()
+        }));
+    let content = current_content(&source).await.unwrap().1;
     let destination = fixture.destination();
     let handle = fixture.reserve("/big").await;
-    let progress = AtomicU64::new(0);
-    let interrupt = async {
-        while progress.load(Ordering::Relaxed) < 18 * MIB as u64 {
-            tokio::task::yield_now().await;
-        }
-        server.disconnect();
-        std::future::pending::<()>().await;
-    };
-    tokio::select! {
-        written = destination.write(&handle, &content, &progress) => drop(written.unwrap_err()),
-        () = interrupt => {}
-    }
+    fixture.write(&handle, &content).await.unwrap_err();
     assert_eq!(
         destination.reserve(&handle.path, Some(&handle)).await,
         Ok(Some(handle.clone()))
@@ -566,7 +565,7 @@ async fn server_that_cannot_rename_or_read_twice() {
     assert_eq!(fixture.get("/a").await.unwrap(), b"abc");
     fs::remove_file(server.home().join("a")).unwrap();
     let copies = || -> Vec<_> {
-        let entries = fs::read_dir(&fixture.run.undelivered_dir).unwrap();
+        let entries = fs::read_dir(&fixture.run.downloads.folder).unwrap();
         entries.map(|entry| fs::read(entry.unwrap().path()).unwrap()).collect()
     };
     assert_eq!(copies(), [b"abc"]);

@@ -21,15 +21,17 @@ use argosy_storage::names::random_bits;
 use argosy_util::crypto::short_hash;
 use argosy_vfs::FileVersion;
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::config::Config;
-use super::ledger::{FileKey, Published};
-use super::queue::Work;
+use super::ledger::{CopyAddress, FileKey, Published};
+use super::queue::{Queue, Work};
 use super::{ARRIVAL_BATCH, TransferRun};
 use crate::endpoint::encode_version;
+use crate::endpoint::identity::{Evidence, Verdict, compare, find};
 use crate::schedule::{JobState, StateError};
 use crate::select::{Scan, SourceFile};
 
@@ -51,6 +53,9 @@ pub(super) struct Member {
     /// Set in an archive.
     #[serde(default)]
     pub tracking: Option<argosy_events::tracking::Tracking>,
+    /// Set in an archive of remote files.
+    #[serde(default)]
+    pub copy: Option<CopyAddress>,
 }
 
 /// The open batch.
@@ -86,8 +91,8 @@ impl Batch {
 }
 
 /// The open batch, and what this configuration has queued for it.
-pub(super) struct OpenBatch {
-    pub batch: Arc<Batch>,
+struct OpenBatch {
+    batch: Arc<Batch>,
     has_queued_members: bool,
     has_queued_batch: bool,
 }
@@ -99,6 +104,83 @@ impl OpenBatch {
             has_queued_members: false,
             has_queued_batch: false,
         }
+    }
+}
+
+/// The batches of a run. Only the scanner opens and closes one, and tasks report the delivery of their files.
+#[derive(Default)]
+pub(super) struct Batches {
+    open: Mutex<Option<OpenBatch>>,
+    /// The delivered files of the open batch, and of earlier ones that have ended incomplete.
+    delivered: Mutex<HashSet<VirtualPath>>,
+}
+
+/// What the open batch needs next.
+enum BatchStep {
+    Wait,
+    Start(Vec<(FileKey, Work)>),
+    Close,
+    /// Close it without a marker. Its delivered files count towards the next batch.
+    CloseIncomplete,
+}
+
+impl Batches {
+    pub(super) fn open(&self) -> Option<Arc<Batch>> {
+        self.open.lock().as_ref().map(|open| open.batch.clone())
+    }
+
+    pub(super) fn delivered(&self) -> HashSet<VirtualPath> {
+        self.delivered.lock().clone()
+    }
+
+    /// Only the dispatcher starts a file, in the same task as the caller. So the states in an idle queue hold throughout.
+    fn next_step(&self, config: &Config, queue: &Queue) -> BatchStep {
+        let load = queue.load();
+        let mut open = self.open.lock();
+        let Some(open) = open.as_mut() else {
+            return BatchStep::Wait;
+        };
+        if load.working != 0 || load.queued != 0 {
+            return BatchStep::Wait;
+        }
+        let batch = &open.batch;
+        if batch.storage != *config.source_storage() {
+            return BatchStep::Close;
+        }
+        let mut members = batch
+            .members
+            .iter()
+            .map(|member| (FileKey::new(&batch.storage, &member.file.path), member));
+        match queue.state(batch.key()) {
+            Some(outcome @ (FileState::Kept | FileState::Skipped)) => {
+                if !batch.is_archive || open.has_queued_members {
+                    return BatchStep::Close;
+                }
+                open.has_queued_members = true;
+                return BatchStep::Start(members.map(|(key, member)| (key, settle(member, outcome))).collect());
+            }
+            Some(_) => return BatchStep::Wait,
+            None => {}
+        }
+        if !batch.is_archive {
+            if !open.has_queued_members {
+                open.has_queued_members = true;
+                let work = members.map(|(key, member)| (key, Work::Deliver(member.file.clone())));
+                return BatchStep::Start(work.collect());
+            }
+            let is_unfinished = |state| matches!(state, FileState::Retrying | FileState::Failed | FileState::InDoubt);
+            if members.any(|(key, _)| queue.state(key).is_some_and(is_unfinished)) {
+                return BatchStep::Wait;
+            }
+            if unmet_condition(config, self.delivered.lock().iter()).is_some() {
+                return BatchStep::CloseIncomplete;
+            }
+        }
+        if open.has_queued_batch {
+            return BatchStep::Close;
+        }
+        open.has_queued_batch = true;
+        BatchStep::Start(vec![(batch.key(), Work::Batch(batch.clone()))])
     }
 }
 
@@ -140,31 +222,36 @@ impl TransferRun {
             batch.members = rows.into_iter().map(|(_, member)| member).collect();
         }
         let delivered = self.ledger.read_all(DELIVERED_PREFIX).await?;
-        let mut state = self.state.lock();
-        state.batch = batch.map(OpenBatch::new);
-        state
-            .delivered_members
+        *self.batches.open.lock() = batch.map(OpenBatch::new);
+        self.batches
+            .delivered
+            .lock()
             .extend(delivered.into_iter().map(|(_, path)| path));
         Ok(())
     }
 
-    pub(super) fn open_batch(&self) -> Option<Arc<Batch>> {
-        self.state.lock().batch.as_ref().map(|open| open.batch.clone())
-    }
-
     /// Takes the ready files out of `scan`, and opens a batch with them or notes why they wait.
     pub(super) async fn collect_batch(&self, config: &Config, scan: &mut Scan) -> Result<(), StateError> {
-        let open = self.open_batch();
+        let open = self.batches.open();
         if open.is_none() && !config.spec.has_batches() {
             return Ok(());
         }
-        let mut files = std::mem::take(&mut scan.files);
+        let mut files = Vec::new();
+        for file in std::mem::take(&mut scan.files) {
+            match self.find_own_output(config, &file).await {
+                Some(output) => {
+                    let key = FileKey::new(config.source_storage(), &file.path);
+                    self.queue.push(key, Work::Refuse(Box::new((file, output))));
+                }
+                None => files.push(file),
+            }
+        }
         scan.pending = 0;
         scan.is_truncated = false;
         scan.needs_follow_up = false;
         // An earlier version could keep a file from being recorded as delivered.
         if config.spec.batch.zip.is_some() {
-            let queue = &self.state.lock().queue;
+            let queue = &self.queue;
             let state = |file: &SourceFile| queue.state(FileKey::new(config.source_storage(), &file.path));
             let is_blocked =
                 |file: &mut SourceFile| !matches!(state(file), None | Some(FileState::Kept | FileState::Skipped));
@@ -173,7 +260,7 @@ impl TransferRun {
             }
         }
         let reason = open.map(|_| "waits for the batch in progress".to_owned());
-        let delivered = self.state.lock().delivered_members.clone();
+        let delivered = self.batches.delivered();
         let unmet = unmet_condition(config, files.iter().map(|file| &file.path).chain(&delivered));
         if let (None, Some(unmet)) = (&reason, &unmet) {
             let reason = format!("has been delivered, but its batch {unmet}");
@@ -202,6 +289,7 @@ impl TransferRun {
             .map(|file| Member {
                 listed: file.fingerprint(),
                 tracking: None,
+                copy: None,
                 file,
             })
             .collect();
@@ -212,6 +300,7 @@ impl TransferRun {
         if config.spec.batch.zip.is_some() {
             for member in members.iter_mut() {
                 member.tracking = self.identify(config, &member.file).await;
+                member.copy = config.new_copy_address(self, config.source_endpoint()?)?;
             }
         }
         let now = self.node.clock.now();
@@ -236,7 +325,7 @@ impl TransferRun {
                 .await;
         }
         self.ledger.store(HEADER_KEY, json!(batch)).await?;
-        self.state.lock().batch = Some(OpenBatch::new(batch));
+        *self.batches.open.lock() = Some(OpenBatch::new(batch));
         Ok(())
     }
 
@@ -251,58 +340,19 @@ impl TransferRun {
 
     /// Starts the next part of the open batch once the previous one is done. Returns whether that has closed it.
     pub(super) async fn advance_batch(&self, config: &Config) -> Result<bool, StateError> {
-        let mut is_incomplete = false;
-        let (batch, is_abandoned) = {
-            let state = &mut *self.state.lock();
-            let queue = &mut state.queue;
-            let Some(open) = state.batch.as_mut() else {
-                return Ok(false);
-            };
-            if queue.working() != 0 || queue.queued() != 0 {
-                return Ok(false);
-            }
-            let batch = open.batch.clone();
-            let members = batch
-                .members
-                .iter()
-                .map(|member| (FileKey::new(&batch.storage, &member.file.path), member));
-            let is_unfinished = |key| {
-                matches!(
-                    queue.state(key),
-                    Some(FileState::Retrying | FileState::Failed | FileState::InDoubt)
-                )
-            };
-            let work: Vec<_> = match queue.state(batch.key()) {
-                _ if batch.storage != *config.source_storage() => Vec::new(),
-                Some(outcome @ (FileState::Kept | FileState::Skipped)) => {
-                    let settles = batch.is_archive && !std::mem::replace(&mut open.has_queued_members, true);
-                    if settles {
-                        members.map(|(key, member)| (key, settle(member, outcome))).collect()
-                    } else {
-                        Vec::new()
-                    }
-                }
-                Some(_) => return Ok(false),
-                None if !batch.is_archive && !std::mem::replace(&mut open.has_queued_members, true) => members
-                    .map(|(key, member)| (key, Work::Deliver(member.file.clone())))
-                    .collect(),
-                None if !batch.is_archive && members.clone().any(|(key, _)| is_unfinished(key)) => return Ok(false),
-                None if !batch.is_archive && unmet_condition(config, state.delivered_members.iter()).is_some() => {
-                    is_incomplete = true;
-                    Vec::new()
-                }
-                None if !std::mem::replace(&mut open.has_queued_batch, true) => {
-                    vec![(batch.key(), Work::Batch(batch.clone()))]
-                }
-                None => Vec::new(),
-            };
-            if !work.is_empty() {
-                queue.push_batch(work.into_iter());
-                self.wake_dispatcher.notify_one();
-                return Ok(false);
-            }
-            (batch.clone(), batch.is_archive && !queue.has_record(batch.key()))
+        let Some(batch) = self.batches.open() else {
+            return Ok(false);
         };
+        let is_incomplete = match self.batches.next_step(config, &self.queue) {
+            BatchStep::Wait => return Ok(false),
+            BatchStep::Start(work) => {
+                self.queue.push_batch(work);
+                return Ok(false);
+            }
+            BatchStep::Close => false,
+            BatchStep::CloseIncomplete => true,
+        };
+        let is_abandoned = batch.is_archive && !self.queue.has_record(batch.key());
         // A file has changed. The others are found again, unless their server has given them out for the only time.
         if batch.storage != *config.source_storage() {
             let reason = "the source was changed during this batch; files that their server has given out for the only time \
@@ -310,28 +360,28 @@ impl TransferRun {
             self.record_loss(&batch.storage, batch.path.clone(), 0, reason.to_owned());
         } else if is_abandoned && let Some(rest) = super::task::rescue_batch(self, config, &batch).await? {
             self.store_batch(rest).await?;
-            self.wake_scanner.notify_one();
+            self.requests.wake();
             return Ok(false);
         }
         self.remove_batch_rows(if is_incomplete { MEMBER_PREFIX } else { PREFIX })
             .await?;
-        {
-            let mut state = self.state.lock();
-            state.batch = None;
-            state.delivered_members.retain(|_| is_incomplete);
+        *self.batches.open.lock() = None;
+        if !is_incomplete {
+            self.batches.delivered.lock().clear();
         }
         // This finds that the batch is gone, and drops its record.
-        self.push(batch.key(), Work::Resume);
+        self.queue.push(batch.key(), Work::Resume);
         Ok(true)
     }
 
     /// Notes that every destination has the file at `path`. Its record is committed after this.
     pub(super) async fn note_member_delivered(&self, path: &VirtualPath) {
         if self
-            .open_batch()
+            .batches
+            .open()
             .is_some_and(|batch| !batch.is_archive && batch.path != *path)
         {
-            self.state.lock().delivered_members.insert(path.clone());
+            self.batches.delivered.lock().insert(path.clone());
             let row = format!("{DELIVERED_PREFIX}{:016x}", short_hash(path.as_bytes()));
             self.ledger.enqueue(row, Some(json!(path))).await;
         }
@@ -367,17 +417,19 @@ fn settle(member: &Member, outcome: FileState) -> Work {
 /// Gives each member the version that a lookup reports. Returns `false` if one is no longer the listed file.
 async fn look_up_members(config: &Config, members: &mut [Member], scan: &mut Scan) -> Result<bool, StateError> {
     let endpoint = config.source_endpoint()?;
-    let spec = &endpoint.storage().spec;
+    let storage = endpoint.capabilities();
     let mut culprit = None;
-    if spec.is_remote() {
+    if endpoint.is_remote() {
         for chunk in members.chunks_mut(ARRIVAL_BATCH) {
-            let versions = join_all(chunk.iter().map(|member| endpoint.version(&member.file.path))).await;
-            for (member, version) in chunk.iter_mut().zip(versions) {
-                match version {
-                    Ok(Some(version))
-                        if !spec.capabilities().exact_sizes || version.size == member.file.version.size =>
-                    {
-                        member.file.version = version
+            let lookups = chunk
+                .iter()
+                .map(|member| find(endpoint, &member.file.path, member.file.version));
+            let lookups = join_all(lookups).await;
+            for (member, found) in chunk.iter_mut().zip(lookups) {
+                let listed = member.file.version;
+                match found {
+                    Ok(Some(found)) if compare(listed, Evidence::ListedCoarsely, found, storage) == Verdict::Same => {
+                        member.file.version = found.version;
                     }
                     _ => culprit = Some(member.file.path.clone()),
                 }

@@ -13,6 +13,7 @@ use argosy_vfs::{Endpoint, archive};
 use tokio::sync::Semaphore;
 
 use super::TransferRun;
+use super::ledger::CopyAddress;
 use crate::endpoint::{Disposal, MAX_NAME_ATTEMPTS, numbered};
 use crate::schedule::{ScheduleContext, StateError};
 use crate::select::{NameContext, NameError, Namer, Selector, SelectorContext, SourceFile, resolve_name};
@@ -57,7 +58,7 @@ pub(super) struct Config {
     pub routes: Vec<Route>,
     pub endpoints: BTreeMap<Name, Endpoint>,
     /// The storage for the only copy of a file that a remote source gives out once.
-    pub backup_storage: Option<Name>,
+    copy_storage: Option<Name>,
     /// The folder that holds the default archive.
     archive_base: Option<StoragePath>,
     pub selector: Selector,
@@ -136,11 +137,11 @@ impl Config {
             .find_map(|name| run.endpoint(&view, name)?.caller().encryption());
         let own = Vec::from_iter(spec.storages().chain(view.storages.keys()).filter(is_own));
         // The only copy of a file must not be stored in plain text either.
-        let backup_storage = own
+        let copy_storage = own
             .into_iter()
             .find(|name| encryption.is_none() || view.is_encrypted(name))
             .cloned();
-        *run.endpoints.encryption.lock() = encryption;
+        run.endpoints.set_encryption(encryption);
         let schedule = ScheduleContext {
             state: run.ledger.clone(),
             record: run.node.record.clone(),
@@ -153,7 +154,7 @@ impl Config {
             revisions: revisions(&view, &run.name),
             routes: routes(&configured, &spec, regex.as_ref())?,
             endpoints,
-            backup_storage,
+            copy_storage,
             archive_base: spec.default_archive_base(&view),
             schedule,
             selector,
@@ -174,6 +175,21 @@ impl Config {
 
     pub(super) fn source_endpoint(&self) -> Result<&Endpoint, StateError> {
         Ok((self.endpoints.get(self.source_storage())).ok_or("the source storage does not exist")?)
+    }
+
+    /// Returns a new address for the copy of a file on `endpoint`, if that needs one.
+    pub(super) fn new_copy_address(
+        &self,
+        run: &TransferRun,
+        endpoint: &Endpoint,
+    ) -> Result<Option<CopyAddress>, Fault> {
+        if !endpoint.is_remote() {
+            return Ok(None);
+        }
+        Ok(Some(CopyAddress {
+            id: run.endpoints.new_id()?,
+            storage: self.copy_storage.clone(),
+        }))
     }
 
     pub(super) fn namer(&self) -> Namer<'_> {

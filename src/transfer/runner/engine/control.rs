@@ -1,11 +1,8 @@
 //! The status of a run, and the requests of administrators.
 
-use std::collections::BTreeSet;
-use std::sync::atomic::Ordering;
-
 use argosy_api::transfers::{
-    ActiveFile, FileAction, FilePage, FileState, MAX_ACTIVE_FILES, MAX_FILES, PlannedFile, RecordedFile,
-    TransferCommand, TransferError, TransferPlan, TransferReply, TransferReport,
+    FileAction, FilePage, FileState, MAX_FILES, PlannedFile, RecordedFile, TransferCommand, TransferError,
+    TransferPlan, TransferReply, TransferReport,
 };
 use argosy_model::path::VirtualPath;
 use tokio::sync::oneshot;
@@ -16,6 +13,7 @@ use super::batch::{archive_name, unmet_condition};
 use super::config::Config;
 use super::ledger::FileKey;
 use super::queue::Work;
+use super::triggers::Request;
 use crate::endpoint::decode_version;
 use crate::select::{NameContext, SourceFile};
 
@@ -34,69 +32,44 @@ fn missing_source(config: &Config) -> String {
 impl TransferRun {
     /// Returns the current status.
     pub fn report(&self) -> TransferReport {
-        let state = self.state.lock();
-        let Some(config) = &state.config else {
+        let Some(config) = self.config.lock().clone() else {
             return TransferReport {
                 busy: true,
                 ..TransferReport::default()
             };
         };
-        let queue = &state.queue;
-        let shown = || queue.active.values().filter_map(|active| active.shown.as_ref());
-        let moving = shown().filter(|(_, _, progress)| progress.is_moving.load(Ordering::Relaxed));
-        let active = moving
-            .take(MAX_ACTIVE_FILES)
-            .map(|(path, started_at, progress)| ActiveFile {
-                path: path.clone(),
-                size: progress.size.load(Ordering::Relaxed),
-                copied: progress.copied.load(Ordering::Relaxed),
-                started_at: *started_at,
-            });
-        let held_up = if queue.queued() > 0 {
-            queue.hold_reason(config).map(str::to_owned)
-        } else {
-            None
-        };
+        // In the order in which a file passes through them, so that it is not missed on its way.
+        let wants_run = self.requests.contains(Request::Run);
+        let scans = self.status.scans();
+        let files = self.queue.report(&config);
+        let totals = self.status.totals();
         TransferReport {
-            busy: state.is_scanning || state.wants_run || !queue.active.is_empty(),
-            error: queue
-                .outages
-                .values()
-                .next()
-                .map(|outage| outage.reason.clone())
-                .or(held_up),
-            note: state.is_source_missing.then(|| missing_source(config)),
-            pending: queue.overflow + queue.queued() + (shown().count() + queue.retries.len()) as u64,
-            waiting: state.waiting.count,
-            waiting_files: state.waiting.files.clone(),
-            ignored: state.ignored.count,
-            ignored_files: state.ignored.files.clone(),
-            retrying: queue.retries.len() as u64,
-            failed: queue.failed,
-            in_doubt: queue.in_doubt,
-            completed: state.totals.files,
-            completed_bytes: state.totals.bytes,
-            active: active.collect(),
-            next_run: state.next_run,
-            last_run: state.last_run.clone(),
+            busy: wants_run || scans.is_scanning || files.busy,
+            note: scans.is_source_missing.then(|| missing_source(&config)),
+            waiting: scans.waiting.count,
+            waiting_files: scans.waiting.files,
+            ignored: scans.ignored.count,
+            ignored_files: scans.ignored.files,
+            completed: totals.files,
+            completed_bytes: totals.bytes,
+            next_run: scans.next_run,
+            last_run: scans.last_run,
+            ..files
         }
     }
 
     /// Carries out an administrator's request. Changes that have been queued take effect even if the future is dropped.
     pub async fn execute(&self, command: TransferCommand) -> Result<TransferReply, TransferError> {
-        let config = self.state.lock().config.clone().ok_or(TransferError::NotRunning)?;
+        let config = self.config.lock().clone().ok_or(TransferError::NotRunning)?;
         // The request must see an edit that preceded it.
         if config.revisions != super::config::revisions(&(self.node.views)(), &self.name) {
             return Err(TransferError::NotRunning);
         }
         match command {
             TransferCommand::Run => {
-                let mut state = self.state.lock();
                 let now = self.node.clock.now();
-                state.wants_run = true;
-                state.queue.retry_now();
-                self.wake_scanner.notify_one();
-                self.wake_dispatcher.notify_one();
+                self.requests.add(Request::Run);
+                self.queue.retry_now();
                 Ok(TransferReply::Started(now))
             }
             TransferCommand::DryRun => self.plan(&config).await.map(TransferReply::Plan),
@@ -116,10 +89,10 @@ impl TransferRun {
     async fn plan(&self, config: &Config) -> Result<TransferPlan, TransferError> {
         let is_known = |file: &SourceFile| {
             let key = FileKey::new(config.source_storage(), &file.path);
-            self.state.lock().queue.is_recorded(key, || file.fingerprint())
+            self.queue.is_recorded(key, file)
         };
         let mut scan = config.selector.scan(&is_known).await.map_err(failed)?;
-        let delivered = self.state.lock().delivered_members.clone();
+        let delivered = self.batches.delivered();
         let unmet = unmet_condition(config, scan.files.iter().map(|file| &file.path).chain(&delivered));
         if unmet.is_some() {
             scan.waiting.count += std::mem::take(&mut scan.pending);
@@ -152,11 +125,10 @@ impl TransferRun {
             }
         });
         let files = files.collect();
-        let mut state = self.state.lock();
-        state.is_source_missing = scan.is_source_missing;
+        self.status.set_source_missing(scan.is_source_missing);
         Ok(TransferPlan {
             files,
-            held: state.queue.failed + state.queue.in_doubt,
+            held: self.queue.load().held,
             note: scan
                 .problem
                 .or_else(|| scan.is_source_missing.then(|| missing_source(config)))
@@ -179,17 +151,9 @@ impl TransferRun {
                 wanted == state
             })
         };
-        let mut keys = BTreeSet::new();
-        for key in self.state.lock().queue.keys(select).filter(|key| Some(*key) > after) {
-            if keys.len() <= limit || Some(&key) < keys.last() {
-                keys.insert(key);
-            }
-            if keys.len() > limit + 1 {
-                keys.pop_last();
-            }
-        }
+        let keys = self.queue.keys(select, after, limit + 1);
         let next = if keys.len() > limit {
-            keys.iter().nth(limit - 1).map(|key| key.to_hex())
+            keys.get(limit - 1).map(|key| key.to_hex())
         } else {
             None
         };
@@ -198,11 +162,10 @@ impl TransferRun {
             let Some(row) = self.ledger.file(key).await.map_err(failed)? else {
                 continue;
             };
-            let queue = &self.state.lock().queue;
+            let queue = &self.queue;
             let delay = queue
-                .retries
-                .get(&key)
-                .map(|(at, _)| at.saturating_duration_since(Instant::now()));
+                .retry_at(key)
+                .map(|at| at.saturating_duration_since(Instant::now()));
             files.push(RecordedFile {
                 state: queue.state(key).unwrap_or(row.state()),
                 path: row.file.path,
@@ -223,7 +186,7 @@ impl TransferRun {
             let mut replies = Vec::new();
             for key in batch {
                 let (reply, receiver) = oneshot::channel();
-                self.push(*key, Work::Change(action, reply));
+                self.queue.push(*key, Work::Change(action, reply));
                 replies.push(receiver);
             }
             for reply in replies {
@@ -244,9 +207,8 @@ impl TransferRun {
         paths: Vec<VirtualPath>,
     ) -> Result<Vec<FileKey>, TransferError> {
         let view = (self.node.views)();
-        let state = self.state.lock();
         if paths.is_empty() {
-            return Ok(state.queue.keys(|state| action.applies_to_all(state)).collect());
+            return Ok(self.queue.keys(|state| action.applies_to_all(state), None, usize::MAX));
         }
         // A file that is between two attempts may be in one at this moment.
         let as_waiting = |state| {
@@ -257,8 +219,7 @@ impl TransferRun {
             }
         };
         let applies = |key: &FileKey| {
-            state
-                .queue
+            self.queue
                 .state(*key)
                 .is_some_and(|state| action.applies_to(as_waiting(state)))
         };

@@ -95,9 +95,9 @@ pub(super) struct FileDetails {
     /// Whether the record is that of a batch as a whole.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_batch: bool,
-    /// The storage that holds the only copy of the file, should its server delete it when it is read.
+    /// Set for a remote file, whose server may delete it when it is read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub backup: Option<Name>,
+    pub copy: Option<CopyAddress>,
     /// The sequence number of the first output, by the key of the destination.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub sequences: BTreeMap<String, u64>,
@@ -112,6 +112,20 @@ pub(super) struct FileDetails {
     /// A random value from which the IDs of the file's AS2 messages are derived.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message_seed: Option<String>,
+}
+
+/// Where any run finds the only copy of a remote file. It is committed before the file is downloaded.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct CopyAddress {
+    /// Starts the name of the copy, and is never used again.
+    pub id: String,
+    /// A storage that every node has. Without one, the copy stays on the node that made it.
+    pub storage: Option<Name>,
+}
+
+/// Returns the number of bytes that `value` takes in a record.
+pub(super) fn json_length(value: &impl Serialize) -> usize {
+    serde_json::to_vec(value).map_or(usize::MAX, |json| json.len())
 }
 
 /// What an administrator has asked to send again.
@@ -145,7 +159,7 @@ impl FileDetails {
                 .map_or(file.arrived, |marker| marker.arrived.max(file.arrived)),
             is_announced: file.is_announced,
             is_batch: false,
-            backup: None,
+            copy: None,
             sequences: BTreeMap::new(),
             unmarked: BTreeMap::new(),
             tracking: None,

@@ -3,61 +3,64 @@
 //! Scans and arrivals fill a queue in memory. Each file in flight is a task that follows the delivery protocol, and the
 //! tasks share their commits. Only files that are in flight, failed or remembered have a replicated record, so a successor
 //! finishes those and finds the others by a scan.
+//!
+//! | Module | Owns |
+//! |---|---|
+//! | `triggers`, `scanner` | When to look for files |
+//! | `queue` | Which file is next, and what waits for an outage |
+//! | `batch` | Which files go together |
+//! | `task`, `attempt` | One file. `attempt::source` says when it is deleted. |
+//! | `ledger` | What is replicated |
+//! | `status` | What is only reported |
 
-mod as2;
 mod attempt;
 mod batch;
 mod config;
 mod control;
 mod ledger;
-mod output;
 mod queue;
+mod scanner;
+mod status;
 mod task;
 #[cfg(test)]
 mod tests;
 mod tracking;
+mod triggers;
 
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::HashMap;
 use std::convert::Infallible;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use argosy_api::transfers::{FileState, RunSummary};
 use argosy_events::Event;
 use argosy_events::tracking::Tracker;
-use argosy_model::catalog::{StoragePath, Transfer, TransferRetry, View, ViewSource};
-use argosy_model::clock::{Clock, UnixMillis};
+use argosy_model::catalog::{StoragePath, Transfer, View, ViewSource};
+use argosy_model::clock::Clock;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_storage::names::random_bits;
-use argosy_util::backoff;
 use argosy_vfs::{Endpoint, Vfs};
-
-use futures_util::future::join_all;
 use parking_lot::Mutex;
 use serde_json::json;
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::Instrument;
 
-use self::batch::OpenBatch;
+use self::batch::Batches;
 use self::config::Config;
 pub use self::ledger::StateStore;
-use self::ledger::{FileKey, Ledger};
-use self::queue::{Dependency, MAX_QUEUED, Outage, Queue, Work};
+use self::ledger::{FileKey, FileRow, Ledger};
+use self::queue::{Dependency, Queue};
+use self::status::Status;
+use self::triggers::{Arrivals, Request, Requests};
 use crate::endpoint::{Destination, EndpointContext, Handle};
-use crate::schedule::{JobState, RunCause, StateError, Timetable};
-use crate::select::{Arrival, Notes, SourceFile, UsedMarkers};
+use crate::schedule::{JobState, StateError};
+use crate::select::UsedMarkers;
 use crate::steps::Pipeline;
 
-/// The range of the delay between requests to something that is unavailable. `retry` can shorten both.
-const MIN_OUTAGE_DELAY: Duration = Duration::from_secs(1);
-const MAX_OUTAGE_DELAY: Duration = Duration::from_secs(60);
-/// The age from which an arrival no longer proves that the file is complete.
-const MAX_ARRIVAL_AGE: Duration = Duration::from_secs(30);
 /// Number of arrivals that are looked up at once.
 const ARRIVAL_BATCH: usize = 16;
 /// Interval at which a transfer that selects files by date looks at the clock.
@@ -96,40 +99,6 @@ pub struct TransferNode {
     pub as2: Option<Arc<argosy_as2::As2>>,
 }
 
-/// What a run has done so far.
-#[derive(Clone, Copy, Default)]
-struct Totals {
-    files: u64,
-    bytes: u64,
-    failed: u64,
-}
-
-#[derive(Default)]
-struct State {
-    /// Set once the records have been loaded.
-    config: Option<Arc<Config>>,
-    queue: Queue,
-    arrivals: VecDeque<(Instant, VirtualPath)>,
-    wants_run: bool,
-    wants_scan: bool,
-    /// Whether a file has left since the last look, so that a scan may find its marker spent.
-    has_freed_marker: bool,
-    is_scanning: bool,
-    /// Whether the last scan found no source folder, and no file has arrived since.
-    is_source_missing: bool,
-    /// The files that the last scan found not to be ready, and those that it ignored.
-    waiting: Notes,
-    ignored: Notes,
-    batch: Option<OpenBatch>,
-    /// The delivered files of that batch, and of earlier ones that have ended incomplete.
-    delivered_members: HashSet<VirtualPath>,
-    totals: Totals,
-    next_run: Option<UnixMillis>,
-    /// When the manual or scheduled run in progress started, and the totals before it.
-    current_run: Option<(UnixMillis, Totals)>,
-    last_run: Option<RunSummary>,
-}
-
 /// One transfer under one fencing token.
 pub struct TransferRun {
     node: Arc<TransferNode>,
@@ -141,10 +110,13 @@ pub struct TransferRun {
     sequences: tokio::sync::Mutex<HashMap<String, u64>>,
     /// Whether a lookup was found to give a file another time than the listing does.
     lookups_differ: AtomicBool,
-    state: Mutex<State>,
-    wake_dispatcher: Notify,
-    wake_scanner: Notify,
-    wake_arrivals: Notify,
+    /// Set once the records have been loaded.
+    config: Mutex<Option<Arc<Config>>>,
+    arrivals: Arrivals,
+    requests: Requests,
+    queue: Queue,
+    batches: Batches,
+    status: Status,
 }
 
 impl TransferRun {
@@ -173,10 +145,12 @@ impl TransferRun {
             used_markers: UsedMarkers::default(),
             sequences: tokio::sync::Mutex::default(),
             lookups_differ: AtomicBool::new(false),
-            state: Mutex::default(),
-            wake_dispatcher: Notify::new(),
-            wake_scanner: Notify::new(),
-            wake_arrivals: Notify::new(),
+            config: Mutex::default(),
+            arrivals: Arrivals::default(),
+            requests: Requests::default(),
+            queue: Queue::default(),
+            batches: Batches::default(),
+            status: Status::default(),
         });
         let this = run.clone();
         let work = async move {
@@ -191,11 +165,7 @@ impl TransferRun {
 
     /// Announces complete files that have arrived on the source storage.
     pub fn announce(&self, paths: Vec<VirtualPath>) {
-        let arrivals = &mut self.state.lock().arrivals;
-        let now = Instant::now();
-        arrivals.extend(paths.into_iter().map(|path| (now, path)));
-        arrivals.drain(..arrivals.len().saturating_sub(MAX_QUEUED));
-        self.wake_arrivals.notify_one();
+        self.arrivals.add(paths);
     }
 
     async fn follow_configuration(self: &Arc<Self>) -> Result<(), StateError> {
@@ -263,11 +233,10 @@ impl TransferRun {
             if rows.is_empty() {
                 return Ok(handles);
             }
-            let queue = &mut self.state.lock().queue;
             for row in rows {
                 let key = *after.insert(row.key());
-                queue.set_record(key, Some(&row));
-                queue.finish(key, Duration::ZERO);
+                self.queue.set_record(key, Some(&row));
+                self.queue.finish(key, Duration::ZERO);
                 let steps = row
                     .record
                     .destinations
@@ -280,22 +249,21 @@ impl TransferRun {
 
     fn adopt(&self, config: &Arc<Config>) {
         self.endpoints.set_bandwidth(config.spec.bandwidth.map(|rate| rate.0));
-        self.endpoints.forget_storages();
-        let mut state = self.state.lock();
-        let previous = state.config.replace(config.clone());
-        state.is_scanning = false;
-        state.is_source_missing = false;
-        state.queue.outages.retain(|dependency, _| match dependency {
-            Dependency::Destination(key) => config.routes.iter().any(|route| route.key == *key),
-            Dependency::Steps => !config.spec.steps.is_empty(),
-            Dependency::Scan | Dependency::Source => true,
-        });
-        let arrivals = state.queue.reconfigure();
-        if previous.is_some_and(|previous| previous.source_storage() != config.source_storage()) {
-            return state.arrivals.clear();
+        self.status.set_scanning(false);
+        self.status.set_source_missing(false);
+        let arrivals = self.queue.reconfigure(config);
+        let previous = self.config.lock().replace(config.clone());
+        if previous
+            .as_ref()
+            .is_some_and(|previous| previous.revisions != config.revisions)
+        {
+            self.endpoints.forget_storages();
         }
-        drop(state);
-        self.announce(arrivals);
+        if previous.is_some_and(|previous| previous.source_storage() != config.source_storage()) {
+            self.arrivals.clear();
+        } else {
+            self.arrivals.add(arrivals);
+        }
     }
 
     async fn wait_for_edit(&self, config: &Config) {
@@ -316,8 +284,8 @@ impl TransferRun {
             tokio::time::sleep(DATE_INTERVAL).await;
         }
         let is_busy = || {
-            let state = self.state.lock();
-            !config.spec.paused && (state.wants_scan || state.is_scanning || state.queue.queued() > 0)
+            let is_scanning = self.requests.contains(Request::Scan) || self.status.scans().is_scanning;
+            !config.spec.paused && (is_scanning || self.queue.load().queued > 0)
         };
         let finish = async {
             // The second scan takes what the first has found unstable.
@@ -344,195 +312,17 @@ impl TransferRun {
     ) -> Result<Infallible, StateError> {
         loop {
             let now = Instant::now();
-            let (timer, is_idle) = {
-                let queue = &mut self.state.lock().queue;
-                while let Some((key, work)) = queue.start_next(config) {
-                    tasks.spawn(task::run(self.clone(), config.clone(), key, work).in_current_span());
-                }
-                (queue.next_timer(now), queue.working() == 0)
-            };
-            if is_idle {
-                self.wake_scanner.notify_one();
+            while let Some((key, work)) = self.queue.start_next(config) {
+                tasks.spawn(task::run(self.clone(), config.clone(), key, work).in_current_span());
+            }
+            if self.queue.load().working == 0 {
+                self.requests.wake();
             }
             tokio::select! {
                 Some(result) = tasks.join_next() => result??,
-                () = self.wake_dispatcher.notified() => {}
-                () = tokio::time::sleep_until(timer.unwrap_or(now)), if timer.is_some() => {}
+                () = self.queue.wait(now) => {}
             }
         }
-    }
-
-    async fn select_arrivals(&self, config: &Config) -> Infallible {
-        let trigger = &config.spec.trigger;
-        if config.spec.paused || !trigger.is_continuous() {
-            return std::future::pending().await;
-        }
-        loop {
-            let paths: Vec<_> = {
-                let arrivals = &mut self.state.lock().arrivals;
-                let all = std::iter::from_fn(|| arrivals.pop_front());
-                all.filter(|(at, _)| at.elapsed() < MAX_ARRIVAL_AGE)
-                    .take(ARRIVAL_BATCH)
-                    .collect()
-            };
-            if paths.is_empty() {
-                self.wake_arrivals.notified().await;
-            }
-            let lookups: Vec<_> = paths.iter().map(|(_, path)| config.selector.arrived(path)).collect();
-            for arrival in join_all(lookups).await {
-                match arrival {
-                    Arrival::Ready(file) => {
-                        self.state.lock().is_source_missing = false;
-                        self.push(FileKey::new(config.source_storage(), &file.path), Work::Deliver(file));
-                    }
-                    Arrival::NeedsScan => self.request_scan(),
-                    Arrival::Ignored => {}
-                }
-            }
-        }
-    }
-
-    async fn follow_timetable(&self, config: &Config) -> Result<Infallible, StateError> {
-        let mut timetable = Timetable::load(&config.spec, config.schedule.clone()).await?;
-        self.state.lock().next_run = timetable.next_run();
-        if config.spec.paused {
-            return std::future::pending().await;
-        }
-        loop {
-            if std::mem::take(&mut self.state.lock().wants_run) {
-                self.begin_run();
-                timetable.request_run().await?;
-            }
-            let may_scan = config.spec.trigger.is_continuous() || timetable.current_run().is_some();
-            if self.advance_batch(config).await? && may_scan || std::mem::take(&mut self.state.lock().wants_scan) {
-                timetable.request_scan();
-            }
-            let is_idle = {
-                let state = &mut *self.state.lock();
-                if std::mem::take(&mut state.has_freed_marker) {
-                    timetable.request_follow_up();
-                }
-                let queue = &state.queue;
-                // A run lasts until its files have no attempts left, but they do not delay the scan for further files.
-                let awaits_retries =
-                    timetable.current_run().is_some() && queue.overflow == 0 && !queue.retries.is_empty();
-                queue.active.is_empty() && queue.queued() == 0 && !awaits_retries
-            };
-            if is_idle && let Some(cause) = timetable.idle().await? {
-                self.end_run(cause);
-            }
-            self.state.lock().next_run = timetable.next_run();
-            tokio::select! {
-                result = timetable.due() => result?,
-                () = self.wake_scanner.notified() => continue,
-            }
-            if timetable.current_run().is_some() && self.state.lock().current_run.is_none() {
-                self.begin_run();
-            }
-            // The next configuration continues the run.
-            if !config.spec.trigger.is_continuous() && config.is_outdated(self.node.clock.now()) {
-                return std::future::pending().await;
-            }
-            self.scan(config, &mut timetable).await?;
-        }
-    }
-
-    async fn scan(&self, config: &Config, timetable: &mut Timetable) -> Result<(), StateError> {
-        let storage = config.source_storage();
-        {
-            let mut state = self.state.lock();
-            state.is_scanning = true;
-            state.next_run = timetable.next_run();
-            state.queue.begin_scan();
-        }
-        let skipped = Mutex::new(Notes::default());
-        let is_known = |file: &SourceFile| {
-            let key = FileKey::new(storage, &file.path);
-            let queue = &mut self.state.lock().queue;
-            let is_known = queue.see(key, file);
-            if is_known && queue.state(key) == Some(FileState::Skipped) {
-                skipped.lock().add(&file.path, "was skipped by an administrator");
-            }
-            is_known
-        };
-        let mut result = config.selector.scan(&is_known).await;
-        if let Ok(scan) = &mut result {
-            scan.ignored.extend(skipped.into_inner());
-            self.collect_batch(config, scan).await?;
-        }
-        timetable.scanned(result.as_ref());
-        match result
-            .as_ref()
-            .map_or_else(|error| Some(error.to_string()), |scan| scan.problem.clone())
-        {
-            Some(problem) => self.note_outage(config, Dependency::Scan, storage, &problem),
-            None => self.note_available(&Dependency::Scan),
-        }
-        if let Ok(scan) = &mut result {
-            for claim in &scan.claims {
-                let Some((path, id)) = self.endpoints.parse_aside(claim) else {
-                    scan.ignored.add(claim, "was not set aside by this transfer");
-                    continue;
-                };
-                let key = FileKey::new(storage, &path);
-                let queue = &mut self.state.lock().queue;
-                if !queue.has_record(key) && !queue.active.contains_key(&key) {
-                    scan.waiting.add(claim, "gets its name back once that is free");
-                }
-                // Each sweep would postpone the file's next attempt.
-                if !queue.retries.contains_key(&key) {
-                    queue.push(key, Work::Sweep(path, id));
-                }
-            }
-            {
-                let mut state = self.state.lock();
-                state.queue.end_scan(scan);
-                state.is_source_missing = scan.is_source_missing;
-                state.waiting = std::mem::take(&mut scan.waiting);
-                state.ignored = std::mem::take(&mut scan.ignored);
-            }
-            self.wake_dispatcher.notify_one();
-            let gone = config.selector.remove_spent_markers(scan).await;
-            for id in scan.changed_markers.iter().chain(&gone) {
-                self.save_marker(*id).await;
-            }
-        }
-        self.state.lock().is_scanning = false;
-        Ok(())
-    }
-
-    /// Starts the summary of a run. A request that joins a run in progress only moves its start.
-    fn begin_run(&self) {
-        let mut state = self.state.lock();
-        let before = state.current_run.map_or(state.totals, |(_, before)| before);
-        state.current_run = Some((self.node.clock.now(), before));
-    }
-
-    fn end_run(&self, cause: RunCause) {
-        let mut state = self.state.lock();
-        let finished_at = self.node.clock.now();
-        let totals = state.totals;
-        let (started_at, before) = state.current_run.take().unwrap_or((finished_at, totals));
-        let files = totals.files - before.files;
-        let bytes = totals.bytes - before.bytes;
-        let failed = totals.failed - before.failed;
-        state.last_run = Some(RunSummary {
-            started_at,
-            finished_at,
-            files,
-            bytes,
-            failed,
-        });
-        drop(state);
-        let transfer = self.name.clone();
-        let trigger = cause.as_str();
-        (self.node.record)(Event::TransferRunFinished {
-            transfer,
-            trigger,
-            files,
-            bytes,
-            failed,
-        });
     }
 
     /// Removes the temporary objects of earlier runs that no record refers to. A failure leaves them to the next run.
@@ -562,52 +352,34 @@ impl TransferRun {
         std::future::pending().await
     }
 
-    /// Starts or prolongs the back-off of `dependency`. The failures of files that were in flight together count once.
+    /// Starts or prolongs the back-off of `dependency`.
     fn note_outage(&self, config: &Config, dependency: Dependency, storage: &Name, reason: &str) {
-        let now = Instant::now();
-        let reason = reason.to_owned();
-        let outages = &mut self.state.lock().queue.outages;
-        if outages.is_empty() {
+        self.queue.begin_outage(dependency, reason, &config.spec.retry, || {
             tracing::warn!(%storage, reason, "transfer is blocked; will retry");
-            let transfer = self.name.clone();
-            let storage = storage.clone();
-            let reason = reason.clone();
             (self.node.record)(Event::TransferBlocked {
-                transfer,
-                storage,
-                reason,
+                transfer: self.name.clone(),
+                storage: storage.clone(),
+                reason: reason.to_owned(),
             });
-        }
-        if outages.get(&dependency).is_none_or(|outage| outage.until <= now) {
-            let failures = outages.get(&dependency).map_or(0, |outage| outage.failures) + 1;
-            let until = now + outage_delay(&config.spec.retry, failures);
-            outages.insert(
-                dependency,
-                Outage {
-                    reason,
-                    failures,
-                    until,
-                },
-            );
-        }
+        });
     }
 
     fn note_available(&self, dependency: &Dependency) {
-        let outages = &mut self.state.lock().queue.outages;
-        if outages.remove(dependency).is_some() {
-            self.wake_dispatcher.notify_one();
-            if outages.is_empty() {
-                tracing::info!("transfer works again");
-                let transfer = self.name.clone();
-                (self.node.record)(Event::TransferRecovered { transfer });
-            }
-        }
+        self.end_outages(|other| other == dependency);
+    }
+
+    fn end_outages(&self, select: impl Fn(&Dependency) -> bool) {
+        self.queue.end_outages(select, || {
+            tracing::info!("transfer works again");
+            let transfer = self.name.clone();
+            (self.node.record)(Event::TransferRecovered { transfer });
+        });
     }
 
     /// Records the failure of a file that has no record.
     fn record_loss(&self, storage: &Name, path: VirtualPath, size: u64, reason: String) {
         tracing::warn!(%path, reason, "failed to transfer a file");
-        self.state.lock().totals.failed += 1;
+        self.status.count_failure();
         let file = self.describe(StoragePath::new(storage, &path), size, None);
         (self.node.record)(Event::TransferFailed {
             file,
@@ -616,26 +388,19 @@ impl TransferRun {
         });
     }
 
-    fn push(&self, key: FileKey, work: Work) {
-        self.state.lock().queue.push(key, work);
-        self.wake_dispatcher.notify_one();
+    /// Commits or removes the record of a file.
+    async fn save_file(&self, key: FileKey, row: Option<&FileRow>) -> Result<(), StateError> {
+        self.ledger.save_file(key, row).await?;
+        self.queue.set_record(key, row);
+        Ok(())
     }
 
     fn request_scan(&self) {
-        self.state.lock().wants_scan = true;
-        self.wake_scanner.notify_one();
+        self.requests.add(Request::Scan);
     }
 
     fn endpoint(&self, view: &View, storage: &Name) -> Option<Endpoint> {
         let storage = view.storages.get(storage)?;
         Some(self.node.vfs.endpoint(Transfer::job_id(&self.name).as_str(), storage))
     }
-}
-
-fn outage_delay(retry: &TransferRetry, failures: u32) -> Duration {
-    backoff::jittered(
-        retry.delay.0.min(MIN_OUTAGE_DELAY),
-        retry.max_delay().min(MAX_OUTAGE_DELAY),
-        failures,
-    )
 }

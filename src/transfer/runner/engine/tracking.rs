@@ -15,12 +15,14 @@ use argosy_vfs::FileVersion;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use super::TransferRun;
 use super::config::{Config, Route};
 use super::control::failed;
 use super::ledger::{FileDetails, FileKey, FileRow, Resend};
 use super::queue::Work;
-use super::{MAX_ARRIVAL_AGE, TransferRun};
-use crate::endpoint::{encode_version, file_attributes};
+use super::triggers::MAX_ARRIVAL_AGE;
+use crate::endpoint::encode_version;
+use crate::endpoint::identity::file_attributes;
 use crate::select::SourceFile;
 
 /// How long after its announcement the ID of a file may become known. Its event may come from another node.
@@ -126,7 +128,7 @@ impl TransferRun {
         let deadline = Instant::now() + MAX_SETTLE_TIME;
         for delivery in load().await?.deliveries {
             let key = FileKey::new(&delivery.source.location.storage, &delivery.source.location.path);
-            while self.state.lock().queue.active.contains_key(&key) && Instant::now() < deadline {
+            while self.queue.is_active(key) && Instant::now() < deadline {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
@@ -150,14 +152,16 @@ impl TransferRun {
         // Nothing is queued unless everything can be.
         let mut orders = BTreeMap::new();
         for deliveries in by_source.values() {
-            let order = self.plan_resend(&file, deliveries, by_source.len() == 1).await?;
+            let order = self
+                .plan_resend(config, &file, deliveries, by_source.len() == 1)
+                .await?;
             orders.insert(order.row.key(), order);
         }
         let mut destinations = Vec::new();
         for (key, order) in orders {
             destinations.extend(order.event.destinations.clone());
             let (reply, receiver) = oneshot::channel();
-            self.push(key, Work::Resend(Box::new(order), reply));
+            self.queue.push(key, Work::Resend(Box::new(order), reply));
             if receiver.await.is_err() {
                 return refuse("the file is already being sent again");
             }
@@ -196,6 +200,7 @@ impl TransferRun {
     /// Plans to repeat `deliveries`, which have the same source. Unless `is_only_source`, the file has several parts.
     async fn plan_resend(
         &self,
+        config: &Config,
         file: &TrackedFile,
         deliveries: &[&Delivery],
         is_only_source: bool,
@@ -276,6 +281,7 @@ impl TransferRun {
             let version = FileVersion::of(&found);
             let file = FileDetails {
                 tracking: Some(tracking),
+                copy: config.new_copy_address(self, &endpoint).map_err(failed)?,
                 resend: Some(Resend {
                     source: source.clone(),
                     destinations: event

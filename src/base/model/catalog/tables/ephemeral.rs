@@ -21,7 +21,7 @@ use crate::ids::Name;
 use crate::path::VirtualPath;
 
 /// A path within a storage. It identifies the same file for accounts that reach it through different mounts.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, schemars::JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct StoragePath {
     /// The name of the storage.

@@ -24,7 +24,7 @@ async fn with_every_failover(fields: Value, sources: &[&str], check: impl Fn(&Fi
                 Commit::Succeeds
             }
         }));
-        first.state.lock().wants_run = true;
+        first.requests.add(Request::Run);
         eventually("the end of the first run", || {
             work.is_finished() || first.report().last_run.is_some()
         })
@@ -222,7 +222,7 @@ async fn delivered_file_lingers_without_delaying_its_next_version() {
         fixture.write("files/in/a", content);
         run.announce(vec![path("/in/a")]);
         eventually("the delivery", || fixture.read("files/out").len() == 1).await;
-        eventually("the wait", || run.state.lock().queue.working() == 0).await;
+        eventually("the wait", || run.queue.load().working == 0).await;
         assert_eq!(fixture.collect("files/out"), fixture.read("files/in"));
     }
 }

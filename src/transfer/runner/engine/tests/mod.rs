@@ -1,13 +1,14 @@
 //! Tests of the engine against POSIX folders. The replicated state is a map whose commits a test can intercept.
 
 mod jobs;
+mod loops;
 mod partner;
 mod server;
 
 use std::collections::BTreeMap;
 use std::fs;
 
-use argosy_api::transfers::{FileAction, FileState, RecordedFile, TransferCommand, TransferReply};
+use argosy_api::transfers::{FileAction, FileState, RecordedFile, RunSummary, TransferCommand, TransferReply};
 use argosy_automation::scan::Scanners;
 use argosy_automation::script::ScriptPolicy;
 use argosy_events::Journal;
@@ -15,6 +16,7 @@ use argosy_events::metrics::Metrics;
 use argosy_events::tracking::{FileCopy, LocationRole, Placement, TrackedFile, TrackedFiles, Tracking};
 use argosy_model::catalog::testing::object;
 use argosy_model::catalog::{Object, Storage};
+use argosy_model::clock::UnixMillis;
 use argosy_storage::posix::Faults;
 use argosy_vfs::VfsHooks;
 use async_trait::async_trait;
@@ -165,7 +167,7 @@ async fn change(run: &TransferRun, action: FileAction, file: &str) {
 /// Starts a manual run and waits for its end.
 async fn run_once(run: &TransferRun) -> RunSummary {
     let started = Instant::now();
-    run.state.lock().last_run = None;
+    run.status.forget_last_run();
     while let Err(error) = run.execute(TransferCommand::Run).await {
         assert!(started.elapsed() < Duration::from_secs(30), "{error}");
         tokio::time::sleep(Duration::from_millis(5)).await;
@@ -455,10 +457,7 @@ async fn kept_files_share_commits_and_are_not_sent_again() {
     eventually("the removed file is forgotten", || fixture.records() == 509).await;
 
     async fn change_after_edit(run: &TransferRun) {
-        eventually("the edit", || {
-            run.state.lock().config.as_ref().unwrap().revisions[0] == 2
-        })
-        .await;
+        eventually("the edit", || run.config.lock().as_ref().unwrap().revisions[0] == 2).await;
         change(run, FileAction::Forget, "/in/3").await;
     }
 }
@@ -473,12 +472,7 @@ async fn outage_of_one_destination_costs_no_attempt_and_delays_no_other() {
     eventually("the other destination", || fixture.read("files/out").len() == 2).await;
     fixture.collect("files/out");
     eventually("more failures than attempts", || {
-        run.state
-            .lock()
-            .queue
-            .outages
-            .values()
-            .any(|outage| outage.failures > 3)
+        run.queue.outages.values().any(|outage| outage.failures > 3)
     })
     .await;
     assert!(run.report().error.is_some());
@@ -567,7 +561,7 @@ async fn arrival_needs_no_stability_and_waits_while_the_transfer_is_paused() {
     let (run, _work) = fixture.start();
     run.announce(vec![path("/in/announced")]);
     eventually("the start", || !run.report().busy).await;
-    assert_eq!(run.state.lock().arrivals.len(), 1);
+    assert_eq!(run.arrivals.count(), 1);
     fixture.edit(json!({"paused": false}));
     eventually("the delivery", || fixture.count("transfer-completed") == 1).await;
     assert_eq!(
@@ -652,7 +646,11 @@ async fn scan_does_not_postpone_the_retry_of_a_file_that_is_set_aside() {
             report.retrying == count && !report.busy
         })
         .await;
-        attempts.push(run.state.lock().queue.retries[&FileKey::new(&name("files"), &path("/in/a"))].0);
+        attempts.push(
+            run.queue
+                .retry_at(FileKey::new(&name("files"), &path("/in/a")))
+                .unwrap(),
+        );
     }
     assert_eq!(attempts[0], attempts[1]);
 }

@@ -101,18 +101,82 @@ fn pull_from_mailbox(settings: Value) -> (Server, Fixture) {
 
 #[tokio::test]
 async fn only_copy_of_a_file_survives_a_failover() {
-    let (mailbox, mut fixture) = pull_from_mailbox(json!({"read_once": true}));
-    let (run, work) = fixture.start();
-    eventually("the outage of the second destination", || run.report().retrying == 1).await;
-    work.abort();
-    work.await.unwrap_err();
-    fs::remove_dir_all(fixture.path("undelivered")).unwrap();
-    fs::create_dir(fixture.path("other")).unwrap();
-    let _second = fixture.start();
-    eventually("the end of the record", || fixture.records() == 0).await;
-    assert_eq!([fixture.read("files/out"), fixture.read("other/out")], [["a=1"]; 2]);
-    assert_eq!(mailbox.disk().downloads, 1);
-    assert!(fixture.read("files/.argosy-undelivered/t").is_empty());
+    for case in ["read once", "ordinary", "too large for the node"] {
+        let (mailbox, mut fixture) = pull_from_mailbox(json!({"read_once": case == "read once"}));
+        let (run, work) = fixture.start();
+        if case == "too large for the node" {
+            run.endpoints.shrink_disk();
+        }
+        eventually("the outage of the second destination", || run.report().retrying == 1).await;
+        work.abort();
+        work.await.unwrap_err();
+        fs::remove_dir_all(fixture.path("undelivered")).unwrap();
+        fs::create_dir(fixture.path("other")).unwrap();
+        let _second = fixture.start();
+        eventually("the end of the record", || fixture.records() == 0).await;
+        assert_eq!(
+            [fixture.read("files/out"), fixture.read("other/out")],
+            [["a=1"]; 2],
+            "{case}"
+        );
+        assert_eq!(mailbox.disk().downloads, 1, "{case}");
+        assert!(fixture.read("files/.argosy-undelivered/t").is_empty(), "{case}");
+    }
+}
+
+#[tokio::test]
+async fn file_without_room_for_a_copy_is_not_downloaded() {
+    for read_once in [true, false] {
+        let (mailbox, mut fixture) = pull_from_mailbox(json!({"read_once": read_once}));
+        fixture.edit(
+            json!({"destinations": [{"storage": "from", "path": "/out"}], "tenant": (!read_once).then_some("acme")}),
+        );
+        let (run, _work) = fixture.start();
+        run.endpoints.shrink_disk();
+        eventually("the failure", || run.report().failed == 1).await;
+        assert_eq!(mailbox.disk().downloads, 0);
+    }
+}
+
+#[tokio::test]
+async fn large_file_from_an_ordinary_server_leaves_no_copy() {
+    for after in ["keep", "delete", "archive", "failure"] {
+        let (server, mut fixture) = pull_from_mailbox(json!({}));
+        server.disk().deletes_downloads = false;
+        fs::create_dir(fixture.path("other")).unwrap();
+        match after {
+            "failure" => fixture.write("other/out/a", "in the way"),
+            _ => fixture.edit(json!({"after": after})),
+        }
+        let (run, _work) = fixture.start();
+        run.endpoints.shrink_disk();
+        eventually(after, || {
+            fixture.count("transfer-completed") + fixture.count("transfer-failed") == 1
+        })
+        .await;
+        assert_eq!(fixture.read("files/out"), ["a=1"], "{after}");
+        assert_eq!(
+            server.read("in").is_empty(),
+            matches!(after, "delete" | "archive"),
+            "{after}"
+        );
+        assert_eq!(server.disk().downloads, 1, "{after}");
+        assert!(fixture.read("files/.argosy-undelivered/t").is_empty(), "{after}");
+    }
+}
+
+#[tokio::test]
+async fn file_that_vanishes_between_two_attempts_is_delivered() {
+    let (server, mut fixture) = pull_from_mailbox(json!({}));
+    server.disk().deletes_downloads = false;
+    fixture.write("other/out/a", "in the way");
+    fixture.edit(json!({"retry": {"delay": "1h"}}));
+    let (run, _work) = fixture.start();
+    eventually("the end of the attempt", || run.report().retrying == 1).await;
+    server.disk().files.clear();
+    fixture.collect("other/out");
+    run_once(&run).await;
+    assert_eq!(fixture.read("other/out"), ["a=1"]);
 }
 
 #[tokio::test]
@@ -128,36 +192,36 @@ async fn download_whose_source_has_vanished_is_delivered_without_read_once() {
     assert!(fixture.read("undelivered/t").is_empty());
 }
 
-#[tokio::test]
-async fn successor_without_the_download_names_its_place_and_read_once() {
+/// Returns a transfer whose first run has failed to deliver a file from a mailbox, and to move its copy off the node.
+async fn fail_with_copy_on_node() -> Fixture {
     let (_mailbox, mut fixture) = pull_from_mailbox(json!({}));
-    let (run, work) = fixture.start();
-    eventually("the outage of the second destination", || run.report().retrying == 1).await;
+    fixture.write("files/.argosy-undelivered", "in the way");
+    fixture.write("other/out/a", "in the way");
+    let (_run, work) = fixture.start();
+    eventually("the failure", || fixture.count("transfer-failed") == 1).await;
     work.abort();
     work.await.unwrap_err();
-    fs::create_dir(fixture.path("other")).unwrap();
-    let _second = fixture.start();
-    eventually("the failure", || fixture.count("transfer-failed") == 1).await;
-    let reason = fixture.events.lock().iter().find_map(|event| match event {
-        Event::TransferFailed { reason, .. } => Some(reason.clone()),
-        _ => None,
-    });
-    let reason = reason.unwrap();
-    assert!(
-        reason.contains("transfer-undelivered") && reason.contains("`read_once`"),
-        "{reason}"
-    );
     assert!(fixture.read("undelivered/t")[0].ends_with("-a=1"));
+    fs::remove_file(fixture.path("files/.argosy-undelivered")).unwrap();
+    fixture.collect("other/out");
+    fixture
+}
+
+#[tokio::test]
+async fn copy_on_the_node_is_delivered_after_a_restart() {
+    let mut fixture = fail_with_copy_on_node().await;
+    let (run, _work) = fixture.start();
+    run_once(&run).await;
+    change(&run, FileAction::Retry, "/in/a").await;
+    eventually("the completion", || fixture.count("transfer-completed") == 1).await;
+    assert_eq!(fixture.read("other/out"), ["a=1"]);
+    assert!(fixture.read("undelivered/t").is_empty());
 }
 
 #[tokio::test]
 async fn successor_reports_a_failed_file_whose_only_copy_it_lacks() {
-    let (_mailbox, mut fixture) = pull_from_mailbox(json!({}));
-    fixture.write("other/out/a", "in the way");
-    let (run, work) = fixture.start();
-    eventually("the failure", || run.report().failed == 1).await;
-    work.abort();
-    work.await.unwrap_err();
+    let mut fixture = fail_with_copy_on_node().await;
+    fs::remove_dir_all(fixture.path("undelivered")).unwrap();
     let _second = fixture.start();
     eventually("the report of the copy", || {
         fixture.events.lock().iter().any(
@@ -165,6 +229,21 @@ async fn successor_reports_a_failed_file_whose_only_copy_it_lacks() {
         )
     })
     .await;
+}
+
+#[tokio::test]
+async fn skipped_file_keeps_its_only_copy_and_frees_its_name() {
+    let (mailbox, mut fixture) = pull_from_mailbox(json!({}));
+    fixture.write("other/out/a", "in the way");
+    let (run, _work) = fixture.start();
+    eventually("the failure", || run.report().failed == 1).await;
+    change(&run, FileAction::Skip, "/in/a").await;
+    fixture.collect("files/out");
+    fixture.collect("other/out");
+    mailbox.create("in/a", "next");
+    run_once(&run).await;
+    assert_eq!(fixture.read("other/out"), ["a=next"]);
+    assert!(fixture.read("files/.argosy-undelivered/t")[0].ends_with("-a=1"));
 }
 
 #[tokio::test]
@@ -218,7 +297,7 @@ async fn download_is_kept_whatever_a_mailbox_does_afterwards() {
         fields["server"] = json!({"read_once": quirk == "late"});
         let mut fixture = between_servers(&from, &to, fields);
         let (run, _work) = fixture.start();
-        run.state.lock().wants_run = true;
+        run.requests.add(Request::Run);
         eventually("a failure", || {
             run.report().failed + fixture.count("transfer-failed") as u64 > 0
         })

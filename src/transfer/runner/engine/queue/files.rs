@@ -3,22 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::mem::discriminant;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
-use argosy_api::transfers::{FileAction, FileState};
-use argosy_delivery::Record;
-use argosy_model::clock::UnixMillis;
+use argosy_api::transfers::FileState;
 use argosy_model::path::VirtualPath;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::attempt::json_length;
-use super::batch::{Batch, Member};
-use super::config::Config;
-use super::ledger::{FileKey, FileRow};
-use super::tracking::ResendOrder;
-use crate::endpoint::Handle;
+use super::{Dependency, MAX_QUEUED, Shown, Work};
+use crate::engine::config::Config;
+use crate::engine::ledger::{FileKey, FileRow, json_length};
 use crate::select::{Scan, SourceFile};
 
 /// Number of files in flight in addition to `parallel`. They wait for commits, which they share.
@@ -27,32 +21,12 @@ const EXTRA_ACTIVE_FILES: usize = 128;
 const MAX_LINGERING_FILES: usize = 5_000;
 /// The number of files that wait for another attempt from which no new file is started.
 const MAX_RETRYING_FILES: usize = 10_000;
-/// Maximum length of each queue that is not filled by a scan. What does not fit waits for a later scan.
-pub(super) const MAX_QUEUED: usize = 10_000;
 /// Maximum number of removed files that are remembered until the next scan.
 const MAX_REMOVED_FILES: usize = 200_000;
 /// The total size of the records from which no new file is started. Those who write to the source control their number.
 const MAX_RECORD_BYTES: usize = if cfg!(test) { 256 << 10 } else { 1 << 30 };
 /// The value of [`Entry::seen`] for a file that exists although scans do not list it.
 const UNLISTED: u32 = u32::MAX;
-
-/// A task for one source path.
-pub(super) enum Work {
-    /// Finish the record if there is one, and deliver this version.
-    Deliver(SourceFile),
-    /// Deliver the archive or the markers of a batch.
-    Batch(Arc<Batch>),
-    /// Continue with a file from this record, because its batch has been delivered as an archive, or skipped.
-    Settle(Box<(Member, Record<Handle>)>),
-    /// Make another attempt, or drop a record that is not needed any more.
-    Resume,
-    /// Deal with a file of this path that was set aside under this ID.
-    Sweep(VirtualPath, String),
-    /// Carry out an operator's request, and reply if it applied.
-    Change(FileAction, oneshot::Sender<()>),
-    /// Commit that a file is to be sent again, and reply unless it already is.
-    Resend(Box<ResendOrder>, oneshot::Sender<()>),
-}
 
 /// The part of a record that is kept in memory.
 struct Entry {
@@ -64,18 +38,10 @@ struct Entry {
     bytes: u16,
 }
 
-/// The progress of a file that is being copied.
-#[derive(Default)]
-pub(super) struct Progress {
-    pub is_moving: AtomicBool,
-    pub size: AtomicU64,
-    pub copied: AtomicU64,
-}
-
 /// A path that is being worked on.
 pub(super) struct Active {
     /// What the status shows, once it is known that there is something to deliver.
-    pub shown: Option<(VirtualPath, UnixMillis, Arc<Progress>)>,
+    pub shown: Option<Shown>,
     /// The number of consecutive attempts that have met an outage.
     pub outages: u32,
     /// Signals that another version may have arrived.
@@ -95,17 +61,6 @@ pub(super) struct Unstable {
     seen: u32,
 }
 
-/// What a file needs and can find unavailable.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Dependency {
-    /// Listing the source. The timetable retries that, and files go on meanwhile.
-    Scan,
-    /// The source, the archive or the script after the delivery.
-    Source,
-    Steps,
-    Destination(String),
-}
-
 pub(super) struct Outage {
     pub reason: String,
     pub failures: u32,
@@ -114,7 +69,7 @@ pub(super) struct Outage {
 }
 
 #[derive(Default)]
-pub(super) struct Queue {
+pub(super) struct Files {
     records: HashMap<FileKey, Entry>,
     record_bytes: usize,
     pub failed: u64,
@@ -142,7 +97,7 @@ pub(super) struct Queue {
     pub overflow: u64,
 }
 
-impl Queue {
+impl Files {
     /// Notes the record of `key` as it has been committed.
     pub(super) fn set_record(&mut self, key: FileKey, row: Option<&FileRow>) {
         let seen = self.scan_number;
@@ -174,10 +129,6 @@ impl Queue {
     /// Notes that scans now list the recorded version of `key` under another fingerprint.
     pub(super) fn set_listed(&mut self, key: FileKey, listed: u64) {
         self.records.entry(key).and_modify(|entry| entry.listed = listed);
-    }
-
-    pub(super) fn has_record(&self, key: FileKey) -> bool {
-        self.records.contains_key(&key)
     }
 
     /// Returns the state of a file as an operator sees it.

@@ -4,7 +4,6 @@
 //! left to publish. A message without a receipt is like a temporary object that has vanished.
 
 use std::io;
-use std::sync::atomic::Ordering;
 
 use argosy_as2::{Outgoing, Progress, SendError};
 use argosy_delivery::{Fault, FaultKind};
@@ -13,10 +12,10 @@ use argosy_model::path::VirtualPath;
 use argosy_util::crypto::{random, sha256};
 use futures_util::{StreamExt, TryStreamExt};
 
-use super::attempt::Attempt;
-use super::config::Route;
+use super::Attempt;
 use crate::copy::Content;
 use crate::endpoint::Handle;
+use crate::engine::config::Route;
 
 fn fault(partner: &Name, error: SendError) -> Fault {
     let kind = match &error {
@@ -42,7 +41,7 @@ impl Attempt<'_> {
         previous: Option<&Handle>,
     ) -> Result<Handle, Fault> {
         let new_seed = hex::encode(random::<16>().map_err(|error| Fault::new(FaultKind::Outage, error))?);
-        let seed = self.info.lock().message_seed.get_or_insert(new_seed).clone();
+        let seed = self.record.message_seed(new_seed);
         let id = hex::encode(&sha256(format!("{seed}/{}/{number}", route.key).as_bytes())[..16]);
         let path = previous.map_or(target, |previous| previous.path.clone());
         Ok(Handle::of_message(route.storage.clone(), path, id))
@@ -81,14 +80,11 @@ impl Attempt<'_> {
                 written.sha256 = Some(sha256);
                 return Ok(written);
             }
-            // Other files are sent while this one waits for its receipt, unless its steps take space on the node's disk.
-            if !self.common_outputs.initialized() {
-                self.progress.is_moving.store(false, Ordering::Relaxed);
-                *self.slot.lock() = None;
-            }
+            // Other files are sent while this one waits for its receipt.
+            self.yield_slot();
             as2.wait(&file).await.map_err(|error| fault(partner, error))?;
             if as2.doubt(&file).is_some() {
-                self.take_slot().await?;
+                self.slot.take().await?;
             }
         }
     }

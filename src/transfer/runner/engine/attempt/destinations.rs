@@ -6,26 +6,52 @@ use std::sync::atomic::Ordering;
 use argosy_delivery::{Completion, Content, Destinations, Fault, FaultKind, InDoubt, Outputs, Probe, Source, Step};
 use argosy_events::{Event, TransferredFile};
 use argosy_model::catalog::{AfterDelivery, InDoubtRule, MarkerContent, NameTemplate, OverwriteRule, StoragePath};
-
 use argosy_model::path::VirtualPath;
 use argosy_storage::PrefixHash;
 use argosy_util::crypto::short_hash;
+use argosy_vfs::QuotaHold;
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
+use parking_lot::Mutex;
+use tokio::sync::OnceCell;
 
-use super::attempt::{Attempt, OutputFile, json_length, step_fault};
-use super::config::Route;
-use super::ledger::{Published, Resend};
-use super::queue::Dependency;
+use super::{Attempt, step_fault};
 use crate::copy;
 use crate::endpoint::{Destination, Handle, OrFault};
+use crate::engine::config::Route;
+use crate::engine::ledger::{Published, Resend, json_length};
+use crate::engine::queue::Dependency;
 use crate::select::{NameContext, SourceFile, pending_transfers};
 use crate::steps::{StepError, StepOutputs};
 
 /// The bytes of a record that the paths of its handles may take. A record that is too large would stop the transfer.
 const MAX_HANDLE_PATH_BYTES: usize = 20 * 1024;
-/// The bytes of a record that the list for the script after the delivery may take.
-const MAX_DELIVERED_BYTES: usize = 8 * 1024;
+
+/// A file to deliver.
+#[derive(Clone)]
+struct OutputFile {
+    /// Its path relative to the folder of the source file.
+    name: Vec<u8>,
+    content: copy::Content,
+}
+
+/// What an attempt holds for its outputs. It serves one destination after the other.
+#[derive(Default)]
+pub(super) struct OutputFiles {
+    /// The result of the transfer's steps.
+    common: OnceCell<Result<StepOutputs, Fault>>,
+    /// The files for the current destination.
+    current: Mutex<Vec<OutputFile>>,
+    /// The room for the current output.
+    quota: Mutex<Option<QuotaHold>>,
+}
+
+impl OutputFiles {
+    /// Frees the space that the files for the current destination take on the node's disk.
+    pub(super) fn clear(&self) {
+        self.current.lock().clear();
+    }
+}
 
 /// One of the files that a destination gets.
 enum Output {
@@ -68,20 +94,23 @@ fn checksum_line(file: &Published, depth: usize) -> Result<Vec<u8>, Fault> {
 impl Attempt<'_> {
     /// Returns the destinations that are to get the file.
     pub(super) fn routes(&self) -> impl Iterator<Item = &Route> {
-        self.config.routes.iter().filter(|route| match &self.resend {
+        self.config.routes.iter().filter(|route| match self.resend() {
             Some(resend) => resend.destinations.contains(&Resend::destination_key(&route.label())),
             None if self.has_only_markers() => route.has_batch_marker(),
             None => route.spec.takes(self.file.name()),
         })
     }
 
+    /// Lets another file move, unless the steps of this one take space on the node's disk.
+    pub(super) fn yield_slot(&self) {
+        if !self.outputs.common.initialized() {
+            self.slot.release();
+        }
+    }
+
     fn describe_output(&self, key: &str, handle: &Handle) -> TransferredFile {
         let mut file = self.describe(Some((&handle.storage, &handle.path)));
-        let progress = self
-            .saved
-            .lock()
-            .as_ref()
-            .and_then(|record| record.destinations.get(key).cloned());
+        let progress = self.record.progress(key);
         file.partial = progress.is_some_and(|progress| progress.done + 1 < progress.outputs.count);
         file.destination = self.route(key).ok().map(Route::label);
         file.marker = handle.is_marker;
@@ -118,7 +147,7 @@ impl Attempt<'_> {
             // A file in the default archive is deleted later.
             deletes_source: (self.config.spec.after == AfterDelivery::Delete
                 || self.config.spec.uses_default_archive())
-                && self.resend.is_none(),
+                && self.resend().is_none(),
             modified: (route.spec.preserve_time && modified.0 != 0).then_some(modified),
             ..Destination::new(&self.run.endpoints, endpoint, &route.spec)
         })
@@ -126,7 +155,7 @@ impl Attempt<'_> {
 
     /// Returns whether the record is that of a batch whose files have their own.
     fn has_only_markers(&self) -> bool {
-        self.batch.as_ref().is_some_and(|batch| !batch.is_archive)
+        self.batch().is_some_and(|batch| !batch.is_archive)
     }
 
     /// Returns the outputs for `route` in order, of which the steps yield `files`.
@@ -139,19 +168,15 @@ impl Attempt<'_> {
     }
 
     fn output(&self, route: &Route, index: u32) -> Result<Output, Fault> {
-        let files = self.outputs.lock().get(&route.key).map_or(0, Vec::len);
+        let files = self.outputs.current.lock().len();
         self.layout(route, files)
             .nth(index as usize)
             .ok_or_else(|| failed("the output does not exist"))
     }
 
-    /// Returns the name and the content of a file that [`outputs`](Destinations::outputs) has found for `route`.
-    fn output_file(&self, route: &Route, number: usize) -> Result<OutputFile, Fault> {
-        let file = self
-            .outputs
-            .lock()
-            .get(&route.key)
-            .and_then(|files| files.get(number).cloned());
+    /// Returns the name and the content of a file that [`outputs`](Destinations::outputs) has found.
+    fn output_file(&self, number: usize) -> Result<OutputFile, Fault> {
+        let file = self.outputs.current.lock().get(number).cloned();
         file.ok_or_else(|| failed("the output does not exist"))
     }
 
@@ -169,17 +194,17 @@ impl Attempt<'_> {
     /// Runs the steps of the transfer, after putting the files of a batch into their archive.
     async fn run_common_steps(&self, content: Content<'_>) -> Result<StepOutputs, Fault> {
         // The slot is kept for as long as the outputs take space on the node's disk.
-        self.take_slot().await?;
+        self.slot.take().await?;
         self.check_available(&Dependency::Steps)?;
         let view = (self.run.node.views)();
         let pipeline = &self.run.node.pipeline;
         let source = self.step_source(&view, self.file.version.size);
         let result = async {
             let unreadable = |fault| StepError::Source(io::Error::other::<Fault>(fault));
-            let input = if let Some(batch) = &self.batch {
+            let input = if let Some(batch) = self.batch() {
                 let mut files = Vec::new();
                 for member in &batch.members {
-                    let attempt = Attempt::for_member(self.run, self.config, self.source.location().0, member);
+                    let attempt = Attempt::for_member(self.run, self.config, self.source.endpoint(), member);
                     let spooled = attempt.spool(attempt.own_content().await.map_err(unreadable)?).await?;
                     let name = self.config.namer().relative_path(&member.file).to_vec();
                     files.extend(
@@ -204,7 +229,7 @@ impl Attempt<'_> {
     }
 
     async fn hash(&self, content: &copy::Content) -> Result<PrefixHash, Fault> {
-        self.take_slot().await?;
+        self.slot.take().await?;
         let extend = async |mut hash: PrefixHash, data: Bytes| {
             hash.extend(&data);
             Ok(hash)
@@ -214,8 +239,8 @@ impl Attempt<'_> {
 
     /// Fails if the copy that is to be sent again is not what was delivered before.
     async fn check_resent_copy(&self, content: Content<'_>) -> Result<(), Fault> {
-        if let Some(expected) = self.resend.as_ref().and_then(|resend| resend.source.sha256.as_deref())
-            && self.source.sha256() != Some(expected)
+        if let Some(expected) = self.resend().and_then(|resend| resend.source.sha256.as_deref())
+            && self.source.sha256().as_deref() != Some(expected)
             && self.hash(&self.source.content(content)?).await?.finish() != expected
         {
             return Err(Fault::new(
@@ -228,7 +253,7 @@ impl Attempt<'_> {
 
     /// Returns the names and the contents of the files for `route`.
     async fn files(&self, route: &Route, content: Content<'_>) -> Result<Vec<OutputFile>, Fault> {
-        if self.is_batch() && self.batch.is_none() {
+        if self.is_batch() && self.batch().is_none() {
             return Err(Fault::new(FaultKind::Changed, "the batch has been closed"));
         } else if self.has_only_markers() {
             return Ok(Vec::new());
@@ -244,7 +269,7 @@ impl Attempt<'_> {
                 result => Ok(result),
             }
         };
-        let common = self.common_outputs.get_or_try_init(run_steps).await?.clone()?;
+        let common = self.outputs.common.get_or_try_init(run_steps).await?.clone()?;
         let view = (self.run.node.views)();
         let source = self.step_source(&view, self.file.version.size);
         let own = self
@@ -270,10 +295,8 @@ impl Attempt<'_> {
     fn file_target(&self, route: &Route, number: usize, name: &[u8]) -> Result<VirtualPath, Fault> {
         let mut context = NameContext::at(self.run.node.clock.now());
         context.sequence = self
-            .info
-            .lock()
-            .sequences
-            .get(&route.key)
+            .record
+            .sequence(&route.key)
             .map_or(0, |first| first + number as u64);
         let sender = self
             .tracking
@@ -309,7 +332,7 @@ impl Attempt<'_> {
                 .map_err(failed)?;
             return Ok((self.run.batch_outputs(&route.key).await.map_err(failed)?, folder));
         }
-        let file = self.info.lock().unmarked.get(&route.key).cloned();
+        let file = self.record.unmarked(&route.key);
         let folder = file.as_ref().and_then(|file| file.path.parent()).unwrap_or_default();
         Ok((file.into_iter().collect(), folder))
     }
@@ -347,7 +370,7 @@ impl Attempt<'_> {
         number: usize,
         previous: Option<&Handle>,
     ) -> Result<Option<Handle>, Fault> {
-        let OutputFile { name, content } = self.output_file(route, number)?;
+        let OutputFile { name, content } = self.output_file(number)?;
         let target = self.file_target(route, number, &name)?;
         // A record has two handles for each destination and eight more at most.
         if json_length(&target) > MAX_HANDLE_PATH_BYTES / (2 * self.config.routes.len() + 8) {
@@ -377,15 +400,15 @@ impl Attempt<'_> {
 
     async fn write_output(&self, route: &Route, index: u32, handle: &Handle) -> Result<Handle, Fault> {
         let mut content = match self.output(route, index)? {
-            Output::File(number) => self.output_file(route, number)?.content,
+            Output::File(number) => self.output_file(number)?.content,
             marker => self.marker_content(route, &marker).await?,
         };
-        if !self.source.storage().capabilities().exact_sizes {
+        if !self.source.endpoint().capabilities().exact_sizes {
             content = content.repeatable().await?;
         }
-        self.progress.size.store(content.size(), Ordering::Relaxed);
-        self.progress.copied.store(0, Ordering::Relaxed);
-        *self.quota.lock() = None;
+        self.slot.progress.size.store(content.size(), Ordering::Relaxed);
+        self.slot.progress.copied.store(0, Ordering::Relaxed);
+        *self.outputs.quota.lock() = None;
         if let Some(partner) = &route.spec.as2_partner {
             return self.send_message(partner, handle, &content).boxed().await;
         }
@@ -396,8 +419,8 @@ impl Attempt<'_> {
             .hold_quota(&handle.path, content.size(), replace)
             .or_fault(endpoint)
             .await?;
-        let written = destination.write(handle, &content, &self.progress.copied).await?;
-        *self.quota.lock() = (!handle.is_direct()).then_some(quota);
+        let written = destination.write(handle, &content, &self.slot.progress.copied).await?;
+        *self.outputs.quota.lock() = (!handle.is_direct()).then_some(quota);
         Ok(written)
     }
 }
@@ -426,8 +449,7 @@ impl Destinations for Attempt<'_> {
         let unmatched = |_| Fault::new(FaultKind::Permanent, "the file matches the filter of no destination");
         let route = self.route(key).map_err(unmatched)?;
         self.check_available(&Dependency::Destination(key.to_owned()))?;
-        // The outputs of the previous destination take space on the node's disk.
-        self.outputs.lock().clear();
+        self.outputs.clear();
         self.check_resent_copy(content).boxed().await?;
         let files = self.files(route, content).boxed().await?;
         let names: Vec<_> = files
@@ -436,12 +458,11 @@ impl Destinations for Attempt<'_> {
             .collect();
         let count = self.layout(route, files.len()).count() as u32;
         let digest = short_hash(&names.join(&0));
-        if route.name.as_ref().is_some_and(NameTemplate::uses_sequence) && !self.info.lock().sequences.contains_key(key)
-        {
+        if route.name.as_ref().is_some_and(NameTemplate::uses_sequence) && self.record.sequence(key).is_none() {
             let first = self.run.take_sequence(&route.sequence_key, files.len() as u32).await;
-            self.info.lock().sequences.insert(key.to_owned(), first);
+            self.record.set_sequence(key, first);
         }
-        self.outputs.lock().insert(key.to_owned(), files);
+        *self.outputs.current.lock() = files;
         Ok(Outputs { count, digest })
     }
 
@@ -453,7 +474,7 @@ impl Destinations for Attempt<'_> {
         };
         match self.watch(Dependency::Destination(key.to_owned()), &route.storage, reserved) {
             // Every file that is recorded as being written under its final name is in doubt after a crash.
-            Ok(Some(handle)) if handle.is_direct() => self.take_slot().await.map(|()| Some(handle)),
+            Ok(Some(handle)) if handle.is_direct() => self.slot.take().await.map(|()| Some(handle)),
             // A file that has been withdrawn is not worth retrying.
             Err(fault) if fault.kind == FaultKind::Failed && self.version(None).await == Ok(None) => {
                 Err(Fault::new(FaultKind::Changed, fault))
@@ -469,15 +490,12 @@ impl Destinations for Attempt<'_> {
     async fn write(&self, key: &str, index: u32, _content: Content<'_>, handle: &Handle) -> Result<Handle, Fault> {
         let route = self.route(key)?;
         let dependency = Dependency::Destination(key.to_owned());
-        self.take_slot().await?;
+        self.slot.take().await?;
         let written = match self.check_available(&dependency) {
             Ok(()) => self.write_output(route, index, handle).boxed().await,
             Err(outage) => Err(outage),
         };
-        if !self.common_outputs.initialized() {
-            self.progress.is_moving.store(false, Ordering::Relaxed);
-            *self.slot.lock() = None;
-        }
+        self.yield_slot();
         self.watch(dependency, &handle.storage, written)
     }
 
@@ -486,7 +504,7 @@ impl Destinations for Attempt<'_> {
             return Ok(Completion::Published);
         }
         let published = self.destination(key, handle.is_marker)?.publish(handle).boxed().await;
-        *self.quota.lock() = None;
+        *self.outputs.quota.lock() = None;
         self.watch(Dependency::Destination(key.to_owned()), &handle.storage, published)
     }
 
@@ -508,11 +526,7 @@ impl Destinations for Attempt<'_> {
             None => self.destination(key, handle.is_marker)?.probe(handle).boxed().await,
         };
         let probe = self.watch(dependency, &handle.storage, probed)?;
-        let step = self
-            .saved
-            .lock()
-            .as_ref()
-            .and_then(|record| record.destinations.get(key)?.step.clone());
+        let step = self.record.progress(key).and_then(|progress| progress.step);
         if probe == Probe::Unknown && !matches!(step, Some(Step::InDoubt(_))) {
             let action = match self.in_doubt(key) {
                 InDoubt::Hold => "hold",
@@ -562,17 +576,13 @@ impl Destinations for Attempt<'_> {
             sha256: handle.sha256.clone(),
         };
         match self.route(key) {
-            _ if handle.is_marker => drop(self.info.lock().unmarked.remove(key)),
-            Ok(route) if route.has_file_markers() => drop(self.info.lock().unmarked.insert(key.to_owned(), published)),
+            _ if handle.is_marker => self.record.set_unmarked(key, None),
+            Ok(route) if route.has_file_markers() => self.record.set_unmarked(key, Some(published)),
             Ok(route) if route.has_batch_marker() => self.run.note_batch_output(key, &published).await,
             _ => {}
         }
         if self.config.spec.after_script.is_some() {
-            let delivered = &mut self.info.lock().delivered;
-            delivered.push((handle.storage.clone(), handle.path.clone()));
-            if json_length(delivered) > MAX_DELIVERED_BYTES {
-                delivered.pop();
-            }
+            self.record.add_delivered(handle);
         }
     }
 }

@@ -1,0 +1,232 @@
+//! One attempt at one source path. It gives the delivery protocol its record, its source and its destinations.
+//!
+//! The protocol calls them one at a time through shared references. Each part keeps what it changes to itself.
+
+mod as2;
+mod destinations;
+mod outcome;
+mod record;
+mod slot;
+mod source;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use argosy_delivery::{Delivery, Fault, FaultKind, Hold, Record};
+use argosy_events::TransferredFile;
+use argosy_events::tracking::Tracking;
+use argosy_model::catalog::{StoragePath, View};
+use argosy_model::ids::Name;
+use argosy_model::path::VirtualPath;
+use argosy_vfs::Endpoint;
+
+use self::destinations::OutputFiles;
+use self::record::FileRecord;
+use self::slot::Slot;
+use super::TransferRun;
+use super::batch::{Batch, Member};
+use super::config::{Config, Route};
+use super::ledger::{FileDetails, FileKey, Resend};
+use super::queue::Dependency;
+use crate::endpoint::{Disposal, Handle, SourcePath};
+use crate::select::SourceFile;
+use crate::steps::{self, StepError};
+
+/// What a record stands for.
+enum Subject {
+    /// A file in the source.
+    File,
+    /// A remaining copy of a file that is sent again.
+    Resend(Resend),
+    /// The archive and the markers of a batch, which is `None` once it has been closed.
+    Batch(Option<Arc<Batch>>),
+}
+
+pub(super) struct Attempt<'a> {
+    run: &'a TransferRun,
+    config: &'a Config,
+    key: FileKey,
+    subject: Subject,
+    pub file: SourceFile,
+    tracking: Option<Tracking>,
+    /// What happens to the source after its delivery.
+    disposal: Result<Disposal, Fault>,
+    pub record: FileRecord,
+    pub source: SourcePath,
+    outputs: OutputFiles,
+    slot: Slot,
+    /// Whether an outage has been attributed to the steps or to a destination.
+    has_noted_outage: AtomicBool,
+}
+
+fn step_fault(error: StepError) -> Fault {
+    let kind = match &error {
+        StepError::Source(error) => match error.get_ref().and_then(|error| error.downcast_ref::<Fault>()) {
+            Some(fault) => return fault.clone(),
+            None => FaultKind::Failed,
+        },
+        StepError::Rejected(_) => FaultKind::Permanent,
+        StepError::Failed(_) => FaultKind::Failed,
+        StepError::Unavailable(_) => FaultKind::Outage,
+    };
+    Fault::new(kind, error)
+}
+
+impl<'a> Attempt<'a> {
+    /// Returns an attempt that continues from the record `earlier`, if the file has one.
+    pub(super) fn new(
+        run: &'a TransferRun,
+        config: &'a Config,
+        endpoint: Endpoint,
+        file: SourceFile,
+        details: FileDetails,
+        earlier: Option<Record<Handle>>,
+    ) -> Self {
+        let subject = match details.resend.clone() {
+            Some(resend) => Subject::Resend(resend),
+            None if details.is_batch => Subject::Batch(run.batches.open().filter(|batch| batch.path == details.path)),
+            None => Subject::File,
+        };
+        let disposal = source::disposal(run, config, &subject, &file);
+        let action = disposal.clone().unwrap_or(Disposal::Keep);
+        let mut source = SourcePath::new(run.endpoints.clone(), endpoint, details.path.clone(), action);
+        source.set_rejection(source::rejection(run, config, &subject, &file));
+        source.set_expected(
+            source::expected(&file, &details, earlier.as_ref()),
+            details.is_announced,
+        );
+        if let Some(address) = &details.copy {
+            let mut place = source::copy_place(run, config, &file, address);
+            // The copy of a skipped file belongs to the operator.
+            place.may_exist = earlier
+                .as_ref()
+                .is_some_and(|record| record.hold != Some(Hold::Skipped));
+            source.set_copy_place(place);
+        }
+        Self {
+            run,
+            config,
+            key: details.key(),
+            subject,
+            tracking: details.tracking.clone(),
+            disposal,
+            record: FileRecord::new(details, earlier),
+            source,
+            outputs: OutputFiles::default(),
+            slot: Slot::new(config.slots.clone(), file.version.size),
+            file,
+            has_noted_outage: AtomicBool::new(false),
+        }
+    }
+
+    /// Returns an attempt at a file in an archive. It has no record until the archive has been delivered.
+    pub(super) fn for_member(run: &'a TransferRun, config: &'a Config, endpoint: &Endpoint, member: &Member) -> Self {
+        let mut details = FileDetails::new(&endpoint.storage().name, &member.file, member.listed);
+        details.tracking = member.tracking.clone();
+        details.copy = member.copy.clone();
+        let mut attempt = Self::new(run, config, endpoint.clone(), member.file.clone(), details, None);
+        // An attempt at the archive may have made the copy.
+        if let Some(address) = &member.copy {
+            attempt
+                .source
+                .set_copy_place(source::copy_place(run, config, &member.file, address));
+        }
+        attempt
+    }
+
+    /// Returns whether the record is that of a file in the source.
+    fn is_file(&self) -> bool {
+        matches!(self.subject, Subject::File)
+    }
+
+    fn is_batch(&self) -> bool {
+        matches!(self.subject, Subject::Batch(_))
+    }
+
+    fn batch(&self) -> Option<&Batch> {
+        match &self.subject {
+            Subject::Batch(batch) => batch.as_deref(),
+            _ => None,
+        }
+    }
+
+    fn resend(&self) -> Option<&Resend> {
+        match &self.subject {
+            Subject::Resend(resend) => Some(resend),
+            _ => None,
+        }
+    }
+
+    pub(super) fn delivery(&self) -> Delivery<'_, Self, Self, Self> {
+        Delivery {
+            records: self,
+            source: self,
+            destinations: self,
+            keep: matches!(self.disposal, Ok(Disposal::Keep)),
+            has_error_folder: self.source.can_reject(),
+            max_attempts: self.config.spec.retry.max_attempts,
+        }
+    }
+
+    /// Returns the storage from which the transfer took the file.
+    fn source_storage(&self) -> &Name {
+        self.resend().map_or(&self.source.endpoint().storage().name, |resend| {
+            &resend.source.location.storage
+        })
+    }
+
+    /// Describes the source file for an event, together with `target` if there is one.
+    fn describe(&self, target: Option<(&Name, &VirtualPath)>) -> TransferredFile {
+        let members = self.batch().into_iter().flat_map(|batch| &batch.members);
+        TransferredFile {
+            arrived_at: self.is_file().then_some(self.file.arrived),
+            target_storage: target.map(|(storage, _)| storage.clone()),
+            target: target.map(|(_, path)| path.clone()),
+            sha256: self.source.sha256(),
+            destinations: self.routes().map(Route::label).collect(),
+            resend: self.resend().is_some(),
+            members: members
+                .filter_map(|member| Some(member.tracking.as_ref()?.id.clone()))
+                .collect(),
+            ..self.run.describe(
+                StoragePath::new(self.source_storage(), &self.file.path),
+                self.file.version.size,
+                self.tracking.as_ref(),
+            )
+        }
+    }
+
+    /// Fails without a request while `dependency` is in its back-off.
+    fn check_available(&self, dependency: &Dependency) -> Result<(), Fault> {
+        let Some(reason) = self.run.queue.outage(dependency) else {
+            return Ok(());
+        };
+        self.has_noted_outage.store(true, Ordering::Relaxed);
+        Err(Fault::new(FaultKind::Outage, reason))
+    }
+
+    /// Starts the back-off of `dependency` if `result` is an outage.
+    fn watch<T>(&self, dependency: Dependency, storage: &Name, result: Result<T, Fault>) -> Result<T, Fault> {
+        if let Err(Fault {
+            kind: FaultKind::Outage,
+            message,
+        }) = &result
+        {
+            self.has_noted_outage.store(true, Ordering::Relaxed);
+            self.run.note_outage(self.config, dependency, storage, message);
+        }
+        result
+    }
+
+    /// Describes the file for the steps. `size` is that of its content.
+    fn step_source<'b>(&'b self, view: &'b View, size: u64) -> steps::SourceFile<'b> {
+        steps::SourceFile {
+            view,
+            transfer: &self.run.name,
+            storage: self.source_storage(),
+            tracking: self.tracking.as_ref(),
+            path: &self.file.path,
+            size,
+        }
+    }
+}

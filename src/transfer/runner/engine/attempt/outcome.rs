@@ -1,0 +1,279 @@
+//! Runs the delivery protocol for an attempt, and reports its outcome.
+//!
+//! Methods that return a duration return the delay before the next attempt, should one be needed.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use argosy_api::transfers::FileState;
+use argosy_delivery::{FaultKind, Fenced, Hold, Outcome, Record, Records, Source, Stage};
+use argosy_events::{Event, TransferredFile};
+use argosy_model::catalog::AfterDelivery;
+use argosy_util::backoff;
+use futures_util::FutureExt;
+
+use super::Attempt;
+use crate::endpoint::{Handle, encode_version};
+use crate::engine::queue::{Dependency, Shown};
+use crate::engine::triggers::Request;
+
+impl Attempt<'_> {
+    /// Makes the file appear in the status.
+    fn show(&self) {
+        let shown = Shown {
+            path: self.file.path.clone(),
+            started_at: self.run.node.clock.now(),
+            progress: self.slot.progress.clone(),
+        };
+        self.run.queue.show(self.key, shown);
+    }
+
+    /// Makes the first attempt at a file that has no record.
+    pub async fn start(&self) -> Result<Outcome, Fenced> {
+        let version = encode_version(self.file.version);
+        self.show();
+        // Only a record tells a successor where the only copy is.
+        if self.is_file() && self.source.endpoint().is_remote() {
+            self.save(Some(&Record::new(&version))).await?;
+        }
+        self.delivery().start(&version).await
+    }
+
+    /// Holds a file that has no record as failed.
+    pub async fn fail(&self, reason: String, attempts: u32) -> Result<Duration, Fenced> {
+        let record = Record {
+            hold: Some(Hold::Failed),
+            attempts,
+            error: Some(reason),
+            ..Record::new(&encode_version(self.file.version))
+        };
+        self.save(Some(&record)).await?;
+        self.conclude(Outcome::Held(Hold::Failed)).await
+    }
+
+    /// Gives the file up at an operator's request.
+    pub async fn skip(&self, record: Record<Handle>) -> Result<(), Fenced> {
+        let _ = self.source.remove_redundant_copy().await;
+        let copy = self.source.copies().abandon().await;
+        self.delivery().skip(record).boxed().await?;
+        let mut reason = "an administrator skipped the file".to_owned();
+        if let Some(copy) = copy {
+            reason += &format!("; its download remains in {copy}");
+        }
+        let file = self.describe(None);
+        (self.run.node.record)(Event::TransferSkipped { file, reason });
+        Ok(())
+    }
+
+    /// Returns whether the source is the recorded file in another version, and then records its fingerprint `listed`.
+    pub async fn adopt_listing(&self, listed: u64) -> Result<bool, Fenced> {
+        let Some(mut record) = self.record.committed() else {
+            return Ok(false);
+        };
+        // Without a hash or a migration, another version is another file.
+        let may_be_same = self.source.sha256().is_some() || self.source.endpoint().storage().spec.encryption.enabled;
+        if !may_be_same || self.is_unchanged().await != Ok(true) {
+            return Ok(false);
+        }
+        // An only copy says nothing about the file that has its name now.
+        let Some(found) = self.source.confirmed() else {
+            return Ok(false);
+        };
+        // A header names only the last version, so the record of a kept file must follow each migration.
+        if record.stage == Stage::Kept && found.predecessor == Some(self.file.version) {
+            record.version = encode_version(found.version);
+        }
+        self.record.set_listed(listed);
+        self.save(Some(&record)).await?;
+        Ok(true)
+    }
+
+    /// Continues from the record.
+    pub async fn resume(&self) -> Result<Duration, Fenced> {
+        let Some(record) = self.record.committed() else {
+            return Ok(Duration::ZERO);
+        };
+        if self.run.queue.state(self.key) != Some(FileState::Active) {
+            let has_failed = record.hold == Some(Hold::Failed) && record.stage == Stage::Sending;
+            let has_progress = record.has_progress();
+            let outcome = self.delivery().resume(record).await?;
+            // Its server may have deleted it after the download, and an earlier run may have had the only copy.
+            let is_remote_source = self.source.endpoint().is_remote() && self.is_file();
+            if has_failed
+                && is_remote_source
+                && matches!(outcome, Outcome::Gone { .. })
+                && (has_progress || self.source.version(None).boxed().await == Ok(None))
+            {
+                self.run.status.count_failure();
+                self.record_departure("the file had failed, and has left the source before every destination had it");
+            }
+            return Ok(Duration::ZERO);
+        }
+        self.source.secure_download().boxed().await;
+        let is_source = self.source.endpoint().storage().name == *self.config.source_storage();
+        // The file may be from an earlier date, and its only copy is in no listing.
+        let is_selected = is_source && (self.config.dated.is_some() || self.config.selector.watches(&self.file.path))
+            || !self.is_file()
+            || self.source.copies().has_only_copy().boxed().await != Ok(false);
+        if !record.has_progress() && !is_selected {
+            // An edit has deselected the file.
+            self.delivery().skip(record).boxed().await?;
+            self.save(None).await?;
+            return Ok(Duration::ZERO);
+        }
+        self.show();
+        let outcome = self.delivery().resume(record).boxed().await?;
+        self.conclude(outcome).await
+    }
+
+    pub(super) fn record_failure(&self, reason: &str, attempts: u32) {
+        tracing::warn!(path = %self.file.path, reason, "failed to transfer a file");
+        let file = self.describe(None);
+        let reason = reason.to_owned();
+        (self.run.node.record)(Event::TransferFailed { file, attempts, reason });
+    }
+
+    /// Records the failure of a file that is no longer in the source.
+    fn record_departure(&self, reason: &str) {
+        let mut reason = reason.to_owned();
+        let endpoint = self.source.endpoint();
+        if endpoint.is_remote() {
+            reason += "; a copy may be in transfer-undelivered in the data directory of a node";
+            if endpoint.capabilities().repeatable_reads {
+                reason += "; if the server deletes each file that is downloaded, set `read_once` on its storage";
+            }
+        }
+        self.record_failure(&reason, 0);
+    }
+
+    pub fn record_retry(&self, reason: String, attempts: u32, delay: Duration) {
+        let file = self.describe(None);
+        let retry_at = self.run.node.clock.now() + delay;
+        (self.run.node.record)(Event::TransferRetrying {
+            file,
+            attempts,
+            retry_at,
+            reason,
+        });
+    }
+
+    /// Decides what becomes of the download of a file that has not been delivered.
+    async fn settle_copies(&self, outcome: &Outcome) {
+        match outcome {
+            Outcome::Retry { .. } => {
+                self.source.secure_download().await;
+                self.source.copies().hold_download();
+            }
+            Outcome::Held(_) => {
+                self.source.secure_download().await;
+                // The sender must be able to withdraw or correct a file that has failed.
+                self.source.copies().discard_download();
+                let _ = self.source.remove_redundant_copy().await;
+            }
+            _ => {}
+        }
+    }
+
+    /// Reports the outcome, and returns the delay before the next attempt.
+    pub async fn conclude(&self, outcome: Outcome) -> Result<Duration, Fenced> {
+        let run = self.run;
+        let retry = &self.config.spec.retry;
+        let record = self.record.committed();
+        let earlier = self.record.earlier.as_ref();
+        self.settle_copies(&outcome).boxed().await;
+        match outcome {
+            Outcome::Removed | Outcome::Kept => self.record_completion(),
+            Outcome::Rejected { error } => {
+                run.status.count_failure();
+                tracing::warn!(path = %self.file.path, reason = error, "moved a file to the error folder");
+                let file = self.describe_moved();
+                let attempts = earlier.map_or(0, |record| record.attempts) + 1;
+                (run.node.record)(Event::TransferFailed {
+                    file,
+                    attempts,
+                    reason: error,
+                });
+            }
+            Outcome::Gone { .. } if self.resend().is_some() => {
+                self.record_failure("the remaining copy was changed or removed before it was sent again", 0)
+            }
+            Outcome::Gone { incomplete: false } if self.is_batch() => {}
+            Outcome::Gone { incomplete: false } => {
+                // An outdated listing is no news, but a file that leaves after it was tried is.
+                let was_tried = earlier.is_some_and(|record| record.error.is_some())
+                    || self.source.copies().was_opened()
+                    || self.slot.progress.copied.load(Ordering::Relaxed) > 0;
+                let may_be_lost = earlier.is_some() && self.source.endpoint().is_remote();
+                if (was_tried || may_be_lost) && self.source.version(None).await == Ok(None) {
+                    run.status.count_failure();
+                    self.record_departure("the file left the source before it was delivered");
+                }
+            }
+            Outcome::Gone { incomplete: true } => {
+                run.status.count_failure();
+                self.record_departure("the source changed or was removed before every destination had it");
+            }
+            Outcome::Held(hold) => {
+                run.status.count_failure();
+                if let Some(record) = record
+                    && hold == Hold::Failed
+                {
+                    self.record_failure(record.error.as_deref().unwrap_or_default(), record.attempts);
+                }
+            }
+            Outcome::Retry { attempts, .. } if self.slot.was_refused() => {
+                // A file that had not begun is selected again, by the new configuration.
+                let has_begun = self.slot.progress.size.load(Ordering::Relaxed) > 0 || attempts > 0;
+                let may_have_copy =
+                    earlier.is_some() && self.source.endpoint().is_remote() || self.source.copies().was_opened();
+                if !has_begun && !may_have_copy && !record.is_some_and(|record| record.has_progress()) {
+                    self.save(None).await?;
+                    run.announce(vec![self.file.path.clone()]);
+                    run.request_scan();
+                }
+            }
+            Outcome::Retry { fault, .. } if fault.kind == FaultKind::Outage => {
+                if !self.has_noted_outage.load(Ordering::Relaxed) {
+                    run.note_outage(
+                        self.config,
+                        Dependency::Source,
+                        self.config.source_storage(),
+                        &fault.message,
+                    );
+                }
+                return Ok(run.queue.count_outage(self.key, retry));
+            }
+            Outcome::Retry { fault, attempts } => {
+                let delay = backoff::jittered(retry.delay.0, retry.max_delay(), attempts);
+                self.record_retry(fault.message, attempts, delay);
+                return Ok(delay);
+            }
+        }
+        Ok(Duration::ZERO)
+    }
+
+    /// Describes the file together with the place that it was moved to.
+    fn describe_moved(&self) -> TransferredFile {
+        self.describe(self.source.moved_to().map(|target| (&target.storage, &target.path)))
+    }
+
+    fn record_completion(&self) {
+        self.run.note_available(&Dependency::Source);
+        let action = match self.config.spec.after {
+            _ if !self.is_file() => return,
+            AfterDelivery::Keep => "kept",
+            AfterDelivery::Delete => "deleted",
+            AfterDelivery::Archive => "archived",
+            AfterDelivery::Rename => "renamed",
+        };
+        let file = self.describe_moved();
+        (self.run.node.record)(Event::TransferCompleted { file, action });
+        self.run.status.count_completion(self.file.version.size);
+        if self.config.spec.after != AfterDelivery::Keep {
+            self.run.queue.note_removed(self.record.listed());
+            if self.config.spec.source.marker.is_some() {
+                self.run.requests.add(Request::FollowUp);
+            }
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! The record of a file during an attempt: what was last committed, and the details that the next commit adds.
+
+use argosy_delivery::{Fenced, Progress, Record, Records, Stage};
+use argosy_model::clock::UnixMillis;
+use argosy_model::ids::Name;
+use argosy_model::path::VirtualPath;
+use parking_lot::Mutex;
+
+use super::Attempt;
+use crate::endpoint::Handle;
+use crate::engine::ledger::{FileDetails, FileRow, Published, json_length};
+
+/// The bytes of a record that the list for the script after the delivery may take.
+const MAX_DELIVERED_BYTES: usize = 8 * 1024;
+
+pub(in crate::engine) struct FileRecord {
+    /// The record as the attempt found it.
+    pub earlier: Option<Record<Handle>>,
+    committed: Mutex<Option<Record<Handle>>>,
+    details: Mutex<FileDetails>,
+}
+
+impl FileRecord {
+    pub(super) fn new(details: FileDetails, earlier: Option<Record<Handle>>) -> Self {
+        Self {
+            committed: Mutex::new(earlier.clone()),
+            earlier,
+            details: Mutex::new(details),
+        }
+    }
+
+    pub fn committed(&self) -> Option<Record<Handle>> {
+        self.committed.lock().clone()
+    }
+
+    pub(super) fn stage(&self) -> Option<Stage> {
+        Some(self.committed.lock().as_ref()?.stage)
+    }
+
+    /// Returns the committed progress at the destination `key`.
+    pub(super) fn progress(&self, key: &str) -> Option<Progress<Handle>> {
+        self.committed.lock().as_ref()?.destinations.get(key).cloned()
+    }
+
+    /// Returns when the file or its marker arrived, whichever was later.
+    pub(super) fn arrived(&self) -> UnixMillis {
+        self.details.lock().arrived
+    }
+
+    /// Returns the fingerprint under which scans list the file.
+    pub(super) fn listed(&self) -> u64 {
+        self.details.lock().listed
+    }
+
+    pub(super) fn set_listed(&self, listed: u64) {
+        self.details.lock().listed = listed;
+    }
+
+    /// Returns the sequence number of the first output at the destination `key`.
+    pub(super) fn sequence(&self, key: &str) -> Option<u64> {
+        self.details.lock().sequences.get(key).copied()
+    }
+
+    pub(super) fn set_sequence(&self, key: &str, first: u64) {
+        self.details.lock().sequences.insert(key.to_owned(), first);
+    }
+
+    /// Returns the output that waits for its marker at the destination `key`.
+    pub(super) fn unmarked(&self, key: &str) -> Option<Published> {
+        self.details.lock().unmarked.get(key).cloned()
+    }
+
+    pub(super) fn set_unmarked(&self, key: &str, output: Option<Published>) {
+        let unmarked = &mut self.details.lock().unmarked;
+        match output {
+            Some(output) => unmarked.insert(key.to_owned(), output),
+            None => unmarked.remove(key),
+        };
+    }
+
+    /// Returns the seed of the file's AS2 messages, which is `new_seed` if it had none.
+    pub(super) fn message_seed(&self, new_seed: String) -> String {
+        self.details.lock().message_seed.get_or_insert(new_seed).clone()
+    }
+
+    /// Adds an output to the list for the script after the delivery, if there is room.
+    pub(super) fn add_delivered(&self, output: &Handle) {
+        let delivered = &mut self.details.lock().delivered;
+        delivered.push((output.storage.clone(), output.path.clone()));
+        if json_length(delivered) > MAX_DELIVERED_BYTES {
+            delivered.pop();
+        }
+    }
+
+    /// Returns that list, unless the script has run.
+    pub(super) fn script_input(&self) -> Option<Vec<(Name, VirtualPath)>> {
+        let details = self.details.lock();
+        (!details.has_run_script).then(|| details.delivered.clone())
+    }
+
+    pub(super) fn note_script_run(&self) {
+        let mut details = self.details.lock();
+        details.has_run_script = true;
+        details.delivered = Vec::new();
+    }
+}
+
+impl Attempt<'_> {
+    /// Returns what is stored for `record`.
+    fn row(&self, record: &Record<Handle>) -> FileRow {
+        let mut file = self.record.details.lock().clone();
+        // Otherwise a new time cannot be distinguished from a new file with the same content.
+        let may_be_retimed = self.source.endpoint().capabilities().file_ids
+            || matches!(record.stage, Stage::Delivered | Stage::Rejected)
+            || file.is_announced && record.stage == Stage::Sending;
+        file.sha256 = if may_be_retimed { self.source.sha256() } else { None };
+        if record.stage == Stage::Kept {
+            file.copy = None;
+            file.sequences.clear();
+        }
+        FileRow {
+            file,
+            record: record.clone(),
+        }
+    }
+}
+
+impl Records<Handle> for Attempt<'_> {
+    async fn save(&self, record: Option<&Record<Handle>>) -> Result<(), Fenced> {
+        // No scan finds the source of a resend, so there is nothing to remember.
+        let record = record.filter(|record| record.stage != Stage::Kept || self.resend().is_none());
+        let stage = record.map(|record| record.stage);
+        if stage == Some(Stage::Delivered) && self.record.stage() != stage && self.is_file() {
+            self.run.note_member_delivered(self.source.path()).await;
+        }
+        let row = record.map(|record| self.row(record));
+        let saved = self.run.save_file(self.key, row.as_ref()).await;
+        saved.map_err(|error| Fenced(error.to_string()))?;
+        *self.record.committed.lock() = row.map(|row| row.record);
+        if record.is_none() {
+            self.source.copies().discard_download();
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,235 @@
+//! The source of an attempt, and when it is deleted.
+//!
+//! The engine deletes or moves a source file only in [`Source::dispose`], and the delivery protocol calls that only if:
+//!
+//! 1. [`disposal`] is not `Keep` and a commit says that every destination has the file, or [`rejection`] names an error
+//!    folder and a commit says that no destination has it;
+//! 2. `after_script` has run for a delivered file, and `linger` has passed;
+//! 3. the file is [still the same](crate::endpoint::identity). Where the storage can rename, it is checked under a name that
+//!    nobody else writes.
+
+use std::io;
+use std::time::Duration;
+
+use argosy_delivery::{Content, Fault, FaultKind, Hold, Record, SetAside, Source, Stage};
+use argosy_model::catalog::AfterDelivery;
+use argosy_model::ids::Name;
+use argosy_model::path::VirtualPath;
+use argosy_storage::names::UNDELIVERED_FOLDER;
+use futures_util::{FutureExt, StreamExt, TryStreamExt};
+use tokio::time::Instant;
+
+use super::{Attempt, Subject, step_fault};
+use crate::copy;
+use crate::endpoint::identity::{Evidence, Expected};
+use crate::endpoint::{CopyPlace, Disposal, Handle, SharedPlace, copy_name, encode_version};
+use crate::engine::TransferRun;
+use crate::engine::config::Config;
+use crate::engine::ledger::{CopyAddress, FileDetails};
+use crate::select::SourceFile;
+
+/// Returns what happens to the source after its delivery.
+pub(super) fn disposal(
+    run: &TransferRun,
+    config: &Config,
+    subject: &Subject,
+    file: &SourceFile,
+) -> Result<Disposal, Fault> {
+    if !matches!(subject, Subject::File) {
+        return Ok(Disposal::Keep);
+    }
+    let now = run.node.clock.now();
+    match (config.spec.after, &config.spec.rename) {
+        (AfterDelivery::Keep, _) | (AfterDelivery::Rename, None) => Ok(Disposal::Keep),
+        (AfterDelivery::Delete, _) => Ok(Disposal::Delete),
+        (AfterDelivery::Archive, _) => config.archive(&run.name, file, now),
+        (AfterDelivery::Rename, Some(template)) => config.rename(template, file, now),
+    }
+}
+
+/// Returns what happens to the source after its failure. It is never deleted.
+pub(super) fn rejection(run: &TransferRun, config: &Config, subject: &Subject, file: &SourceFile) -> Disposal {
+    match (subject, config.spec.error_destination()) {
+        (Subject::File, Some(folder)) => config
+            .move_to(&folder, file, run.node.clock.now())
+            .unwrap_or(Disposal::Keep),
+        _ => Disposal::Keep,
+    }
+}
+
+/// Returns what earlier attempts have found out about the file.
+pub(super) fn expected(file: &SourceFile, details: &FileDetails, earlier: Option<&Record<Handle>>) -> Expected {
+    let evidence = match earlier.map(|record| record.stage) {
+        _ if details.sha256.is_none() => Evidence::Unread,
+        Some(Stage::Delivered | Stage::Rejected) => Evidence::Read,
+        Some(Stage::Sending | Stage::Kept) | None => Evidence::ReadEarlier,
+    };
+    Expected {
+        version: file.version,
+        sha256: details.sha256.clone(),
+        evidence,
+    }
+}
+
+/// Returns where the only copy of a remote file may be.
+pub(super) fn copy_place(run: &TransferRun, config: &Config, file: &SourceFile, address: &CopyAddress) -> CopyPlace {
+    let path = format!(
+        "/{UNDELIVERED_FOLDER}/{}/{}",
+        run.name,
+        copy_name(&address.id, &file.path)
+    );
+    let shared = address.storage.as_ref().and_then(|storage| {
+        Some(SharedPlace {
+            endpoint: run.endpoint(&(run.node.views)(), storage)?,
+            path: VirtualPath::parse(path.as_bytes()).ok()?,
+            // A tenant must not fill a storage on which it has no folder.
+            takes_large_files: config.spec.tenant.is_none() || config.endpoints.contains_key(storage),
+        })
+    });
+    CopyPlace {
+        id: address.id.clone(),
+        version: file.version,
+        shared,
+        may_exist: true,
+    }
+}
+
+impl Attempt<'_> {
+    /// Returns the content of the file under its own name, in a form whose size is known.
+    pub(super) async fn own_content(&self) -> Result<copy::Content, Fault> {
+        let version = &encode_version(self.file.version);
+        let aside = None;
+        self.source.content(Content { version, aside })?.repeatable().await
+    }
+
+    /// Returns whether the file is still in the source, or has a copy.
+    pub async fn is_unchanged(&self) -> Result<bool, Fault> {
+        Ok(self.source.version(None).await? == Some(encode_version(self.file.version)))
+    }
+
+    async fn run_script(&self, script: &Name, delivered: &[(Name, VirtualPath)]) -> Result<(), Fault> {
+        self.slot.take().await?;
+        let view = (self.run.node.views)();
+        let content = self.own_content().await?;
+        let source = self.step_source(&view, content.size());
+        let chunks = content.stream().map_err(io::Error::other).boxed();
+        let result = self
+            .run
+            .node
+            .pipeline
+            .run_script(&source, script, delivered, chunks)
+            .await;
+        result.map_err(step_fault)
+    }
+
+    /// Returns the version of the batch. It lasts while the batch is open and can still be delivered.
+    async fn batch_version(&self) -> Result<Option<String>, Fault> {
+        let Some(batch) = self.batch() else { return Ok(None) };
+        let is_skipped = self
+            .record
+            .committed()
+            .is_some_and(|record| record.hold == Some(Hold::Skipped));
+        let needs_members =
+            batch.is_archive && !is_skipped && self.record.stage().is_none_or(|stage| stage == Stage::Sending);
+        if needs_members {
+            for member in &batch.members {
+                let attempt = Attempt::for_member(self.run, self.config, self.source.endpoint(), member);
+                if !attempt.is_unchanged().await? {
+                    return Ok(None);
+                }
+            }
+        }
+        Ok(Some(encode_version(self.file.version)))
+    }
+}
+
+impl Source for Attempt<'_> {
+    async fn version(&self, aside: Option<&str>) -> Result<Option<String>, Fault> {
+        if self.is_batch() {
+            return self.batch_version().boxed().await;
+        }
+        self.source.version(aside).boxed().await
+    }
+
+    async fn set_aside(&self) -> Result<SetAside, Fault> {
+        self.source.set_aside().boxed().await
+    }
+
+    async fn list_aside(&self) -> Result<Vec<String>, Fault> {
+        self.source.list_aside().boxed().await
+    }
+
+    async fn put_back(&self, aside: &str) -> Result<(), Fault> {
+        self.source.put_back(aside).boxed().await
+    }
+
+    async fn dispose(&self, aside: Option<&str>, version: &str) -> Result<(), Fault> {
+        let is_rejected = self.record.stage() == Some(Stage::Rejected);
+        let disposal = if is_rejected {
+            self.source.rejection()
+        } else {
+            self.disposal.as_ref().map_err(Fault::clone)?
+        };
+        // A move to another storage is a copy.
+        if let Disposal::Archive(endpoint, _) = disposal
+            && endpoint.storage().name != *self.config.source_storage()
+        {
+            self.slot.take().await?;
+        }
+        if is_rejected {
+            return self.source.reject(aside, version).boxed().await;
+        }
+        self.source.dispose(aside, version).boxed().await
+    }
+
+    async fn after_delivery(&self) -> Result<(), Fault> {
+        if self.is_batch() {
+            return Ok(());
+        }
+        if let Some(script) = self.config.spec.after_script.as_ref()
+            && let Some(delivered) = self.record.script_input()
+        {
+            match self.run_script(script.name(), &delivered).boxed().await {
+                Err(fault) if fault.kind == FaultKind::Changed => {
+                    self.record_failure("the source changed or was removed before `after_script` could run", 0);
+                }
+                result => result?,
+            }
+            self.record.note_script_run();
+        }
+        self.disposal.as_ref().map_err(Fault::clone)?;
+        self.source.after_delivery().boxed().await
+    }
+
+    async fn linger(&self) -> bool {
+        let linger = self.config.spec.source.linger;
+        let arrived = self.record.arrived();
+        let remaining = (arrived.0 + linger.signed_millis() - self.run.node.clock.now().0).min(linger.signed_millis());
+        let Some(remaining) = u64::try_from(remaining)
+            .ok()
+            .filter(|remaining| *remaining > 0 && !self.is_batch())
+        else {
+            return false;
+        };
+        let until = Instant::now() + Duration::from_millis(remaining);
+        self.slot.release();
+        self.outputs.clear();
+        let has_deferred = self.run.queue.linger(self.key);
+        // A new version must not wait, or the next could replace it.
+        while tokio::time::timeout_at(until, has_deferred.notified()).await.is_ok()
+            && self.is_unchanged().boxed().await != Ok(false)
+        {}
+        if self.config.spec.after == AfterDelivery::Keep
+            && self.is_unchanged().boxed().await == Ok(true)
+            && let Some(found) = self.source.confirmed()
+            && found.version != self.file.version
+        {
+            let retimed = SourceFile {
+                version: found.version,
+                ..self.file.clone()
+            };
+            self.record.set_listed(retimed.fingerprint());
+        }
+        true
+    }
+}

@@ -1,0 +1,386 @@
+//! The queue of a run: its files, their back-offs, and the outages that they wait for.
+//!
+//! The scanner adds work, the dispatcher starts it, and tasks report on their own paths. A change that can let a file start
+//! wakes the dispatcher.
+
+mod files;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use argosy_api::transfers::{ActiveFile, FileAction, FileState, MAX_ACTIVE_FILES, TransferReport};
+use argosy_delivery::Record;
+use argosy_model::catalog::{StoragePath, TransferRetry};
+use argosy_model::clock::UnixMillis;
+use argosy_model::path::VirtualPath;
+use argosy_util::backoff;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, oneshot};
+use tokio::time::Instant;
+
+use self::files::{Files, Outage};
+use super::batch::{Batch, Member};
+use super::config::Config;
+use super::ledger::{FileKey, FileRow};
+use super::tracking::ResendOrder;
+use crate::endpoint::Handle;
+use crate::select::{Scan, SourceFile};
+
+/// The range of the delay between requests to something that is unavailable. `retry` can shorten both.
+const MIN_OUTAGE_DELAY: Duration = Duration::from_secs(1);
+const MAX_OUTAGE_DELAY: Duration = Duration::from_secs(60);
+/// Maximum length of each queue that is not filled by a scan. What does not fit waits for a later scan.
+pub(super) const MAX_QUEUED: usize = 10_000;
+
+/// A task for one source path.
+pub(super) enum Work {
+    /// Finish the record if there is one, and deliver this version.
+    Deliver(SourceFile),
+    /// Hold this file as failed, because it is the transfer's own output at this place.
+    Refuse(Box<(SourceFile, StoragePath)>),
+    /// Deliver the archive or the markers of a batch.
+    Batch(Arc<Batch>),
+    /// Continue with a file from this record, because its batch has been delivered as an archive, or skipped.
+    Settle(Box<(Member, Record<Handle>)>),
+    /// Make another attempt, or drop a record that is not needed any more.
+    Resume,
+    /// Deal with a file of this path that was set aside under this ID.
+    Sweep(VirtualPath, String),
+    /// Carry out an operator's request, and reply if it applied.
+    Change(FileAction, oneshot::Sender<()>),
+    /// Commit that a file is to be sent again, and reply unless it already is.
+    Resend(Box<ResendOrder>, oneshot::Sender<()>),
+}
+
+/// The progress of a file that is being copied.
+#[derive(Default)]
+pub(super) struct Progress {
+    pub is_moving: AtomicBool,
+    pub size: AtomicU64,
+    pub copied: AtomicU64,
+}
+
+/// What the status shows of a file that is being delivered.
+pub(super) struct Shown {
+    pub path: VirtualPath,
+    pub started_at: UnixMillis,
+    pub progress: Arc<Progress>,
+}
+
+/// What a file needs and can find unavailable.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Dependency {
+    /// Listing the source. The timetable retries that, and files go on meanwhile.
+    Scan,
+    /// The source, the archive or the script after the delivery.
+    Source,
+    Steps,
+    Destination(String),
+}
+
+/// The numbers of files at one moment.
+#[derive(Clone, Copy)]
+pub(super) struct Load {
+    /// Those that have a task.
+    pub active: usize,
+    /// The active ones that do not merely wait for their removal.
+    pub working: usize,
+    /// Those that are ready and have not been started.
+    pub queued: u64,
+    /// The ready ones that did not fit into the last scan.
+    pub overflow: u64,
+    /// Those that wait for another attempt.
+    pub retrying: usize,
+    /// Those that have failed or are in doubt.
+    pub held: u64,
+}
+
+/// The attempts so far at a file that is never as it was listed, and the delay before the next.
+#[derive(Clone, Copy)]
+pub(super) struct Instability {
+    pub attempts: u32,
+    pub delay: Duration,
+}
+
+#[derive(Default)]
+pub(super) struct Queue {
+    files: Mutex<Files>,
+    has_work: Notify,
+}
+
+/// Records.
+impl Queue {
+    /// Notes the record of `key` as it has been committed.
+    pub(super) fn set_record(&self, key: FileKey, row: Option<&FileRow>) {
+        self.files.lock().set_record(key, row);
+    }
+
+    /// Notes that scans now list the recorded version of `key` under another fingerprint.
+    pub(super) fn set_listed(&self, key: FileKey, listed: u64) {
+        self.files.lock().set_listed(key, listed);
+    }
+
+    /// Returns the state of a file as an operator sees it, or `None` if it has no record.
+    pub(super) fn state(&self, key: FileKey) -> Option<FileState> {
+        self.files.lock().state(key)
+    }
+
+    pub(super) fn has_record(&self, key: FileKey) -> bool {
+        self.state(key).is_some()
+    }
+
+    /// Returns whether the record of `key` is that of this version of the file.
+    pub(super) fn is_recorded(&self, key: FileKey, file: &SourceFile) -> bool {
+        self.files.lock().is_recorded(key, || file.fingerprint())
+    }
+
+    /// Returns the first `limit` keys beyond `after` among the records whose states `select` accepts.
+    pub(super) fn keys(
+        &self,
+        select: impl Fn(FileState) -> bool,
+        after: Option<FileKey>,
+        limit: usize,
+    ) -> Vec<FileKey> {
+        let mut keys = BTreeSet::new();
+        for key in self.files.lock().keys(select).filter(|key| Some(*key) > after) {
+            if keys.len() < limit || Some(&key) < keys.last() {
+                keys.insert(key);
+            }
+            if keys.len() > limit {
+                keys.pop_last();
+            }
+        }
+        keys.into_iter().collect()
+    }
+}
+
+/// New work.
+impl Queue {
+    pub(super) fn push(&self, key: FileKey, work: Work) {
+        self.files.lock().push(key, work);
+        self.has_work.notify_one();
+    }
+
+    /// Queues the files of a batch, whose number has its own limit.
+    pub(super) fn push_batch(&self, work: Vec<(FileKey, Work)>) {
+        self.files.lock().push_batch(work.into_iter());
+        self.has_work.notify_one();
+    }
+
+    pub(super) fn begin_scan(&self) {
+        self.files.lock().begin_scan();
+    }
+
+    /// Notes that the scan has listed `file`, and returns whether it is recorded or must wait for its next attempt.
+    pub(super) fn see(&self, key: FileKey, file: &SourceFile) -> bool {
+        self.files.lock().see(key, file)
+    }
+
+    /// Takes the ready files out of `scan`. They replace those of the previous scan.
+    pub(super) fn end_scan(&self, scan: &mut Scan) {
+        self.files.lock().end_scan(scan);
+        self.has_work.notify_one();
+    }
+
+    /// Forgets what was decided under the previous configuration. Returns the arrivals, to be selected again.
+    pub(super) fn reconfigure(&self, config: &Config) -> Vec<VirtualPath> {
+        let mut files = self.files.lock();
+        files.outages.retain(|dependency, _| match dependency {
+            Dependency::Destination(key) => config.routes.iter().any(|route| route.key == *key),
+            Dependency::Steps => !config.spec.steps.is_empty(),
+            Dependency::Scan | Dependency::Source => true,
+        });
+        files.reconfigure()
+    }
+
+    /// Ends every back-off.
+    pub(super) fn retry_now(&self) {
+        self.files.lock().retry_now();
+        self.has_work.notify_one();
+    }
+}
+
+/// Tasks.
+impl Queue {
+    /// Returns the next task, and marks its path as active.
+    pub(super) fn start_next(&self, config: &Config) -> Option<(FileKey, Work)> {
+        self.files.lock().start_next(config)
+    }
+
+    /// Waits until there is new work, or until a back-off ends that had not ended at `checked_at`.
+    pub(super) async fn wait(&self, checked_at: Instant) {
+        let timer = self.files.lock().next_timer(checked_at);
+        let has_work = self.has_work.notified();
+        match timer {
+            Some(timer) => tokio::time::timeout_at(timer, has_work).await.unwrap_or_default(),
+            None => has_work.await,
+        }
+    }
+
+    pub(super) fn is_active(&self, key: FileKey) -> bool {
+        self.files.lock().active.contains_key(&key)
+    }
+
+    /// Makes an active file appear in the status.
+    pub(super) fn show(&self, key: FileKey, shown: Shown) {
+        if let Some(active) = self.files.lock().active.get_mut(&key) {
+            active.shown = Some(shown);
+        }
+    }
+
+    /// Notes that a file has been delivered and waits for its removal. Returns what signals more work for its path.
+    pub(super) fn linger(&self, key: FileKey) -> Arc<Notify> {
+        let has_deferred = self.files.lock().linger(key);
+        self.has_work.notify_one();
+        has_deferred.unwrap_or_default()
+    }
+
+    /// Notes that the file with this fingerprint has left the source, although a scan may have listed it.
+    pub(super) fn note_removed(&self, fingerprint: u64) {
+        self.files.lock().note_removed(fingerprint);
+    }
+
+    /// Marks a path as no longer active. If its record is unfinished, the next attempt is after `delay`.
+    pub(super) fn finish(&self, key: FileKey, delay: Duration) {
+        self.files.lock().finish(key, delay);
+    }
+
+    pub(super) fn retry_at(&self, key: FileKey) -> Option<Instant> {
+        self.files.lock().retries.get(&key).map(|(at, _)| *at)
+    }
+
+    /// Counts an attempt at a file that was not as it was listed. Returns `None` if there are too many such files.
+    pub(super) fn count_unstable(&self, key: FileKey, file: &SourceFile, retry: &TransferRetry) -> Option<Instability> {
+        let mut files = self.files.lock();
+        let unstable = files.count_unstable(key, &file.path, file.fingerprint())?;
+        let attempts = unstable.attempts;
+        let delay = backoff::jittered(retry.delay.0, retry.max_delay(), attempts - 1);
+        if attempts > 1 {
+            unstable.until = Instant::now() + delay;
+        }
+        Some(Instability { attempts, delay })
+    }
+
+    /// Returns whether the file was already found to differ from the listing that has this fingerprint.
+    pub(super) fn was_unstable(&self, key: FileKey, listed: u64) -> bool {
+        self.files
+            .lock()
+            .unstable
+            .get(&key)
+            .is_some_and(|last| last.listed == listed)
+    }
+
+    pub(super) fn note_stable(&self, key: FileKey) {
+        self.files.lock().unstable.remove(&key);
+    }
+}
+
+/// Outages. The callbacks run under the lock, so that their events are in order.
+impl Queue {
+    /// Starts or prolongs the back-off of `dependency`. The failures of files that were in flight together count once.
+    pub(super) fn begin_outage(
+        &self,
+        dependency: Dependency,
+        reason: &str,
+        retry: &TransferRetry,
+        on_first: impl FnOnce(),
+    ) {
+        let now = Instant::now();
+        let outages = &mut self.files.lock().outages;
+        if outages.is_empty() {
+            on_first();
+        }
+        let previous = outages.get(&dependency);
+        if previous.is_none_or(|outage| outage.until <= now) {
+            let failures = previous.map_or(0, |outage| outage.failures) + 1;
+            let outage = Outage {
+                reason: reason.to_owned(),
+                failures,
+                until: now + outage_delay(retry, failures),
+            };
+            outages.insert(dependency, outage);
+        }
+    }
+
+    /// Ends the outages that `select` picks.
+    pub(super) fn end_outages(&self, select: impl Fn(&Dependency) -> bool, on_last: impl FnOnce()) {
+        let outages = &mut self.files.lock().outages;
+        let before = outages.len();
+        outages.retain(|dependency, _| !select(dependency));
+        if outages.len() < before {
+            self.has_work.notify_one();
+            if outages.is_empty() {
+                on_last();
+            }
+        }
+    }
+
+    /// Returns why `dependency` is unavailable, while it is in its back-off.
+    pub(super) fn outage(&self, dependency: &Dependency) -> Option<String> {
+        let files = self.files.lock();
+        let outage = files.outages.get(dependency)?;
+        (outage.until > Instant::now()).then(|| outage.reason.clone())
+    }
+
+    /// Counts an attempt at an active file that has met an outage, and returns the delay before the next.
+    pub(super) fn count_outage(&self, key: FileKey, retry: &TransferRetry) -> Duration {
+        let outages = self.files.lock().active.get_mut(&key).map_or(1, |active| {
+            active.outages += 1;
+            active.outages
+        });
+        outage_delay(retry, outages)
+    }
+}
+
+/// Status.
+impl Queue {
+    pub(super) fn load(&self) -> Load {
+        let files = self.files.lock();
+        Load {
+            active: files.active.len(),
+            working: files.working(),
+            queued: files.queued(),
+            overflow: files.overflow,
+            retrying: files.retries.len(),
+            held: files.failed + files.in_doubt,
+        }
+    }
+
+    /// Returns the part of the status that is about queued and recorded files.
+    pub(super) fn report(&self, config: &Config) -> TransferReport {
+        let files = self.files.lock();
+        let shown = || files.active.values().filter_map(|active| active.shown.as_ref());
+        let moving = shown().filter(|file| file.progress.is_moving.load(Ordering::Relaxed));
+        let active = moving.take(MAX_ACTIVE_FILES).map(|file| ActiveFile {
+            path: file.path.clone(),
+            size: file.progress.size.load(Ordering::Relaxed),
+            copied: file.progress.copied.load(Ordering::Relaxed),
+            started_at: file.started_at,
+        });
+        let error = match files.outages.values().next() {
+            Some(outage) => Some(outage.reason.clone()),
+            None if files.queued() > 0 => files.hold_reason(config).map(str::to_owned),
+            None => None,
+        };
+        TransferReport {
+            busy: !files.active.is_empty(),
+            error,
+            pending: files.overflow + files.queued() + (shown().count() + files.retries.len()) as u64,
+            retrying: files.retries.len() as u64,
+            failed: files.failed,
+            in_doubt: files.in_doubt,
+            active: active.collect(),
+            ..TransferReport::default()
+        }
+    }
+}
+
+fn outage_delay(retry: &TransferRetry, failures: u32) -> Duration {
+    backoff::jittered(
+        retry.delay.0.min(MIN_OUTAGE_DELAY),
+        retry.max_delay().min(MAX_OUTAGE_DELAY),
+        failures,
+    )
+}

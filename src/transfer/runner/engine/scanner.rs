@@ -1,0 +1,184 @@
+//! Fills the queue from arrivals and from scans.
+
+use std::convert::Infallible;
+
+use argosy_api::transfers::FileState;
+use argosy_events::Event;
+use argosy_model::catalog::{StoragePath, TransferDestination};
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+
+use super::config::Config;
+use super::ledger::FileKey;
+use super::queue::{Dependency, Work};
+use super::triggers::Request;
+use super::{ARRIVAL_BATCH, TransferRun};
+use crate::endpoint::{Destination, Disposal, SourcePath};
+use crate::schedule::{RunCause, StateError, Timetable};
+use crate::select::{Arrival, Notes, SourceFile};
+
+impl TransferRun {
+    pub(super) async fn select_arrivals(&self, config: &Config) -> Infallible {
+        let trigger = &config.spec.trigger;
+        if config.spec.paused || !trigger.is_continuous() {
+            return std::future::pending().await;
+        }
+        loop {
+            let paths = self.arrivals.take(ARRIVAL_BATCH).await;
+            let lookups: Vec<_> = paths.iter().map(|path| config.selector.arrived(path)).collect();
+            for arrival in join_all(lookups).await {
+                match arrival {
+                    Arrival::Ready(file) => {
+                        self.status.set_source_missing(false);
+                        self.queue
+                            .push(FileKey::new(config.source_storage(), &file.path), Work::Deliver(file));
+                    }
+                    Arrival::NeedsScan => self.request_scan(),
+                    Arrival::Ignored => {}
+                }
+            }
+        }
+    }
+
+    pub(super) async fn follow_timetable(&self, config: &Config) -> Result<Infallible, StateError> {
+        let mut timetable = Timetable::load(&config.spec, config.schedule.clone()).await?;
+        self.status.set_next_run(timetable.next_run());
+        if config.spec.paused {
+            return std::future::pending().await;
+        }
+        loop {
+            if self.requests.take(Request::Run) {
+                self.status.begin_run(self.node.clock.now());
+                timetable.request_run().await?;
+            }
+            let may_scan = config.spec.trigger.is_continuous() || timetable.current_run().is_some();
+            if self.advance_batch(config).await? && may_scan || self.requests.take(Request::Scan) {
+                timetable.request_scan();
+            }
+            // In this order, because a task asks for a follow-up before it ends.
+            let load = self.queue.load();
+            if self.requests.take(Request::FollowUp) {
+                timetable.request_follow_up();
+            }
+            // A run lasts until its files have no attempts left, but they do not delay the scan for further files.
+            let awaits_retries = timetable.current_run().is_some() && load.overflow == 0 && load.retrying > 0;
+            let is_idle = load.active == 0 && load.queued == 0 && !awaits_retries;
+            if is_idle && let Some(cause) = timetable.idle().await? {
+                self.end_run(cause);
+            }
+            self.status.set_next_run(timetable.next_run());
+            tokio::select! {
+                result = timetable.due() => result?,
+                () = self.requests.wait() => continue,
+            }
+            if timetable.current_run().is_some() && !self.status.is_in_run() {
+                self.status.begin_run(self.node.clock.now());
+            }
+            // The next configuration continues the run.
+            if !config.spec.trigger.is_continuous() && config.is_outdated(self.node.clock.now()) {
+                return std::future::pending().await;
+            }
+            self.scan(config, &mut timetable).await?;
+        }
+    }
+
+    async fn scan(&self, config: &Config, timetable: &mut Timetable) -> Result<(), StateError> {
+        let storage = config.source_storage();
+        self.status.set_scanning(true);
+        self.status.set_next_run(timetable.next_run());
+        self.queue.begin_scan();
+        let skipped = Mutex::new(Notes::default());
+        let is_known = |file: &SourceFile| {
+            let key = FileKey::new(storage, &file.path);
+            let queue = &self.queue;
+            let is_known = queue.see(key, file);
+            if is_known && queue.state(key) == Some(FileState::Skipped) {
+                skipped.lock().add(&file.path, "was skipped by an administrator");
+            }
+            is_known
+        };
+        let mut result = config.selector.scan(&is_known).await;
+        if let Ok(scan) = &mut result {
+            scan.ignored.extend(skipped.into_inner());
+            self.collect_batch(config, scan).await?;
+        }
+        timetable.scanned(result.as_ref());
+        match result
+            .as_ref()
+            .map_or_else(|error| Some(error.to_string()), |scan| scan.problem.clone())
+        {
+            Some(problem) => self.note_outage(config, Dependency::Scan, storage, &problem),
+            None => self.note_available(&Dependency::Scan),
+        }
+        if let Ok(scan) = &mut result {
+            for claim in &scan.claims {
+                let Some((path, id)) = self.endpoints.parse_aside(claim) else {
+                    scan.ignored.add(claim, "was not set aside by this transfer");
+                    continue;
+                };
+                let key = FileKey::new(storage, &path);
+                let queue = &self.queue;
+                if !queue.has_record(key) && !queue.is_active(key) {
+                    scan.waiting.add(claim, "gets its name back once that is free");
+                }
+                // Each sweep would postpone the file's next attempt.
+                if queue.retry_at(key).is_none() {
+                    queue.push(key, Work::Sweep(path, id));
+                }
+            }
+            self.queue.end_scan(scan);
+            self.status.set_scan(scan);
+            let gone = config.selector.remove_spent_markers(scan).await;
+            for id in scan.changed_markers.iter().chain(&gone) {
+                self.save_marker(*id).await;
+            }
+        }
+        self.status.set_scanning(false);
+        Ok(())
+    }
+
+    fn end_run(&self, cause: RunCause) {
+        let summary = self.status.end_run(self.node.clock.now());
+        (self.node.record)(Event::TransferRunFinished {
+            transfer: self.name.clone(),
+            trigger: cause.as_str(),
+            files: summary.files,
+            bytes: summary.bytes,
+            failed: summary.failed,
+        });
+    }
+
+    /// Returns where this run has written `file`, if it is one of its own outputs. One that cannot be checked is taken once more.
+    pub(super) async fn find_own_output(&self, config: &Config, file: &SourceFile) -> Option<StoragePath> {
+        let endpoint = config.source_endpoint().ok()?;
+        let size = endpoint.capabilities().exact_sizes.then_some(file.version.size);
+        for output in self.endpoints.outputs_like(&file.path, size) {
+            let Some(target) = config.endpoints.get(&output.storage) else {
+                continue;
+            };
+            let spec = match config.routes.iter().find(|route| route.storage == output.storage) {
+                Some(route) => route.spec.clone(),
+                None => TransferDestination::new(output.storage.clone().into(), output.path.parent()?),
+            };
+            let source = SourcePath::new(
+                self.endpoints.clone(),
+                endpoint.clone(),
+                file.path.clone(),
+                Disposal::Keep,
+            );
+            let destination = Destination {
+                source: Some(&source),
+                ..Destination::new(&self.endpoints, target, &spec)
+            };
+            let is_available = config
+                .routes
+                .iter()
+                .filter(|route| route.storage == output.storage)
+                .all(|route| self.queue.outage(&Dependency::Destination(route.key.clone())).is_none());
+            if is_available && destination.has_written_source(&output.path, file.version).await == Ok(true) {
+                return Some(output);
+            }
+        }
+        None
+    }
+}
