@@ -55,6 +55,6 @@ pub struct DestroyOptions {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct RestoreKeyOptions {
-    /// Give it to this encrypted storage. Whoever can write to that can then read every file with the key.
+    /// Give it to this encrypted storage. Anyone who can write to that can then read every file with the key.
     pub storage: Option<Name>,
 }

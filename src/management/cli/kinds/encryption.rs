@@ -191,7 +191,7 @@ pub enum StorageKeyCommand {
     Restore {
         #[command(flatten)]
         target: NameArg,
-        /// Give it to this encrypted storage; whoever can write to that can then read every file with the key
+        /// Give it to this encrypted storage; anyone who can write to that can then read every file with the key
         #[arg(long, value_name = "NAME")]
         storage: Option<Name>,
     },

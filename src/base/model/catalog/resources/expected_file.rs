@@ -29,7 +29,7 @@ pub struct ExpectedFile {
     #[serde(default)]
     #[schemars(extend("x-filter" = true))]
     pub account: Option<Ref<Account>>,
-    /// Instead of an account, the transfer whose source must have the files. Those that it selects count, whoever has put them there.
+    /// Instead of an account, the transfer whose source must have the files. Those that it selects count, regardless of their sender.
     #[serde(default)]
     #[schemars(extend("x-filter" = true))]
     pub transfer: Option<Ref<Transfer>>,
