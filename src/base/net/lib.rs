@@ -9,6 +9,7 @@ pub mod dial;
 mod drain;
 pub mod gateway;
 pub mod http;
+pub mod http_client;
 pub mod limits;
 pub mod outbound;
 pub mod permit;

@@ -30,17 +30,20 @@ pub async fn start_tls<S: Stream>(
 ) -> Result<TlsStream<S>, RemoteError> {
     let handshake = async { dial::start_tls(&config.into(), host, stream).await.map_err(tls_error) };
     let stream = within(dialer.timeout, "the TLS handshake", handshake).await?;
-    let session = stream.get_ref().1;
+    report_handshake(stream.get_ref().1, observer);
+    Ok(stream)
+}
+
+pub(crate) fn report_handshake(session: &rustls::ClientConnection, observer: &Observer) {
     if let (Some(version), Some([certificate, ..])) = (session.protocol_version(), session.peer_certificates()) {
         observer(Step::Tls {
             version: format!("{version:?}"),
             fingerprint: hex::encode(sha256(certificate)),
         });
     }
-    Ok(stream)
 }
 
-fn tls_error(error: std::io::Error) -> RemoteError {
+pub(crate) fn tls_error(error: std::io::Error) -> RemoteError {
     let message = printable(error.to_string().as_bytes());
     match error.get_ref().and_then(|inner| inner.downcast_ref()) {
         Some(rustls::Error::InvalidCertificate(_)) => RemoteError::Untrusted(format!(

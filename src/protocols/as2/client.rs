@@ -5,17 +5,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use argosy_model::catalog::{As2Partner, Kind, Object};
-use argosy_net::dial::{self, AddressPolicy, Dialer, Stream};
+use argosy_net::dial::{AddressPolicy, Dialer};
+use argosy_net::http_client::{self, OpenError, Tls};
 use argosy_net::outbound::client_config;
 use argosy_util::error::root_cause;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use http::{Request, StatusCode, Uri, header};
+use http::{Method, StatusCode, Uri, header};
 use http_body_util::{BodyExt, Limited, StreamBody};
 use hyper::body::Frame;
-use hyper_util::rt::TokioIo;
 
 use crate::blob::{Blob, CHUNK_BYTES};
 use crate::mime::{Headers, quote};
@@ -99,7 +99,7 @@ pub fn envelope_headers(partner: &As2Partner, message_id: &str) -> Headers {
 
 /// A connection on which nothing has been sent yet.
 pub struct Connection {
-    stream: Box<dyn Stream>,
+    connection: http_client::Connection,
     request: http::request::Builder,
     timeout: Duration,
 }
@@ -130,34 +130,30 @@ impl As2 {
                 Some(_) => AddressPolicy::Public,
             },
         };
-        let mut stream: Box<dyn Stream> = Box::new(
-            dialer
-                .connect(&host, port, &|_| {})
-                .await
-                .map_err(|error| Error::Unavailable(error.to_string()))?,
-        );
+        let mut tls = None;
         if scheme == "https" {
             let key = self
                 .unseal(Kind::As2Partner, &partner.name, spec.tls.client_key.as_ref())
                 .await?;
-            let config =
-                Arc::new(client_config(&spec.tls, key.as_ref().map(|key| &key[..])).map_err(|error| failed(&error))?)
-                    .into();
-            let handshake = tokio::time::timeout(dialer.timeout, dial::start_tls(&config, &host, stream)).await;
-            stream = Box::new(
-                handshake
-                    .map_err(|_| failed(&"the TLS handshake timed out"))?
-                    .map_err(|error| {
-                        failed(&format!(
-                            "{error}; if the server has a private CA, set `tls.ca_certificates` (--ca-file)"
-                        ))
-                    })?,
-            );
+            let config = client_config(&spec.tls, key.as_ref().map(|key| &key[..])).map_err(|error| failed(&error))?;
+            tls = Some(Tls {
+                config: Arc::new(config),
+                host: &host,
+                on_handshake: &|_| {},
+            });
         }
-        let mut request = Request::post(url.path_and_query().map_or("/", |target| target.as_str()))
-            .header(header::HOST, url.authority().map_or("", |authority| authority.as_str()))
-            .header(header::USER_AGENT, concat!("argosy/", env!("CARGO_PKG_VERSION")))
-            .header(header::CONNECTION, "close");
+        let socket = dialer.connect(&host, port, &|_| {}).await;
+        let socket = socket.map_err(|error| Error::Unavailable(error.to_string()))?;
+        let opened = http_client::Connection::open(&dialer, socket, tls).await;
+        let connection = opened.map_err(|error| match error {
+            OpenError::Tls(error) => failed(&format!(
+                "{error}; if the server has a private CA, set `tls.ca_certificates` (--ca-file)"
+            )),
+            error => failed(&error),
+        })?;
+        let authority = url.authority().map_or("", |authority| authority.as_str());
+        let target = url.path_and_query().map_or("/", |target| target.as_str());
+        let mut request = http_client::request(Method::POST, authority, target).header(header::CONNECTION, "close");
         if let Some(user) = spec.username.as_ref()
             && spec.url.iter().any(|own| has_origin_of(&url, own))
             && let Some(password) = self
@@ -170,7 +166,7 @@ impl As2 {
             );
         }
         Ok(Connection {
-            stream,
+            connection,
             request,
             timeout: spec.timeout.0,
         })
@@ -179,7 +175,7 @@ impl As2 {
 
 impl Connection {
     /// Sends the request, with a `Content-Length` because some partners refuse chunks. After a failure, it may have arrived.
-    pub async fn post(self, headers: &Headers, body: Blob) -> Result<Reply, Error> {
+    pub async fn post(mut self, headers: &Headers, body: Blob) -> Result<Reply, Error> {
         let failed = |error: &(dyn std::error::Error + 'static)| {
             Error::Unavailable(format!("the request failed: {}", root_cause(error)))
         };
@@ -197,17 +193,13 @@ impl Connection {
         });
         let request = request
             .header(header::CONTENT_LENGTH, length)
-            .body(StreamBody::new(chunks.map_ok(Frame::data).boxed()));
+            .body(StreamBody::new(chunks.map_ok(Frame::data)).boxed_unsync());
         let mut request = request.map_err(|error| failed(&error))?;
         *request.extensions_mut() = spelling::extensions().await;
-        let handshake = hyper::client::conn::http1::Builder::new()
-            .title_case_headers(true)
-            .allow_obsolete_multiline_headers_in_responses(true)
-            .handshake(TokioIo::new(self.stream));
-        let (mut sender, connection) = handshake.await.map_err(|error| failed(&error))?;
         let exchange = async {
-            let (head, body) = sender
-                .send_request(request)
+            let (head, body) = self
+                .connection
+                .send(request)
                 .await
                 .map_err(|error| failed(&error))?
                 .into_parts();
@@ -228,11 +220,9 @@ impl Connection {
                 tokio::time::sleep(self.timeout).await;
             }
         };
-        // The exchange reports a failure of the connection.
-        let drive = async { (connection.await, std::future::pending::<()>().await) };
         tokio::select! {
             reply = exchange => reply,
-            _ = async { tokio::select! { _ = drive => {}, () = stall => {} } } => Err(Error::Unavailable(format!("there was no response for {:?}", self.timeout))),
+            () = stall => Err(Error::Unavailable(format!("there was no response for {:?}", self.timeout))),
         }
     }
 }

@@ -4,35 +4,29 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use argosy_net::dial::Stream;
+use argosy_net::http_client::{self, Body, Connection, OpenError, Tls};
 use argosy_net::limits::MAX_REDIRECTS;
 use argosy_net::outbound::check_url;
 use argosy_util::error::root_cause;
 use bytes::Bytes;
-use http::header::{ACCEPT_ENCODING, AUTHORIZATION, HOST, LOCATION, USER_AGENT};
+use http::header::{ACCEPT_ENCODING, AUTHORIZATION, LOCATION};
 use http::{HeaderMap, HeaderName, Method, StatusCode};
-use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
-use hyper::client::conn::http1::{self, SendRequest};
-use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use reqwest::Url;
 use rustls::SignatureScheme;
 use rustls::client::{ResolvesClientCert, Resumption};
 use rustls::sign::CertifiedKey;
-use tokio::task::AbortHandle;
 
 use super::{HttpConnector, location};
 use crate::client::{Observer, RemoteError, Step, printable};
-use crate::connect::{start_tls, unobserved, within};
+use crate::connect::{report_handshake, tls_error, unobserved, within};
 
 /// Maximum size of an unwanted response body that is read in order to keep the connection.
 const MAX_DISCARDED_BYTES: usize = 64 * 1024;
 /// A change, which is never repeated, does not use a connection that has been idle for longer.
 const MAX_IDLE_BEFORE_CHANGE: Duration = Duration::from_secs(1);
-
-pub(super) type Body = UnsyncBoxBody<Bytes, std::io::Error>;
 
 /// A request that can be sent more than once.
 #[derive(Clone)]
@@ -76,18 +70,6 @@ impl Request {
     }
 }
 
-/// An open connection. Dropping it closes the socket.
-pub(super) struct Connection {
-    sender: SendRequest<Body>,
-    task: AbortHandle,
-}
-
-impl Drop for Connection {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
-}
-
 /// The state of one client.
 pub(super) struct Session {
     pub connector: HttpConnector,
@@ -125,24 +107,23 @@ impl Session {
         if url.host() != base.host() && dialer.proxy.is_none() {
             check_public(&format!("https://{}", tcp.peer_addr()?))?;
         }
-        let stream: Box<dyn Stream> = if url.scheme() == "https" {
-            let mut tls = tls.clone();
-            if !self.is_own_origin(url) {
-                let anonymous = Arc::make_mut(&mut tls);
-                anonymous.client_auth_cert_resolver = Arc::new(NoClientCertificate);
-                anonymous.resumption = Resumption::disabled();
-            }
-            Box::new(start_tls(dialer, tcp, tls, host, observer).await?)
-        } else {
-            Box::new(tcp)
+        let mut config = tls.clone();
+        if !self.is_own_origin(url) {
+            let anonymous = Arc::make_mut(&mut config);
+            anonymous.client_auth_cert_resolver = Arc::new(NoClientCertificate);
+            anonymous.resumption = Resumption::disabled();
+        }
+        let tls = Tls {
+            config,
+            host,
+            on_handshake: &|session| report_handshake(session, observer),
         };
-        // Header names are case-insensitive, but not to every server.
-        let handshake = http1::Builder::new()
-            .title_case_headers(true)
-            .handshake(TokioIo::new(stream));
-        let (sender, driver) = handshake.await.map_err(transport_error)?;
-        let task = tokio::spawn(driver).abort_handle();
-        Ok(Connection { sender, task })
+        let tls = (url.scheme() == "https").then_some(tls);
+        Connection::open(dialer, tcp, tls).await.map_err(|error| match error {
+            OpenError::TlsTimeout => RemoteError::Unreachable(error.to_string()),
+            OpenError::Tls(error) => tls_error(error),
+            OpenError::Http(error) => transport_error(error),
+        })
     }
 
     /// Takes the idle connection, if it suits `request` and is still open.
@@ -154,8 +135,8 @@ impl Session {
         if !request.is_read() && since.elapsed() > MAX_IDLE_BEFORE_CHANGE {
             return None;
         }
-        let ready = tokio::time::timeout(self.connector.dialer.timeout, connection.sender.ready()).await;
-        matches!(ready, Ok(Ok(()))).then_some(connection)
+        let ready = tokio::time::timeout(self.connector.dialer.timeout, connection.is_ready()).await;
+        (ready == Ok(true)).then_some(connection)
     }
 
     /// Opens another connection for `url`.
@@ -176,12 +157,9 @@ impl Session {
         let host = url.authority();
         let is_own_origin = self.is_own_origin(url);
         let query = url.query().map(|query| format!("?{query}")).unwrap_or_default();
-        let mut builder = http::Request::builder()
-            .method(request.method.clone())
-            .uri(format!("{}{query}", url.path()))
-            .header(HOST, host)
-            .header(USER_AGENT, concat!("argosy/", env!("CARGO_PKG_VERSION")))
-            .header(ACCEPT_ENCODING, "identity");
+        let target = format!("{}{query}", url.path());
+        let mut builder =
+            http_client::request(request.method.clone(), host, &target).header(ACCEPT_ENCODING, "identity");
         if is_own_origin && let Some(authorization) = &self.connector.authorization {
             builder = builder.header(AUTHORIZATION, authorization);
         }
@@ -189,7 +167,7 @@ impl Session {
             builder = builder.header(*name, value);
         }
         let invalid = |_| RemoteError::InvalidName("the path is not valid in a URL".into());
-        let sending = connection.sender.send_request(builder.body(body).map_err(invalid)?);
+        let sending = connection.send(builder.body(body).map_err(invalid)?);
         let (head, body) = sending.await.map_err(transport_error)?.into_parts();
         if is_own_origin && head.status == StatusCode::UNAUTHORIZED {
             self.has_failed.store(true, Ordering::Relaxed);
