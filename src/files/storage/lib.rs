@@ -14,6 +14,7 @@ pub mod object;
 pub mod posix;
 mod prefix_hash;
 mod probe;
+mod ranges;
 mod reorder;
 mod request;
 mod rewrite;
@@ -24,7 +25,6 @@ pub mod testing;
 mod transfer;
 mod trusted;
 mod types;
-mod written_ranges;
 
 pub use backend::{
     Backend, Capabilities, Environment, Folder, LockedUpload, Monitor, NameLock, NewName, Observation, PropertyUpdate,
@@ -34,6 +34,7 @@ pub use error::StorageError;
 pub use file::{Committed, ExistingFile, File, FileId, FileState, HiddenUpload, OpenResult, Published};
 pub use prefix_hash::PrefixHash;
 pub use probe::{ProbeError, ProbeTarget, Sharing};
+pub use ranges::ByteRanges;
 pub use reorder::{ReorderBuffer, ReorderLimits};
 pub use request::{Caller, ClientId, Granted, Location, MountedPath, Policy, Request};
 pub use rewrite::Rewrite;
@@ -46,4 +47,3 @@ pub use types::{
     AttributeChange, Attributes, CleanupStats, Entry, FileType, FsStats, NewUpload, OpenOptions, Precondition,
     UploadState,
 };
-pub use written_ranges::WrittenRanges;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use argosy_events::FileVerb;
 use argosy_model::catalog::{AfterDownload, DownloadAction, StoragePath};
 use argosy_model::path::VirtualPath;
-use argosy_storage::{Location, WrittenRanges};
+use argosy_storage::{ByteRanges, Location};
 use argosy_util::task::spawn;
 use parking_lot::Mutex;
 
@@ -33,7 +33,7 @@ struct Download {
     location: Location,
     rule: AfterDownload,
     version: FileVersion,
-    read: Mutex<WrittenRanges>,
+    read: Mutex<ByteRanges>,
     /// Has a clone in each handle that has opened the file during the grace period.
     readers: Arc<()>,
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use argosy_events::{Event, FileOperation, FileVerb};
 use argosy_model::catalog::SETTINGS_NAME;
-use argosy_storage::{File, Location, PrefixHash, WrittenRanges};
+use argosy_storage::{ByteRanges, File, Location, PrefixHash};
 use argosy_util::task::spawn;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -21,7 +21,7 @@ use super::{Attributes, Inner};
 #[derive(Default)]
 pub(super) struct DownloadHash {
     prefix: Mutex<PrefixHash>,
-    sent: Mutex<WrittenRanges>,
+    sent: Mutex<ByteRanges>,
     /// Resolves once the read that started last has been hashed or has failed.
     last_read: Mutex<Option<oneshot::Receiver<()>>>,
 }

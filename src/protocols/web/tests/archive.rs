@@ -14,53 +14,25 @@ use crate::limits::{MAX_ARCHIVE_FORM_BYTES, MAX_ARCHIVE_PATHS, MAX_CONCURRENT_AR
 const ARCHIVE: &str = "/api/files/v1/archive";
 const END_SIGNATURE: &[u8] = b"PK\x05\x06";
 
-fn read_le(bytes: &[u8], offset: usize, length: usize) -> usize {
-    let bytes = bytes[offset..offset + length].iter().rev();
-    bytes.fold(0, |number, byte| number << 8 | usize::from(*byte))
+/// Returns the entries of a ZIP archive, after verifying their CRCs.
+fn unpack(zip: &[u8]) -> BTreeMap<String, Vec<u8>> {
+    let mut archive = zip::ZipArchive::new(std::io::Cursor::new(zip)).unwrap();
+    let mut entries = BTreeMap::new();
+    for index in 0..archive.len() {
+        let mut entry = archive.by_index(index).unwrap();
+        let mode = if entry.is_dir() { 0o040_755 } else { 0o100_644 };
+        assert_eq!(entry.unix_mode(), Some(mode));
+        assert_eq!(entry.compression(), zip::CompressionMethod::Deflated);
+        let mut content = Vec::new();
+        std::io::copy(&mut entry, &mut content).unwrap();
+        entries.insert(String::from_utf8(entry.name_raw().to_vec()).unwrap(), content);
+    }
+    entries
 }
 
-/// Returns the entries of a ZIP archive. Concatenates the stored deflate blocks of each entry and verifies its size and
-/// CRC.
-fn unpack(zip: &[u8]) -> BTreeMap<String, Vec<u8>> {
-    let end = zip.len() - 22;
-    assert_eq!(
-        &zip[end..end + 4],
-        END_SIGNATURE,
-        "missing end of central directory record"
-    );
-    let count = read_le(zip, end + 10, 2);
-    let mut offset = read_le(zip, end + 16, 4);
-    let mut entries = BTreeMap::new();
-    for _ in 0..count {
-        assert_eq!(&zip[offset..offset + 4], b"PK\x01\x02");
-        let [name_len, extra_len] = [28, 30].map(|field| read_le(zip, offset + field, 2));
-        let [crc, size, header_offset] = [16, 24, 42].map(|field| read_le(zip, offset + field, 4));
-        let name = String::from_utf8(zip[offset + 46..offset + 46 + name_len].to_vec()).unwrap();
-        let mut position =
-            header_offset + 30 + read_le(zip, header_offset + 26, 2) + read_le(zip, header_offset + 28, 2);
-        let mut content = Vec::new();
-        while read_le(zip, offset + 10, 2) == 8 {
-            let is_final = zip[position] == 1;
-            let length = read_le(zip, position + 1, 2);
-            content.extend_from_slice(&zip[position + 5..position + 5 + length]);
-            position += 5 + length;
-            if is_final {
-                break;
-            }
-        }
-        assert_eq!(
-            (content.len(), crc32fast::hash(&content) as usize),
-            (size, crc),
-            "{name}"
-        );
-        assert!(entries.insert(name, content).is_none(), "duplicate entry");
-        offset += 46 + name_len + extra_len;
-    }
-    assert_eq!(
-        offset, end,
-        "the central directory does not end after the declared entries"
-    );
-    entries
+/// Returns content that stays large in an archive, because it repeats only beyond the window of Deflate.
+fn incompressible(size: usize) -> Vec<u8> {
+    argosy_util::crypto::random::<{ 1 << 16 }>().unwrap().repeat(size >> 16)
 }
 
 async fn get(fixture: &Fixture, query: &str) -> TestResponse {
@@ -237,7 +209,7 @@ async fn archive_is_visibly_truncated_after_read_failure() {
         "GET {ARCHIVE}?path=/d HTTP/1.1\r\nHost: h\r\nConnection: close\r\nAuthorization: {authorization}\r\n\r\n"
     );
     for (case, complete) in [("nothing", true), ("gone", false), ("cut", false), ("disabled", false)] {
-        write(&fixture, b"d/1", &vec![b'x'; 64 << 20]);
+        write(&fixture, b"d/1", &incompressible(32 << 20));
         write(&fixture, b"d/2", b"last");
         let mut stream = fixture.connect().await;
         stream.write_all(request.as_bytes()).await.unwrap();
@@ -249,7 +221,7 @@ async fn archive_is_visibly_truncated_after_read_failure() {
                 .write(true)
                 .open(fixture.file("d/1"))
                 .unwrap()
-                .set_len(40 << 20)
+                .set_len(24 << 20)
                 .unwrap(),
             "disabled" => fixture.change_alice(|alice| alice.enabled = false),
             _ => {}
@@ -278,7 +250,7 @@ async fn archive_is_visibly_truncated_after_read_failure() {
 #[tokio::test(flavor = "multi_thread")]
 async fn rejects_invalid_and_excess_archive_requests() {
     let fixture = Fixture::new();
-    write(&fixture, b"big", &vec![0; 16 << 20]);
+    write(&fixture, b"big", &incompressible(16 << 20));
     std::os::unix::fs::symlink("/etc/passwd", fixture.file("out")).unwrap();
     for (query, status) in [
         ("", 400),

@@ -39,7 +39,7 @@ use super::{Posix, PosixSettings};
 use crate::limits::MAX_ATTEMPTS;
 use crate::names::{STAGING_FOLDER, random_bits, split};
 use crate::{
-    AttributeChange, Attributes, ClientId, FileType, Location, Precondition, PrefixHash, StorageError, WrittenRanges,
+    AttributeChange, Attributes, ByteRanges, ClientId, FileType, Location, Precondition, PrefixHash, StorageError,
 };
 
 /// A staged upload that is open on this node.
@@ -67,7 +67,7 @@ pub(super) struct StagedUpload {
     /// Condition that the replaced file must satisfy.
     pub(super) precondition: OnceLock<Precondition>,
     state: RwLock<State>,
-    pub(super) written_ranges: Mutex<WrittenRanges>,
+    pub(super) written_ranges: Mutex<ByteRanges>,
     /// The hash of what has been written in order, if files are hashed. Updated while the state is locked.
     pub(super) hash: Option<Box<Mutex<PrefixHash>>>,
     /// Serializes appends across handles.
@@ -234,7 +234,7 @@ impl StagedUpload {
             context,
             resolved,
             (folder, name, file, identity),
-            WrittenRanges::default(),
+            ByteRanges::default(),
             (reserved, None, rewrite),
         ))
     }
@@ -244,7 +244,7 @@ impl StagedUpload {
         context: &OpContext,
         resolved: ResolvedPath,
         (folder, name, file, identity): (OwnedFd, StagedName, OwnedFd, (u64, u64)),
-        written_ranges: WrittenRanges,
+        written_ranges: ByteRanges,
         (reserved, resumable, rewrite): (Option<(u64, u64)>, Option<ResumableState>, Option<OpenRewrite>),
     ) -> Arc<Self> {
         let staged = Arc::new(Self {
@@ -351,7 +351,7 @@ impl StagedUpload {
         Ok(())
     }
 
-    pub(super) fn written_ranges(&self) -> MutexGuard<'_, WrittenRanges> {
+    pub(super) fn written_ranges(&self) -> MutexGuard<'_, ByteRanges> {
         self.written_ranges.lock()
     }
 

@@ -19,7 +19,7 @@ use crate::backend::{Unfinished, excess_uploads};
 use crate::limits::{MAX_ATTEMPTS, MAX_STAGED_FILES, UPLOAD_IDLE_MILLIS};
 use crate::posix::resolve::{OpContext, ResolvedPath};
 use crate::posix::sys::{self, Metadata, stat_uncached};
-use crate::{AttributeChange, HiddenUpload, MountedPath, StorageError, WrittenRanges};
+use crate::{AttributeChange, ByteRanges, HiddenUpload, MountedPath, StorageError};
 
 /// A staged file's name and metadata.
 pub(crate) struct StagedFile {
@@ -339,7 +339,7 @@ fn take_over_target(
             context,
             resolved,
             (folder, new_name, file, identity),
-            WrittenRanges::with_prefix(contiguous_len),
+            ByteRanges::with_prefix(contiguous_len),
             (None, resumable.take(), None),
         )));
     }

@@ -4,9 +4,9 @@
 //! a truncated download. A read error after that point aborts the response. The archive then has no central directory,
 //! so it cannot be mistaken for a complete one.
 //!
-//! `plan` selects the entries, `names` sanitizes their names, and `format` encodes the archive.
+//! `plan` selects the entries, `names` sanitizes their names, and `encoder` writes the archive.
 
-mod format;
+mod encoder;
 mod names;
 pub mod plan;
 
@@ -17,9 +17,10 @@ use std::sync::Arc;
 use argosy_model::catalog::Operation;
 use argosy_model::path::VirtualPath;
 use argosy_util::percent::encode_path;
+use argosy_util::task::blocking;
 use argosy_vfs::{FileType, OpenOptions, Vfs, VfsError};
 use bytes::Bytes;
-use format::{FileState, ZipEncoder};
+use encoder::{Encoder, Part};
 use futures_util::{Stream, StreamExt, stream};
 use http::{Method, StatusCode, header};
 use http_body_util::{BodyExt, StreamBody};
@@ -93,7 +94,6 @@ pub fn respond(
         vfs: vfs.clone(),
         guard,
         items: items.into_iter(),
-        archive: ZipEncoder::default(),
         current: None,
         _permit: permit,
     };
@@ -160,7 +160,17 @@ fn archive_name(roots: &[VirtualPath]) -> Vec<u8> {
     [&*stem.unwrap_or_else(|| plan::ROOT_NAME.to_vec()), b".zip"].concat()
 }
 
+/// Maximum number of entries and chunks that are compressed at once.
+const MAX_PARTS: usize = 256;
+
 type ContentStream = Pin<Box<dyn Stream<Item = io::Result<Bytes>> + Send>>;
+
+/// The file that is being added to an archive.
+struct CurrentFile {
+    name: String,
+    content: ContentStream,
+    remaining: u64,
+}
 
 /// The state of an archive download.
 struct ArchiveStreamer {
@@ -168,67 +178,70 @@ struct ArchiveStreamer {
     /// Keeps the session alive until the download ends.
     guard: Arc<SessionGuard>,
     items: std::vec::IntoIter<ArchiveItem>,
-    archive: ZipEncoder,
-    /// The file currently being written to the archive.
-    current: Option<(ArchiveItem, FileState, ContentStream)>,
+    current: Option<CurrentFile>,
     _permit: OwnedSemaphorePermit,
 }
 
 impl ArchiveStreamer {
     fn into_stream(self) -> impl Stream<Item = io::Result<Bytes>> + Send {
-        stream::unfold(Some(self), async |streamer| {
-            let mut streamer = streamer?;
-            match streamer.fill_buffer().await {
-                Ok(true) => Some((Ok(streamer.archive.take()), Some(streamer))),
-                Ok(false) => {
-                    streamer.archive.finish();
-                    Some((Ok(streamer.archive.take()), None))
-                }
-                Err((path, reason)) => {
-                    let account = streamer.guard.session().account();
-                    tracing::info!(%account, path = %path, reason, "aborted an archive download: failed to read a file");
-                    Some((Err(io::Error::other(reason)), None))
-                }
+        stream::try_unfold(Some((self, Encoder::new())), async |state| {
+            let Some((mut streamer, mut encoder)) = state else {
+                return Ok(None);
+            };
+            let parts = streamer.read_parts().await?;
+            if parts.is_empty() {
+                let rest = blocking(move || encoder.finish()).await??;
+                return Ok(Some((rest, None)));
             }
+            let (output, encoder) = blocking(move || (encoder.add(parts), encoder)).await?;
+            Ok(Some((output?, Some((streamer, encoder)))))
         })
     }
 
-    /// Writes entries until a full chunk is buffered. Returns `false` once all entries have been written. An error
-    /// contains the name of the unreadable file and the reason.
-    async fn fill_buffer(&mut self) -> Result<bool, (String, String)> {
-        while self.archive.buffered_len() < TRANSFER_CHUNK_BYTES {
-            let Some((item, mut file_state, mut content)) = self.current.take() else {
-                let Some(item) = self.items.next() else {
-                    return Ok(false);
-                };
+    /// Reads about one chunk of the archive. Returns nothing once all entries have been read.
+    async fn read_parts(&mut self) -> io::Result<Vec<Part>> {
+        let mut parts = Vec::new();
+        let mut size = 0;
+        while size < TRANSFER_CHUNK_BYTES && parts.len() < MAX_PARTS {
+            let Some(mut file) = self.current.take() else {
+                let Some(item) = self.items.next() else { break };
                 if item.is_folder {
-                    self.archive.add_folder(&item.name, item.modified);
+                    parts.push(Part::Folder {
+                        name: item.name,
+                        modified: item.modified,
+                    });
                 } else {
                     let opened = self.start_file(&item).await;
-                    let opened = opened.map_err(|error| (item.name.clone(), error.to_string()))?;
-                    self.current = opened.map(|(file_state, content)| (item, file_state, content));
+                    parts.extend(opened.map_err(|error| self.abort(&item.name, error.to_string()))?);
                 }
                 continue;
             };
-            match content.next().await {
-                Some(Ok(bytes)) => {
-                    self.archive.write_data(&mut file_state, &bytes);
-                    self.current = Some((item, file_state, content));
+            match file.content.next().await {
+                Some(Ok(data)) => {
+                    size += data.len();
+                    file.remaining = file.remaining.saturating_sub(data.len() as u64);
+                    parts.push(Part::Data(data));
+                    self.current = Some(file);
                 }
-                Some(Err(error)) => return Err((item.name, error.to_string())),
-                None => {
-                    if !self.archive.finish_file(file_state) {
-                        return Err((item.name, "the file was truncated while it was being read".to_owned()));
-                    }
+                Some(Err(error)) => return Err(self.abort(&file.name, error.to_string())),
+                None if file.remaining > 0 => {
+                    return Err(self.abort(&file.name, "the file was truncated while it was being read".to_owned()));
                 }
+                None => {}
             }
         }
-        Ok(true)
+        Ok(parts)
     }
 
-    /// Opens a file and writes its local header. Returns `None` for a partial upload, which a storage can show in
+    fn abort(&self, path: &str, reason: String) -> io::Error {
+        let account = self.guard.session().account();
+        tracing::info!(%account, %path, reason, "aborted an archive download: failed to read a file");
+        io::Error::other(reason)
+    }
+
+    /// Makes a file the current one. Returns `None` for a partial upload, which a storage can show in
     /// listings but which cannot be read.
-    async fn start_file(&mut self, item: &ArchiveItem) -> Result<Option<(FileState, ContentStream)>, VfsError> {
+    async fn start_file(&mut self, item: &ArchiveItem) -> Result<Option<Part>, VfsError> {
         let options = OpenOptions {
             read: true,
             ..OpenOptions::default()
@@ -247,12 +260,15 @@ impl ArchiveStreamer {
         if attributes.file_type != FileType::File {
             return Err(VfsError::Unsupported("no longer a regular file".to_owned()));
         }
-        let file_state = self
-            .archive
-            .start_file(&item.name, attributes.modified, attributes.size);
-        Ok(Some((
-            file_state,
-            Box::pin(read_chunks(Arc::new(file), 0, attributes.size)),
-        )))
+        self.current = Some(CurrentFile {
+            name: item.name.clone(),
+            content: Box::pin(read_chunks(Arc::new(file), 0, attributes.size)),
+            remaining: attributes.size,
+        });
+        Ok(Some(Part::File {
+            name: item.name.clone(),
+            modified: attributes.modified,
+            size: attributes.size,
+        }))
     }
 }
