@@ -51,6 +51,7 @@ impl Run {
                 record: Mutex::new(record),
                 file: AtomicU64::new(0),
                 created: Mutex::default(),
+                unconfirmed: Mutex::default(),
             };
             sim::spawn(async move {
                 while worker.scan().await.is_ok() {}
@@ -182,6 +183,8 @@ struct PathWorker {
     file: AtomicU64,
     /// The temporary objects that this run may resume.
     created: Mutex<BTreeSet<Handle>>,
+    /// The names of set-aside files whose versions were checked after the last commit.
+    unconfirmed: Mutex<BTreeSet<String>>,
 }
 
 impl PathWorker {
@@ -223,6 +226,18 @@ impl PathWorker {
 
     fn record(&self) -> Option<Record<Handle>> {
         self.record.lock().clone()
+    }
+
+    /// Reports a request that is sent before the commit that allows it. The harm that this can do is too rare to wait for.
+    fn check_order(&self, action: Action, is_allowed: bool) {
+        if !is_allowed {
+            let message = format!("{action:?} was requested for path {} before its commit", self.path);
+            self.run.simulation.state.lock().storage.report(message);
+        }
+    }
+
+    fn is_delivered(&self) -> bool {
+        self.record().is_some_and(|record| record.stage == Stage::Delivered)
     }
 
     /// Notes which outputs of `record` are in doubt, and allows `resends` further publications of each.
@@ -267,6 +282,7 @@ impl Records<Handle> for PathWorker {
             self.note_doubts(record, 0);
         }
         *self.record.lock() = record.cloned();
+        self.unconfirmed.lock().clear();
         Ok(())
     }
 
@@ -294,6 +310,7 @@ impl Source for PathWorker {
     async fn version(&self, aside: Option<&str>) -> Result<Option<String>, Fault> {
         let path = self.path;
         let aside = aside.map(str::to_owned);
+        self.unconfirmed.lock().extend(aside.clone());
         let file = self.run.request(Action::Read, move |storage| storage.file(path, aside));
         Ok(file.await?.map(|file| file.to_string()))
     }
@@ -311,6 +328,7 @@ impl Source for PathWorker {
             storage.aside.insert((path, name.clone()), file);
             SetAside::Moved(name)
         };
+        self.check_order(Action::SetAside, self.is_delivered());
         self.run.request(Action::SetAside, rename).await
     }
 
@@ -331,6 +349,9 @@ impl Source for PathWorker {
                 storage.source.insert(path, file);
             }
         };
+        let is_confirmed = !self.unconfirmed.lock().contains(aside);
+        let is_announced = self.record().is_some_and(|record| record.is_put_back);
+        self.check_order(Action::PutBack, is_confirmed || is_announced);
         self.run.request(Action::PutBack, rename).await
     }
 
@@ -347,6 +368,7 @@ impl Source for PathWorker {
                 storage.source.remove(&path);
             }
         };
+        self.check_order(Action::Delete, self.is_delivered());
         self.run.request(Action::Delete, delete).await
     }
 }
@@ -442,6 +464,12 @@ impl Destinations for PathWorker {
     async fn discard(&self, handle: &Handle) -> Result<(), Fault> {
         let handle = *handle;
         let delete = move |storage: &mut Storage| storage.temporary.remove(&handle);
+        let progress = self
+            .record()
+            .into_iter()
+            .flat_map(|record| record.destinations.into_values());
+        let is_recorded = progress.filter_map(|at| at.step).any(|step| *step.handle() == handle);
+        self.check_order(Action::Discard, !is_recorded);
         self.run.request(Action::Discard, delete).await.map(drop)
     }
 }

@@ -155,6 +155,11 @@ impl Storage {
         }
     }
 
+    /// Records a broken rule of the protocol.
+    pub fn report(&mut self, message: String) {
+        self.violations.push(Violation::new(exactly_once::NAME, message));
+    }
+
     /// Returns the tally of `output`.
     pub fn tally(&mut self, output: Output) -> &mut Tally {
         self.tallies.entry(output).or_default()
