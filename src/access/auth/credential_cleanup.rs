@@ -78,6 +78,7 @@ mod tests {
                 name: name.clone(),
                 spec: account(years),
                 revision: 7,
+                id: Default::default(),
                 changed_by: "test".into(),
                 changed_at: UnixMillis(0),
             };

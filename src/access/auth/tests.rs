@@ -72,6 +72,7 @@ impl Fixture {
             name: name.clone(),
             spec: settings,
             revision: 1,
+            id: Default::default(),
             changed_by: "test".to_owned(),
             changed_at: NOW,
         };
@@ -86,6 +87,7 @@ impl Fixture {
             name: name.clone(),
             spec: account,
             revision: 1,
+            id: Default::default(),
             changed_by: "test".to_owned(),
             changed_at: NOW,
         };
@@ -242,6 +244,7 @@ async fn correct_password_on_forbidden_service_counts_as_failure() {
             ..Service::sftp(22, Vec::new())
         },
         revision: 1,
+        id: Default::default(),
         changed_by: String::new(),
         changed_at: NOW,
     };
@@ -482,6 +485,7 @@ mod revalidation {
             name: Name::parse("sftp").unwrap(),
             spec: Service::sftp(22, Vec::new()),
             revision: 1,
+            id: Default::default(),
             changed_by: String::new(),
             changed_at: NOW,
         };

@@ -22,7 +22,7 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-const JOB_KIND: &str = "backup";
+const JOB_KIND: &str = BackupSchedule::JOB_KIND;
 const STATE_KEY: &str = "written";
 /// Interval at which a schedule is checked for a due backup, and at which the metrics are refreshed.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -252,6 +252,7 @@ mod tests {
             name: name.clone(),
             spec,
             revision,
+            id: Default::default(),
             changed_by: String::new(),
             changed_at: UnixMillis(0),
         };

@@ -147,6 +147,7 @@ mod tests {
                 name: name.clone(),
                 spec: authority,
                 revision: 1,
+                id: Default::default(),
                 changed_by: String::new(),
                 changed_at: UnixMillis(0),
             };

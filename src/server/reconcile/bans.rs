@@ -132,6 +132,7 @@ mod tests {
                     services_only: false,
                 },
                 revision,
+                id: Default::default(),
                 changed_by: String::new(),
                 changed_at: UnixMillis(0),
             };

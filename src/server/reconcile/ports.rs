@@ -414,6 +414,7 @@ mod tests {
                 name: name.clone(),
                 spec: service.clone(),
                 revision: 1,
+                id: Default::default(),
                 changed_by: String::new(),
                 changed_at: UnixMillis(0),
             };

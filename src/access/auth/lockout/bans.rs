@@ -191,6 +191,7 @@ mod tests {
                 services_only: false,
             },
             revision: 1,
+            id: Default::default(),
             changed_by: String::new(),
             changed_at: UnixMillis(0),
         };
@@ -217,6 +218,7 @@ mod tests {
             name: name.clone(),
             spec: settings,
             revision: 1,
+            id: Default::default(),
             changed_by: String::new(),
             changed_at: UnixMillis(0),
         };

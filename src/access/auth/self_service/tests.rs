@@ -57,6 +57,7 @@ impl Harness {
             name: service(),
             spec: argosy_model::catalog::Service::http(argosy_model::catalog::ServiceKind::Http, 80),
             revision: 1,
+            id: Default::default(),
             changed_by: String::new(),
             changed_at: NOW,
         };

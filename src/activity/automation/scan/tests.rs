@@ -81,6 +81,7 @@ async fn incomplete_scans_have_no_verdict_and_only_outages_are_reported() {
     let mut scanner = Object {
         name: Name::parse("av").unwrap(),
         revision: 1,
+        id: Default::default(),
         changed_by: String::new(),
         changed_at: argosy_model::clock::UnixMillis(0),
         spec: Scanner::deserialize(spec).unwrap(),

@@ -11,7 +11,7 @@ use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 
 use super::view::{Changed, ObjectStore};
-use super::{Object, Registered, Spec, TenantSet};
+use super::{Object, ObjectId, Registered, Spec, TenantSet};
 use crate::ids::Name;
 
 /// The objects of one kind, by name. Cloning is O(1).
@@ -132,6 +132,10 @@ impl<T: Registered> ObjectMap<T> {
 impl<T: Registered> ObjectStore for ObjectMap<T> {
     fn object(&self, name: &str) -> Option<Object<Spec>> {
         self.get(name).map(|object| Object::clone(object).map_spec(Into::into))
+    }
+
+    fn id(&self, name: &str) -> Option<ObjectId> {
+        self.get(name).map(|object| object.id)
     }
 
     fn revision(&self, name: &str) -> Option<u64> {

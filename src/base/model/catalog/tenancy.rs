@@ -6,12 +6,16 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::{
-    AdminRole, AllowList, Kind, Object, ObjectKey, Ref, Service, Settings, Spec, StoragePath, Tenant, TotpOwner, View,
+    AdminRole, AllowList, Kind, Object, ObjectId, ObjectKey, Ref, Service, Settings, Spec, StoragePath, Tenant,
+    TotpOwner, View,
 };
 use crate::ids::Name;
 
 /// The names of tenants.
 pub type TenantSet = BTreeSet<Name>;
+
+/// The IDs of tenants. They decide who sees what has been recorded, because a name may have been that of another tenant.
+pub type TenantIds = BTreeSet<ObjectId>;
 
 /// What an administrator may do.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,6 +53,13 @@ impl Rights {
             .is_none_or(|own| tenant.is_some_and(|tenant| own.contains(tenant)))
     }
 
+    /// Like [`Self::covers`], for what belonged to `tenant` at `revision`. An earlier tenant of that name is not covered.
+    pub fn covered_at(&self, view: &View, tenant: Option<&Name>, revision: u64) -> bool {
+        let current = tenant.and_then(|name| view.tenants.get(name));
+        let same = current.filter(|current| current.id.first_revision() <= revision);
+        self.covers(same.map(|tenant| &tenant.name))
+    }
+
     /// Returns the role that stands for `required` in an operation that is open to tenants. Their operators own them.
     pub fn needed_for(&self, required: AdminRole) -> AdminRole {
         if self.tenants.is_some() {
@@ -66,6 +77,15 @@ impl Rights {
 }
 
 impl View {
+    /// Returns the IDs of the tenants that have these names now.
+    pub fn tenant_ids(&self, names: &TenantSet) -> TenantIds {
+        names
+            .iter()
+            .filter_map(|name| self.tenants.get(name))
+            .map(|tenant| tenant.id)
+            .collect()
+    }
+
     /// Returns the tenant that an object belongs to. A second factor belongs to that of its account.
     pub fn tenant_of(&self, key: &ObjectKey) -> Option<Name> {
         match key.kind {

@@ -14,6 +14,7 @@ pub fn object<T>(name: &str, spec: T) -> Arc<Object<T>> {
         name: Name::parse(name).unwrap(),
         spec,
         revision: 1,
+        id: Default::default(),
         changed_by: "root@test".to_owned(),
         changed_at: UnixMillis(0),
     })

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Account, Kind, SETTINGS_NAME, Settings, Spec, TenantSet, View};
+use super::{Account, Kind, ObjectId, SETTINGS_NAME, Settings, Spec, TenantSet, View};
 use crate::clock::UnixMillis;
 use crate::ids::Name;
 
@@ -37,6 +37,8 @@ impl std::fmt::Display for ObjectKey {
 /// A named spec, with metadata about its last change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Object<T> {
+    /// Tells the object from earlier and later ones of the same name.
+    pub id: ObjectId,
     /// The object's name.
     pub name: Name,
     /// The object's configuration.
@@ -66,6 +68,7 @@ impl<T> Object<T> {
     /// Like [`Self::map_spec`], for a conversion that can fail.
     pub fn try_map_spec<U, E>(self, convert: impl FnOnce(T) -> Result<U, E>) -> Result<Object<U>, E> {
         Ok(Object {
+            id: self.id,
             name: self.name,
             spec: convert(self.spec)?,
             revision: self.revision,
@@ -82,6 +85,9 @@ pub type Changed = (Name, Option<u64>);
 pub trait ObjectStore {
     /// Returns a copy of the object `name`.
     fn object(&self, name: &str) -> Option<Object<Spec>>;
+
+    /// Returns the ID of the object `name`.
+    fn id(&self, name: &str) -> Option<ObjectId>;
 
     /// Returns the revision of the object `name`.
     fn revision(&self, name: &str) -> Option<u64>;
@@ -191,6 +197,11 @@ impl View {
     /// Returns a copy of an object of any kind.
     pub fn object(&self, key: &ObjectKey) -> Option<Object<Spec>> {
         self.objects(key.kind).object(key.name.as_str())
+    }
+
+    /// Returns the ID of an object, if it exists.
+    pub fn id_of(&self, key: &ObjectKey) -> Option<ObjectId> {
+        self.objects(key.kind).id(key.name.as_str())
     }
 
     /// Returns the revision of an object, if it exists.

@@ -226,6 +226,7 @@ impl ExternalIdentity {
             ..template
         };
         Ok(Arc::new(Object {
+            id: provider.id.of_user(&self.subject),
             name: self.username.clone(),
             spec: account,
             revision: provider.revision,

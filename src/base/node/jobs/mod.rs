@@ -67,12 +67,16 @@ pub struct JobContext {
 }
 
 impl JobContext {
-    /// Returns every job that `view` calls for.
+    /// Returns every job that `view` calls for. One that still has the state of a deleted object is left out, so that
+    /// the scheduler removes that state first.
     fn configured(&self, view: &View) -> BTreeMap<JobId, (Arc<dyn Job>, Name)> {
         let mut jobs = BTreeMap::new();
         for kind in &self.kinds {
             for name in kind.instances(view) {
-                jobs.insert(JobId::new(kind.kind(), &name), (kind.clone(), name));
+                let job = JobId::new(kind.kind(), &name);
+                if !view.operational.leases.get(&job).is_some_and(|lease| lease.is_retired) {
+                    jobs.insert(job, (kind.clone(), name));
+                }
             }
         }
         jobs

@@ -272,6 +272,7 @@ mod tests {
                 token: 7,
                 since: UnixMillis(0),
                 error: None,
+                is_retired: false,
             };
             state.leases.put(job.clone(), lease);
         }
@@ -310,6 +311,7 @@ mod tests {
                 token: 7,
                 since: UnixMillis(since),
                 error: None,
+                is_retired: false,
             };
             let mut state = OperationalState::default();
             for job in &jobs {

@@ -48,6 +48,7 @@ impl TestKeys {
                 name,
                 spec,
                 revision: 1,
+                id: Default::default(),
                 changed_by: String::new(),
                 changed_at: UnixMillis(0),
             }),

@@ -8,7 +8,7 @@ use argosy_api::{Problem, ProblemCode};
 use argosy_cluster::RowQuery;
 use argosy_model::catalog::codec::decode_record;
 use argosy_model::catalog::history::{ROW_PREFIX, Record, parse_row_key, row_key};
-use argosy_model::catalog::{Object, ObjectKey, Rights, Spec};
+use argosy_model::catalog::{Object, ObjectKey, Rights, Spec, View};
 
 use crate::{AdminApi, limits, problem};
 
@@ -71,15 +71,16 @@ pub fn next_position(position: (u64, u32), reverse: bool) -> Option<(u64, u32)> 
 
 /// Returns `record` without the versions that do not belong to the tenants of `rights`, unless that leaves none. An
 /// object that has moved between tenants then appears to have been created or deleted.
-pub fn visible(rights: &Rights, mut record: Record) -> Option<Record> {
+pub fn visible(view: &View, rights: &Rights, mut record: Record) -> Option<Record> {
     for version in [&mut record.before, &mut record.after] {
-        version.take_if(|object| !rights.covers(object.spec.tenant()));
+        version.take_if(|object| !rights.covered_at(view, object.spec.tenant(), record.revision));
     }
     (record.before.is_some() || record.after.is_some()).then_some(record)
 }
 
 /// Returns the records of `revision` that are [`visible`].
 pub async fn revision_records(api: &AdminApi, rights: &Rights, revision: u64) -> Result<Vec<IndexedRecord>, Problem> {
+    let view = api.node.view();
     let mut records: Vec<IndexedRecord> = Vec::new();
     let mut from = Some((revision, 0));
     while let Some(position) = from {
@@ -88,7 +89,7 @@ pub async fn revision_records(api: &AdminApi, rights: &Rights, revision: u64) ->
             break;
         };
         let own = batch.into_iter().filter(|(_, record)| record.revision == revision);
-        records.extend(own.filter_map(|(index, record)| Some((index, visible(rights, record)?))));
+        records.extend(own.filter_map(|(index, record)| Some((index, visible(&view, rights, record)?))));
         from = if last.0 == revision {
             next_position(last, false)
         } else {
@@ -154,6 +155,7 @@ pub async fn changed_since(
     only: &[ObjectKey],
 ) -> Result<ChangedObjects, Problem> {
     ensure_retained(api, revision).await?;
+    let view = api.node.view();
     let mut changes = ChangedObjects::new();
     let mut from = Some((u64::MAX, u32::MAX));
     while let Some(position) = from {
@@ -172,8 +174,8 @@ pub async fn changed_since(
                 .before
                 .iter()
                 .chain(&record.after)
-                .any(|object| !rights.covers(object.spec.tenant()));
-            let Some(record) = visible(rights, record) else {
+                .any(|object| !rights.covered_at(&view, object.spec.tenant(), record.revision));
+            let Some(record) = visible(&view, rights, record) else {
                 continue;
             };
             changes

@@ -42,6 +42,7 @@ pub fn substitute(view: &mut View, key: &ObjectKey, spec: Option<Spec>) -> Resul
         name: key.name.clone(),
         spec,
         revision: 0,
+        id: view.id_of(key).unwrap_or_default(),
         changed_by: String::new(),
         changed_at: UnixMillis(0),
     });

@@ -48,7 +48,7 @@ async fn list_entries(call: Call, ListHistory { filter, pattern, page }: ListHis
             next = Some(format!("{}-{index}", record.revision));
             from = history::next_position(position, true);
             entries.extend(
-                history::visible(&call.caller.rights, record)
+                history::visible(&call.node.view(), &call.caller.rights, record)
                     .filter(matches_filters)
                     .map(to_entry),
             );

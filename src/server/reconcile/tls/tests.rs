@@ -20,6 +20,7 @@ fn object<T>(text: &str, revision: u64, spec: T) -> Arc<Object<T>> {
         name: name(text),
         spec,
         revision,
+        id: Default::default(),
         changed_by: String::new(),
         changed_at: UnixMillis(0),
     })

@@ -18,7 +18,7 @@ use parking_lot::RwLock;
 
 use super::limits::{ACCOUNT_CACHE_CAPACITY, ACCOUNT_CACHE_WAYS};
 use super::view::{Changed, ObjectStore};
-use super::{Account, Kind, Mount, Object, Spec, TenantSet, codec, folders};
+use super::{Account, Kind, Mount, Object, ObjectId, Spec, TenantSet, codec, folders};
 use crate::ids::{Name, skeleton};
 use crate::path::fold_case;
 
@@ -233,6 +233,10 @@ impl std::fmt::Debug for Accounts {
 impl ObjectStore for Accounts {
     fn object(&self, name: &str) -> Option<Object<Spec>> {
         codec::decode_row(Kind::Account, &self.row(name)?).ok()
+    }
+
+    fn id(&self, name: &str) -> Option<ObjectId> {
+        codec::row_id(&self.row(name)?)
     }
 
     fn revision(&self, name: &str) -> Option<u64> {

@@ -22,6 +22,7 @@ fn object(name: Name, spec: Account, revision: u64) -> Object<Account> {
         name,
         spec,
         revision,
+        id: Default::default(),
         changed_by: "root@node-1".to_owned(),
         changed_at: UnixMillis(5),
     }

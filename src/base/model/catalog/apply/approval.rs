@@ -14,6 +14,7 @@ use crate::catalog::{
     Actor, Command, Decision, Denial, EncodedCommand, Justification, Kind, ObjectKey, Precondition, Rejection, Spec,
     View, Violation,
 };
+use crate::ids::Name;
 
 impl Catalog {
     /// Stores `command`, which would lead to `next`, as a change request.
@@ -224,6 +225,24 @@ pub(super) fn record_issuers(
         let needed_approval = before.approval_settings().is_some() && key.kind != Kind::IdentityProvider;
         if is_issued {
             changes.extend(person.map(|person| next.change_requests.add_issuer(key, person, needed_approval)));
+        }
+    }
+    changes
+}
+
+/// Closes the requests of a deleted tenant and leaves them to the administrators of the cluster, so that a new tenant
+/// of the same name does not inherit them.
+pub(super) fn detach_requests(view: &mut View, tenant: &Name) -> Vec<Change> {
+    let requests = &mut view.change_requests.all;
+    let mut changes = Vec::new();
+    for (id, request) in requests.clone().iter() {
+        if request.tenants.as_ref().is_some_and(|tenants| tenants.contains(tenant)) {
+            let mut detached = match request.stored_state {
+                RequestState::Pending => request.close(RequestState::Outdated, None),
+                _ => ChangeRequest::clone(request),
+            };
+            detached.tenants = None;
+            changes.push(requests.put(*id, detached));
         }
     }
     changes

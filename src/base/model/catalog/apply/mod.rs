@@ -20,9 +20,9 @@ use super::tables::handler_cursors::Creation;
 use super::tables::totp_usage::TotpOp;
 use super::tables::{LastUse, migrations, operational};
 use super::{
-    Account, Actor, AdminRole, Ban, Command, CredentialKind, Denial, EncodedCommand, JoinToken, Justification, Kind,
-    Object, ObjectKey, OperationalOp, Outcome, Rejection, Rights, Spec, Tombstones, TotpOwner, Transaction, View,
-    Violation, codec, feature_level, folders, inherit, limits,
+    Account, Actor, AdminRole, Ban, Command, CredentialKind, Denial, EncodedCommand, JobId, JoinToken, Justification,
+    Kind, Object, ObjectId, ObjectKey, OperationalOp, Outcome, Rejection, Rights, Spec, Tombstones, TotpOwner,
+    Transaction, View, Violation, codec, feature_level, folders, inherit, limits,
 };
 use crate::clock::UnixMillis;
 use crate::identity::AccountId;
@@ -230,6 +230,9 @@ impl Catalog {
             if key.kind == Kind::Account && self.view.last_used.contains_key(&key.name) {
                 changes.push(self.view.last_used.delete(&key.name));
             }
+            if key.kind == Kind::Tenant {
+                changes.extend(approval::detach_requests(&mut self.view, &key.name));
+            }
         }
         changes.extend(self.record_history(revision, command, author, &before, touched));
         changes.extend(self.record_usage(&command.transaction.last_used));
@@ -335,8 +338,11 @@ fn change_objects(next: &mut View, revision: u64, command: &EncodedCommand, auth
     }
     for (name, spec, encoded) in interlaced(command.puts()) {
         let kind = spec.kind();
-        let name = name.clone();
+        let key = ObjectKey::new(kind, name);
         let object = Object {
+            id: next
+                .id_of(&key)
+                .unwrap_or_else(|| ObjectId::new(&key, revision, command.at)),
             name: name.clone(),
             spec: spec.clone(),
             revision,
@@ -345,7 +351,7 @@ fn change_objects(next: &mut View, revision: u64, command: &EncodedCommand, auth
         };
         let row = codec::encode_row(&object, encoded);
         next.objects_mut(kind).store(&object, &row);
-        touched.insert(ObjectKey { kind, name }, Some(Put { object, row }));
+        touched.insert(key, Some(Put { object, row }));
     }
     if touched.keys().any(|key| key.kind == Kind::Ban) {
         for name in Ban::excess(&next.bans, revision) {
@@ -436,6 +442,9 @@ fn change_operational(
     touched: &Touched,
 ) -> Result<Vec<Change>, Rejection> {
     let mut changes = Vec::new();
+    for (key, _) in touched.iter().filter(|(_, put)| put.is_none()) {
+        changes.extend(next.operational.retire(JobId::of_object(key), revision));
+    }
     for (key, put) in touched.iter().filter(|(key, _)| key.kind == Kind::EventHandler) {
         let handlers = &mut next.operational.handlers;
         let at = command.at;

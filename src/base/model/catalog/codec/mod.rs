@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::history::Record;
-use super::{Account, Command, Justification, Kind, Object, ObjectKey, Spec, Transaction};
+use super::{Account, Command, Justification, Kind, Object, ObjectId, ObjectKey, Spec, Transaction};
 use crate::clock::UnixMillis;
 use crate::ids::Name;
 use crate::schema;
@@ -177,6 +177,7 @@ impl Deref for EncodedCommand {
 struct RowHeader<'a> {
     /// First, so that [`row_name`] can read it cheaply.
     name: &'a str,
+    id: ObjectId,
     revision: u64,
     changed_by: &'a str,
     changed_at: UnixMillis,
@@ -202,6 +203,7 @@ pub fn parse_row_key(bytes: &[u8]) -> Result<ObjectKey, CodecError> {
 pub(super) fn encode_row<T>(object: &Object<T>, spec: &RawValue) -> Arc<[u8]> {
     let header = RowHeader {
         name: object.name.as_str(),
+        id: object.id,
         revision: object.revision,
         changed_by: &object.changed_by,
         changed_at: object.changed_at,
@@ -221,6 +223,7 @@ pub fn decode_row(kind: Kind, row: &[u8]) -> Result<Object<Spec>, CodecError> {
     Ok(Object {
         name: Name::parse(header.name).map_err(|cause| error("object row", cause))?,
         spec: decode_spec(kind, spec)?,
+        id: header.id,
         revision: header.revision,
         changed_by: header.changed_by.to_owned(),
         changed_at: header.changed_at,
@@ -238,6 +241,11 @@ pub(super) fn decode_account(row: &[u8]) -> Result<Object<Account>, CodecError> 
 /// Returns the object's name without decoding the rest of the row.
 pub(super) fn row_name(row: &[u8]) -> Option<&[u8]> {
     postcard::take_from_bytes(row.get(1..)?).ok().map(|(name, _)| name)
+}
+
+/// Returns the object's ID without decoding its spec.
+pub(super) fn row_id(row: &[u8]) -> Option<ObjectId> {
+    split_row(row).ok().map(|(header, _)| header.id)
 }
 
 /// Returns the encoded list of groups in an account's row, without decoding the other fields.
@@ -270,6 +278,7 @@ struct StoredRecord<'a> {
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct StoredVersion<'a> {
+    id: ObjectId,
     revision: u64,
     changed_by: String,
     changed_at: UnixMillis,
@@ -281,6 +290,7 @@ impl<'a> StoredVersion<'a> {
     fn from_row(row: &'a [u8]) -> Option<Self> {
         let (header, spec) = split_row(row).ok()?;
         Some(Self {
+            id: header.id,
             revision: header.revision,
             changed_by: header.changed_by.to_owned(),
             changed_at: header.changed_at,
@@ -310,6 +320,7 @@ pub fn decode_record(bytes: &[u8]) -> Result<Record, CodecError> {
         Ok(Object {
             name: stored.key.name.clone(),
             spec: decode_spec(stored.key.kind, version.spec.get().as_bytes())?,
+            id: version.id,
             revision: version.revision,
             changed_by: version.changed_by,
             changed_at: version.changed_at,

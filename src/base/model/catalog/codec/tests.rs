@@ -268,6 +268,7 @@ pub fn one_of_each() -> Vec<Object<Spec>> {
         name: name(text),
         spec,
         revision: 42,
+        id: ObjectId::new(&ObjectKey::new(Kind::Account, &name(text)), 41, UnixMillis(1)),
         changed_by: "root@node-1".to_owned(),
         changed_at: UnixMillis(1_800_000_000_000),
     };

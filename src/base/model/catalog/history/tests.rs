@@ -30,6 +30,7 @@ fn record_after(last: Option<u64>, revision: u64) -> Record {
         name: Name::parse("b").unwrap(),
         spec: Spec::Group(Group::default()),
         revision: last,
+        id: Default::default(),
         changed_by: String::new(),
         changed_at: UnixMillis(0),
     });

@@ -44,6 +44,11 @@ fn default_max_backups() -> u32 {
     14
 }
 
+impl BackupSchedule {
+    /// The kind of the job that makes the backups.
+    pub const JOB_KIND: &str = "backup";
+}
+
 impl Resource for BackupSchedule {
     const METADATA: KindMetadata = KindMetadata {
         command: "backup schedule",

@@ -20,7 +20,7 @@ use super::shares::{ShareOp, Shares};
 use super::totp_usage::{TotpOp, TotpUsage};
 use super::{Row, Table};
 use crate::catalog::limits::{MAX_JOB_STATE_KEY_BYTES, MAX_JOB_STATE_VALUE_BYTES};
-use crate::catalog::{Rejection, StoragePath, TotpId, Violation};
+use crate::catalog::{BackupSchedule, Kind, ObjectKey, Rejection, StoragePath, TotpId, Violation};
 use crate::clock::UnixMillis;
 use crate::ids::Name;
 
@@ -36,6 +36,14 @@ impl JobId {
     /// Returns the ID of the job of this kind that works for the object `name`. `kind` must not contain `/`.
     pub fn new(kind: &str, name: &Name) -> Self {
         Self(format!("{kind}/{name}"))
+    }
+
+    /// Returns the ID of the job that ends with the object `key`, if its kind has jobs.
+    pub(crate) fn of_object(key: &ObjectKey) -> Self {
+        match key.kind {
+            Kind::BackupSchedule => Self::new(BackupSchedule::JOB_KIND, &key.name),
+            kind => Self::new(kind.as_str(), &key.name),
+        }
     }
 
     /// Returns the kind of job.
@@ -71,6 +79,9 @@ pub struct LeaseRecord {
     pub since: UnixMillis,
     /// Why the job is failing, if it is.
     pub error: Option<String>,
+    /// Whether the job's object was deleted. The lease and the state are then removed before a job of this name runs again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_retired: bool,
 }
 
 impl Row for LeaseRecord {
@@ -234,6 +245,7 @@ impl OperationalState {
             token: revision,
             since: at,
             error: previous.and_then(|lease| lease.error.clone()),
+            is_retired: previous.is_some_and(|lease| lease.is_retired),
         };
         let pause = |reason: &String| Pause {
             reason: reason.clone(),
@@ -296,6 +308,18 @@ impl OperationalState {
             OperationalOp::Quota { folder, change } => changes.extend(self.quotas.apply(folder, change, revision, at)),
         }
         Ok(())
+    }
+
+    /// Revokes the lease of a job whose object `revision` deletes, if it has one.
+    pub(crate) fn retire(&mut self, job: JobId, revision: u64) -> Option<Change> {
+        let lease = LeaseRecord {
+            node: None,
+            token: revision,
+            since: self.leases.get(&job)?.since,
+            error: None,
+            is_retired: true,
+        };
+        Some(self.leases.put(job, lease))
     }
 
     /// Loads a stored row. Returns `false` if the row is not part of the operational state.

@@ -99,6 +99,7 @@ fn new_object<T>(name: &str, spec: T) -> Object<T> {
         name: Name::parse(name).unwrap(),
         spec,
         revision: 1,
+        id: Default::default(),
         changed_by: String::new(),
         changed_at: UnixMillis(0),
     }

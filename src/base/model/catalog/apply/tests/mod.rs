@@ -479,3 +479,21 @@ fn last_use_only_advances_and_is_deleted_with_account() {
     assert!(fixture.catalog.view.last_used.is_empty());
     assert!(!fixture.rows.contains_key(&b"last-used/alice"[..]));
 }
+
+#[test]
+fn id_lasts_until_the_deletion_and_is_not_reused() {
+    for spec in [account("files"), group(&[])] {
+        let kind = spec.kind();
+        let mut fixture = Fixture::new();
+        let mut id_after = |transaction| {
+            assert_eq!(fixture.apply_as_root(transaction), Outcome::Applied);
+            fixture.catalog.view.id_of(&key(kind, "a"))
+        };
+        let first = id_after(put("a", spec.clone())).unwrap();
+        assert_eq!(id_after(put("a", spec.clone())), Some(first));
+        assert_eq!(id_after(delete(kind, "a")), None);
+        assert_ne!(id_after(put("a", spec)).unwrap(), first);
+        let after_restore = ObjectId::new(&key(kind, "a"), first.first_revision(), UnixMillis(101));
+        assert_ne!(after_restore, first);
+    }
+}

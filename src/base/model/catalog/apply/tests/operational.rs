@@ -148,3 +148,28 @@ fn handler_state_is_stored_and_removed_with_the_handler() {
     fixture.apply_as_root(advance);
     assert_eq!(stored(&fixture), (Some(0), 0), "a late report changed the new handler");
 }
+
+#[test]
+fn deleting_an_object_retires_its_job_even_if_the_name_returns_at_once() {
+    let mut fixture = Fixture::new();
+    let spec = serde_json::json!({"account": "alice", "cron": "0 6 * * *"});
+    let create = put("sales", Kind::ExpectedFile.deserialize_spec(&spec).unwrap());
+    let job = JobId::new("expected-file", &name("sales"));
+    let assign = OperationalOp::Assign {
+        job: job.clone(),
+        token: None,
+        node: Some(NodeId(1)),
+    };
+    for transaction in [put("alice", account("files")), create.clone(), only(assign)] {
+        assert_eq!(fixture.apply_as_root(transaction), Outcome::Applied);
+    }
+    let token = fixture.revision;
+    for transaction in [delete(Kind::ExpectedFile, "sales"), create] {
+        assert_eq!(fixture.apply_as_root(transaction), Outcome::Applied);
+    }
+    let lease = fixture.catalog.view.operational.leases.get(&job).unwrap();
+    assert!(
+        lease.is_retired && lease.node.is_none() && lease.token > token,
+        "{lease:?}"
+    );
+}
