@@ -544,3 +544,48 @@ fn tenant_administrator_runs_own_transfers_within_the_limits() {
     assert!(!login.succeeds() && service.login(&account, 0).succeeds());
     cluster.assert_no_panics();
 }
+
+#[test]
+fn new_tenant_and_transfer_inherit_nothing_with_their_names() {
+    let _guard = concurrent_guard();
+    let cluster = start();
+    let api = cluster.api(0);
+    let at = |path: &str| json!({"storage": "files", "path": format!("/finance/{path}")});
+    let transfer = |source| json!({"tenant": "finance", "source": at(source), "destinations": [at("erp")]});
+    let account = create_account(&cluster, "finance", SECRET);
+    put(&cluster, "transfers/erp", transfer(SECRET));
+    let file = account.write_local_file(&cluster, "file", b"content");
+    Login::new(&cluster, &account, 0)
+        .sftp(&format!("put {} hush.txt", file.display()))
+        .assert_ok();
+    let file = first_id(&cluster, "files?state=delivered", "files");
+    first_id(&cluster, "events?type=transfer-completed", "events");
+    first_id(&cluster, "events?type=session-ended", "events");
+    for path in ["transfers/erp", "accounts/hush", "tenants/finance"] {
+        api.delete(&format!("/api/v1/{path}")).assert_ok();
+    }
+
+    put(
+        &cluster,
+        "tenants/finance",
+        json!({"folders": [{"storage": "files", "path": "/finance"}]}),
+    );
+    put(&cluster, "transfers/erp", transfer("new"));
+    let fiona = Administrator::create(&cluster, "fiona", "--role operator --tenant finance");
+    for command in [
+        "file list",
+        "events search -o json",
+        "history",
+        "report volume",
+        "report changes",
+    ] {
+        let output = fiona.run(command);
+        assert!(!output.contains(SECRET), "{command}: {output}");
+    }
+    fiona.api.get(&format!("/api/v1/files/{file}")).assert_problem(&[404]);
+    eventually("the new transfer has a node and no history", limits::CLIENT, || {
+        let status = api.get("/api/v1/transfers/erp/status").json();
+        let is_fresh = status["node"].is_string() && status["history"]["delivered_today"] == 0;
+        is_fresh.then_some(()).ok_or(status.to_string())
+    });
+}

@@ -417,6 +417,48 @@ fn sign_out_and_session_close_apply_to_all_nodes() {
 }
 
 #[test]
+fn new_account_does_not_inherit_sent_files_after_a_large_deletion() {
+    let shared = shared_cluster();
+    let service = Service::create_as(&shared, "http", &json!({}));
+    let web = WebClient::new(&shared, &service);
+    let api = shared.api(0);
+    let page_after_upload = |name: &str| {
+        let file = web.account.write_local_file(&shared, name, b"content");
+        Login::new(&shared, &web.account, 0)
+            .sftp(&format!("put {} {name}", file.display()))
+            .assert_ok();
+        let cookie = web.sign_in(0);
+        eventually("the file is listed", limits::CLIENT, || {
+            let page = web.request(0, "/account/sent", &["-H", &cookie]).body;
+            if page.contains(name) { Ok(page) } else { Err(page) }
+        })
+    };
+    page_after_upload("earlier.csv");
+
+    // The event of this deletion lists only the first 100 accounts.
+    let mut names = Vec::from_iter((0..101).map(|number| format!("0-{}-{number}", web.account.name)));
+    let objects = Value::from_iter(
+        names
+            .iter()
+            .map(|name| json!({"kind": "account", "name": name, "spec": {}})),
+    );
+    api.post("/api/v1/apply", &json!({"objects": objects})).assert_ok();
+    names.push(web.account.name.clone());
+    let deletes = Value::from_iter(names.iter().map(|name| json!({"kind": "account", "name": name})));
+    api.post("/api/v1/apply", &json!({"objects": [], "deletes": deletes}))
+        .assert_ok();
+
+    web.account.put(&shared, 0);
+    let login = api
+        .get(&format!("{}/last-login", web.account.api_path()))
+        .assert_ok()
+        .json();
+    assert!(login["time"].is_null(), "{login}");
+    let page = page_after_upload("later.csv");
+    assert!(!page.contains("earlier.csv"), "{page}");
+}
+
+#[test]
 fn disabled_expired_or_deleted_account_is_signed_out() {
     let shared = shared_cluster();
     let service = Service::create_as(&shared, "http", &json!({}));

@@ -46,12 +46,14 @@ def generate_files(folder, count, start, seconds):
                       '"tracking_id":"%08x%s","size":4096,"sha256":"%s","storage":"files","path":"%s"') % (
                 time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(at)), at % 1 * 1000, account, account, int(at), previous[:12], previous, path)
             transfer = '"transfer":"push%d","destinations":["erp:/in"]' % (number // 4 % 20)
+            session = '"peer":"192.0.2.7:1","service":"sftp","protocol":"sftp","session":"%032x","bytes":4096,"duration_us":1' % number
             events = ['"file-uploaded","storage_path":"%s"' % path,
                       '"file-arrived","via":"upload","storage_path":"%s","pending":[{%s}]' % (path, transfer),
                       '"transfer-delivered",%s,"destination":"erp:/in","target_storage":"erp","target":"/in%s"' % (transfer, path),
                       '"transfer-completed",%s,"action":"archived","target_storage":"archive","target":"%s"' % (transfer, path)]
+            events[:2] = [event + "," + session for event in events[:2]]
             if rng.randrange(1000) == 0:
-                events[2:] = ['"transfer-%s",%s,"reason":"denied"' % (name, transfer) for name in ("retrying", "failed")]
+                events[2:] = ['"transfer-%s",%s,"reason":"denied","attempts":1,"retry_at":"2027-01-01T00:00:00Z"' % (name, transfer) for name in ("retrying", "failed")]
             for sequence, event in enumerate(events, number + 1):
                 line = '{"id":"%s-%d",%s,"event":%s,"prev_hash":"%s"' % (JOURNAL, sequence, common, event, previous)
                 previous = hashlib.sha256(line.encode()).hexdigest()

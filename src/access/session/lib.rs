@@ -16,7 +16,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use argosy_model::catalog::{Account, Object, View, inherit};
+use argosy_model::catalog::{Account, Object, ObjectId, View, inherit};
 use argosy_model::clock::UnixMillis;
 pub use argosy_model::close_reason::CloseReason;
 pub use argosy_model::credential::{CertifiedKey, Credential};
@@ -58,6 +58,8 @@ pub struct Session {
     pub principal: Principal,
     /// The result of [`Principal::id`].
     account_id: AccountId,
+    /// The result of [`Self::object_id`].
+    object_id: OnceLock<ObjectId>,
     /// The latest version of [`Principal::external`].
     identity: Option<Mutex<Arc<ExternalIdentity>>>,
     /// How often `identity` has been replaced.
@@ -218,6 +220,15 @@ impl Session {
     /// Returns the account that applies to the session in `view`.
     pub fn effective_account(&self, view: &View) -> Result<Arc<Object<Account>>, NoAccount> {
         effective_account(view, self.account(), self.identity().as_deref())
+    }
+
+    /// Returns the ID of the account or external user. Once known, it stays the same even if the account is deleted.
+    pub fn object_id(&self, view: &View) -> Option<ObjectId> {
+        if let Some(id) = self.object_id.get() {
+            return Some(*id);
+        }
+        let account = self.effective_account(view).ok()?;
+        Some(*self.object_id.get_or_init(|| account.id))
     }
 
     /// Returns the names of the user's direct and inherited groups, for events.
@@ -384,6 +395,7 @@ impl Registry {
             service: new.service,
             protocol: new.protocol,
             requested_protocol: OnceLock::new(),
+            object_id: OnceLock::new(),
             web: OnceLock::new(),
             start_folder: OnceLock::new(),
             peer: new.peer,

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use argosy_events::{EVENT_NAMES, Fields, Record, Severity, event_name_hint};
 use argosy_model::catalog::fields::pattern::{Scope, Syntax};
-use argosy_model::catalog::{EventFilter, EventHandler, FieldError, Pattern, TenantSet};
+use argosy_model::catalog::{EventFilter, EventHandler, FieldError, Pattern, TenantIds, TenantSet, View};
 use serde::Deserialize;
 use serde::de::value::{self, StrDeserializer};
 
@@ -16,7 +16,7 @@ pub(crate) struct Filter {
     spec: EventFilter,
     path: Option<Pattern>,
     /// The tenant of the handler, if it has one.
-    tenants: Option<TenantSet>,
+    tenants: Option<TenantIds>,
     is_empty: bool,
 }
 
@@ -43,11 +43,11 @@ impl Filter {
     }
 
     /// Compiles the filter of `handler`, which passes only the events of its tenant if it has one.
-    pub(crate) fn of(handler: &EventHandler) -> Result<Self, FieldError> {
+    pub(crate) fn of(handler: &EventHandler, view: &View) -> Result<Self, FieldError> {
         let tenants = handler
             .tenant
             .as_deref()
-            .map(|tenant| TenantSet::from([tenant.clone()]));
+            .map(|tenant| view.tenant_ids(&TenantSet::from([tenant.clone()])));
         let filter = Self::new(&handler.filter)?;
         Ok(Self {
             is_empty: filter.is_empty && tenants.is_none(),

@@ -10,7 +10,7 @@ use argosy_model::catalog::AuditSettings;
 use argosy_model::identity::AccountId;
 use argosy_model::ids::Name;
 
-use crate::{Event, limits};
+use crate::{Event, SHARE_LINK_METHOD, limits};
 
 const SECONDS_PER_DAY: f64 = 86_400.0;
 
@@ -76,7 +76,7 @@ fn cause(event: &Event) -> Option<Payer> {
         || matches!(
             event,
             Event::LoginAccepted {
-                method: "share-link",
+                method: SHARE_LINK_METHOD,
                 ..
             }
         );

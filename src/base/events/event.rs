@@ -2,32 +2,38 @@
 
 use std::net::SocketAddr;
 
-use argosy_model::catalog::Justification;
+use argosy_model::catalog::{InDoubtRule, Justification};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::{Name, SessionId};
 use argosy_model::path::VirtualPath;
 use serde::Serialize;
 
-use crate::As2Subject;
+use crate::decode::{Decode, Line};
+use crate::prose::{Sentence, sentence};
+use crate::tracking::Tracking;
 use crate::{
-    AdminRequest, DeadlineProgress, EventOutcome, FileOperation, FileOrigin, FileVerb, Outcome, ReasonCode, Requester,
-    Severity, TransferredFile, json,
+    AdminRequest, As2Subject, ChangeStep, DeadlineProgress, EventOutcome, FileOperation, FileOrigin, FileVerb, Outcome,
+    ReasonCode, Requester, Severity, SourceAction, TransferredFile, json,
 };
 
 /// Defines [`Event`]. Each variant has a doc comment and the attribute `#[event(NUMBER, NAME, SEVERITY, CODE)]`.
 ///
 /// `CODE` is a variant of [`ReasonCode`] or an expression over the event's fields, such as `request.outcome.code()`,
 /// or `*code` for a field `#[serde(skip)] code: ReasonCode`. It determines the outcome and may raise the severity.
+///
+/// An optional `#[sentence(...)]` follows, with the fields of a [`Sentence`].
 macro_rules! events {
     ($(
         $(#[doc = $doc:literal])+
         #[event($number:literal, $name:literal, $severity:ident, $code:expr)]
+        $(#[sentence($($sentence:tt)*)])?
         $variant:ident $({ $($(#[$attribute:meta])* $field:ident: $type:ty),* $(,)? })?,
     )*) => {
         /// An entry of the journal.
         ///
         /// Names, numbers and fields are a public interface: add new ones, but do not change existing ones. Serialize
-        /// every `String` with `json::truncated`, so that a client cannot make a line arbitrarily long.
+        /// every `String` with `json::truncated`, so that a client cannot make a line arbitrarily long. A field
+        /// that is added to an event must be an `Option`, a `Vec` or a `bool`, because earlier records lack it.
         #[derive(Debug, Clone, Serialize)]
         #[serde(untagged)]
         #[allow(missing_docs, reason = "fields carry the names used in the journal")]
@@ -37,9 +43,53 @@ macro_rules! events {
             FileOperation(FileOperation),
         }
 
+        /// The type of an [`Event`]. Use it instead of a name in a search or a filter.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        pub enum EventType {
+            $($(#[doc = $doc])+ $variant,)*
+            /// An operation on a file or folder.
+            File(FileVerb),
+        }
+
         const NAMES: &[&str] = &[$($name),*];
 
+        impl EventType {
+            /// Returns the value of the `event` field.
+            pub const fn name(self) -> &'static str {
+                match self {
+                    $(Self::$variant => $name,)*
+                    Self::File(verb) => verb.name(),
+                }
+            }
+
+            /// Returns the type with this name, if this release has it.
+            pub fn parse(name: &str) -> Option<Self> {
+                match name {
+                    $($name => Some(Self::$variant),)*
+                    _ => FileVerb::parse(name).map(Self::File),
+                }
+            }
+
+            pub(crate) fn sentence(self) -> Option<Sentence> {
+                match self {
+                    $(Self::$variant => sentence!($($($sentence)*)?),)*
+                    Self::File(verb) => verb.sentence(),
+                }
+            }
+        }
+
         impl Event {
+            pub(crate) fn decode(line: &Line<'_>) -> Option<Self> {
+                // One function for each type keeps the stack frame small in a build without optimization.
+                let decode: fn(&Line<'_>) -> Option<Self> = match line.event_type()? {
+                    $(EventType::$variant => |_line| {
+                        Some(Self::$variant $({ $($field: Decode::decode(_line, stringify!($field))?),* })?)
+                    },)*
+                    EventType::File(_) => |line| line.flattened().map(Self::FileOperation),
+                };
+                decode(line)
+            }
+
             fn definition(&self) -> (u32, &'static str, Severity) {
                 match self {
                     $(Self::$variant { .. } => ($number, $name, Severity::$severity),)*
@@ -83,6 +133,16 @@ pub const EVENT_NAMES: &[&str] = &{
     names
 };
 
+/// The `method` of a login by a visitor of a share link, which is not a login of the link's account.
+pub const SHARE_LINK_METHOD: &str = "share-link";
+
+impl EventType {
+    /// Returns the value of the `type` parameter of a search for any of `types`.
+    pub fn join(types: &[Self]) -> String {
+        Vec::from_iter(types.iter().map(|one| one.name())).join(",")
+    }
+}
+
 impl Event {
     /// Returns the stable number that identifies this type of event.
     pub fn number(&self) -> u32 {
@@ -103,16 +163,53 @@ impl Event {
     pub fn outcome(&self) -> Outcome {
         self.reason_code().outcome()
     }
+
+    /// Returns the source file, if this is an event of a transfer about its delivery.
+    pub fn transferred_file(&self) -> Option<&TransferredFile> {
+        match self {
+            Self::FileFound { file }
+            | Self::TransferDelivered { file }
+            | Self::TransferCompleted { file, .. }
+            | Self::TransferSkipped { file, .. }
+            | Self::TransferRetrying { file, .. }
+            | Self::TransferFailed { file, .. }
+            | Self::TransferInDoubt { file, .. }
+            | Self::TransferResending { file, .. } => Some(file),
+            _ => None,
+        }
+    }
+
+    /// Returns the tracking ID and the sender of the file that the event is about.
+    pub fn tracking(&self) -> Option<&Tracking> {
+        match self {
+            Self::FileOperation(operation) => operation.details.tracking.as_ref(),
+            Self::TransferStep { origin, .. } | Self::ResendRequested { origin, .. } => origin.tracking.as_ref(),
+            _ => self.transferred_file()?.origin.tracking.as_ref(),
+        }
+    }
+
+    /// Returns the tracking ID of the file that the event or its AS2 message is about.
+    pub fn tracking_id(&self) -> Option<&str> {
+        match self {
+            Self::As2Received { message, .. }
+            | Self::As2Sent { message, .. }
+            | Self::As2ReceiptReceived { message, .. }
+            | Self::As2ReceiptSent { message, .. } => message.tracking_id.as_deref(),
+            _ => Some(&self.tracking()?.id),
+        }
+    }
 }
 
 events! {
     /// The node started.
     #[event(1, "node-started", Info, Success)]
+    #[sentence(Always, "{node} started with version {version}")]
     NodeStarted {
         version: &'static str,
     },
     /// The node shut down cleanly.
     #[event(2, "node-stopped", Info, Success)]
+    #[sentence(Always, "{node} stopped")]
     NodeStopped {
         #[serde(serialize_with = "json::truncated")]
         reason: String,
@@ -147,6 +244,7 @@ events! {
     },
     /// A login succeeded.
     #[event(10, "login-accepted", Info, Success)]
+    #[sentence(Always, "{user} logged in from {peer}", "Your account logged in from {peer}")]
     LoginAccepted {
         account: Name,
         /// The identity provider of an external user.
@@ -175,6 +273,7 @@ events! {
     },
     /// A login failed. `account` is the name that the client sent.
     #[event(11, "login-failed", Warning, *code)]
+    #[sentence(Always, "A login as {user} from {peer} failed", "A login to your account from {peer} failed")]
     LoginFailed {
         #[serde(serialize_with = "json::truncated")]
         account: String,
@@ -200,6 +299,7 @@ events! {
     },
     /// A session ended.
     #[event(12, "session-ended", Info, *code)]
+    #[sentence(Always, "A session of {user} ended")]
     SessionEnded {
         account: Name,
         /// The identity provider of an external user.
@@ -224,6 +324,7 @@ events! {
     },
     /// A connection was rejected or closed before login.
     #[event(13, "connection-rejected", Warning, *code)]
+    #[sentence(Always, "A connection from {peer} to {service} ended before a login")]
     ConnectionRejected {
         #[serde(skip)]
         code: ReasonCode,
@@ -237,6 +338,7 @@ events! {
     },
     /// A connection was rejected because its address is banned.
     #[event(14, "connection-banned", Warning, Banned)]
+    #[sentence(Always, "A connection from the banned address {peer} was refused")]
     ConnectionBanned {
         peer: SocketAddr,
         /// The gateway through which the client connected.
@@ -248,12 +350,13 @@ events! {
     },
     /// The catalog was changed through this node.
     #[event(40, "catalog-changed", Info, Success)]
+    #[sentence(Always, "{user} changed the configuration")]
     CatalogChanged {
         #[serde(flatten)]
         requester: Requester,
         revision: u64,
         /// What was put and deleted. The list is cut off for a large change; `argosy history REVISION` has all of it.
-        objects: Vec<String>,
+        objects: Vec<ChangeStep>,
         /// The length of `objects` before it was cut off.
         object_count: usize,
         /// For each object, as far as space allows: `kind`, `name`, `action`, the names of `secrets_changed`, and `fields`,
@@ -272,6 +375,7 @@ events! {
     /// The file of an AS2 message was stored at `path`, or had been before if `repeated` is set. `receipt` is the receipt for
     /// the partner, as a MIME entity in base64.
     #[event(430, "as2-received", Info, Success)]
+    #[sentence(Always, "{file} was received from AS2 partner {partner}", "We have received {file}")]
     As2Received {
         #[serde(flatten)]
         message: As2Subject,
@@ -288,6 +392,7 @@ events! {
     },
     /// An AS2 message or receipt was refused. `partner` is missing if no partner has its names.
     #[event(431, "as2-rejected", Warning, *code)]
+    #[sentence(Always, "An AS2 request from {peer} was refused")]
     As2Rejected {
         #[serde(skip_serializing_if = "Option::is_none")]
         partner: Option<Name>,
@@ -301,6 +406,7 @@ events! {
     },
     /// A request with an AS2 message has ended. `mic` is the digest that its receipt must state.
     #[event(432, "as2-sent", Info, outcome.code())]
+    #[sentence(Always, "A message was sent to AS2 partner {partner}")]
     As2Sent {
         #[serde(flatten)]
         message: As2Subject,
@@ -312,6 +418,7 @@ events! {
     },
     /// A partner has confirmed or refused an AS2 message. `receipt` is its receipt, as a MIME entity in base64.
     #[event(433, "as2-receipt-received", Info, outcome.code())]
+    #[sentence(Always, "AS2 partner {partner} sent a receipt")]
     As2ReceiptReceived {
         #[serde(flatten)]
         message: As2Subject,
@@ -322,6 +429,7 @@ events! {
     },
     /// An asynchronous AS2 receipt was sent. A failure is recorded for the first attempt and when Argosy gives up.
     #[event(434, "as2-receipt-sent", Info, outcome.code())]
+    #[sentence(Always, "A receipt was sent to AS2 partner {partner}")]
     As2ReceiptSent {
         #[serde(flatten)]
         message: As2Subject,
@@ -330,6 +438,7 @@ events! {
     },
     /// A change needs approval, and was stored as the request `change_request`. `objects` are the first that it changes.
     #[event(420, "change-requested", Info, Success)]
+    #[sentence(Always, "{user} asked for approval of change request {change_request}")]
     ChangeRequested {
         #[serde(flatten)]
         requester: Requester,
@@ -344,6 +453,7 @@ events! {
     },
     /// An administrator has decided on a change request. `state` is `approved`, `rejected` or `withdrawn`.
     #[event(421, "change-request-closed", Info, Success)]
+    #[sentence(Always, "{user} has {state} change request {change_request} of {requested_by}")]
     ChangeRequestClosed {
         #[serde(flatten)]
         requester: Requester,
@@ -357,6 +467,7 @@ events! {
     },
     /// A change that needs approval was made without it, on the local socket of a node.
     #[event(422, "approval-overridden", Critical, Success)]
+    #[sentence(Always, "{user} made change {revision} without approval")]
     ApprovalOverridden {
         #[serde(flatten)]
         requester: Requester,
@@ -366,6 +477,7 @@ events! {
     },
     /// Mail about a change request or an emergency override was sent to `email`, or could not be sent.
     #[event(423, "approval-mailed", Info, outcome.code())]
+    #[sentence(Always, "A mail about an approval was sent to {email}")]
     ApprovalMailed {
         #[serde(serialize_with = "json::truncated")]
         subject: String,
@@ -376,6 +488,7 @@ events! {
     },
     /// A change to the catalog was rejected.
     #[event(41, "change-rejected", Warning, *code)]
+    #[sentence(Always, "A change by {user} was rejected")]
     ChangeRejected {
         #[serde(skip)]
         code: ReasonCode,
@@ -401,6 +514,7 @@ events! {
     },
     /// The audit log was read. `query` has the parameters of the request.
     #[event(130, "audit-read", Info, request.outcome.code())]
+    #[sentence(Always, "{user} read the audit log")]
     AuditRead {
         #[serde(flatten)]
         request: AdminRequest,
@@ -411,6 +525,7 @@ events! {
     /// An administrator signed in (`method` is `password`, `sso` or `link`), or used a `token`, a `session` or the
     /// local `socket`. Use is recorded at the first request from an address, and hourly after that.
     #[event(131, "admin-login", Info, Success)]
+    #[sentence(Always, "Administrator {user} signed in")]
     AdminLogin {
         #[serde(flatten)]
         requester: Requester,
@@ -419,18 +534,21 @@ events! {
     },
     /// An administrator created a one-time link to the console.
     #[event(380, "admin-link-created", Info, request.outcome.code())]
+    #[sentence(OnSuccess, "{user} created a sign-in link for the console")]
     AdminLinkCreated {
         #[serde(flatten)]
         request: AdminRequest,
     },
     /// An administrator signed out.
     #[event(210, "admin-logout", Info, request.outcome.code())]
+    #[sentence(Always, "Administrator {user} signed out")]
     AdminLogout {
         #[serde(flatten)]
         request: AdminRequest,
     },
     /// The admin API rejected a sign-in, a session, a token or a banned address. `actor` is present if it is known.
     #[event(132, "admin-login-failed", Warning, *code)]
+    #[sentence(Always, "A sign-in as an administrator from {peer} failed")]
     AdminLoginFailed {
         #[serde(flatten)]
         requester: Requester,
@@ -442,6 +560,7 @@ events! {
     },
     /// An administrator was not authorized to make a request.
     #[event(133, "admin-request-denied", Warning, Permission)]
+    #[sentence(Always, "A request of {user} was denied")]
     AdminRequestDenied {
         #[serde(flatten)]
         requester: Requester,
@@ -463,6 +582,7 @@ events! {
     /// A step of a transfer processed or rejected the source file `storage_path`. `size` and `sha256` describe that file.
     /// `detail` names the scanner, the script, or the keys and their fingerprints. Steps run again for every attempt.
     #[event(300, "transfer-step", Info, outcome.code())]
+    #[sentence(OnSuccess, "Transfer {transfer} ran the step {step} on {file}", "{file} was processed")]
     TransferStep {
         transfer: Name,
         #[serde(flatten)]
@@ -524,6 +644,7 @@ events! {
     },
     /// Changing the drain state of the node `target` was requested. `action` is `drain`, `force` or `undrain`.
     #[event(49, "drain-requested", Info, request.outcome.code())]
+    #[sentence(Always, "{user} asked to {action} {target}")]
     DrainRequested {
         #[serde(flatten)]
         request: AdminRequest,
@@ -569,6 +690,7 @@ events! {
     },
     /// An account changed one of its own credentials through this node.
     #[event(46, "credential-changed", Info, Success)]
+    #[sentence(Always, "{user} changed a password, key or token")]
     CredentialChanged {
         account: Name,
         /// The directory in which an external user has changed an expired password.
@@ -600,6 +722,7 @@ events! {
     },
     /// An invitation was sent to the address `email`, or could not be sent.
     #[event(331, "invitation-sent", Info, outcome.code())]
+    #[sentence(OnSuccess, "An invitation for {account} was sent to {email}")]
     InvitationSent {
         account: Name,
         #[serde(serialize_with = "json::truncated")]
@@ -609,6 +732,7 @@ events! {
     },
     /// An account created the share link `share`. `kind` is `download` or `upload`. The link's token is never recorded.
     #[event(310, "share-created", Info, Success)]
+    #[sentence(Always, "{account} created a link to {path}")]
     ShareCreated {
         share: Name,
         #[serde(skip_serializing_if = "Option::is_none")]
@@ -625,6 +749,7 @@ events! {
     },
     /// The share link `share` of `account` was revoked by that account, or by the administrator `actor`.
     #[event(311, "share-revoked", Info, Success)]
+    #[sentence(Always, "A link of {account} to {path} was revoked")]
     ShareRevoked {
         share: Name,
         #[serde(skip_serializing_if = "Option::is_none")]
@@ -637,6 +762,7 @@ events! {
     /// A download or upload through the share link `share` was refused. The others are file events with a `share`
     /// field.
     #[event(312, "share-denied", Warning, *code)]
+    #[sentence(Always, "The use of a link of {account} was refused")]
     ShareDenied {
         share: Name,
         #[serde(skip_serializing_if = "Option::is_none")]
@@ -651,6 +777,7 @@ events! {
     },
     /// The share link `share`, or a code for it, was sent to `email` or could not be sent. `content` is `link` or `code`.
     #[event(313, "share-mailed", Info, outcome.code())]
+    #[sentence(OnSuccess, "A {content} from {account} was sent to {email}")]
     ShareMailed {
         share: Name,
         #[serde(skip_serializing_if = "Option::is_none")]
@@ -664,6 +791,7 @@ events! {
     },
     /// A recipient of the share link `share` entered the code that was sent to `email`.
     #[event(314, "share-confirmed", Info, Success)]
+    #[sentence(Always, "{email} confirmed the code for a link of {account}")]
     ShareConfirmed {
         share: Name,
         #[serde(skip_serializing_if = "Option::is_none")]
@@ -712,12 +840,14 @@ events! {
     },
     /// A port was opened.
     #[event(50, "service-opened", Info, Success)]
+    #[sentence(Always, "Service {service} is listening on {address}")]
     ServiceOpened {
         service: Name,
         address: SocketAddr,
     },
     /// A port was closed.
     #[event(51, "service-closed", Info, Success)]
+    #[sentence(Always, "Service {service} has stopped listening on {address}")]
     ServiceClosed {
         service: Name,
         address: SocketAddr,
@@ -726,6 +856,7 @@ events! {
     },
     /// A port could not be opened.
     #[event(52, "service-failed", Error, ListenFailed)]
+    #[sentence(Always, "Service {service} cannot listen on {address}")]
     ServiceFailed {
         service: Name,
         address: SocketAddr,
@@ -734,6 +865,7 @@ events! {
     },
     /// This node started enforcing a ban. `target` is a network or an account.
     #[event(55, "ban-started", Warning, Success)]
+    #[sentence(Always, "{node} is enforcing a ban on {target}")]
     BanStarted {
         ban: Name,
         #[serde(serialize_with = "json::truncated")]
@@ -746,6 +878,7 @@ events! {
     },
     /// This node stopped enforcing a ban.
     #[event(56, "ban-ended", Info, Success)]
+    #[sentence(Always, "The ban on {target} has ended on {node}")]
     BanEnded {
         ban: Name,
         #[serde(serialize_with = "json::truncated")]
@@ -795,6 +928,7 @@ events! {
     },
     /// A storage failed a probe or an operation. Recorded once until it recovers.
     #[event(60, "storage-unhealthy", Critical, StorageError)]
+    #[sentence(Always, "Storage {storage} is failing on {node}")]
     StorageUnhealthy {
         storage: Name,
         #[serde(serialize_with = "json::truncated")]
@@ -802,6 +936,7 @@ events! {
     },
     /// An unhealthy storage passed a probe again, or accepted an upload after a failed operation.
     #[event(61, "storage-recovered", Info, Success)]
+    #[sentence(Always, "Storage {storage} works again on {node}")]
     StorageRecovered {
         storage: Name,
     },
@@ -824,12 +959,24 @@ events! {
         size: u64,
     },
     /// A file on an encrypted storage was refused: it is damaged, was modified, is not encrypted, or its key is unknown.
-#[event(400, "file-undecryptable", Critical, StorageError)]
-FileUndecryptable { storage: Name, #[serde(flatten, serialize_with = "json::path")] path: VirtualPath, reason: String, },
-/// A migration or a check of an encrypted storage has ended. `unsearched` lists what it could not search.
-#[event(401, "storage-migrated", Info, Success)]
-StorageMigrated { storage: Name, rewritten_files: u64, unreadable_files: u64, unsearched: Vec<String>, },
-/// A job of the node deleted a file.
+    #[event(400, "file-undecryptable", Critical, StorageError)]
+    #[sentence(Always, "{storage}:{path} could not be decrypted")]
+    FileUndecryptable {
+        storage: Name,
+        #[serde(flatten, serialize_with = "json::path")]
+        path: VirtualPath,
+        reason: String,
+    },
+    /// A migration or a check of an encrypted storage has ended. `unsearched` lists what it could not search.
+    #[event(401, "storage-migrated", Info, Success)]
+    #[sentence(Always, "The migration of storage {storage} has ended")]
+    StorageMigrated {
+        storage: Name,
+        rewritten_files: u64,
+        unreadable_files: u64,
+        unsearched: Vec<String>,
+    },
+    /// A job of the node deleted a file.
     #[event(63, "job-file-deleted", Info, Success)]
     JobFileDeleted {
         #[serde(serialize_with = "json::truncated")]
@@ -871,6 +1018,7 @@ StorageMigrated { storage: Name, rewritten_files: u64, unreadable_files: u64, un
     /// A quota refused a write to `folder` through this node. `limit` is `size` or `files`, and `max` is its value.
     /// Recorded at most once a minute for each folder.
     #[event(240, "quota-exceeded", Warning, Limit)]
+    #[sentence(Always, "{user} has reached the quota of {storage}:{folder}")]
     QuotaExceeded {
         account: Name,
         #[serde(skip_serializing_if = "Option::is_none")]
@@ -898,6 +1046,7 @@ StorageMigrated { storage: Name, rewritten_files: u64, unreadable_files: u64, un
     },
     /// A job failed and will be retried. Repeated failures for the same reason are recorded once.
     #[event(120, "job-failed", Error, JobFailed)]
+    #[sentence(Always, "The job {job} failed")]
     JobFailed {
         #[serde(serialize_with = "json::truncated")]
         job: String,
@@ -906,6 +1055,7 @@ StorageMigrated { storage: Name, rewritten_files: u64, unreadable_files: u64, un
     },
     /// This node cannot use an identity provider. Recorded once until it recovers, and at most once a minute.
     #[event(180, "provider-unavailable", Error, ProviderUnavailable)]
+    #[sentence(Always, "{node} cannot use identity provider {provider}")]
     ProviderFailed {
         provider: Name,
         #[serde(serialize_with = "json::truncated")]
@@ -913,20 +1063,23 @@ StorageMigrated { storage: Name, rewritten_files: u64, unreadable_files: u64, un
     },
     /// An identity provider works again after `provider-unavailable`.
     #[event(181, "provider-recovered", Info, Success)]
+    #[sentence(Always, "Identity provider {provider} works again on {node}")]
     ProviderRecovered {
         provider: Name,
     },
     /// An administrator tested an identity provider, with the user `account` if one was given.
     #[event(182, "provider-tested", Info, request.outcome.code())]
+    #[sentence(Always, "{user} tested identity provider {provider}")]
     ProviderTested {
         #[serde(flatten)]
         request: AdminRequest,
         provider: Name,
-        #[serde(serialize_with = "json::truncated", skip_serializing_if = "String::is_empty")]
-        account: String,
+        #[serde(serialize_with = "json::optional_truncated", skip_serializing_if = "Option::is_none")]
+        account: Option<String>,
     },
     /// An administrator had a test message sent to an AS2 partner.
     #[event(435, "as2-partner-tested", Info, request.outcome.code())]
+    #[sentence(Always, "{user} tested AS2 partner {partner}")]
     As2PartnerTested {
         #[serde(flatten)]
         request: AdminRequest,
@@ -934,6 +1087,7 @@ StorageMigrated { storage: Name, rewritten_files: u64, unreadable_files: u64, un
     },
     /// An administrator tested a scanner.
     #[event(252, "scanner-tested", Info, request.outcome.code())]
+    #[sentence(Always, "{user} tested scanner {scanner}")]
     ScannerTested {
         #[serde(flatten)]
         request: AdminRequest,
@@ -941,6 +1095,7 @@ StorageMigrated { storage: Name, rewritten_files: u64, unreadable_files: u64, un
     },
     /// An administrator tested an SMTP server, and had a message sent to `email` if one was given.
     #[event(332, "smtp-server-tested", Info, request.outcome.code())]
+    #[sentence(Always, "{user} tested SMTP server {smtp_server}")]
     SmtpServerTested {
         #[serde(flatten)]
         request: AdminRequest,
@@ -950,6 +1105,7 @@ StorageMigrated { storage: Name, rewritten_files: u64, unreadable_files: u64, un
     },
     /// An administrator listed a folder of a storage.
     #[event(262, "storage-listed", Info, request.outcome.code())]
+    #[sentence(Always, "{user} browsed {storage}:{folder}")]
     StorageListed {
         #[serde(flatten)]
         request: AdminRequest,
@@ -959,6 +1115,7 @@ StorageMigrated { storage: Name, rewritten_files: u64, unreadable_files: u64, un
     },
     /// An administrator tested a storage. `write` tells whether the test was to create and remove a file.
     #[event(261, "storage-tested", Info, request.outcome.code())]
+    #[sentence(Always, "{user} tested storage {storage}")]
     StorageTested {
         #[serde(flatten)]
         request: AdminRequest,
@@ -967,6 +1124,7 @@ StorageMigrated { storage: Name, rewritten_files: u64, unreadable_files: u64, un
     },
     /// An administrator created a folder for the account `owner`, unless it existed. `path` is as the account sees it.
     #[event(370, "account-folder-created", Info, request.outcome.code())]
+    #[sentence(OnSuccess, "{user} created the folder {path} for {owner}")]
     AccountFolderCreated {
         #[serde(flatten)]
         request: AdminRequest,
@@ -975,6 +1133,7 @@ StorageMigrated { storage: Name, rewritten_files: u64, unreadable_files: u64, un
     },
     /// An event handler failed and will retry. Recorded once until it recovers, and at most every five minutes.
     #[event(170, "handler-failed", Error, DeliveryFailed)]
+    #[sentence(Always, "Event handler {handler} is failing")]
     HandlerFailed {
         handler: Name,
         #[serde(serialize_with = "json::truncated")]
@@ -982,11 +1141,13 @@ StorageMigrated { storage: Name, rewritten_files: u64, unreadable_files: u64, un
     },
     /// An event handler works again after `handler-failed`.
     #[event(171, "handler-recovered", Info, Success)]
+    #[sentence(Always, "Event handler {handler} works again")]
     HandlerRecovered {
         handler: Name,
     },
     /// An event handler gave up on the event `event_id` and added it to its dead letters.
     #[event(172, "handler-dead-letter", Error, DeliveryFailed)]
+    #[sentence(Always, "Event handler {handler} gave up on an event")]
     HandlerDeadLetter {
         handler: Name,
         #[serde(serialize_with = "json::truncated")]
@@ -1005,6 +1166,7 @@ StorageMigrated { storage: Name, rewritten_files: u64, unreadable_files: u64, un
     },
     /// An administrator had a sample sent to the target of an event handler.
     #[event(174, "handler-tested", Info, request.outcome.code())]
+    #[sentence(Always, "{user} tested event handler {handler}")]
     HandlerTested {
         #[serde(flatten)]
         request: AdminRequest,
@@ -1029,6 +1191,7 @@ StorageMigrated { storage: Name, rewritten_files: u64, unreadable_files: u64, un
     /// A transfer published the file `path` of `storage` as `target` in `target_storage`. `size` and `sha256` describe
     /// the published file.
     #[event(270, "transfer-delivered", Info, Success)]
+    #[sentence(Always, "Transfer {transfer} delivered {file}", "{file} has been delivered")]
     TransferDelivered {
         #[serde(flatten)]
         file: TransferredFile,
@@ -1036,13 +1199,15 @@ StorageMigrated { storage: Name, rewritten_files: u64, unreadable_files: u64, un
     /// A transfer is done with a source file: every destination has it, or its retention has ended. `action` is
     /// `deleted`, `archived` or `renamed` (as `target`), or `kept`.
     #[event(271, "transfer-completed", Info, Success)]
+    #[sentence(Always, "Transfer {transfer} is done with {file} and has {action} it", "{file} has been processed")]
     TransferCompleted {
         #[serde(flatten)]
         file: TransferredFile,
-        action: &'static str,
+        action: SourceAction,
     },
     /// A transfer did not send a file, because `target` exists or an operator skipped it.
     #[event(272, "transfer-skipped", Info, Success)]
+    #[sentence(Always, "Transfer {transfer} skipped {file}", "{file} was not delivered")]
     TransferSkipped {
         #[serde(flatten)]
         file: TransferredFile,
@@ -1051,6 +1216,7 @@ StorageMigrated { storage: Name, rewritten_files: u64, unreadable_files: u64, un
     },
     /// An attempt to transfer a file failed. The next one is at `retry_at`.
     #[event(273, "transfer-retrying", Warning, TransferFailed)]
+    #[sentence(Always, "Transfer {transfer} will try {file} again", "The delivery of {file} is delayed")]
     TransferRetrying {
         #[serde(flatten)]
         file: TransferredFile,
@@ -1063,6 +1229,7 @@ StorageMigrated { storage: Name, rewritten_files: u64, unreadable_files: u64, un
     /// A transfer gave up on a file, which stays in the source until it changes or an operator retries it, or was
     /// moved to the error folder as `target`.
     #[event(274, "transfer-failed", Error, TransferFailed)]
+    #[sentence(Always, "Transfer {transfer} failed to deliver {file}", "{file} could not be delivered")]
     TransferFailed {
         #[serde(flatten)]
         file: TransferredFile,
@@ -1072,15 +1239,17 @@ StorageMigrated { storage: Name, rewritten_files: u64, unreadable_files: u64, un
     },
     /// It is unknown whether `target` was published. `action` is `hold`, `resend` or `assume-delivered`.
     #[event(275, "transfer-in-doubt", Error, OutcomeUnknown)]
+    #[sentence(Always, "Transfer {transfer} may not have delivered {file}", "{file} may not have been delivered")]
     TransferInDoubt {
         #[serde(flatten)]
         file: TransferredFile,
-        action: &'static str,
+        action: InDoubtRule,
         #[serde(serialize_with = "json::truncated")]
         reason: String,
     },
     /// A transfer cannot use a storage, and keeps trying. Recorded once until it recovers.
     #[event(276, "transfer-blocked", Warning, TransferFailed)]
+    #[sentence(Always, "Transfer {transfer} is blocked")]
     TransferBlocked {
         transfer: Name,
         storage: Name,
@@ -1089,11 +1258,13 @@ StorageMigrated { storage: Name, rewritten_files: u64, unreadable_files: u64, un
     },
     /// A transfer works again after `transfer-blocked`.
     #[event(277, "transfer-recovered", Info, Success)]
+    #[sentence(Always, "Transfer {transfer} works again")]
     TransferRecovered {
         transfer: Name,
     },
     /// A run ended that `trigger`, which is `cron` or `manual`, had started. `files` were completed in it.
     #[event(278, "transfer-run-finished", Info, if *failed == 0 { Success } else { TransferFailed })]
+    #[sentence(Always, "A run of transfer {transfer} finished with {files} completed and {failed} failed")]
     TransferRunFinished {
         transfer: Name,
         trigger: &'static str,
@@ -1103,18 +1274,21 @@ StorageMigrated { storage: Name, rewritten_files: u64, unreadable_files: u64, un
     },
     /// A due time of an `expected-file` is near, and only `arrived` of the `expected` files have arrived.
     #[event(280, "deadline-warning", Warning, FilesMissing)]
+    #[sentence(Always, "The files for {deadline} have not arrived yet", "We expect your files by {due}")]
     DeadlineWarning {
         #[serde(flatten)]
         progress: DeadlineProgress,
     },
     /// Only `arrived` of the `expected` files had arrived at the time `due`.
     #[event(281, "deadline-missed", Error, FilesMissing)]
+    #[sentence(Always, "The files for {deadline} are overdue", "Your files were due at {due} and have not arrived")]
     DeadlineMissed {
         #[serde(flatten)]
         progress: DeadlineProgress,
     },
     /// The expected files have arrived after `deadline-missed`.
     #[event(282, "deadline-recovered", Info, Success)]
+    #[sentence(Always, "The files for {deadline} have arrived late", "Your overdue files have arrived")]
     DeadlineRecovered {
         #[serde(flatten)]
         progress: DeadlineProgress,
@@ -1122,6 +1296,7 @@ StorageMigrated { storage: Name, rewritten_files: u64, unreadable_files: u64, un
     /// An administrator requested the `action` `run`, `retry`, `skip` or `forget`. `count` is the number of files that it
     /// changed. A request that names files is recorded once for each `path`.
     #[event(283, "transfer-requested", Info, request.outcome.code())]
+    #[sentence(Always, "{user} asked transfer {transfer} to {action}")]
     TransferRequested {
         #[serde(flatten)]
         request: AdminRequest,
@@ -1134,18 +1309,21 @@ StorageMigrated { storage: Name, rewritten_files: u64, unreadable_files: u64, un
     },
     /// The files that are expected by the time `due` have arrived in time.
     #[event(284, "deadline-met", Info, Success)]
+    #[sentence(Always, "The files for {deadline} have arrived on time", "Your files have arrived on time")]
     DeadlineMet {
         #[serde(flatten)]
         progress: DeadlineProgress,
     },
     /// A transfer found a file that has not arrived through Argosy, and gave it a tracking ID.
     #[event(285, "file-found", Info, Success)]
+    #[sentence(Always, "Transfer {transfer} found {file}", "We have received {file}")]
     FileFound {
         #[serde(flatten)]
         file: TransferredFile,
     },
     /// A transfer will send a file to `destinations` again, from `copy`.
     #[event(286, "transfer-resending", Info, Success)]
+    #[sentence(Always, "Transfer {transfer} is sending {file} again", "{file} is being delivered again")]
     TransferResending {
         #[serde(flatten)]
         file: TransferredFile,
@@ -1153,6 +1331,7 @@ StorageMigrated { storage: Name, rewritten_files: u64, unreadable_files: u64, un
     },
     /// An administrator asked to send a file again, to one `destination` or to all.
     #[event(287, "resend-requested", Info, request.outcome.code())]
+    #[sentence(OnSuccess, "{user} asked to send a file again", "A file is being delivered again")]
     ResendRequested {
         #[serde(flatten)]
         request: AdminRequest,
@@ -1164,6 +1343,7 @@ StorageMigrated { storage: Name, rewritten_files: u64, unreadable_files: u64, un
     /// An `account`, `password`, `ssh-key`, `client-certificate`, `token`, `api-token` or `pgp-key` expires within `days`
     /// days, or has expired (0). Recorded once per cluster for 30, 7, 1 and 0 days.
     #[event(390, "credential-expiring", Warning, Success)]
+    #[sentence(Always, "{credential} {expires} at {expires_at}", "Your {kind} {expires} at {expires_at}")]
     CredentialExpiring {
         #[serde(skip_serializing_if = "Option::is_none")]
         account: Option<String>,
@@ -1177,6 +1357,7 @@ StorageMigrated { storage: Name, rewritten_files: u64, unreadable_files: u64, un
     },
     /// A folder uses `percent` of its quota, which is at least 90. Recorded once per cluster, and again each week.
     #[event(391, "quota-nearly-full", Warning, Success)]
+    #[sentence(Always, "{storage}:{folder} uses {percent}% of its quota", "You use {percent}% of your quota")]
     QuotaNearlyFull {
         #[serde(skip_serializing_if = "Option::is_none")]
         account: Option<String>,
@@ -1188,6 +1369,7 @@ StorageMigrated { storage: Name, rewritten_files: u64, unreadable_files: u64, un
     },
     /// A mail about the events with these values of `reminder` was sent to an account, or failed and will be tried again.
     #[event(392, "reminder-sent", Info, outcome.code())]
+    #[sentence(OnSuccess, "A reminder for {account} was sent to {email}")]
     ReminderSent {
         account: String,
         email: String,
@@ -1206,6 +1388,7 @@ StorageMigrated { storage: Name, rewritten_files: u64, unreadable_files: u64, un
     },
     /// A leader was elected, possibly the same node again.
     #[event(73, "leader-changed", Info, Success)]
+    #[sentence(Always, "{leader} is the leader")]
     LeaderChanged {
         #[serde(serialize_with = "json::truncated")]
         leader: String,
@@ -1213,9 +1396,11 @@ StorageMigrated { storage: Name, rewritten_files: u64, unreadable_files: u64, un
     },
     /// This node lost contact with the quorum. Changes are rejected; logins, uploads and downloads continue.
     #[event(74, "quorum-lost", Critical, NoQuorum)]
+    #[sentence(Always, "{node} has lost contact with the quorum")]
     QuorumLost,
     /// This node regained contact with the quorum after `duration_ms` milliseconds.
     #[event(75, "quorum-regained", Info, Success)]
+    #[sentence(Always, "{node} has contact with the quorum again")]
     QuorumRegained {
         duration_ms: u64,
     },
@@ -1254,6 +1439,7 @@ StorageMigrated { storage: Name, rewritten_files: u64, unreadable_files: u64, un
     },
     /// The node `target` has not responded to this node for several seconds. Recorded once per outage.
     #[event(135, "peer-down", Error, Unreachable)]
+    #[sentence(Always, "{node} cannot reach {target}")]
     PeerDown {
         #[serde(serialize_with = "json::truncated")]
         target: String,
@@ -1261,6 +1447,7 @@ StorageMigrated { storage: Name, rewritten_files: u64, unreadable_files: u64, un
     },
     /// The node `target` responds again after `duration_ms` milliseconds.
     #[event(136, "peer-up", Info, Success)]
+    #[sentence(Always, "{node} can reach {target} again")]
     PeerUp {
         #[serde(serialize_with = "json::truncated")]
         target: String,
@@ -1269,12 +1456,14 @@ StorageMigrated { storage: Name, rewritten_files: u64, unreadable_files: u64, un
     },
     /// A gateway has used its token. Its log shows the same `public_key`.
     #[event(410, "gateway-enrolled", Info, Success)]
+    #[sentence(Always, "Gateway {gateway} was enrolled")]
     GatewayEnrolled {
         gateway: Name,
         public_key: String,
     },
     /// This node has had no connection to an enrolled gateway for several seconds. Recorded once per outage.
     #[event(411, "gateway-down", Error, Unreachable)]
+    #[sentence(Always, "{node} cannot reach gateway {gateway}")]
     GatewayDown {
         gateway: Name,
         #[serde(serialize_with = "json::truncated")]
@@ -1282,6 +1471,7 @@ StorageMigrated { storage: Name, rewritten_files: u64, unreadable_files: u64, un
     },
     /// This node is connected to a gateway again.
     #[event(412, "gateway-up", Info, Success)]
+    #[sentence(Always, "{node} can reach gateway {gateway} again")]
     GatewayUp {
         gateway: Name,
     },

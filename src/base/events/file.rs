@@ -2,11 +2,14 @@
 
 use std::net::SocketAddr;
 
+use argosy_model::catalog::StoragePath;
+use argosy_model::identity::AccountId;
 use argosy_model::ids::{Name, SessionId};
 use argosy_model::path::VirtualPath;
-use serde::{Serialize, Serializer};
+use serde::{Deserialize, Serialize, Serializer};
 
 use crate::limits::MAX_FAILED_PATH_BYTES;
+use crate::prose::{Sentence, sentence};
 use crate::tracking::{PendingTransfer, Tracking};
 use crate::{EventOutcome, json};
 
@@ -38,6 +41,37 @@ pub struct FileOperation {
 }
 
 impl FileOperation {
+    /// Returns the local account or external user.
+    pub fn user(&self) -> AccountId {
+        AccountId {
+            provider: self.details.provider.clone(),
+            name: self.account.clone(),
+        }
+    }
+
+    /// Returns where `path` is stored.
+    pub fn location(&self) -> Option<StoragePath> {
+        Some(StoragePath::new(
+            self.details.storage.as_ref()?,
+            self.details.storage_path.as_ref()?,
+        ))
+    }
+
+    /// Returns where `target` is stored.
+    pub fn target_location(&self) -> Option<StoragePath> {
+        Some(StoragePath::new(
+            self.details.target_storage.as_ref()?,
+            self.details.target_storage_path.as_ref()?,
+        ))
+    }
+
+    /// Returns whether a client has downloaded the whole file.
+    pub fn is_complete_download(&self) -> bool {
+        self.verb == FileVerb::Downloaded
+            && self.outcome == EventOutcome::Success
+            && self.details.size.is_some_and(|size| self.bytes >= size)
+    }
+
     /// Returns whether the operation failed before it moved or changed anything. A scanner's verdict is not such a failure.
     pub(crate) fn had_no_effect(&self) -> bool {
         self.outcome != EventOutcome::Success && self.bytes == 0 && self.details.scanner.is_none()
@@ -138,7 +172,7 @@ pub struct FileDetails {
 }
 
 /// How a file came to be at its path.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ArrivalRoute {
     /// A client sent a new file, or replaced one.
@@ -172,9 +206,14 @@ fn optional_path<S: Serializer>(key: &str, path: Option<&VirtualPath>, serialize
     }
 }
 
-/// Defines [`FileVerb`]. Each variant has the attribute `#[event(NUMBER, NAME)]`.
+/// Defines [`FileVerb`]. Each variant has the attribute `#[event(NUMBER, NAME)]`, and optionally `#[sentence(...)]`.
 macro_rules! file_verbs {
-    ($($(#[doc = $doc:literal])+ #[event($number:literal, $name:literal)] $variant:ident,)*) => {
+    ($(
+        $(#[doc = $doc:literal])+
+        #[event($number:literal, $name:literal)]
+        $(#[sentence($($sentence:tt)*)])?
+        $variant:ident,
+    )*) => {
         /// The type of a [`FileOperation`]. The discriminant is the event's number.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         pub enum FileVerb {
@@ -185,9 +224,22 @@ macro_rules! file_verbs {
             pub(crate) const NAMES: &[&str] = &[$($name),*];
 
             /// Returns the event's name, which is also the `operation` label in metrics.
-            pub fn name(self) -> &'static str {
+            pub const fn name(self) -> &'static str {
                 match self {
                     $(Self::$variant => $name,)*
+                }
+            }
+
+            pub(crate) fn parse(name: &str) -> Option<Self> {
+                match name {
+                    $($name => Some(Self::$variant),)*
+                    _ => None,
+                }
+            }
+
+            pub(crate) fn sentence(self) -> Option<Sentence> {
+                match self {
+                    $(Self::$variant => sentence!($($($sentence)*)?),)*
                 }
             }
         }
@@ -197,59 +249,74 @@ macro_rules! file_verbs {
 file_verbs! {
     /// An upload was published, possibly under a temporary name.
     #[event(20, "file-uploaded")]
+    #[sentence(Always, "{user} uploaded {file}", "You uploaded {file}")]
     Uploaded,
     /// A download ended.
     #[event(21, "file-downloaded")]
+    #[sentence(OnSuccess, "{user} downloaded {file}", "{file} was downloaded")]
     Downloaded,
     /// A folder was listed.
     #[event(22, "folder-listed")]
+    #[sentence(OnSuccess, "{user} listed {path}")]
     Listed,
     /// A file or folder was renamed.
     #[event(23, "renamed")]
+    #[sentence(OnSuccess, "{user} renamed {file} to {target}", "{file} was renamed")]
     Renamed,
     /// A file was deleted.
     #[event(24, "file-deleted")]
+    #[sentence(OnSuccess, "{user} deleted {file}", "{file} was deleted")]
     Deleted,
     /// A folder was created.
     #[event(25, "folder-created")]
+    #[sentence(OnSuccess, "{user} created the folder {file}")]
     FolderCreated,
     /// A folder was removed.
     #[event(26, "folder-removed")]
+    #[sentence(OnSuccess, "{user} deleted the folder {file}")]
     FolderRemoved,
     /// The attributes of a file or folder were changed.
     #[event(27, "attributes-set")]
+    #[sentence(OnSuccess, "{user} set the attributes of {file}")]
     AttributesSet,
     /// A hard or symbolic link was created.
     #[event(28, "linked")]
     Linked,
     /// An upload or edit was interrupted, failed or was rejected.
     #[event(29, "upload-aborted")]
+    #[sentence(Always, "The upload of {file} by {user} failed", "Your upload of {file} failed")]
     UploadAborted,
     /// A file could not be opened. A successful open is recorded as an upload or download when the file is closed.
     #[event(30, "file-open-failed")]
+    #[sentence(Always, "{user} could not open {file}", "{file} could not be opened")]
     OpenFailed,
     /// A resumable upload received a chunk and is waiting for the next.
     #[event(31, "upload-appended")]
     UploadAppended,
     /// A download was interrupted.
     #[event(32, "download-aborted")]
+    #[sentence(Always, "The download of {file} by {user} did not finish")]
     DownloadAborted,
     /// A client requested the checksum of a file by its path, or the server finished a `sha256` in the background.
     #[event(33, "file-hashed")]
     Hashed,
     /// A complete file appeared under a name that is not temporary. See [File events](../concepts/file-events.md).
     #[event(34, "file-arrived")]
+    #[sentence(Always, "{file} has arrived from {user}", "We have received {file}")]
     Arrived,
     /// An existing file was appended to or changed in part.
     #[event(35, "file-edited")]
     Edited,
     /// A tracked file got the path `target`, because a folder above it was renamed.
     #[event(38, "file-moved")]
+    #[sentence(Always, "{user} renamed the folder of {file}", "{file} was moved")]
     Moved,
     /// The scanner `scanner` found `threat` in an upload, which was not published. `quarantine_path` is its copy.
     #[event(250, "file-infected")]
+    #[sentence(Always, "{file} from {user} contains {threat}", "{file} was rejected because it contains malware")]
     Infected,
     /// The scanner `scanner` could not scan an upload. `accepted` tells whether its `on_failure` let the file pass.
     #[event(251, "file-not-scanned")]
+    #[sentence(Always, "{file} from {user} could not be scanned")]
     NotScanned,
 }

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
-use argosy_model::catalog::{Network, TenantSet};
+use argosy_model::catalog::{Network, TenantIds, TenantSet, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::units::TimeSpan;
 use globset::{GlobBuilder, GlobSet, GlobSetBuilder};
 use jiff::tz::TimeZone;
 
-use crate::{EVENT_NAMES, Fields, JournalId, Record, event_name_hint};
+use crate::{EVENT_NAMES, EventType, Fields, JournalId, Record, event_name_hint};
 
 /// Maximum number of values in a filter.
 pub const MAX_FILTER_VALUES: usize = 128;
@@ -53,8 +53,10 @@ pub struct Filter {
     /// The accepted values of some of the [`keywords`], in lower case.
     pub keywords: BTreeMap<String, BTreeSet<String>>,
     excluded_types: BTreeSet<String>,
-    /// The tenants of which the event must belong to one. Their case matters.
+    /// The names of which the event's tenant must have had one. Their case matters.
     pub tenants: Option<TenantSet>,
+    /// The tenants of the reader. See [`Self::limit_to`].
+    tenant_ids: Option<TenantIds>,
     /// The network that contains the client's address.
     pub network: Option<Network>,
     /// The pattern that one of the [`paths`] matches.
@@ -64,6 +66,21 @@ pub struct Filter {
 }
 
 impl Filter {
+    /// Excludes what the administrators of `tenants` must not see, including the events of earlier tenants of those names.
+    pub fn limit_to(&mut self, tenants: &TenantSet, view: &View) {
+        self.tenant_ids = Some(view.tenant_ids(tenants));
+        // The index finds events by the name.
+        self.tenants
+            .get_or_insert_with(|| tenants.clone())
+            .retain(|tenant| tenants.contains(tenant));
+    }
+
+    /// Accepts only events of these types.
+    pub fn set_types(&mut self, types: &[EventType]) {
+        let names = types.iter().map(|one| one.name().to_owned());
+        self.keywords.insert("type".to_owned(), names.collect());
+    }
+
     /// Returns whether the period includes events that have expired, the newest of them at `expired_until`. A period
     /// without a start begins at `retained_from`, unless it ends before that.
     pub fn reaches_expired(&self, expired_until: UnixMillis, retained_from: UnixMillis) -> bool {
@@ -182,7 +199,11 @@ impl Filter {
                 .tracking_id
                 .as_ref()
                 .is_none_or(|id| fields.tracking_id.iter().chain(&fields.members).any(|own| own == id))
-            && fields.is_in(self.tenants.as_ref())
+            && fields.is_in(self.tenant_ids.as_ref())
+            && self
+                .tenants
+                .as_ref()
+                .is_none_or(|names| fields.tenant.as_deref().is_some_and(|name| names.contains(name)))
             && !self.excluded_types.contains(&*fields.event)
             && keywords(&fields)
                 .into_iter()

@@ -3,12 +3,11 @@
 use std::fmt::Display;
 
 use argosy_model::clock::UnixMillis;
-use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
 
-use super::{Event, limits};
+use super::{Attribution, Event, limits};
 
 /// Large enough that a typical line needs one allocation.
 const LINE_CAPACITY: usize = 512;
@@ -22,14 +21,19 @@ struct Line<'a> {
     severity: &'static str,
     outcome: &'static str,
     reason_code: &'static str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    tenant: Option<&'a Name>,
+    #[serde(flatten)]
+    attribution: Option<&'a Attribution>,
     #[serde(flatten)]
     fields: &'a Event,
 }
 
 /// Serializes an event as a single-line JSON object. The journal prepends the `id` field.
-pub(super) fn render(node: &str, time: &str, tenant: Option<&Name>, event: &Event) -> serde_json::Result<Vec<u8>> {
+pub(super) fn render(
+    node: &str,
+    time: &str,
+    attribution: Option<&Attribution>,
+    event: &Event,
+) -> serde_json::Result<Vec<u8>> {
     let code = event.reason_code();
     let mut json = Vec::with_capacity(LINE_CAPACITY);
     serde_json::to_writer(
@@ -42,7 +46,7 @@ pub(super) fn render(node: &str, time: &str, tenant: Option<&Name>, event: &Even
             severity: event.severity().as_str(),
             outcome: code.outcome().as_str(),
             reason_code: code.as_str(),
-            tenant,
+            attribution,
             fields: event,
         },
     )?;
@@ -57,6 +61,10 @@ pub(super) fn truncate(text: &str) -> &str {
 /// Writes at most [`limits::MAX_TEXT_BYTES`] bytes of `text`.
 pub(super) fn truncated<S: Serializer>(text: &str, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.serialize_str(truncate(text))
+}
+
+pub(super) fn optional_truncated<S: Serializer>(text: &Option<String>, serializer: S) -> Result<S::Ok, S::Error> {
+    text.as_deref().map(truncate).serialize(serializer)
 }
 
 pub(super) fn display<S: Serializer>(value: &impl Display, serializer: S) -> Result<S::Ok, S::Error> {

@@ -1,10 +1,13 @@
 //! Event types and the per-node journal.
 //!
-//! Other crates record an [`Event`] in the [`Journal`], which writes it to local disk as one line of JSON.
+//! Other crates record an [`Event`] in the [`Journal`], which writes it to local disk as one line of JSON. Readers get
+//! the same type back from [`Record::decode`].
 
+mod attribution;
 mod budget;
 pub mod counters;
 pub mod csv;
+mod decode;
 mod event;
 mod file;
 pub mod filter;
@@ -20,24 +23,25 @@ mod request;
 mod segments;
 mod store;
 pub mod summary;
-mod tenant;
 mod timestamp;
 pub mod tracking;
 mod transfer;
 pub mod verify;
 
 pub use argosy_model::events::{Outcome, Severity};
+pub use attribution::Attribution;
 pub use counters::Counters;
-pub use event::{EVENT_NAMES, Event, PresentedCertificate};
+pub use decode::RecordedEvent;
+pub use event::{EVENT_NAMES, Event, EventType, PresentedCertificate, SHARE_LINK_METHOD};
 pub use file::{ArrivalRoute, FileDetails, FileOperation, FileVerb};
 pub use hint::event_name_hint;
 pub use journal::{AuditWarning, Journal, JournalError, JournalFailure, Stage};
 pub use reason::{EventOutcome, ReasonCode};
 pub use record::{ChainHash, Fields, Head, JournalId, Record, RecordError};
-pub use request::{AdminRequest, Requester};
+pub use request::{AdminRequest, ChangeStep, Requester};
 pub use segments::{Segment, list_segments};
 pub use store::{AppendError, JournalExtent, JournalStore, Reader};
-pub use transfer::{As2Subject, DeadlineProgress, FileOrigin, TransferredFile};
+pub use transfer::{As2Subject, DeadlineProgress, FileOrigin, SourceAction, TransferredFile};
 
 #[cfg(test)]
 mod tests;

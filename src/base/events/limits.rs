@@ -36,6 +36,8 @@ pub const MAX_WAIT: Duration = Duration::from_secs(5);
 pub const FLUSH_TIMEOUT: Duration = Duration::from_secs(20);
 /// Length in bytes at which a text field, such as a reason or an account name sent by a client, is truncated.
 pub const MAX_TEXT_BYTES: usize = 1024;
+/// Number of distinct constants, such as names of protocols, that decoding keeps. A release has fewer than 200.
+pub const MAX_CONSTANTS: usize = 4096;
 /// Time for which `argosy status` shows a warning about the audit log.
 pub const WARNING_LIFETIME: Duration = Duration::from_secs(24 * 3600);
 

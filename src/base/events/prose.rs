@@ -6,6 +6,7 @@ use serde_json::Value;
 
 use crate::filter::file_name;
 use crate::summary::{self, plain};
+use crate::{EventType, Outcome, SHARE_LINK_METHOD};
 
 /// Maximum length of a value, in characters.
 const MAX_VALUE_CHARS: usize = 1000;
@@ -19,111 +20,35 @@ pub enum Audience {
     Account,
 }
 
-/// An event, what it says to an administrator, and what to its account. `{file}` is the name of the file, and `{user}` the
-/// administrator or the account. The sentence for the usual outcome of an operation is not used when that has failed.
-#[rustfmt::skip]
-const SENTENCES: &[(&str, &str, &str)] = &[
-    ("file-arrived", "{file} has arrived from {user}", "We have received {file}"),
-    ("file-uploaded", "{user} uploaded {file}", "You uploaded {file}"),
-    ("file-downloaded", "{user} downloaded {file}", "{file} was downloaded"),
-    ("file-deleted", "{user} deleted {file}", "{file} was deleted"),
-    ("renamed", "{user} renamed {file} to {target}", "{file} was renamed"),
-    ("file-moved", "{user} renamed the folder of {file}", "{file} was moved"),
-    ("upload-aborted", "The upload of {file} by {user} failed", "Your upload of {file} failed"),
-    ("file-open-failed", "{user} could not open {file}", "{file} could not be opened"),
-    ("file-infected", "{file} from {user} contains {threat}", "{file} was rejected because it contains malware"),
-    ("file-found", "Transfer {transfer} found {file}", "We have received {file}"),
-    ("transfer-step", "Transfer {transfer} ran the step {step} on {file}", "{file} was processed"),
-    ("transfer-delivered", "Transfer {transfer} delivered {file}", "{file} has been delivered"),
-    ("transfer-completed", "Transfer {transfer} is done with {file} and has {action} it", "{file} has been processed"),
-    ("transfer-skipped", "Transfer {transfer} skipped {file}", "{file} was not delivered"),
-    ("transfer-retrying", "Transfer {transfer} will try {file} again", "The delivery of {file} is delayed"),
-    ("transfer-failed", "Transfer {transfer} failed to deliver {file}", "{file} could not be delivered"),
-    ("transfer-in-doubt", "Transfer {transfer} may not have delivered {file}", "{file} may not have been delivered"),
-    ("transfer-resending", "Transfer {transfer} is sending {file} again", "{file} is being delivered again"),
-    ("resend-requested", "{user} asked to send a file again", "A file is being delivered again"),
-    ("transfer-blocked", "Transfer {transfer} is blocked", ""),
-    ("transfer-recovered", "Transfer {transfer} works again", ""),
-    ("deadline-warning", "The files for {deadline} have not arrived yet", "We expect your files by {due}"),
-    ("deadline-missed", "The files for {deadline} are overdue", "Your files were due at {due} and have not arrived"),
-    ("deadline-recovered", "The files for {deadline} have arrived late", "Your overdue files have arrived"),
-    ("deadline-met", "The files for {deadline} have arrived on time", "Your files have arrived on time"),
-    ("login-accepted", "{user} logged in from {peer}", "Your account logged in from {peer}"),
-    ("login-failed", "A login as {user} from {peer} failed", "A login to your account from {peer} failed"),
-    ("credential-expiring", "{credential} {expires} at {expires_at}", "Your {kind} {expires} at {expires_at}"),
-    ("quota-nearly-full", "{storage}:{folder} uses {percent}% of its quota", "You use {percent}% of your quota"),
-    ("catalog-changed", "{user} changed the configuration", ""),
-    ("as2-received", "{file} was received from AS2 partner {partner}", "We have received {file}"),
-    ("as2-rejected", "An AS2 request from {peer} was refused", ""),
-    ("as2-sent", "A message was sent to AS2 partner {partner}", ""),
-    ("as2-receipt-received", "AS2 partner {partner} sent a receipt", ""),
-    ("as2-receipt-sent", "A receipt was sent to AS2 partner {partner}", ""),
-    ("change-requested", "{user} asked for approval of change request {change_request}", ""),
-    ("change-request-closed", "{user} has {state} change request {change_request} of {requested_by}", ""),
-    ("approval-overridden", "{user} made change {revision} without approval", ""),
-    ("approval-mailed", "A mail about an approval was sent to {email}", ""),
-    ("peer-down", "{node} cannot reach {target}", ""),
-    ("gateway-enrolled", "Gateway {gateway} was enrolled", ""),
-    ("gateway-down", "{node} cannot reach gateway {gateway}", ""),
-    ("gateway-up", "{node} can reach gateway {gateway} again", ""),
-    ("storage-unhealthy", "Storage {storage} is failing on {node}", ""),
-    ("storage-recovered", "Storage {storage} works again on {node}", ""),
-    ("storage-tested", "{user} tested storage {storage}", ""),
-    ("file-undecryptable", "{storage}:{path} could not be decrypted", ""),
-    ("storage-migrated", "The migration of storage {storage} has ended", ""),
-    ("storage-listed", "{user} browsed {storage}:{folder}", ""),
-    ("as2-partner-tested", "{user} tested AS2 partner {partner}", ""),
-    ("scanner-tested", "{user} tested scanner {scanner}", ""),
-    ("smtp-server-tested", "{user} tested SMTP server {smtp_server}", ""),
-    ("provider-tested", "{user} tested identity provider {provider}", ""),
-    ("provider-unavailable", "{node} cannot use identity provider {provider}", ""),
-    ("provider-recovered", "Identity provider {provider} works again on {node}", ""),
-    ("handler-tested", "{user} tested event handler {handler}", ""),
-    ("handler-failed", "Event handler {handler} is failing", ""),
-    ("handler-recovered", "Event handler {handler} works again", ""),
-    ("handler-dead-letter", "Event handler {handler} gave up on an event", ""),
-    ("download-aborted", "The download of {file} by {user} did not finish", ""),
-    ("folder-created", "{user} created the folder {file}", ""),
-    ("folder-removed", "{user} deleted the folder {file}", ""),
-    ("account-folder-created", "{user} created the folder {path} for {owner}", ""),
-    ("session-ended", "A session of {user} ended", ""),
-    ("connection-rejected", "A connection from {peer} to {service} ended before a login", ""),
-    ("connection-banned", "A connection from the banned address {peer} was refused", ""),
-    ("admin-login", "Administrator {user} signed in", ""),
-    ("admin-logout", "Administrator {user} signed out", ""),
-    ("admin-login-failed", "A sign-in as an administrator from {peer} failed", ""),
-    ("admin-link-created", "{user} created a sign-in link for the console", ""),
-    ("admin-request-denied", "A request of {user} was denied", ""),
-    ("change-rejected", "A change by {user} was rejected", ""),
-    ("audit-read", "{user} read the audit log", ""),
-    ("credential-changed", "{user} changed a password, key or token", ""),
-    ("invitation-sent", "An invitation for {account} was sent to {email}", ""),
-    ("reminder-sent", "A reminder for {account} was sent to {email}", ""),
-    ("share-created", "{account} created a link to {path}", ""),
-    ("share-revoked", "A link of {account} to {path} was revoked", ""),
-    ("share-denied", "The use of a link of {account} was refused", ""),
-    ("share-mailed", "A {content} from {account} was sent to {email}", ""),
-    ("share-confirmed", "{email} confirmed the code for a link of {account}", ""),
-    ("quota-exceeded", "{user} has reached the quota of {storage}:{folder}", ""),
-    ("ban-started", "{node} is enforcing a ban on {target}", ""),
-    ("ban-ended", "The ban on {target} has ended on {node}", ""),
-    ("transfer-requested", "{user} asked transfer {transfer} to {action}", ""),
-    ("transfer-run-finished", "A run of transfer {transfer} finished with {files} completed and {failed} failed", ""),
-    ("job-failed", "The job {job} failed", ""),
-    ("service-opened", "Service {service} is listening on {address}", ""),
-    ("service-closed", "Service {service} has stopped listening on {address}", ""),
-    ("service-failed", "Service {service} cannot listen on {address}", ""),
-    ("node-started", "{node} started with version {version}", ""),
-    ("node-stopped", "{node} stopped", ""),
-    ("drain-requested", "{user} asked to {action} {target}", ""),
-    ("leader-changed", "{leader} is the leader", ""),
-    ("quorum-lost", "{node} has lost contact with the quorum", ""),
-    ("quorum-regained", "{node} has contact with the quorum again", ""),
-    ("peer-up", "{node} can reach {target} again", ""),
-    ("folder-listed", "{user} listed {path}", ""),
-    ("attributes-set", "{user} set the attributes of {file}", ""),
-    ("file-not-scanned", "{file} from {user} could not be scanned", ""),
-];
+/// The outcomes for which a sentence is true.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Applies {
+    Always,
+    OnSuccess,
+}
+
+/// What an event says. `{NAME}` stands for a [`field`]: `{file}` is the name of the file, and `{user}` the administrator
+/// or the account.
+pub(crate) struct Sentence {
+    pub applies: Applies,
+    pub administrator: &'static str,
+    pub account: Option<&'static str>,
+}
+
+/// Turns the arguments of `#[sentence(APPLIES, FOR_ADMINISTRATOR, FOR_ACCOUNT)]` into an optional [`Sentence`].
+macro_rules! sentence {
+    () => { None };
+    ($account:literal) => { Some($account) };
+    ($applies:ident, $administrator:literal $(, $account:literal)?) => {
+        Some($crate::prose::Sentence {
+            applies: $crate::prose::Applies::$applies,
+            administrator: $administrator,
+            account: sentence!($($account)?),
+        })
+    };
+}
+
+pub(crate) use sentence;
 
 /// The fields that come first, with their labels. An account sees only the first [`ACCOUNT_FIELDS`] of them.
 const FIELDS: [(&str, &str); 13] = [
@@ -144,7 +69,8 @@ const FIELDS: [(&str, &str); 13] = [
 const ACCOUNT_FIELDS: usize = 9;
 
 /// The fields that say nothing more to a person.
-const OMITTED: &str = "number hash prev_hash reason_code severity outcome bytes duration_us session members pending changes days reminder reminders receipt";
+const OMITTED: &str = "number hash prev_hash reason_code severity outcome bytes duration_us session members pending changes days reminder reminders receipt \
+    tenant_id account_id object_id sender_id";
 
 /// Turns a name such as `storage_path` into `Storage path`.
 pub fn label(name: &str) -> String {
@@ -182,7 +108,9 @@ pub fn field(event: &Value, name: &str) -> String {
         },
         "file" => file_name(&plain(event.get("path").unwrap_or(&event["storage_path"]))).to_owned(),
         "user" if event["after_download"] == true => "The rule for downloaded files".to_owned(),
-        "user" if event["share"].is_string() && event["protocol"].is_string() || event["method"] == "share-link" => {
+        "user"
+            if event["share"].is_string() && event["protocol"].is_string() || event["method"] == SHARE_LINK_METHOD =>
+        {
             format!("a share link of {}", summary::user(event))
         }
         "user" => summary::user(event),
@@ -195,35 +123,15 @@ pub fn field(event: &Value, name: &str) -> String {
 /// Says in one line what happened.
 pub fn headline(event: &Value, audience: Audience) -> String {
     let name = plain(&event["event"]);
-    let can_fail = matches!(
-        &*name,
-        "file-downloaded"
-            | "file-deleted"
-            | "renamed"
-            | "transfer-step"
-            | "resend-requested"
-            | "folder-created"
-            | "folder-removed"
-            | "account-folder-created"
-            | "admin-link-created"
-            | "invitation-sent"
-            | "reminder-sent"
-            | "share-mailed"
-            | "folder-listed"
-            | "attributes-set"
-    );
-    let has_failed = event["outcome"] != "success";
-    let known = SENTENCES
-        .iter()
-        .find(|(known, ..)| *known == name && !(can_fail && has_failed));
-    let sentence = known.map(|(_, administrator, account)| {
-        if audience == Audience::Account {
-            account
-        } else {
-            administrator
-        }
-    });
-    let Some(sentence) = sentence.filter(|sentence| !sentence.is_empty()) else {
+    let has_failed = event["outcome"] != Outcome::Success.as_str();
+    let sentence = EventType::parse(&name)
+        .and_then(EventType::sentence)
+        .filter(|sentence| sentence.applies == Applies::Always || !has_failed)
+        .and_then(|sentence| match audience {
+            Audience::Administrator => Some(sentence.administrator),
+            Audience::Account => sentence.account,
+        });
+    let Some(sentence) = sentence else {
         let outcome = if has_failed {
             format!(" ({})", plain(&event["outcome"]))
         } else {

@@ -14,6 +14,13 @@ macro_rules! reason_codes {
         }
 
         impl ReasonCode {
+            pub(crate) fn parse(name: &str) -> Option<Self> {
+                match name {
+                    $($name => Some(Self::$variant),)*
+                    _ => None,
+                }
+            }
+
             fn definition(self) -> (&'static str, Outcome, Severity) {
                 match self {
                     $(Self::$variant => ($name, Outcome::$outcome, Severity::$severity),)*

@@ -8,13 +8,13 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use argosy_model::catalog::TenantSet;
+use argosy_model::catalog::{ObjectId, TenantIds};
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_util::crypto::{random, sha256};
 use serde::{Deserialize, Serialize};
 
 use crate::timestamp::TimestampFormatter;
-use crate::{Event, json};
+use crate::{Event, RecordedEvent, json};
 
 const ID_KEY: &str = "{\"id\":\"";
 const PREV_HASH_KEY: &str = ",\"prev_hash\":\"";
@@ -249,7 +249,12 @@ impl Record {
         UnixMillis::from_rfc3339(rest.split_once('"')?.0).ok()
     }
 
-    /// Returns all fields, or none if the line is not valid JSON.
+    /// Returns the event, unless it is damaged or only a later release knows it.
+    pub fn decode(&self) -> Option<RecordedEvent> {
+        RecordedEvent::decode(&self.line)
+    }
+
+    /// Returns all fields, or none if the line is not valid JSON. This is for code that treats all events alike.
     pub fn to_json(&self) -> serde_json::Map<String, serde_json::Value> {
         serde_json::from_str(&self.line).unwrap_or_default()
     }
@@ -301,6 +306,8 @@ pub struct Fields<'a> {
     #[serde(borrow)]
     pub reason_code: Cow<'a, str>,
     pub tenant: Option<Cow<'a, str>>,
+    pub tenant_id: Option<ObjectId>,
+    pub account_id: Option<ObjectId>,
     pub reason: Option<Cow<'a, str>>,
     pub peer: Option<Cow<'a, str>>,
     pub account: Option<Cow<'a, str>>,
@@ -325,8 +332,8 @@ pub struct Fields<'a> {
 
 impl Fields<'_> {
     /// Returns whether the event belongs to one of `tenants`. `None` stands for the whole cluster.
-    pub fn is_in(&self, tenants: Option<&TenantSet>) -> bool {
-        tenants.is_none_or(|tenants| self.tenant.as_deref().is_some_and(|tenant| tenants.contains(tenant)))
+    pub fn is_in(&self, tenants: Option<&TenantIds>) -> bool {
+        tenants.is_none_or(|tenants| self.tenant_id.as_ref().is_some_and(|tenant| tenants.contains(tenant)))
     }
 }
 

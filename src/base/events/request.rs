@@ -1,9 +1,11 @@
 //! The fields of events about requests by administrators and accounts.
 
+use std::fmt;
 use std::net::SocketAddr;
 
+use argosy_model::catalog::{Kind, ObjectKey};
 use argosy_model::ids::Name;
-use serde::Serialize;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::{EventOutcome, json};
 
@@ -33,4 +35,63 @@ pub struct AdminRequest {
     /// The result as far as this node knows: a request that timed out may still have taken effect.
     #[serde(flatten)]
     pub outcome: EventOutcome,
+}
+
+/// One entry of `objects` in a `catalog-changed` event.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ChangeStep {
+    /// An object was created or changed.
+    Put(ObjectKey),
+    /// An object was deleted.
+    Delete(ObjectKey),
+    /// The description of a change to the operational state, or to a kind of a later release.
+    Other(String),
+}
+
+impl ChangeStep {
+    /// Returns the object that was put or deleted.
+    pub fn object(&self) -> Option<&ObjectKey> {
+        match self {
+            Self::Put(key) | Self::Delete(key) => Some(key),
+            Self::Other(_) => None,
+        }
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        let (verb, object) = text.split_once(' ')?;
+        let (kind, name) = object.strip_suffix('`')?.split_once(" `")?;
+        let key = ObjectKey {
+            kind: Kind::parse(kind)?,
+            name: Name::parse(name).ok()?,
+        };
+        match verb {
+            "put" => Some(Self::Put(key)),
+            "delete" => Some(Self::Delete(key)),
+            _ => None,
+        }
+    }
+}
+
+/// The form in the journal, which is a public interface.
+impl fmt::Display for ChangeStep {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Put(ObjectKey { kind, name }) => write!(f, "put {kind} `{name}`"),
+            Self::Delete(ObjectKey { kind, name }) => write!(f, "delete {kind} `{name}`"),
+            Self::Other(text) => f.write_str(text),
+        }
+    }
+}
+
+impl Serialize for ChangeStep {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+impl<'de> Deserialize<'de> for ChangeStep {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let text = String::deserialize(deserializer)?;
+        Ok(Self::parse(&text).unwrap_or(Self::Other(text)))
+    }
 }

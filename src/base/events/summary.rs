@@ -3,15 +3,19 @@
 
 use std::net::SocketAddr;
 
+use argosy_model::catalog::ObjectKey;
 use argosy_util::text::sanitize;
+use serde::Deserialize;
 use serde_json::Value;
+
+use crate::{ChangeStep, EventType};
 
 /// Length at which [`details`] is cut off, in characters.
 const MAX_DETAILS_WIDTH: usize = 300;
 /// The fields that [`details`] omits.
 const NOT_IN_DETAILS: &str = "id time local_time node number event severity outcome reason_code reason account actor \
     groups peer session service prev_hash hash tracking_id sender destinations members pending reminder reminders \
-    receipt mic";
+    receipt mic tenant_id account_id object_id sender_id";
 
 /// Returns a value as one line without control characters.
 pub fn plain(value: &Value) -> String {
@@ -68,12 +72,12 @@ pub fn details(event: &Value) -> String {
         let shown =
             format!("{NOT_IN_DETAILS} transfer storage path target_storage target size sha256 destination partial");
         parts.extend(other_fields(event, &shown).map(pair));
-    } else if event["event"] == "transfer-step" {
+    } else if event["event"] == EventType::TransferStep.name() {
         let [transfer, storage, path, step, detail] =
             ["transfer", "storage", "storage_path", "step", "detail"].map(|field| plain(&event[field]));
         parts.push(format!("{transfer}: {storage}:{path} {step}"));
         parts.extend((!detail.is_empty()).then_some(detail));
-    } else if event["event"] == "catalog-changed" {
+    } else if event["event"] == EventType::CatalogChanged.name() {
         parts.push(format!(
             "revision {}: {}",
             plain(&event["revision"]),
@@ -95,15 +99,22 @@ pub fn details(event: &Value) -> String {
     }
 }
 
-/// Lists the objects of a `catalog-changed` event, each with the names of its changed fields.
+/// Returns [`describe_steps`] for a `catalog-changed` event as JSON.
 pub fn changed_objects(event: &Value) -> String {
+    let steps = Vec::<ChangeStep>::deserialize(&event["objects"]).unwrap_or_default();
+    describe_steps(&steps, event["changes"].as_array().map_or(&[], Vec::as_slice))
+}
+
+/// Lists the steps of a `catalog-changed` event, each with the names of the fields that it has in `changes`.
+pub fn describe_steps(steps: &[ChangeStep], changes: &[Value]) -> String {
     fn items(list: &Value) -> impl Iterator<Item = &Value> {
         list.as_array().into_iter().flatten()
     }
-    let describe = |object: &Value| {
-        let object = plain(object);
-        let changes = items(&event["changes"])
-            .filter(|change| object.ends_with(&format!(" {} `{}`", plain(&change["kind"]), plain(&change["name"]))));
+    let describe = |step: &ChangeStep| {
+        let object = plain(&step.to_string().into());
+        let changes = changes
+            .iter()
+            .filter(|change| ObjectKey::deserialize(*change).is_ok_and(|key| step.object() == Some(&key)));
         let fields = changes.flat_map(|change| {
             let fields = items(&change["fields"]).map(|field| &field["field"]);
             fields.chain(items(&change["secrets_changed"]))
@@ -117,7 +128,7 @@ pub fn changed_objects(event: &Value) -> String {
             format!("{object} ({})", names.join(", "))
         }
     };
-    items(&event["objects"]).map(describe).collect::<Vec<_>>().join("; ")
+    steps.iter().map(describe).collect::<Vec<_>>().join("; ")
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
+use argosy_model::catalog::{Account, InDoubtRule, Kind, Object, ObjectId, ObjectKey, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::{Name, SessionId};
 use argosy_model::path::VirtualPath;
@@ -216,7 +217,7 @@ fn change_events() -> Vec<(u32, &'static str, Event)> {
         tenant: None,
         requester: requester(),
         revision: 1,
-        objects: Vec::new(),
+        objects: vec![ChangeStep::Delete(ObjectKey::new(Kind::Account, &name()))],
         object_count: 0,
         changes: Vec::new(),
     };
@@ -702,7 +703,7 @@ fn handler_events() -> Vec<(u32, &'static str, Event)> {
     let provider_tested = Event::ProviderTested {
         request: request(),
         provider: name(),
-        account: "x".repeat(100_000),
+        account: Some("x".repeat(100_000)),
     };
     let message = || crate::As2Subject {
         partner: name(),
@@ -818,11 +819,11 @@ let reason = || "x".repeat(100_000);
     let requested = Event::TransferRequested { request: request(), transfer: name(), action: "run", path: None, count: None };
     vec![
         (270, "transfer-delivered", Event::TransferDelivered { file: file() }),
-        (271, "transfer-completed", Event::TransferCompleted { file: file(), action: "kept" }),
+        (271, "transfer-completed", Event::TransferCompleted { file: file(), action: SourceAction::Kept }),
         (272, "transfer-skipped", Event::TransferSkipped { file: file(), reason: reason() }),
         (273, "transfer-retrying", Event::TransferRetrying { file: file(), attempts: 1, retry_at: time, reason: reason() }),
         (274, "transfer-failed", Event::TransferFailed { file: file(), attempts: 1, reason: reason() }),
-        (275, "transfer-in-doubt", Event::TransferInDoubt { file: file(), action: "hold", reason: reason() }),
+        (275, "transfer-in-doubt", Event::TransferInDoubt { file: file(), action: InDoubtRule::Hold, reason: reason() }),
         (276, "transfer-blocked", Event::TransferBlocked { transfer: name(), storage: name(), reason: reason() }),
         (277, "transfer-recovered", Event::TransferRecovered { transfer: name() }),
         (278, "transfer-run-finished", finished),
@@ -923,9 +924,8 @@ fn gateway_events() -> Vec<(u32, &'static str, Event)> {
     ]
 }
 
-#[test]
-fn event_numbers_and_names_are_stable() {
-    let all = [
+fn all_events() -> Vec<(u32, &'static str, Event)> {
+    [
         approval_events(),
         gateway_events(),
         client_events(),
@@ -935,7 +935,89 @@ fn event_numbers_and_names_are_stable() {
         transfer_events(),
         share_events(),
     ]
-    .concat();
+    .concat()
+}
+
+fn to_json(event: &Event) -> Value {
+    serde_json::from_slice(&render("n1", "now", None, event).unwrap()).unwrap()
+}
+
+#[test]
+fn every_event_is_read_as_it_was_written() {
+    for (_, name, event) in all_events() {
+        let written = to_json(&event);
+        let mut extended = written.clone();
+        extended["added_later"] = json!({"a": [1]});
+        let read = RecordedEvent::decode(&extended.to_string()).expect(name);
+        assert_eq!(to_json(&read.event), written);
+    }
+}
+
+#[test]
+fn events_of_a_later_release_are_tolerated() {
+    let mut line = to_json(&operation(FileVerb::Arrived));
+    for field in ["reason_code", "via", "protocol"] {
+        line[field] = json!("added-later");
+    }
+    line["path_hex"] = json!("2fff");
+    let Event::FileOperation(read) = RecordedEvent::decode(&line.to_string()).unwrap().event else {
+        panic!("another event");
+    };
+    assert_eq!(read.outcome.code().outcome(), Outcome::Denied);
+    assert_eq!(read.details.via, None);
+    assert_eq!(read.protocol, "added-later");
+    assert_eq!(read.path.as_bytes(), b"/\xff");
+    line["event"] = json!("added-later");
+    assert!(RecordedEvent::decode(&line.to_string()).is_none());
+}
+
+#[test]
+fn sentences_name_only_fields_of_their_event() {
+    for (_, name, event) in all_events() {
+        let Some(sentence) = EventType::parse(name).unwrap().sentence() else {
+            continue;
+        };
+        // Unlike JSON, this form also has the optional fields that the sample lacks.
+        let fields = format!("{event:?}");
+        for text in sentence.account.into_iter().chain([sentence.administrator]) {
+            for field in text.split(['{', '}']).skip(1).step_by(2) {
+                let is_derived = ["file", "user", "node", "credential", "expires"].contains(&field);
+                assert!(is_derived || fields.contains(&format!(" {field}: ")), "{name}: {field}");
+            }
+        }
+    }
+}
+
+#[test]
+fn file_of_a_deleted_account_is_not_attributed_to_its_successor() {
+    let key = ObjectKey::new(Kind::Account, &name());
+    let [earlier, current] = [1, 3].map(|revision| ObjectId::new(&key, revision, UnixMillis(0)));
+    let account = Object {
+        id: current,
+        name: name(),
+        spec: Account::default().into(),
+        revision: 3,
+        changed_by: String::new(),
+        changed_at: UnixMillis(0),
+    };
+    let mut view = View::default();
+    view.restore(&key, Some(&account)).unwrap();
+    for (sender, expected) in [(earlier, None), (current, Some("x"))] {
+        let tracking = tracking::Tracking::generate(UnixMillis(0), name().to_string(), Some(sender));
+        let origin = FileOrigin::new(tracking.as_ref(), &view);
+        assert_eq!(origin.account.as_deref(), expected);
+        let event = Event::ResendRequested {
+            request: request(),
+            origin,
+            destination: None,
+        };
+        assert_eq!(Attribution::new(&event, &view).account_id, Some(sender));
+    }
+}
+
+#[test]
+fn event_numbers_and_names_are_stable() {
+    let all = all_events();
     for (number, name, event) in &all {
         let line = render("n1", "now", None, event).unwrap();
         let line: Value = serde_json::from_slice(&line).unwrap();

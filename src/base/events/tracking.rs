@@ -1,6 +1,6 @@
 //! The tracking IDs that events carry, and the state of a file that follows from its events.
 
-use argosy_model::catalog::{StoragePath, TenantSet};
+use argosy_model::catalog::{ObjectId, StoragePath, TenantSet};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_util::crypto::{random, sha256};
@@ -23,13 +23,17 @@ pub struct Tracking {
     /// The account that uploaded the file, or `PROVIDER/NAME` for an external user.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sender: Option<String>,
+    /// The ID of that account or user, which a later one of the same name does not have.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sender_id: Option<ObjectId>,
 }
 
 impl Tracking {
     /// Identifies a new file from `sender`. Returns `None` if the system has no random numbers.
-    pub fn generate(now: UnixMillis, sender: String) -> Option<Self> {
+    pub fn generate(now: UnixMillis, sender: String, sender_id: Option<ObjectId>) -> Option<Self> {
         Some(Self {
             sender: Some(sender),
+            sender_id,
             ..Self::derive(now, &random::<8>().ok()?)
         })
     }
@@ -41,7 +45,11 @@ impl Tracking {
             (arrived.0 / 1000) as u32,
             hex::encode(&sha256(identity)[..6])
         );
-        Self { id, sender: None }
+        Self {
+            id,
+            sender: None,
+            sender_id: None,
+        }
     }
 
     /// Returns whether both were derived from the same identity, at any time.
@@ -115,8 +123,8 @@ pub trait Tracker: Send + Sync {
     /// Returns up to `limit` of the files below `folder`.
     async fn find_below(&self, folder: &StoragePath, limit: usize) -> Vec<Placement>;
 
-    /// Returns a page of the files that exactly this account has sent, or `None` if they cannot be listed at the moment.
-    async fn sent_by(&self, account: &str, after: Option<&str>) -> Option<TrackedFiles>;
+    /// Returns a page of the files that this account has sent, or `None` if they cannot be listed at the moment.
+    async fn sent_by(&self, account: ObjectId, after: Option<&str>) -> Option<TrackedFiles>;
 
     /// Returns the file `id`, with everything that this node has recorded so far.
     async fn file(&self, id: &str) -> Option<TrackedFile>;
@@ -181,6 +189,9 @@ pub struct TrackedFile {
     pub name: String,
     /// The account that uploaded it; null if a transfer found it.
     pub sender: Option<String>,
+    /// The ID of that account. It is known only within a node.
+    #[serde(skip)]
+    pub sender_id: Option<ObjectId>,
     /// The tenants whose accounts or transfers have handled it.
     #[serde(default, skip_serializing_if = "TenantSet::is_empty")]
     pub tenants: TenantSet,
@@ -205,6 +216,15 @@ pub struct TrackedFile {
 }
 
 impl TrackedFile {
+    /// Returns what events say about the file's identity.
+    pub fn tracking(&self) -> Tracking {
+        Tracking {
+            id: self.id.clone(),
+            sender: self.sender.clone(),
+            sender_id: self.sender_id,
+        }
+    }
+
     /// Returns when the last destination first got the file, if every destination has it.
     pub fn delivered_at(&self) -> Option<UnixMillis> {
         let needed = self

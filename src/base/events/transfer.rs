@@ -4,7 +4,7 @@ use argosy_model::catalog::{StoragePath, View, inherit};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::json;
 use crate::tracking::{PendingTransfer, Tracking};
@@ -27,15 +27,27 @@ pub struct FileOrigin {
 }
 
 impl FileOrigin {
-    /// Looks up the sender in `view`.
+    /// Looks up the sender in `view`. If another account has its name by now, the event names no account.
     pub fn new(tracking: Option<&Tracking>, view: &View) -> Self {
         let sender = tracking.and_then(|tracking| tracking.sender.as_deref());
+        let account = sender.and_then(|sender| view.account(sender));
+        let sender_id = tracking.and_then(|tracking| tracking.sender_id);
+        if account
+            .as_ref()
+            .zip(sender_id)
+            .is_some_and(|(account, id)| account.id != id)
+        {
+            return Self {
+                tracking: tracking.cloned(),
+                ..Self::default()
+            };
+        }
         let (provider, name) = sender.and_then(|sender| sender.split_once('/')).unzip();
         Self {
             tracking: tracking.cloned(),
             account: name.or(sender).map(str::to_owned),
             provider: provider.map(str::to_owned),
-            groups: inherit::group_names(view, sender.and_then(|sender| view.account(sender))),
+            groups: inherit::group_names(view, account),
         }
     }
 }
@@ -112,6 +124,30 @@ impl TransferredFile {
             pending: Vec::new(),
         }
     }
+
+    /// Returns where the source file is.
+    pub fn location(&self) -> StoragePath {
+        StoragePath::new(&self.storage, &self.path)
+    }
+
+    /// Returns where it was delivered or moved to.
+    pub fn target_location(&self) -> Option<StoragePath> {
+        Some(StoragePath::new(self.target_storage.as_ref()?, self.target.as_ref()?))
+    }
+}
+
+/// What a transfer has done with a source file that it no longer needs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum SourceAction {
+    /// It is still in the source.
+    Kept,
+    /// It was deleted.
+    Deleted,
+    /// It was moved to the archive.
+    Archived,
+    /// It was renamed.
+    Renamed,
 }
 
 /// One due time of an `expected-file`.

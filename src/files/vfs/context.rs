@@ -152,8 +152,10 @@ impl OpContext {
 
     /// Returns the backend of the path's storage and the request to send to it.
     pub(super) fn request(&self, mounted: MountedPath) -> (Arc<dyn Backend>, Request) {
+        // A later account of the same name must not find the partial uploads of this one.
+        let id = self.session.object_id(&(self.inner.view)()).unwrap_or_default();
         let caller = Caller {
-            owner: self.session.account_id().to_string().into(),
+            owner: format!("{}/{id}", self.session.account_id()).into(),
             client: self.client_id(),
             policy: Arc::new(self.clone()),
         };

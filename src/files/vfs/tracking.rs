@@ -30,12 +30,8 @@ pub(super) fn identify(placed: Option<Placement>, file: &Attributes) -> Option<T
 impl Vfs {
     /// Returns a page of the files that the session's account has uploaded, or `None` if they cannot be listed at the moment.
     pub async fn sent_files(&self, session: &Session, after: Option<&str>) -> Option<TrackedFiles> {
-        self.inner
-            .hooks
-            .tracker
-            .as_ref()?
-            .sent_by(&session.account_id().to_string(), after)
-            .await
+        let account = session.object_id(&(self.inner.view)())?;
+        self.inner.hooks.tracker.as_ref()?.sent_by(account, after).await
     }
 }
 
@@ -43,7 +39,8 @@ impl OpContext {
     /// Returns the identity of a new file from this session.
     pub(super) fn new_tracking(&self) -> Option<Tracking> {
         self.inner.hooks.tracker.as_ref()?;
-        Tracking::generate(self.inner.clock.now(), self.session.account_id().to_string())
+        let sender_id = self.session.object_id(&(self.inner.view)());
+        Tracking::generate(self.inner.clock.now(), self.session.account_id().to_string(), sender_id)
     }
 
     /// Returns where `path` is stored according to the account's mounts.

@@ -5,12 +5,11 @@ use std::sync::Arc;
 use argosy_audit::tracking::Topic;
 use argosy_audit::{AuditIndex, SearchError};
 use argosy_crypto::keys::{line_algorithm, line_fingerprint};
-use argosy_events::PresentedCertificate;
+use argosy_events::{Event, RecordedEvent};
 use argosy_model::catalog::{Account, CertificateRule, Kind, Object, ObjectKey, View, inherit};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::x509::{CertificateMetadata, KeyKind};
-use serde::Deserialize;
 use serde_json::Value;
 
 const TOKEN_ALGORITHM: &str = "random, stored as SHA-256";
@@ -118,29 +117,26 @@ pub fn of_account(view: &View, account: &Object<Account>) -> Vec<Credential> {
 
 /// Returns the client certificates with which accounts have logged in. The configuration has only rules that select them.
 pub async fn presented(index: &Arc<AuditIndex>, view: &View) -> Result<Vec<Credential>, SearchError> {
-    #[derive(Deserialize)]
-    struct Login {
-        account: Name,
-        provider: Option<Name>,
-        certificate: PresentedCertificate,
-    }
-
-    let logins = index
-        .latest(Topic::Certificate)
-        .await?
-        .into_values()
-        .filter_map(|latest| serde_json::from_str::<Login>(&latest.record).ok());
-    let current = logins.filter(|login| login.provider.is_none() && view.accounts.contains_key(&login.account));
-    Ok(current
-        .map(
-            |Login {
-                 account, certificate, ..
-             }| {
-                Owner(Kind::Account, &account)
-                    .has("client-certificate", certificate.subject, &certificate.algorithm)
-                    .valid(Some(certificate.not_before), Some(certificate.not_after))
-            },
-        )
+    let credential = |login: RecordedEvent| {
+        let Event::LoginAccepted {
+            account,
+            certificate: Some(certificate),
+            ..
+        } = login.event
+        else {
+            return None;
+        };
+        if login.attribution.account_id? != view.id_of(&ObjectKey::new(Kind::Account, &account))? {
+            return None;
+        }
+        let credential =
+            Owner(Kind::Account, &account).has("client-certificate", certificate.subject, &certificate.algorithm);
+        Some(credential.valid(Some(certificate.not_before), Some(certificate.not_after)))
+    };
+    let logins = index.latest(Topic::Certificate).await?;
+    Ok(logins
+        .values()
+        .filter_map(|latest| credential(latest.decode()?))
         .collect())
 }
 

@@ -5,26 +5,49 @@ use std::sync::Arc;
 use argosy_api::files::{DeadlineState, DueTime, DueTimes};
 use argosy_audit::tracking::{Latest, Topic};
 use argosy_audit::{AuditIndex, SearchError};
-use argosy_events::Fields;
+use argosy_events::{Event, RecordedEvent};
 use argosy_model::catalog::{CronSchedule, ExpectedFile, TenantSet, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 
-fn parse(latest: &Latest, tenants: Option<&TenantSet>) -> Option<DueTime> {
-    let fields = serde_json::from_str::<Fields<'_>>(&latest.record)
-        .ok()
-        .filter(|fields| fields.is_in(tenants))?;
-    let state = match &*fields.event {
-        "deadline-met" => DeadlineState::OnTime,
-        "deadline-missed" => DeadlineState::Missed,
-        _ => DeadlineState::Late,
+/// The last verdict on a due time.
+struct Verdict {
+    time: DueTime,
+    /// Whether its `expected-file` still exists. A later one of the same name does not count.
+    is_current: bool,
+}
+
+/// Returns the verdict in `latest`, unless it is hidden from `tenants`.
+fn verdict(latest: &Latest, view: &View, tenants: Option<&TenantSet>) -> Option<Verdict> {
+    let RecordedEvent { event, attribution } = latest.decode()?;
+    if let Some(tenants) = tenants
+        && !view.tenant_ids(tenants).contains(&attribution.tenant_id?)
+    {
+        return None;
+    }
+    let (state, progress) = match event {
+        Event::DeadlineMet { progress } => (DeadlineState::OnTime, progress),
+        Event::DeadlineMissed { progress } => (DeadlineState::Missed, progress),
+        // The files were there in time, and only their events or their storage were not.
+        Event::DeadlineRecovered { progress } if progress.arrived_at.is_some_and(|time| time <= progress.due) => {
+            (DeadlineState::OnTime, progress)
+        }
+        Event::DeadlineRecovered { progress } => (DeadlineState::Late, progress),
+        _ => return None,
     };
-    let due: DueTime = serde_json::from_str(&latest.record).ok()?;
-    // The files were there in time, and only their events or their storage were not.
-    let was_on_time = state == DeadlineState::Late && due.arrived_at.is_some_and(|time| time <= due.due);
-    Some(DueTime {
-        state: if was_on_time { DeadlineState::OnTime } else { state },
-        ..due
+    let current = view.expected_files.get(&progress.deadline);
+    Some(Verdict {
+        is_current: current.is_some_and(|object| Some(object.id) == attribution.object_id),
+        time: DueTime {
+            deadline: progress.deadline,
+            account: progress.account,
+            transfer: progress.transfer,
+            due: progress.due,
+            state,
+            expected: progress.expected,
+            arrived: Some(progress.arrived),
+            arrived_at: progress.arrived_at,
+        },
     })
 }
 
@@ -59,7 +82,9 @@ pub async fn list(
     );
     let (mut deadlines, early): (Vec<_>, _) = verdicts
         .values()
-        .filter_map(|latest| parse(latest, tenants))
+        .filter_map(|latest| verdict(latest, view, tenants))
+        .filter(|verdict| verdict.is_current || verdict.time.due <= now)
+        .map(|verdict| verdict.time)
         .partition(|due| due.due <= now);
     let upcoming = view
         .expected_files
@@ -88,9 +113,10 @@ pub async fn overdue(
         .latest(Topic::Deadline)
         .await?
         .into_values()
-        .filter_map(|latest| parse(&latest, tenants));
+        .filter_map(|latest| verdict(&latest, view, tenants));
     Ok(verdicts
-        .filter(|due| due.state == DeadlineState::Missed && view.expected_files.contains_key(&due.deadline))
+        .filter(|verdict| verdict.is_current && verdict.time.state == DeadlineState::Missed)
+        .map(|verdict| verdict.time)
         .collect())
 }
 

@@ -11,6 +11,7 @@ use argosy_audit::{AuditIndex, IndexError, Search, SearchError};
 use argosy_events::filter::Filter;
 use argosy_events::prose::format_time;
 use argosy_events::summary::{self, plain};
+use argosy_events::{ChangeStep, Event, EventType, Record};
 use argosy_model::access::{Access, Reach};
 use argosy_model::catalog::{
     Account, Grant, GrantScope, Kind, Object, Operation, TenantSet, USERNAME_PLACEHOLDER, View,
@@ -33,6 +34,13 @@ const PAGE_SIZE: usize = 1000;
 
 /// Maximum number of gaps of one kind that a report lists.
 const MAX_GAPS: usize = 50;
+
+/// The events that say that others are missing or were altered.
+const GAP_EVENTS: &[EventType] = &[
+    EventType::EventsLost,
+    EventType::AuditConflict,
+    EventType::AuditVerificationFailed,
+];
 
 /// What to report.
 pub struct ReportRequest {
@@ -155,13 +163,11 @@ impl Builder {
         }
     }
 
-    fn search(&self, event: &str, limit: usize) -> Search {
+    fn search(&self, types: &[EventType], limit: usize) -> Search {
         let mut filter = Filter::default();
         filter.since = self.report.since;
         filter.until = self.report.until;
-        filter
-            .keywords
-            .insert("type".to_owned(), event.split(',').map(str::to_owned).collect());
+        filter.set_types(types);
         Search {
             filter,
             oldest_first: true,
@@ -179,10 +185,7 @@ impl Builder {
     }
 
     async fn find_gaps(&mut self) -> Result<(), SearchError> {
-        let page = self
-            .index
-            .search(self.search("events-lost,audit-conflict,audit-verification-failed", MAX_GAPS))
-            .await?;
+        let page = self.index.search(self.search(GAP_EVENTS, MAX_GAPS)).await?;
         let gaps = &mut self.report.gaps;
         gaps.extend(
             page.expired_until
@@ -191,13 +194,15 @@ impl Builder {
         );
         gaps.extend(page.missing.iter().map(ToString::to_string));
         for record in &page.events {
-            let event = Value::Object(record.to_json());
             let time = record.time().map(format_time).unwrap_or_default();
-            let [node, reason] = ["node", "reason"].map(|field| plain(&event[field]));
-            gaps.push(match (event["event"] == "events-lost", event["count"].as_u64()) {
-                (true, Some(count)) => format!("{node} lost {count} events before {time}: {reason}"),
-                (true, None) => format!("{node} may have lost events before {time}: {reason}"),
-                (false, _) => format!(
+            let journal = record.journal();
+            let node = journal.node();
+            gaps.push(match record.decode().map(|recorded| recorded.event) {
+                Some(Event::EventsLost { count, reason, .. }) => match count {
+                    Some(count) => format!("{node} lost {count} events before {time}: {reason}"),
+                    None => format!("{node} may have lost events before {time}: {reason}"),
+                },
+                _ => format!(
                     "{node} found the audit log altered at {time}; see the event {}",
                     record.id()
                 ),
@@ -205,7 +210,7 @@ impl Builder {
         }
         gaps.extend(
             page.next
-                .map(|_| "there may be more; search for `events-lost`".to_owned()),
+                .map(|_| format!("there may be more; search for `{}`", EventType::EventsLost.name())),
         );
         Ok(())
     }
@@ -215,10 +220,15 @@ impl Builder {
             "partner type received received_bytes delivered downloaded downloaded_bytes rejected failures still_failed",
             "Files that a transfer has found count for their storage. Failures include files that were delivered later.",
         );
+        let tenants = self
+            .request
+            .tenants
+            .as_ref()
+            .map(|names| self.request.view.tenant_ids(names));
         for (scope, kind) in [(Scope::Account, "account"), (Scope::Storage, "storage")] {
             for (name, sum) in self
                 .index
-                .totals(scope, self.request.period.clone(), self.request.tenants.clone())
+                .totals(scope, self.request.period.clone(), tenants.clone())
                 .await?
             {
                 if self
@@ -299,14 +309,10 @@ impl Builder {
             "administrator time address revision objects changes approved_by reason",
             "The history of changes has the old and new values of each revision.",
         );
-        let mut search = self.search("catalog-changed", PAGE_SIZE);
-        search.filter.tenants.clone_from(&self.request.tenants);
-        let wanted = self
-            .request
-            .filter
-            .account
-            .as_ref()
-            .map(|name| format!(" account `{}`", name.to_lowercase()));
+        let mut search = self.search(&[EventType::CatalogChanged], PAGE_SIZE);
+        if let Some(tenants) = &self.request.tenants {
+            search.filter.limit_to(tenants, &self.request.view);
+        }
         loop {
             let page = self.index.search(search.clone()).await?;
             self.report.gaps.extend(
@@ -315,31 +321,8 @@ impl Builder {
                     .take(MAX_GAPS)
                     .map(|id| format!("the event {id} was changed or removed")),
             );
-            for record in page.events {
-                let event = Value::Object(record.to_json());
-                let changes = summary::changed_objects(&event);
-                if wanted
-                    .as_ref()
-                    .is_none_or(|wanted| changes.to_lowercase().contains(wanted))
-                {
-                    let is_override = event["emergency_override"] == true;
-                    self.push(json!([
-                        event["requested_by"]
-                            .as_str()
-                            .map_or_else(|| summary::user(&event), str::to_owned),
-                        record.time(),
-                        summary::address(&event),
-                        event["revision"],
-                        event["object_count"],
-                        changes.replace('`', ""),
-                        if is_override {
-                            json!("nobody (emergency override)")
-                        } else {
-                            event["approved_by"].clone()
-                        },
-                        event["reason"]
-                    ]));
-                }
+            for record in &page.events {
+                self.add_change(record);
             }
             search.after = page.next;
             if search.after.is_none() || self.bytes > MAX_REPORT_BYTES {
@@ -350,6 +333,48 @@ impl Builder {
             .rows
             .sort_by_cached_key(|row| row.get("administrator").map(plain));
         Ok(())
+    }
+
+    fn add_change(&mut self, record: &Record) {
+        let Some(Event::CatalogChanged {
+            requester,
+            revision,
+            objects,
+            object_count,
+            changes,
+            requested_by,
+            justification,
+            ..
+        }) = record.decode().map(|recorded| recorded.event)
+        else {
+            return;
+        };
+        let filter = &self.request.filter;
+        let mut keys = objects.iter().filter_map(ChangeStep::object);
+        if filter.account.is_some() && !keys.any(|key| key.kind == Kind::Account && filter.accepts(key.name.as_str())) {
+            // The event of a large change lists only its first objects.
+            if objects.len() < object_count && self.report.gaps.len() < MAX_GAPS {
+                let gap = format!("revision {revision} may also have changed the account; see its history");
+                self.report.gaps.push(gap);
+            }
+            return;
+        }
+        let approved_by = if justification.emergency_override {
+            Some("nobody (emergency override)")
+        } else {
+            justification.approved_by.as_deref()
+        };
+        let address = requester.peer.map(|peer| peer.ip().to_canonical().to_string());
+        self.push(json!([
+            requested_by.unwrap_or(requester.actor),
+            record.time(),
+            address.unwrap_or_default(),
+            revision,
+            object_count,
+            summary::describe_steps(&objects, &changes).replace('`', ""),
+            approved_by,
+            justification.reason
+        ]));
     }
 
     fn dormant_accounts(&mut self) {

@@ -8,7 +8,7 @@ use argosy_api::reports::{Report, ReportName};
 use argosy_audit::{AuditIndex, Search};
 use argosy_events::filter::Filter;
 use argosy_events::{Journal, JournalId, JournalStore, Record};
-use argosy_model::catalog::{Kind, Transaction};
+use argosy_model::catalog::{Kind, ObjectKey, Transaction};
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::ids::Name;
 use argosy_node::NodeHandle;
@@ -82,7 +82,8 @@ impl Fixture {
         let path = format!("/{account}/{file}");
         for name in ["file-uploaded", "file-arrived"] {
             let event = json!({"event": name, "tracking_id": format!("{account}-{file}"), "sender": account,
-                "account": account, "storage": "files", "path": path, "storage_path": path, "size": 5});
+                "account": account, "storage": "files", "path": path, "storage_path": path, "size": 5,
+                "peer": "192.0.2.7:1", "service": "sftp", "protocol": "sftp", "session": "0".repeat(32), "bytes": 0, "duration_us": 0});
             self.append(time, event);
         }
     }
@@ -154,7 +155,7 @@ async fn volume_counts_the_files_of_each_partner_within_the_period() {
 #[tokio::test]
 async fn report_states_the_gaps_of_its_period() {
     let fixture = Fixture::new();
-    for (hours, event) in [
+    for (hours, mut event) in [
         (48, json!({"event": "events-lost", "count": 9, "reason": "long ago"})),
         (
             12,
@@ -163,6 +164,8 @@ async fn report_states_the_gaps_of_its_period() {
         (11, json!({"event": "events-lost", "reason": "the node was killed"})),
         (10, json!({"event": "audit-verification-failed"})),
     ] {
+        event["first_skipped"] = json!(1);
+        event["last_skipped"] = json!(9);
         fixture.append(hours_ago(hours), event);
     }
     let gaps = fixture.report(ReportName::Volume, None).await.gaps;
@@ -188,9 +191,12 @@ async fn changes_are_listed_under_the_administrator_who_asked_for_them() {
     for mut event in [
         json!({"actor": "zoe", "objects": ["delete account `alice`"]}),
         json!({"actor": "zoe", "requested_by": "anna", "approved_by": "zoe", "objects": ["put account `alice2`"]}),
-        json!({"actor": "max", "emergency_override": true, "objects": ["put group `alice`"]}),
+        json!({"actor": "max", "emergency_override": true, "objects": ["put group `alice`"], "object_count": 102}),
     ] {
         event["event"] = json!("catalog-changed");
+        event["protocol"] = json!("admin");
+        event["revision"] = json!(7);
+        event["object_count"] = json!(event["object_count"].as_u64().unwrap_or(1));
         fixture.append(hours_ago(1), event);
     }
     let columns = "administrator changes approved_by";
@@ -202,6 +208,7 @@ async fn changes_are_listed_under_the_administrator_who_asked_for_them() {
     assert_eq!(cells(&fixture.report(ReportName::Changes, None).await, columns), all);
     let one = fixture.report(ReportName::Changes, Some("alice")).await;
     assert_eq!(cells(&one, columns), json!([all[2]]));
+    assert_eq!(one.gaps.len(), 1, "the list that was cut off may have had the account");
 }
 
 #[tokio::test]
@@ -209,7 +216,9 @@ async fn deadlines_count_by_their_last_verdict() {
     let fixture = Fixture::new();
     fixture.put(Kind::Account, "alice", json!({})).await;
     let expected = json!({"account": "alice", "cron": "0 6 1 1 *"});
-    fixture.put(Kind::ExpectedFile, "sales", expected).await;
+    fixture.put(Kind::ExpectedFile, "sales", expected.clone()).await;
+    let key = ObjectKey::new(Kind::ExpectedFile, &name("sales"));
+    let id = fixture.node.view().id_of(&key);
     // The hours since the event, the due time and the arrival.
     for (verdict, recorded, due, arrived) in [
         ("deadline-met", 20, 20, Some(21)),
@@ -221,7 +230,7 @@ async fn deadlines_count_by_their_last_verdict() {
         ("deadline-missed", 8, 8, None),
     ] {
         let event = json!({"event": verdict, "deadline": "sales", "account": "alice", "due": hours_ago(due),
-            "expected": 1, "arrived": u32::from(arrived.is_some()), "arrived_at": arrived.map(hours_ago)});
+            "expected": 1, "arrived": u32::from(arrived.is_some()), "arrived_at": arrived.map(hours_ago), "object_id": id});
         fixture.append(hours_ago(recorded), event);
     }
     let report = fixture.report(ReportName::Deadlines, None).await;
@@ -231,6 +240,16 @@ async fn deadlines_count_by_their_last_verdict() {
         .await
         .unwrap();
     assert_eq!(Vec::from_iter(overdue.iter().map(|due| due.due)), [hours_ago(8)]);
+
+    // A new one of the same name is not overdue.
+    let deletion = Transaction {
+        deletes: vec![key],
+        ..Transaction::default()
+    };
+    fixture.node.propose(deletion).commit(TIMEOUT).await.unwrap();
+    fixture.put(Kind::ExpectedFile, "sales", expected).await;
+    let overdue = deadlines::overdue(&fixture.index, &fixture.node.view(), None).await;
+    assert!(overdue.unwrap().is_empty());
 }
 
 #[tokio::test]

@@ -16,7 +16,7 @@ use super::{limits, terms};
 use crate::tracking::{self, Update};
 
 /// Changes with the schema and with the terms. An index of another version is rebuilt.
-const VERSION: i64 = 5;
+const VERSION: i64 = 6;
 
 const SCHEMA: &str = "
     CREATE TABLE journals (number INTEGER PRIMARY KEY, id TEXT NOT NULL UNIQUE, sequence INTEGER NOT NULL, time INTEGER);
@@ -247,7 +247,7 @@ impl Writer {
             previous = key;
             add_event.execute([key, number, record.sequence().cast_signed()])?;
             texts.push((key, terms::of_event(&fields)));
-            files.add(record, &fields, time, key)?;
+            files.add(record, time, key)?;
         }
         // A statement in between could make FTS5 write a segment for each row.
         for (key, text) in texts {

@@ -4,34 +4,32 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use argosy_events::summary::plain;
-use argosy_events::{Fields, Record};
+use argosy_events::{Event, EventOutcome, Record, RecordedEvent, SHARE_LINK_METHOD};
+use argosy_model::catalog::Kind;
 use argosy_model::clock::UnixMillis;
+use argosy_model::ids::Name;
 use rusqlite::{Connection, params};
-use serde_json::Value;
 
-use super::Stamp;
+use super::{Stamp, transfer_subject};
 use crate::search::COUNTER_BITS;
 use crate::{AuditIndex, IndexError, SearchError};
 
 /// A group of subjects, each of which has a name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Topic {
-    /// The last delivery of each transfer.
+    /// The last delivery of each transfer, under its ID.
     Delivery,
     /// The start of the last failure of each `node/NAME`, `job/ID` and `KIND/NAME`.
     Failure,
-    /// The last deletion of each account.
-    Deletion,
     /// The last verdict of each `expected-file`. Has the event.
     Deadline,
     /// The last verdict for each due time, under a name that starts with that time. Has the event.
     DueTime,
-    /// The login with the longest-lived client certificate, for each account and subject. Has the event.
+    /// The login with the longest-lived client certificate, for each local account and subject. Has the event.
     Certificate,
     /// The event of each `reminder`, and under `mail/REMINDER` that of its mail.
     Reminder,
-    /// The last login of each local account.
+    /// The last login of each local account, under its ID.
     Login,
     /// The last login of each `PROVIDER/NAME`.
     ExternalLogin,
@@ -43,87 +41,87 @@ pub struct Latest {
     /// Its time.
     pub time: UnixMillis,
     /// Its record, or an empty string if the topic keeps none.
-    pub record: String,
+    record: String,
+}
+
+impl Latest {
+    /// Returns the event, if the topic keeps it.
+    pub fn decode(&self) -> Option<RecordedEvent> {
+        RecordedEvent::decode(&self.record)
+    }
 }
 
 fn sortable(time: UnixMillis) -> String {
     format!("{:020}", time.0.max(0))
 }
 
+/// Returns the subjects that an event is about.
+fn subjects(RecordedEvent { event, attribution }: &RecordedEvent) -> Vec<(Topic, String)> {
+    let failure = |kind: Kind, name: &Name| vec![(Topic::Failure, format!("{kind}/{name}"))];
+    match event {
+        Event::TransferDelivered { file } => vec![(Topic::Delivery, transfer_subject(&file.transfer, attribution))],
+        Event::TransferBlocked { transfer, .. } => failure(Kind::Transfer, transfer),
+        Event::GatewayDown { gateway, .. } => failure(Kind::Gateway, gateway),
+        Event::StorageUnhealthy { storage, .. } => failure(Kind::Storage, storage),
+        Event::ServiceFailed { service, .. } => failure(Kind::Service, service),
+        Event::HandlerFailed { handler, .. } => failure(Kind::EventHandler, handler),
+        Event::PeerDown { target, .. } => vec![(Topic::Failure, format!("node/{target}"))],
+        Event::JobFailed { job, .. } => vec![(Topic::Failure, format!("job/{job}"))],
+        Event::DeadlineMet { progress }
+        | Event::DeadlineMissed { progress }
+        | Event::DeadlineRecovered { progress } => vec![
+            (Topic::DueTime, sortable(progress.due) + progress.deadline.as_str()),
+            (Topic::Deadline, progress.deadline.to_string()),
+        ],
+        Event::LoginAccepted {
+            method: SHARE_LINK_METHOD,
+            ..
+        } => Vec::new(),
+        Event::LoginAccepted {
+            account,
+            provider: Some(provider),
+            ..
+        } => vec![(Topic::ExternalLogin, format!("{provider}/{account}"))],
+        Event::LoginAccepted { certificate, .. } => {
+            let Some(account) = attribution.account_id else {
+                return Vec::new();
+            };
+            let mut subjects = vec![(Topic::Login, account.to_string())];
+            if let Some(certificate) = certificate {
+                subjects.push((Topic::Certificate, format!("{account}/{}", certificate.subject)));
+            }
+            subjects
+        }
+        Event::CredentialExpiring { reminder, .. } | Event::QuotaNearlyFull { reminder, .. } => {
+            vec![(Topic::Reminder, reminder.clone())]
+        }
+        Event::ReminderSent {
+            reminders,
+            outcome: EventOutcome::Success,
+            ..
+        } => reminders
+            .iter()
+            .map(|name| (Topic::Reminder, format!("mail/{name}")))
+            .collect(),
+        _ => Vec::new(),
+    }
+}
+
 /// Notes the record that has `key` in `events`.
 pub(super) fn add(
     db: &Connection,
     record: &Record,
-    fields: &Fields<'_>,
+    recorded: &RecordedEvent,
     stamp: Stamp,
     key: i64,
 ) -> Result<(), IndexError> {
-    let event = std::cell::LazyCell::new(|| Value::Object(record.to_json()));
-    let items = |field: &str| event[field].as_array().into_iter().flatten().filter_map(Value::as_str);
-    let time = |value: &Value| UnixMillis::from_rfc3339(&plain(value)).unwrap_or(UnixMillis(0));
-    let failure = |kind: &str, field: &str| vec![(Topic::Failure, format!("{kind}/{}", plain(&event[field])))];
-    let mut subjects = match &*fields.event {
-        "transfer-delivered" => {
-            let name = fields.transfer.as_deref();
-            let in_tenant = fields
-                .tenant
-                .as_ref()
-                .zip(name)
-                .map(|(tenant, name)| format!("{tenant}/{name}"));
-            Vec::from_iter(
-                name.map(str::to_owned)
-                    .into_iter()
-                    .chain(in_tenant)
-                    .map(|subject| (Topic::Delivery, subject)),
-            )
-        }
-        "transfer-blocked" => failure("transfer", "transfer"),
-        "peer-down" => failure("node", "target"),
-        "gateway-down" => failure("gateway", "gateway"),
-        "storage-unhealthy" => failure("storage", "storage"),
-        "service-failed" => failure("service", "service"),
-        "handler-failed" => failure("event-handler", "handler"),
-        "job-failed" => failure("job", "job"),
-        "catalog-changed" if record.line().contains("delete account") => {
-            let names =
-                items("objects").filter_map(|object| object.strip_prefix("delete account `")?.strip_suffix('`'));
-            names.map(|name| (Topic::Deletion, name.to_owned())).collect()
-        }
-        "deadline-met" | "deadline-missed" | "deadline-recovered" => {
-            let name = plain(&event["deadline"]).to_string();
-            vec![
-                (Topic::DueTime, sortable(time(&event["due"])) + &name),
-                (Topic::Deadline, name),
-            ]
-        }
-        "login-accepted" if record.line().contains("\"certificate\":{") => {
-            vec![(
-                Topic::Certificate,
-                [&event["provider"], &event["account"], &event["certificate"]["subject"]]
-                    .map(plain)
-                    .join("/"),
-            )]
-        }
-        "credential-expiring" | "quota-nearly-full" => vec![(Topic::Reminder, plain(&event["reminder"]))],
-        "reminder-sent" if fields.outcome == "success" => items("reminders")
-            .map(|name| (Topic::Reminder, format!("mail/{name}")))
-            .collect(),
-        _ => Vec::new(),
-    };
-    if fields.event == "login-accepted"
-        && !record.line().contains(r#""method":"share-link""#)
-        && let Some(account) = &fields.account
-    {
-        subjects.push(match &fields.provider {
-            Some(provider) => (Topic::ExternalLogin, format!("{provider}/{account}")),
-            None => (Topic::Login, account.to_string()),
-        });
-    }
-    for (topic, name) in subjects {
-        let rank = if topic == Topic::Certificate {
-            time(&event["certificate"]["not_after"]).0
-        } else {
-            stamp.0
+    for (topic, name) in subjects(recorded) {
+        let rank = match &recorded.event {
+            Event::LoginAccepted {
+                certificate: Some(certificate),
+                ..
+            } if topic == Topic::Certificate => certificate.not_after.0,
+            _ => stamp.0,
         };
         let body = if matches!(topic, Topic::Deadline | Topic::DueTime | Topic::Certificate) {
             record.line()
@@ -139,11 +137,7 @@ pub(super) fn add(
     Ok(())
 }
 
-pub(super) fn select(
-    db: &Connection,
-    topic: Topic,
-    names: Range<String>,
-) -> Result<BTreeMap<String, Latest>, IndexError> {
+fn select(db: &Connection, topic: Topic, names: Range<String>) -> Result<BTreeMap<String, Latest>, IndexError> {
     let mut select = db.prepare_cached(
         "SELECT name, event, body FROM latest WHERE topic = ? AND name >= ? AND name < ? ORDER BY name DESC LIMIT ?",
     )?;

@@ -7,11 +7,11 @@ use std::time::Instant;
 use argosy_api::files::TrackingFilter;
 use argosy_events::filter::PathPattern;
 use argosy_events::tracking::{TrackedFile, TrackedFiles};
-use argosy_model::catalog::TenantSet;
 use argosy_model::clock::UnixMillis;
 use rusqlite::types::Value;
 use rusqlite::{Connection, params_from_iter};
 
+use super::Viewer;
 use super::state::FileRow;
 use crate::search::terms::{Terms, join_conditions};
 use crate::search::{COUNTER_BITS, keys_at, limits};
@@ -37,10 +37,6 @@ impl FileCursor {
 pub struct FileSearch {
     /// The conditions.
     pub filter: TrackingFilter,
-    /// Only the files that exactly this account has sent.
-    pub sender: Option<String>,
-    /// Only the files of these tenants.
-    pub tenants: Option<TenantSet>,
     /// The earliest arrival, inclusive.
     pub since: Option<UnixMillis>,
     /// The latest arrival, exclusive.
@@ -54,8 +50,6 @@ pub struct FileSearch {
 /// Returns the values by which a file is found as a whole, with their kinds.
 fn keywords(file: &TrackedFile) -> Vec<(&'static str, String)> {
     let mut keywords = vec![("state", file.state.to_string())];
-    keywords.extend(file.tenants.iter().map(|tenant| ("tenant", tenant.to_string())));
-    keywords.extend(file.sender.clone().map(|sender| ("sender", sender)));
     for account in file
         .sender
         .iter()
@@ -78,10 +72,13 @@ fn keywords(file: &TrackedFile) -> Vec<(&'static str, String)> {
 }
 
 /// Returns the terms of a file that has arrived as `first_name`.
-pub(super) fn terms(file: &TrackedFile, first_name: &str) -> String {
+pub(super) fn terms(row: &FileRow, file: &TrackedFile, first_name: &str) -> String {
     Terms::of(|terms| {
         for (kind, value) in keywords(file) {
             terms.add(kind, value.as_bytes());
+        }
+        for id in row.tenant_ids.iter().chain(&file.sender_id) {
+            terms.add("viewer", id.to_string().as_bytes());
         }
         terms.add("id", file.id.as_bytes());
         terms.add_ngrams(&file.name.to_lowercase());
@@ -97,25 +94,26 @@ impl FileSearch {
         let lower = |value: &Option<String>| Vec::from_iter(value.as_deref().map(str::to_lowercase));
         let mut conditions = vec![
             ("state", self.filter.state.iter().map(ToString::to_string).collect()),
-            ("sender", Vec::from_iter(self.sender.clone())),
             ("account", lower(&self.filter.account)),
             ("transfer", lower(&self.filter.transfer)),
         ];
         conditions.retain(|(_, values)| !values.is_empty());
-        // No tenant has an empty name, which keeps the condition valid for an empty set.
-        let names = |tenants: &TenantSet| tenants.iter().map(ToString::to_string).chain([String::new()]).collect();
-        conditions.extend(self.tenants.as_ref().map(|tenants| ("tenant", names(tenants))));
         conditions
     }
 
     /// Returns the query for `file_terms`, or `None` if any file may match.
-    fn query(&self, name: Option<&PathPattern>) -> Option<String> {
+    fn query(&self, viewer: &Viewer, name: Option<&PathPattern>) -> Option<String> {
         let term = |kind: &str, value: &str| Terms::of(|terms| terms.add(kind, value.as_bytes()));
         let mut conditions = Vec::from_iter(
             self.conditions()
                 .iter()
                 .map(|(kind, values)| Vec::from_iter(values.iter().map(|value| term(kind, value)))),
         );
+        if let Some(ids) = viewer.ids() {
+            // No ID is empty, which keeps the condition valid for an empty list.
+            let ids = ids.iter().map(ToString::to_string).chain([String::new()]);
+            conditions.push(ids.map(|id| term("viewer", &id)).collect());
+        }
         if let Some(PathPattern { text, .. }) = name {
             let literals = text.split(['[', '{']).next().unwrap_or_default().split(['*', '?']);
             conditions.push(vec![
@@ -126,7 +124,7 @@ impl FileSearch {
         join_conditions(&conditions)
     }
 
-    pub(super) fn run(&self, db: &Connection) -> Result<TrackedFiles, IndexError> {
+    fn run(&self, db: &Connection, viewer: &Viewer) -> Result<TrackedFiles, IndexError> {
         let name = self.filter.name.as_deref().map(PathPattern::new);
         let conditions = self.conditions();
         let ends = [
@@ -138,7 +136,7 @@ impl FileSearch {
             Value::Integer(ends.into_iter().flatten().min().unwrap_or(i64::MAX)),
         ];
         let mut sql = "SELECT key, id FROM files WHERE key BETWEEN ? AND ? ORDER BY key DESC";
-        if let Some(query) = self.query(name.as_ref()) {
+        if let Some(query) = self.query(viewer, name.as_ref()) {
             parameters.push(Value::Text(query));
             sql = "SELECT key, id FROM file_terms CROSS JOIN files ON key = file_terms.rowid
                    WHERE file_terms.rowid BETWEEN ? AND ? AND file_terms MATCH ? ORDER BY file_terms.rowid DESC";
@@ -168,6 +166,9 @@ impl FileSearch {
                 }
                 page.next = Some(format!("{time}_{id}"));
                 let row = FileRow::load(db, &id)?.unwrap_or_default();
+                if !viewer.may_see(&row) {
+                    continue;
+                }
                 let Some((file, arrival)) = row.describe(db, &id)?.zip(row.arrival) else {
                     continue;
                 };
@@ -194,16 +195,19 @@ impl FileSearch {
 }
 
 impl AuditIndex {
-    /// Returns one page of the files that have been indexed, without [`TrackedFiles::gaps`].
-    pub async fn files(self: &Arc<Self>, search: FileSearch) -> Result<TrackedFiles, SearchError> {
-        self.read(move |db| search.run(db)).await
+    /// Returns one page of the indexed files that `viewer` may see, without [`TrackedFiles::gaps`].
+    pub async fn files(self: &Arc<Self>, viewer: Viewer, search: FileSearch) -> Result<TrackedFiles, SearchError> {
+        self.read(move |db| search.run(db, &viewer)).await
     }
 
-    /// Returns the file with the tracking ID `id`.
-    pub async fn file(self: &Arc<Self>, id: &str) -> Result<Option<TrackedFile>, SearchError> {
+    /// Returns the file with the tracking ID `id`, if `viewer` may see it.
+    pub async fn file(self: &Arc<Self>, viewer: Viewer, id: &str) -> Result<Option<TrackedFile>, SearchError> {
         self.wait_until_indexed().await;
         let id = id.to_lowercase();
-        self.read(move |db| FileRow::load(db, &id)?.unwrap_or_default().describe(db, &id))
-            .await
+        self.read(move |db| match FileRow::load(db, &id)? {
+            Some(row) if viewer.may_see(&row) => row.describe(db, &id),
+            _ => Ok(None),
+        })
+        .await
     }
 }

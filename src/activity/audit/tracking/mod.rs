@@ -2,29 +2,36 @@
 //!
 //! A node indexes the journals in no particular order. So every event changes these tables only by taking a minimum, a
 //! maximum or a sum, and the same events give the same rows on every node.
+//!
+//! `update` decodes each record and passes the event to `state`, `movement`, `totals` and `latest`. Rows are read only
+//! through `list`, on behalf of a [`Viewer`], which decides who may see them.
 
-mod event;
 mod latest;
 mod list;
+mod movement;
 mod state;
 #[cfg(test)]
 mod tests;
 mod totals;
 mod tracker;
 mod update;
+mod viewer;
 
+use argosy_events::Attribution;
 use argosy_model::catalog::StoragePath;
 use argosy_model::clock::UnixMillis;
+use argosy_model::ids::Name;
 use rusqlite::{Connection, Params};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-pub use self::event::Movement;
 pub use self::latest::{Latest, Topic};
 pub use self::list::{FileCursor, FileSearch};
+pub use self::movement::Movement;
 pub use self::totals::Scope;
 pub use self::tracker::FileTracker;
 pub(crate) use self::update::{Update, remove_expired};
+pub use self::viewer::Viewer;
 use crate::IndexError;
 
 /// `first` and `event` are keys of `events`, with which a row expires. `key` is that of a file's arrival, and its row in
@@ -71,6 +78,13 @@ impl Stamp {
     fn time(self) -> UnixMillis {
         UnixMillis(self.0 >> Self::SEQUENCE_BITS)
     }
+}
+
+/// Returns the subject of a transfer's totals and last delivery: its ID, or its name if the event has none.
+fn transfer_subject(name: &Name, attribution: &Attribution) -> String {
+    attribution
+        .object_id
+        .map_or_else(|| name.to_string(), |id| id.to_string())
 }
 
 /// Returns a key under which the files of a folder are adjacent.

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use argosy_events::filter::file_name;
 use argosy_events::tracking::{Delivery, DeliverySource, Download, FileCopy, Placement, TrackedFile, TrackingState};
-use argosy_model::catalog::{StoragePath, TenantSet};
+use argosy_events::{ArrivalRoute, Event, EventOutcome, FileVerb, Outcome, RecordedEvent, TransferredFile};
+use argosy_model::catalog::{InDoubtRule, ObjectId, StoragePath, TenantIds, TenantSet};
 use argosy_model::ids::Name;
+use argosy_model::path::VirtualPath;
 use rusqlite::Connection;
 use serde::{Deserialize, Serialize};
 
-use super::event::FileEvent;
 use super::{Stamp, select};
 use crate::IndexError;
 
@@ -32,7 +32,8 @@ pub(super) struct Arrival {
     stamp: Stamp,
     pub name: String,
     sender: Option<String>,
-    pub tenant: Option<Name>,
+    sender_id: Option<ObjectId>,
+    pub tenant: Option<ObjectId>,
     storage: Option<Name>,
     size: u64,
     rejection: Option<String>,
@@ -40,6 +41,56 @@ pub(super) struct Arrival {
     pub is_batch: bool,
     /// The key of the event on this node.
     pub key: i64,
+}
+
+impl Arrival {
+    /// Returns the arrival or rejection that an event reports or implies.
+    fn of(RecordedEvent { event, attribution }: &RecordedEvent, stamp: Stamp, key: i64) -> Option<Self> {
+        let tracking = event.tracking()?;
+        let new = |path: &VirtualPath, storage: Option<&Name>, size| Self {
+            is_implied: false,
+            stamp,
+            name: name_of(path),
+            sender: tracking.sender.clone(),
+            sender_id: tracking.sender_id,
+            tenant: attribution.tenant_id,
+            storage: storage.cloned(),
+            size,
+            rejection: None,
+            is_batch: false,
+            key,
+        };
+        if let Event::FileOperation(operation) = event {
+            let rejection = match (operation.verb, &operation.outcome) {
+                (FileVerb::Arrived, _) => None,
+                (FileVerb::UploadAborted | FileVerb::OpenFailed, EventOutcome::Failed(code, reason))
+                    if code.outcome() != Outcome::Aborted =>
+                {
+                    Some(reason.clone())
+                }
+                _ => return None,
+            };
+            let size = operation.details.size.unwrap_or(operation.bytes);
+            return Some(Self {
+                rejection,
+                ..new(&operation.path, operation.details.storage.as_ref(), size)
+            });
+        }
+        let file = event.transferred_file()?;
+        let is_implied = !matches!(event, Event::FileFound { .. });
+        if is_implied && file.destinations.is_empty() {
+            return None;
+        }
+        Some(Self {
+            is_implied,
+            is_batch: !file.members.is_empty(),
+            ..new(&file.path, Some(&file.storage), file.size)
+        })
+    }
+}
+
+fn name_of(path: &VirtualPath) -> String {
+    String::from_utf8_lossy(path.file_name().unwrap_or_default()).into_owned()
 }
 
 /// The row of `files`. A file without an arrival, such as one that still has a temporary name, is not listed.
@@ -51,14 +102,21 @@ pub(super) struct FileRow {
     downloads: Vec<Download>,
     #[serde(default, skip_serializing_if = "TenantSet::is_empty")]
     tenants: TenantSet,
+    /// The tenants of all its events. `tenants` has their names, only for display.
+    #[serde(default, skip_serializing_if = "TenantIds::is_empty")]
+    pub tenant_ids: TenantIds,
 }
 
 /// Returns the hash of the file itself. A delivery has that of the steps' output, but each step has an earlier event.
-fn source_hash(event: &FileEvent) -> Option<String> {
-    event
-        .sha256
-        .clone()
-        .filter(|hash| !hash.is_empty() && !event.marker && event.event != "file-edited")
+fn source_hash(event: &Event) -> Option<String> {
+    let hash = match event {
+        Event::FileOperation(operation) if operation.verb != FileVerb::Edited => operation.details.sha256.as_ref()?,
+        Event::TransferStep { sha256, .. } | Event::As2Received { sha256, .. } | Event::As2Sent { sha256, .. } => {
+            sha256
+        }
+        _ => event.transferred_file().filter(|file| !file.marker)?.sha256.as_ref()?,
+    };
+    (!hash.is_empty()).then(|| hash.clone())
 }
 
 impl FileRow {
@@ -66,36 +124,31 @@ impl FileRow {
         Ok(select(db, "SELECT body FROM files WHERE id = ?", [id])?.pop())
     }
 
+    /// Returns the account or external user that uploaded the file.
+    pub fn sender_id(&self) -> Option<ObjectId> {
+        self.arrival.as_ref()?.sender_id
+    }
+
     /// Adds an event, whose key in `events` is `key`.
-    pub fn add(&mut self, event: &FileEvent, stamp: Stamp, key: i64) {
-        let name = file_name(event.path.as_deref().unwrap_or_default()).to_owned();
-        let is_arrival = matches!(event.event.as_str(), "file-arrived" | "file-found");
-        let is_rejection =
-            matches!(event.event.as_str(), "upload-aborted" | "file-open-failed") && event.outcome != "aborted";
-        self.tenants.extend(event.tenant.clone());
-        if event.via == "rename" && event.account() == event.sender {
-            keep_max(&mut self.renamed, (stamp, name.clone()));
-        }
-        if is_arrival || is_rejection || !event.destinations.is_empty() {
-            let arrival = Arrival {
-                is_implied: !is_arrival && !is_rejection,
-                stamp,
-                name,
-                sender: event.sender.clone(),
-                tenant: event.tenant.clone(),
-                storage: event.storage.clone(),
-                size: event.size.unwrap_or(event.bytes),
-                rejection: if is_rejection { event.reason.clone() } else { None },
-                is_batch: !event.members.is_empty(),
-                key,
-            };
+    pub fn add(&mut self, recorded: &RecordedEvent, stamp: Stamp, key: i64) {
+        self.tenants.extend(recorded.attribution.tenant.clone());
+        self.tenant_ids.extend(recorded.attribution.tenant_id);
+        if let Some(arrival) = Arrival::of(recorded, stamp, key) {
             keep_min(&mut self.arrival, arrival);
         }
-        if let Some(hash) = source_hash(event) {
+        if let Some(hash) = source_hash(&recorded.event) {
             keep_min(&mut self.sha256, (stamp, hash));
         }
-        if event.is_complete_download()
-            && let Some((account, location)) = event.account().zip(event.location())
+        let Event::FileOperation(operation) = &recorded.event else {
+            return;
+        };
+        let account = operation.user().to_string();
+        let sender = recorded.event.tracking().and_then(|tracking| tracking.sender.as_ref());
+        if operation.details.via == Some(ArrivalRoute::Rename) && sender == Some(&account) {
+            keep_max(&mut self.renamed, (stamp, name_of(&operation.path)));
+        }
+        if operation.is_complete_download()
+            && let Some(location) = operation.location()
         {
             self.downloads.push(Download {
                 account,
@@ -160,6 +213,7 @@ impl FileRow {
             id: id.to_owned(),
             name: self.renamed.as_ref().map_or(&arrival.name, |(_, name)| name).clone(),
             sender: arrival.sender.clone(),
+            sender_id: arrival.sender_id,
             tenants: self.tenants.clone(),
             storage: arrival.storage.clone(),
             size: arrival.size,
@@ -188,6 +242,43 @@ struct Progress {
     done: Option<Report>,
     doubt: Option<Report>,
     trouble: Option<Report>,
+}
+
+impl Progress {
+    fn add(&mut self, event: &Event, file: &TransferredFile, stamp: Stamp) {
+        use TrackingState::{Delivered, Failed, InDoubt, Skipped, Waiting};
+
+        let report = |state, reason: &String| Report(stamp, state, Some(reason.clone()));
+        match event {
+            Event::TransferResending { .. } => keep_max(&mut self.resent, stamp),
+            Event::TransferDelivered { .. } => self.add_delivery(file, Report(stamp, Delivered, None)),
+            Event::TransferSkipped { reason, .. } if file.destination.is_some() => {
+                keep_max(&mut self.done, report(Skipped, reason))
+            }
+            Event::TransferSkipped { reason, .. } => keep_max(&mut self.trouble, report(Skipped, reason)),
+            Event::TransferInDoubt { action, reason, .. } => match action {
+                InDoubtRule::AssumeDelivered => self.add_delivery(file, report(Delivered, reason)),
+                InDoubtRule::Hold => keep_max(&mut self.doubt, report(InDoubt, reason)),
+                InDoubtRule::Resend => keep_max(&mut self.trouble, report(Waiting, reason)),
+            },
+            Event::TransferRetrying { reason, .. } => keep_max(&mut self.trouble, report(Waiting, reason)),
+            Event::TransferFailed { reason, .. } => keep_max(&mut self.trouble, report(Failed, reason)),
+            _ => {}
+        }
+    }
+
+    fn add_delivery(&mut self, file: &TransferredFile, report: Report) {
+        let Report(stamp, ..) = report;
+        if !file.marker
+            && let Some(target) = file.target_location()
+        {
+            keep_max(&mut self.target, (stamp, target));
+        }
+        if !file.partial {
+            keep_min(&mut self.first, stamp);
+            keep_max(&mut self.done, report);
+        }
+    }
 }
 
 /// The way of one source file through one transfer.
@@ -227,44 +318,31 @@ impl Pass {
         }
     }
 
-    /// Adds an event of the transfer.
-    pub fn add(&mut self, event: &FileEvent, stamp: Stamp) {
-        use TrackingState::{Delivered, Failed, InDoubt, Skipped, Waiting};
-
-        keep_min(&mut self.size, (stamp, event.size.unwrap_or_default()));
+    /// Notes the size and the hash of the source file, which are those in the first event.
+    pub fn add_source(&mut self, event: &Event, size: u64, stamp: Stamp) {
+        keep_min(&mut self.size, (stamp, size));
         if let Some(hash) = source_hash(event) {
             keep_min(&mut self.sha256, (stamp, hash));
         }
-        if !event.resend && !event.destinations.is_empty() {
-            keep_max(&mut self.wanted, (true, stamp, event.destinations.clone()));
+    }
+
+    /// Adds an event of the transfer about `file`.
+    pub fn add(&mut self, event: &Event, file: &TransferredFile, stamp: Stamp) {
+        self.add_source(event, file.size, stamp);
+        if !file.resend && !file.destinations.is_empty() {
+            keep_max(&mut self.wanted, (true, stamp, file.destinations.clone()));
         }
-        let target = if event.marker { None } else { event.target() };
-        match (event.event.as_str(), &target) {
-            ("transfer-completed", _) => keep_max(&mut self.completed, stamp),
-            ("transfer-failed", Some(target)) => keep_max(&mut self.moved_to, (stamp, target.clone())),
+        match (event, file.target_location()) {
+            (Event::TransferCompleted { .. }, _) => keep_max(&mut self.completed, stamp),
+            (Event::TransferFailed { .. }, Some(target)) if !file.marker => {
+                keep_max(&mut self.moved_to, (stamp, target))
+            }
             _ => {}
         }
-        for name in &event.destinations {
-            let at = self.destinations.entry(name.clone()).or_default();
-            if event.destination.as_ref().is_some_and(|only| only != name) {
-                continue;
-            }
-            let report = |state| Report(stamp, state, event.reason.clone());
-            match (event.event.as_str(), event.action.as_str()) {
-                ("transfer-resending", _) => keep_max(&mut at.resent, stamp),
-                ("transfer-delivered", _) | (_, "assume-delivered") => {
-                    at.target = at.target.take().max(target.clone().map(|target| (stamp, target)));
-                    if !event.partial {
-                        keep_min(&mut at.first, stamp);
-                        keep_max(&mut at.done, report(Delivered));
-                    }
-                }
-                ("transfer-skipped", _) if event.destination.is_some() => keep_max(&mut at.done, report(Skipped)),
-                ("transfer-skipped", _) => keep_max(&mut at.trouble, report(Skipped)),
-                ("transfer-in-doubt", "hold") => keep_max(&mut at.doubt, report(InDoubt)),
-                ("transfer-in-doubt" | "transfer-retrying", _) => keep_max(&mut at.trouble, report(Waiting)),
-                ("transfer-failed", _) => keep_max(&mut at.trouble, report(Failed)),
-                _ => {}
+        for name in &file.destinations {
+            let progress = self.destinations.entry(name.clone()).or_default();
+            if file.destination.as_ref().is_none_or(|only| only == name) {
+                progress.add(event, file, stamp);
             }
         }
     }

@@ -2,6 +2,7 @@
 
 use argosy_api::files::TrackingFilter;
 use argosy_events::tracking::TrackedFile;
+use argosy_model::catalog::{Kind, ObjectId, ObjectKey};
 use serde_json::{Value, json};
 
 use super::*;
@@ -29,7 +30,9 @@ fn events(id: &str, step: &str) -> Vec<Value> {
         "resending" => vec![json!({"resend": true, "destinations": [to]})],
         _ => vec![json!({})],
     };
-    let mut common = json!({"tracking_id": id, "sender": "Acme", "account": "Acme", "storage": "s", "target_storage": "s", "path": path, "size": 5});
+    let mut common = json!({"tracking_id": id, "sender": "Acme", "account": "Acme", "storage": "s", "target_storage": "s", "path": path, "size": 5,
+        "peer": "192.0.2.7:1", "service": "sftp", "protocol": "sftp", "session": "0".repeat(32), "bytes": 0, "duration_us": 0,
+        "attempts": 1, "retry_at": UnixMillis(NOW), "reason": "", "copy": ""});
     if [
         "upload", "select", "replace", "refuse", "delete", "rename", "get", "peek",
     ]
@@ -108,7 +111,7 @@ async fn list(node: &Fixture, filter: Value) -> Vec<TrackedFile> {
     };
     let mut files = Vec::new();
     loop {
-        let page = node.index.files(search.clone()).await.unwrap();
+        let page = node.index.files(Viewer::Cluster, search.clone()).await.unwrap();
         files.extend(page.files);
         let Some(next) = page.next else { return files };
         search.after = FileCursor::parse(&next);
@@ -196,4 +199,45 @@ async fn filters_ignore_case_and_rows_expire_with_their_events() {
             .read(move |db| Ok(db.prepare(&format!("SELECT 1 FROM {table}"))?.exists([])?));
         assert!(!has_rows.await.unwrap(), "{table}");
     }
+}
+
+#[tokio::test]
+async fn rows_belong_to_ids_and_not_to_names() {
+    let id = |kind, revision| ObjectId::new(&ObjectKey::new(kind, &"Acme".parse().unwrap()), revision, UnixMillis(0));
+    let node = Fixture::new();
+    // The index has no event about a deletion in between, and the files have the same time.
+    for (file, revision) in [("earlier", 1), ("later", 2)] {
+        for mut event in events(file, "upload") {
+            event["sender_id"] = json!(id(Kind::Account, revision));
+            event["tenant"] = json!("Acme");
+            event["tenant_id"] = json!(id(Kind::Tenant, revision));
+            node.append("a", [(NOW, event)]);
+        }
+    }
+    node.update().await;
+    for (viewer, expected) in [
+        (Viewer::Cluster, vec!["later", "earlier"]),
+        (Viewer::Sender(id(Kind::Account, 2)), vec!["later"]),
+        (Viewer::Sender(id(Kind::Account, 3)), vec![]),
+        (Viewer::Tenants([id(Kind::Tenant, 2)].into()), vec!["later"]),
+        (Viewer::Tenants([].into()), vec![]),
+    ] {
+        let search = FileSearch {
+            limit: 10,
+            ..FileSearch::default()
+        };
+        let files = node.index.files(viewer.clone(), search).await.unwrap().files;
+        assert_eq!(
+            Vec::from_iter(files.iter().map(|file| &*file.id)),
+            expected,
+            "{viewer:?}"
+        );
+        let earlier = node.index.file(viewer.clone(), "earlier").await.unwrap();
+        assert_eq!(earlier.is_some(), expected.contains(&"earlier"), "{viewer:?}");
+    }
+    let tenants = Some([id(Kind::Tenant, 2)].into());
+    let totals = node
+        .index
+        .totals(Scope::Account, UnixMillis(0)..UnixMillis(i64::MAX), tenants);
+    assert_eq!(totals.await.unwrap()["Acme"].arrived.files, 1);
 }

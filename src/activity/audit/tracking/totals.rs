@@ -6,12 +6,13 @@ use std::sync::Arc;
 
 use argosy_api::files::{Interval, Totals};
 use argosy_events::tracking::{TrackedFile, TrackingState};
-use argosy_model::catalog::TenantSet;
+use argosy_events::{Event, RecordedEvent};
+use argosy_model::catalog::{ObjectId, TenantIds};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use rusqlite::{Connection, params};
 
-use super::event::FileEvent;
+use super::transfer_subject;
 use crate::{AuditIndex, IndexError, SearchError};
 
 /// A quarter of an hour in milliseconds. In every time zone, a day starts at a multiple of it.
@@ -22,7 +23,7 @@ const QUARTER: i64 = 900_000;
 pub enum Scope {
     /// All files, by quarter of an hour.
     Cluster,
-    /// The deliveries and failures of each transfer, by quarter of an hour.
+    /// The deliveries and failures of each transfer under its ID, by quarter of an hour.
     Transfer,
     /// The files of each account, to the millisecond.
     Account,
@@ -47,8 +48,8 @@ pub(super) struct Changes(BTreeMap<(Scope, i64, String, String, Counter), [i64; 
 
 /// Something that has happened to a file of a size at a time.
 #[derive(Clone, Copy)]
-struct Occurrence<'a> {
-    tenant: Option<&'a Name>,
+struct Occurrence {
+    tenant: Option<ObjectId>,
     counter: Counter,
     time: UnixMillis,
     size: u64,
@@ -67,10 +68,10 @@ impl Changes {
             time,
             size,
             times,
-        }: Occurrence<'_>,
+        }: Occurrence,
     ) {
         let time = time.0 - if scope < Scope::Account { time.0 % QUARTER } else { 0 };
-        let tenant = tenant.map(Name::to_string).unwrap_or_default();
+        let tenant = tenant.map(|id| id.to_string()).unwrap_or_default();
         let [files, bytes] = self
             .0
             .entry((scope, time, tenant, name.to_owned(), counter))
@@ -80,7 +81,7 @@ impl Changes {
         *bytes += times * size.min(1 << 44).cast_signed();
     }
 
-    fn add_for_partner(&mut self, account: Option<&str>, storage: Option<&Name>, occurrence: Occurrence<'_>) {
+    fn add_for_partner(&mut self, account: Option<&str>, storage: Option<&Name>, occurrence: Occurrence) {
         self.add(Scope::Cluster, "", occurrence);
         match account {
             Some(account) => self.add(Scope::Account, account, occurrence),
@@ -89,7 +90,7 @@ impl Changes {
     }
 
     /// Counts what follows from the state of a file.
-    pub fn add_file(&mut self, file: &TrackedFile, tenant: Option<&Name>, times: i64) {
+    pub fn add_file(&mut self, file: &TrackedFile, tenant: Option<ObjectId>, times: i64) {
         let first = if file.state == TrackingState::Rejected {
             Counter::Rejected
         } else {
@@ -119,25 +120,30 @@ impl Changes {
     }
 
     /// Counts what follows from one event.
-    pub fn add_event(&mut self, event: &FileEvent, time: UnixMillis) {
-        let counter = match event.event.as_str() {
-            "transfer-delivered" if !event.partial => Counter::Delivered,
-            "transfer-failed" => Counter::Failures,
-            _ if event.is_complete_download() => Counter::Downloaded,
-            _ => return,
-        };
-        let occurrence = Occurrence {
-            tenant: event.tenant.as_ref(),
+    pub fn add_event(&mut self, RecordedEvent { event, attribution }: &RecordedEvent, time: UnixMillis) {
+        let once = |counter, size| Occurrence {
+            tenant: attribution.tenant_id,
             counter,
             time,
-            size: event.size.unwrap_or_default(),
+            size,
             times: 1,
         };
-        if let Some(transfer) = &event.transfer {
-            self.add(Scope::Transfer, transfer.as_str(), occurrence);
-        }
-        if counter != Counter::Delivered {
-            self.add_for_partner(event.account().as_deref(), event.storage.as_ref(), occurrence);
+        match event {
+            Event::TransferDelivered { file } if !file.partial => {
+                let transfer = transfer_subject(&file.transfer, attribution);
+                self.add(Scope::Transfer, &transfer, once(Counter::Delivered, file.size));
+            }
+            Event::TransferFailed { file, .. } => {
+                let failure = once(Counter::Failures, file.size);
+                let sender = event.tracking().and_then(|tracking| tracking.sender.as_deref());
+                self.add(Scope::Transfer, &transfer_subject(&file.transfer, attribution), failure);
+                self.add_for_partner(sender, Some(&file.storage), failure);
+            }
+            Event::FileOperation(operation) if operation.is_complete_download() => {
+                let download = once(Counter::Downloaded, operation.details.size.unwrap_or_default());
+                self.add_for_partner(Some(&operation.user().to_string()), None, download);
+            }
+            _ => {}
         }
     }
 
@@ -175,18 +181,18 @@ fn sum(
     db: &Connection,
     scope: Scope,
     period: Range<UnixMillis>,
-    tenants: Option<&TenantSet>,
+    tenants: Option<&TenantIds>,
 ) -> Result<BTreeMap<String, Totals>, IndexError> {
     let mut select = db.prepare_cached(
         "SELECT name, counter, files, bytes, tenant FROM totals WHERE scope = ? AND time >= ? AND time < ? AND files > 0",
     )?;
     let mut rows = select.query([scope as i64, period.start.0, period.end.0])?;
+    let tenants = tenants.map(|ids| Vec::from_iter(ids.iter().map(ObjectId::to_string)));
     let mut sums = BTreeMap::new();
     while let Some(row) = rows.next()? {
-        if tenants.is_some_and(|tenants| {
-            !row.get::<_, String>(4)
-                .is_ok_and(|tenant| tenants.contains(tenant.as_str()))
-        }) {
+        if let Some(tenants) = &tenants
+            && !tenants.contains(&row.get(4)?)
+        {
             continue;
         }
         let Totals {
@@ -213,7 +219,7 @@ impl AuditIndex {
         self: &Arc<Self>,
         scope: Scope,
         period: Range<UnixMillis>,
-        tenants: Option<TenantSet>,
+        tenants: Option<TenantIds>,
     ) -> Result<BTreeMap<String, Totals>, SearchError> {
         self.read(move |db| sum(db, scope, period, tenants.as_ref())).await
     }
@@ -222,7 +228,7 @@ impl AuditIndex {
     pub async fn intervals(
         self: &Arc<Self>,
         times: Vec<UnixMillis>,
-        tenants: Option<TenantSet>,
+        tenants: Option<TenantIds>,
     ) -> Result<Vec<Interval>, SearchError> {
         self.read(move |db| {
             let interval = |pair: &[UnixMillis]| {

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use argosy_cluster::NodeId;
 use argosy_events::tracking::{Placement, TrackedFile, TrackedFiles, Tracker};
 use argosy_events::{Event, Stage};
-use argosy_model::catalog::StoragePath;
+use argosy_model::catalog::{ObjectId, StoragePath};
 use argosy_node::NodeHandle;
 use argosy_node::peers::{PeerRoute, PeerRouter};
 use async_trait::async_trait;
@@ -20,8 +20,8 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::event::{FileEvent, Movement};
-use super::{FileCursor, FileSearch, Topic, keys_below, latest, location_key, select};
+use super::movement::{Movement, movements};
+use super::{FileCursor, FileSearch, Viewer, keys_below, location_key, select};
 use crate::AuditIndex;
 use crate::search::limits::QUEUE_TIMEOUT;
 
@@ -246,13 +246,7 @@ impl FileTracker {
 #[async_trait]
 impl Tracker for FileTracker {
     fn observe(&self, event: &Event) {
-        let Ok(mut fields) = serde_json::to_string(event).and_then(|json| serde_json::from_str::<FileEvent>(&json))
-        else {
-            return;
-        };
-        fields.event = event.name().to_owned();
-        fields.outcome = event.outcome().as_str().to_owned();
-        for movement in fields.movements(self.node.clock.now()) {
+        for movement in movements(event, self.node.clock.now()) {
             self.unsent.lock().extend(std::slice::from_ref(&movement));
             self.recent.lock().add(movement, true);
             self.has_unsent.notify_one();
@@ -299,28 +293,18 @@ impl Tracker for FileTracker {
             .collect()
     }
 
-    async fn sent_by(&self, account: &str, after: Option<&str>) -> Option<TrackedFiles> {
+    async fn sent_by(&self, account: ObjectId, after: Option<&str>) -> Option<TrackedFiles> {
         let _turn = timeout(QUEUE_TIMEOUT, self.account_turn.lock()).await.ok()?;
-        let account = account.to_owned();
-        let after = after.and_then(FileCursor::parse);
-        let search = move |db: &rusqlite::Connection| {
-            // An earlier account of the same name may have belonged to someone else.
-            let deletion =
-                latest::select(db, Topic::Deletion, account.clone()..format!("{account}\u{1}"))?.remove(&account);
-            FileSearch {
-                sender: Some(account),
-                since: deletion.map(|deletion| deletion.time),
-                after,
-                limit: ACCOUNT_PAGE_SIZE,
-                ..FileSearch::default()
-            }
-            .run(db)
+        let search = FileSearch {
+            after: after.and_then(FileCursor::parse),
+            limit: ACCOUNT_PAGE_SIZE,
+            ..FileSearch::default()
         };
-        self.index.read(search).await.ok()
+        self.index.files(Viewer::Sender(account), search).await.ok()
     }
 
     async fn file(&self, id: &str) -> Option<TrackedFile> {
         let _ = self.node.journal.wait_until(Stage::Synced).await;
-        self.index.file(id).await.ok()?
+        self.index.file(Viewer::Cluster, id).await.ok()?
     }
 }

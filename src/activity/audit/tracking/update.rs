@@ -2,15 +2,15 @@
 
 use std::collections::btree_map::{BTreeMap, Entry};
 
-use argosy_events::tracking::TrackedFile;
-use argosy_events::{Fields, Record};
+use argosy_events::tracking::{PendingTransfer, TrackedFile};
+use argosy_events::{Event, FileVerb, Record};
 use argosy_model::catalog::StoragePath;
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_util::crypto::short_hash;
 use rusqlite::{Connection, OptionalExtension, params};
 
-use super::event::{FileEvent, Movement};
+use super::movement::{Movement, movements};
 use super::state::{FileRow, Pass};
 use super::totals::{self, Changes};
 use super::{Stamp, encode, latest, list, location_key, select};
@@ -38,9 +38,9 @@ pub(crate) struct Update<'a> {
 fn count(totals: &mut Changes, row: &FileRow, file: Option<TrackedFile>, times: i64) -> Option<(i64, String)> {
     let (file, arrival) = file.zip(row.arrival.as_ref())?;
     if !arrival.is_batch {
-        totals.add_file(&file, arrival.tenant.as_ref(), times);
+        totals.add_file(&file, arrival.tenant, times);
     }
-    Some((arrival.key, list::terms(&file, &arrival.name)))
+    Some((arrival.key, list::terms(row, &file, &arrival.name)))
 }
 
 impl<'a> Update<'a> {
@@ -53,48 +53,76 @@ impl<'a> Update<'a> {
     }
 
     /// Adds the record that has `key` in `events`.
-    pub fn add(&mut self, record: &Record, fields: &Fields<'_>, time: UnixMillis, key: i64) -> Result<(), IndexError> {
+    pub fn add(&mut self, record: &Record, time: UnixMillis, key: i64) -> Result<(), IndexError> {
+        let Some(recorded) = record.decode() else { return Ok(()) };
+        let event = &recorded.event;
         let stamp = Stamp::new(time, record.sequence());
-        latest::add(self.db, record, fields, stamp, key)?;
-        if fields.tracking_id.is_none() && !matches!(&*fields.event, "file-downloaded" | "transfer-failed") {
-            return Ok(());
-        }
-        let Ok(event) = serde_json::from_str::<FileEvent>(record.line()) else {
-            return Ok(());
-        };
-        self.totals.add_event(&event, stamp.time());
-        let Some(id) = &event.tracking_id else { return Ok(()) };
-        for id in [id].into_iter().chain(&event.members) {
+        latest::add(self.db, record, &recorded, stamp, key)?;
+        self.totals.add_event(&recorded, stamp.time());
+        let Some(id) = event.tracking_id() else { return Ok(()) };
+        // An event about the archive of a batch is also about the files in it.
+        let members = event.transferred_file().into_iter().flat_map(|file| &file.members);
+        for id in [id].into_iter().chain(members.map(String::as_str)) {
             let file = self.file(id)?;
             file.first = file.first.min(key);
-            if let Some((transfer, source)) = event
-                .transfer
-                .as_ref()
-                .and_then(|transfer| Some((transfer, event.location()?)))
-            {
-                self.pass(id, transfer, &source)?.add(&event, stamp);
-            }
+            self.add_to_pass(id, event, stamp)?;
         }
-        self.file(id)?.row.add(&event, stamp, key);
-        for pending in &event.pending {
-            if let Some(source) = event.target().or_else(|| event.location()) {
-                self.pass(id, &pending.transfer, &source)?.expect(
-                    &pending.destinations,
-                    event.size.unwrap_or_default(),
-                    stamp,
-                );
-            }
-        }
-        for movement in event.movements(stamp.time()) {
-            // Whatever the clocks of two nodes say, a file is removed only after its upload.
-            let order = if event.event == "file-uploaded" && !event.copied {
+        self.file(id)?.row.add(&recorded, stamp, key);
+        self.add_pending(id, event, stamp)?;
+        // Whatever the clocks of two nodes say, a file is removed only after its upload.
+        let order = match event {
+            Event::FileOperation(upload) if upload.verb == FileVerb::Uploaded && !upload.details.copied => {
                 Stamp::default()
-            } else {
-                stamp
-            };
+            }
+            _ => stamp,
+        };
+        for movement in movements(event, stamp.time()) {
             self.add_movement(&movement, stamp, order)?;
         }
         Ok(())
+    }
+
+    /// Notes what a transfer has done with the file `id`.
+    fn add_to_pass(&mut self, id: &str, event: &Event, stamp: Stamp) -> Result<(), IndexError> {
+        if let Some(file) = event.transferred_file() {
+            self.pass(id, &file.transfer, &file.location())?.add(event, file, stamp);
+        } else if let Event::TransferStep {
+            transfer,
+            storage,
+            storage_path: Some(path),
+            size,
+            ..
+        } = event
+        {
+            self.pass(id, transfer, &StoragePath::new(storage, path))?
+                .add_source(event, *size, stamp);
+        }
+        Ok(())
+    }
+
+    /// Notes the transfers that select the file `id` where `event` has put it.
+    fn add_pending(&mut self, id: &str, event: &Event, stamp: Stamp) -> Result<(), IndexError> {
+        let mut add = |pending: &[PendingTransfer], source: StoragePath, size| {
+            for next in pending {
+                self.pass(id, &next.transfer, &source)?
+                    .expect(&next.destinations, size, stamp);
+            }
+            Ok(())
+        };
+        if let Some(file) = event.transferred_file() {
+            let source = file.target_location().unwrap_or_else(|| file.location());
+            add(&file.pending, source, file.size)
+        } else if let Event::FileOperation(operation) = event
+            && let Some(source) = operation.target_location().or_else(|| operation.location())
+        {
+            add(
+                &operation.details.pending,
+                source,
+                operation.details.size.unwrap_or_default(),
+            )
+        } else {
+            Ok(())
+        }
     }
 
     /// Must precede every change to the rows of the file `id`.

@@ -8,7 +8,7 @@ use argosy_events::Record;
 use argosy_events::prose::{self, Audience};
 use argosy_events::tracking::Tracker;
 use argosy_model::catalog::actions::EmailAction;
-use argosy_model::catalog::{FieldError, Kind, ViewSource};
+use argosy_model::catalog::{Account, FieldError, Kind, Object, View, ViewSource};
 use argosy_model::ids::Name;
 use futures_util::future::BoxFuture;
 use serde_json::{Map, Value};
@@ -66,6 +66,16 @@ fn failure(server: &Name, error: &MailError) -> DeliveryError {
         MailError::Partial(_) => DeliveryError::Partial { message },
         _ => DeliveryError::temporary(message),
     }
+}
+
+/// Returns the local account that `record` is about, if it still exists, has an address and is to get a mail.
+fn account_to_inform(record: &Record, view: &View) -> Option<Arc<Object<Account>>> {
+    let is_resend = record
+        .decode()
+        .is_some_and(|recorded| recorded.event.transferred_file().is_some_and(|file| file.resend));
+    let fields = record.fields().ok()?;
+    let account = view.account(fields.account.as_deref()?)?;
+    (!is_resend && fields.account_id == Some(account.id) && account.spec.email.is_some()).then_some(account)
 }
 
 struct Email {
@@ -183,17 +193,11 @@ impl Action for Email {
             let view = (self.views)();
             let mut messages = BTreeMap::<_, Vec<Record>>::new();
             for event in events {
-                let fields = if event.to_json().get("resend") != Some(&Value::Bool(true)) {
-                    event
-                        .fields()
-                        .ok()
-                        .filter(|fields| self.spec.to_account && fields.provider.is_none())
+                let account = if self.spec.to_account {
+                    account_to_inform(event, &view)
                 } else {
                     None
                 };
-                let account = fields
-                    .and_then(|fields| view.account(&fields.account?))
-                    .filter(|account| account.spec.email.is_some());
                 let recipients = account.map(|account| (Some(account.name.clone()), account.spec.email.clone()));
                 for (name, to) in recipients
                     .into_iter()

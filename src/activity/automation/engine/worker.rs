@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
-use argosy_events::{Event, JournalExtent, JournalId, Record};
+use argosy_events::{Event, EventType, JournalExtent, JournalId, Record};
 use argosy_model::catalog::limits::MAX_DEAD_LETTERS;
 use argosy_model::catalog::tables::handler_cursors::DeadLetter;
 use argosy_model::catalog::{EventHandler, Kind, Object, ObjectKey, View};
@@ -170,7 +170,7 @@ impl Worker {
         // Whether the new configuration works is not known yet.
         self.state.lock().activity.report.failing_since = None;
         if handler.spec.enabled && view.operational.pause.is_none() {
-            match Filter::of(&handler.spec) {
+            match Filter::of(&handler.spec, &view) {
                 Ok(filter) => run.filter = Some(Arc::new(filter)),
                 Err(error) => self.fail(&mut run, error.within("filter"), None),
             }
@@ -535,7 +535,7 @@ impl Worker {
         // Reporting the rejection of such a report would never end.
         if record
             .fields()
-            .is_ok_and(|fields| fields.event != "handler-dead-letter")
+            .is_ok_and(|fields| fields.event != EventType::HandlerDeadLetter.name())
         {
             let handler = self.name.clone();
             let event_id = record.id().to_owned();

@@ -25,7 +25,7 @@ use crate::metrics::Metrics;
 use crate::segments::Alteration;
 use crate::store::Extents;
 use crate::timestamp::TimestampFormatter;
-use crate::{Event, Head, JournalExtent, JournalId, json, limits, segments};
+use crate::{Attribution, Event, Head, JournalExtent, JournalId, json, limits, segments};
 
 /// A failure to open the journal.
 #[derive(Debug, thiserror::Error)]
@@ -89,7 +89,7 @@ pub(crate) struct Shared {
     node: String,
     clock: Clock,
     timestamps: TimestampFormatter,
-    tenants: TenantSource,
+    views: AttributionSource,
     counters: Arc<Counters>,
     extents: Arc<Extents>,
     warnings: Mutex<BTreeMap<AuditWarning, (Instant, String)>>,
@@ -102,13 +102,13 @@ pub(crate) struct Shared {
     task_progress: Notify,
 }
 
-/// Returns the view in which the tenants of events are looked up.
+/// Returns the view in which the objects of events are looked up.
 #[derive(Default)]
-struct TenantSource(RwLock<Option<ViewSource>>);
+struct AttributionSource(RwLock<Option<ViewSource>>);
 
-impl std::fmt::Debug for TenantSource {
+impl std::fmt::Debug for AttributionSource {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("TenantSource")
+        f.write_str("AttributionSource")
     }
 }
 
@@ -248,10 +248,10 @@ impl Journal {
         Ok(())
     }
 
-    /// Makes later events name their tenant, as `view` has it when they are recorded. It is released by [`Self::stop`].
+    /// Gives later events their [`Attribution`], as `view` has it when they are recorded. It is released by [`Self::stop`].
     pub fn set_view(&self, view: ViewSource) {
         if let Some(shared) = self.shared() {
-            *shared.tenants.0.write() = Some(view);
+            *shared.views.0.write() = Some(view);
         }
     }
 
@@ -449,7 +449,7 @@ impl OpenJournal {
             node: node.to_owned(),
             clock,
             timestamps: TimestampFormatter::default(),
-            tenants: TenantSource::default(),
+            views: AttributionSource::default(),
             counters,
             extents,
             warnings: Mutex::default(),
@@ -475,7 +475,7 @@ impl OpenJournal {
 
     fn stop(&self) {
         self.shared.state.lock().is_stopped = true;
-        *self.shared.tenants.0.write() = None;
+        *self.shared.views.0.write() = None;
         let is_flushed = self.shared.flush();
         self.shared.wake_writer.notify_one();
         // Closing would not be enough: a child process that is being started has a copy of the descriptor.
@@ -495,11 +495,16 @@ impl Drop for OpenJournal {
 
 impl Shared {
     fn render(&self, event: &Event) -> serde_json::Result<Vec<u8>> {
-        let tenant = self.tenants.0.read().as_ref().and_then(|view| event.tenant(&view()));
+        let attribution = self
+            .views
+            .0
+            .read()
+            .as_ref()
+            .map(|view| Attribution::new(event, &view()));
         json::render(
             &self.node,
             &self.timestamps.format(self.clock.now()),
-            tenant.as_ref(),
+            attribution.as_ref(),
             event,
         )
     }

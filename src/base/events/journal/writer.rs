@@ -14,10 +14,10 @@ use parking_lot::MutexGuard;
 use super::{Entry, JournalFailure, Shared, State};
 use crate::record::append_line;
 use crate::segments::{OpenSegment, Segment};
-use crate::{Event, Head, ReasonCode, Record, limits};
+use crate::{Event, EventType, Head, ReasonCode, Record, limits};
 
 /// The events with which a journal is stopped cleanly.
-const FINAL_EVENTS: [&str; 2] = ["node-stopped", "epoch-started"];
+const FINAL_EVENTS: [&str; 2] = [EventType::NodeStopped.name(), EventType::EpochStarted.name()];
 
 /// The reason why sequence numbers were skipped.
 #[derive(Debug, Clone, Copy)]

@@ -5,7 +5,7 @@ use std::io::{self, BufRead, BufReader, Read};
 
 use super::{Finding, FindingKind, JournalCopy, Report};
 use crate::limits::MAX_LINE_BYTES;
-use crate::{ChainHash, Head, JournalId, Record};
+use crate::{ChainHash, Event, EventType, Head, JournalId, Record};
 
 /// Number of records that are read ahead and sorted. A record that was moved further is also reported as removed.
 const REORDER_WINDOW: usize = 256;
@@ -225,10 +225,12 @@ impl ChainCheck {
 
 /// Returns the first lost sequence number if `record` is an `events-lost` event.
 fn declared_start(record: &Record) -> Option<u64> {
-    let fields = record.line().contains("\"events-lost\"").then(|| record.to_json())?;
-    let is_declaration = fields.get("event")? == "events-lost";
-    if !is_declaration {
+    // Decoding every record would slow down a verification.
+    if !record.line().contains(EventType::EventsLost.name()) {
         return None;
     }
-    fields.get("first_skipped")?.as_u64()
+    match record.decode()?.event {
+        Event::EventsLost { first_skipped, .. } => Some(first_skipped),
+        _ => None,
+    }
 }

@@ -15,7 +15,7 @@ fn journal() -> JournalId {
 }
 
 fn lost(first: u64) -> String {
-    format!(r#"{{"event":"events-lost","first_skipped":{first}}}"#)
+    format!(r#"{{"event":"events-lost","first_skipped":{first},"last_skipped":19,"outcome":"error","reason":""}}"#)
 }
 
 /// Returns the records 1 to 10, and 20, which declares 11 to 19 as lost, and 21.

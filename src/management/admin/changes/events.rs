@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use argosy_api::Problem;
 use argosy_cluster::{Committed, ProposeError};
-use argosy_events::Event;
+use argosy_events::{ChangeStep, Event};
 use argosy_model::catalog::history::Record;
 use argosy_model::catalog::tables::handler_cursors::DeliveryOp;
 use argosy_model::catalog::tables::migrations::MigrationOp;
@@ -73,6 +73,7 @@ async fn catalog_changed(api: &Arc<AdminApi>, caller: &Caller, transaction: &Tra
     let first = records.clone().next().map(|(_, record)| record);
     let justification = first.map(|record| record.justification.clone()).unwrap_or_default();
     if justification.emergency_override {
+        let objects = Vec::from_iter(objects.iter().map(ToString::to_string));
         approval::announce_override(api, caller, revision, &objects);
     }
     // Of a large change, only some records were read.
@@ -111,11 +112,11 @@ async fn catalog_changed(api: &Arc<AdminApi>, caller: &Caller, transaction: &Tra
     }
 }
 
-fn list_objects(api: &AdminApi, transaction: &Transaction, revision: u64) -> Vec<String> {
+fn list_objects(api: &AdminApi, transaction: &Transaction, revision: u64) -> Vec<ChangeStep> {
     let puts = transaction
         .puts
         .iter()
-        .map(|(name, spec)| format!("put {} `{name}`", spec.kind().as_str()));
+        .map(|(name, spec)| ChangeStep::Put(ObjectKey::new(spec.kind(), name)));
     // The catalog also deletes the join tokens of an issuer who loses access.
     let view = api.node.view();
     let deleted = view.deleted.since(revision.saturating_sub(1)).into_iter().flatten();
@@ -126,7 +127,7 @@ fn list_objects(api: &AdminApi, transaction: &Transaction, revision: u64) -> Vec
         .deletes
         .iter()
         .chain(join_tokens)
-        .map(|key| format!("delete {key}"));
+        .map(|key| ChangeStep::Delete(key.clone()));
     let jobs = transaction.operational.iter().filter_map(|operation| match operation {
         OperationalOp::Pause { .. } => Some("pause jobs".to_owned()),
         OperationalOp::Quota { folder, .. } => Some(format!("rescan {}:{}", folder.storage, folder.path)),
@@ -149,7 +150,7 @@ fn list_objects(api: &AdminApi, transaction: &Transaction, revision: u64) -> Vec
         },
         _ => None,
     });
-    puts.chain(deletes).chain(jobs).collect()
+    puts.chain(deletes).chain(jobs.map(ChangeStep::Other)).collect()
 }
 
 /// Describes the change to one object. It contains only what a viewer can read.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use argosy_api::changes::Changed;
 use argosy_api::operation::{Declaration, Place, Requirement};
 use argosy_api::{Operation, Problem, ProblemCode};
-use argosy_model::catalog::{Kind, View};
+use argosy_model::catalog::{Kind, TenantIds, View};
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
@@ -51,6 +51,11 @@ impl Call {
     /// Returns what the caller may see of this node's latest view.
     pub fn view(&self) -> Arc<View> {
         self.caller.visible(self.node.view())
+    }
+
+    /// Returns the IDs of the tenants to which the caller is limited, for reading events and what follows from them.
+    pub fn tenant_ids(&self) -> Option<TenantIds> {
+        Some(self.node.view().tenant_ids(self.caller.tenants()?))
     }
 
     /// Confirms the role that the operation declares; see [`Caller::confirm_role`].

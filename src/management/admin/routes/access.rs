@@ -260,20 +260,13 @@ async fn create_folder(api: &AdminApi, access: &Access, path: &VirtualPath) -> R
 }
 
 async fn last_login(call: Call, GetLastLogin { name }: GetLastLogin) -> Result<LastLogin, Problem> {
-    let name = find_account(&call.view(), &name)?.name.to_string();
+    let account = find_account(&call.view(), &name)?;
     let index = &call.audit()?.index;
-    let login = index
-        .latest_time(Topic::Login, name.clone())
-        .await
-        .map_err(search_failed)?;
-    let deletion = index
-        .latest_time(Topic::Deletion, name.clone())
-        .await
-        .map_err(search_failed)?;
+    let time = index.latest_time(Topic::Login, account.id.to_string()).await;
     Ok(LastLogin {
-        name,
+        name: account.name.to_string(),
         provider: None,
-        time: if login > deletion { login } else { None },
+        time: time.map_err(search_failed)?,
     })
 }
 

@@ -197,7 +197,7 @@ async fn test_provider(call: Call, TestProvider { name, mut login }: TestProvide
     call.node.journal.record(Event::ProviderTested {
         request: audit(&call, &report),
         provider: name,
-        account: argosy_auth::sanitize_for_log(user.unwrap_or_default()),
+        account: user.map(argosy_auth::sanitize_for_log),
     });
     let access = result.ok().flatten();
     Ok(ProviderTest { report, access })

@@ -158,7 +158,11 @@ async fn list(call: Call, ListDeadLetters { name, read }: ListDeadLetters) -> Re
             error: letter.error,
             retry: letter.retry,
             event: event
-                .filter(|record| record.fields().is_ok_and(|fields| fields.is_in(call.caller.tenants())))
+                .filter(|record| {
+                    record
+                        .fields()
+                        .is_ok_and(|fields| fields.is_in(call.tenant_ids().as_ref()))
+                })
                 .map(|record| json!(record.to_json())),
         });
     }

@@ -46,10 +46,7 @@ fn parse_filter(call: &Call, filter: &EventFilter) -> Result<Filter, Problem> {
         .parse(call.node.clock.now(), &call.node.view().settings().zone())
         .map_err(invalid_filter)?;
     if let Some(own) = call.caller.tenants() {
-        filter
-            .tenants
-            .get_or_insert_with(|| own.clone())
-            .retain(|tenant| own.contains(tenant));
+        filter.limit_to(own, &call.node.view());
     }
     Ok(filter)
 }

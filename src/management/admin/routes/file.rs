@@ -9,10 +9,9 @@ use argosy_api::files::{
 };
 use argosy_api::transfers::{TransferCommand, TransferReply};
 use argosy_api::{Problem, ProblemCode};
-use argosy_audit::tracking::{FileCursor, FileSearch};
+use argosy_audit::tracking::{FileCursor, FileSearch, Viewer};
 use argosy_events::filter::Filter;
 use argosy_events::prose::format_time;
-use argosy_events::tracking::Tracking;
 use argosy_events::{Event, FileOrigin};
 use argosy_model::catalog::Kind;
 use argosy_model::clock::UnixMillis;
@@ -63,19 +62,26 @@ async fn gaps(api: &AdminApi) -> Result<Vec<String>, Problem> {
         .collect())
 }
 
+fn viewer(call: &Call) -> Viewer {
+    call.tenant_ids().map_or(Viewer::Cluster, Viewer::Tenants)
+}
+
 async fn list(call: Call, ListFiles { filter, period, page }: ListFiles) -> Result<TrackedFiles, Problem> {
     let Filter { since, until, .. } = parse_period(&call, &period)?;
     let search = FileSearch {
         filter,
-        sender: None,
-        tenants: call.caller.tenants().cloned(),
         since,
         until,
         after: options::cursor(&page, FileCursor::parse)?,
         limit: page_size(&page),
     };
     let gaps = gaps(&call).await?;
-    let page = call.audit()?.index.files(search).await.map_err(search_failed);
+    let page = call
+        .audit()?
+        .index
+        .files(viewer(&call), search)
+        .await
+        .map_err(search_failed);
     record(&call, "files", &page);
     let mut page = page?;
     let views = [call.node.view(), call.view()];
@@ -93,9 +99,13 @@ async fn find(call: &Call, id: &str) -> Result<TrackedFile, Problem> {
         )
         .with_hint("see `argosy file list`")
     };
-    let file = call.audit()?.index.file(id).await.map_err(search_failed)?;
-    let is_own = |file: &TrackedFile| call.caller.tenants().is_none_or(|own| !own.is_disjoint(&file.tenants));
-    let mut file = file.filter(is_own).ok_or_else(missing)?;
+    let file = call
+        .audit()?
+        .index
+        .file(viewer(call), id)
+        .await
+        .map_err(search_failed)?;
+    let mut file = file.ok_or_else(missing)?;
     redact_file(&call.caller, [&call.node.view(), &call.view()], &mut file);
     Ok(file)
 }
@@ -128,10 +138,7 @@ async fn resend_one(call: &Call, selection: &ResendSelection, id: String) -> Res
     let result = async {
         let file = find(call, &id).await?;
         reply.name = file.name.clone();
-        tracking = Some(Tracking {
-            id: id.clone(),
-            sender: file.sender.clone(),
-        });
+        tracking = Some(file.tracking());
         let mut results = Vec::new();
         for transfer in resending_transfers(&file, selection)? {
             let command = TransferCommand::Resend {
@@ -227,14 +234,14 @@ async fn counts(call: Call, _: GetFileCounts) -> Result<FileCounts, Problem> {
         hours: index
             .intervals(
                 (-23..=1).map(|hours| UnixMillis(hour + hours * HOUR_MILLIS)).collect(),
-                call.caller.tenants().cloned(),
+                call.tenant_ids(),
             )
             .await
             .map_err(search_failed)?,
         days: index
             .intervals(
                 (-29..=1).map(|days| now.start_of_day(&zone, days)).collect(),
-                call.caller.tenants().cloned(),
+                call.tenant_ids(),
             )
             .await
             .map_err(search_failed)?,

@@ -11,7 +11,7 @@ use argosy_api::transfers::{
     TransferHistory, TransferReply, TransferReport, TransferState, TransferStatus, TransferStatuses,
 };
 use argosy_api::{Problem, ProblemCode};
-use argosy_audit::tracking::{FileSearch, Scope, Topic};
+use argosy_audit::tracking::{FileSearch, Scope, Topic, Viewer};
 use argosy_events::Event;
 use argosy_model::catalog::{AdminRole, Kind, Object, ObjectKey, Precondition, Transaction, Transfer, View};
 use argosy_model::health::Finding;
@@ -97,32 +97,26 @@ async fn statuses(api: &AdminApi, view: &View, role: AdminRole) -> Vec<TransferS
         .collect()
 }
 
-async fn add_history(Call { api, caller, .. }: &Call, statuses: &mut [TransferStatus]) -> Option<()> {
-    let [start, end] = [0, 1].map(|days| {
-        api.node
-            .clock
-            .now()
-            .start_of_day(&api.node.view().settings().zone(), days)
-    });
-    let today = api
-        .try_index(|index| {
-            index
-                .totals(Scope::Transfer, start..end, caller.tenants().cloned())
-                .boxed()
-        })
+async fn add_history(call: &Call, statuses: &mut [TransferStatus]) -> Option<()> {
+    let view = call.node.view();
+    let now = call.node.clock.now();
+    let [start, end] = [0, 1].map(|days| now.start_of_day(&view.settings().zone(), days));
+    let today = call
+        .try_index(|index| index.totals(Scope::Transfer, start..end, call.tenant_ids()).boxed())
         .await?;
-    let deliveries = api.try_index(|index| index.latest(Topic::Delivery).boxed()).await?;
+    let deliveries = call.try_index(|index| index.latest(Topic::Delivery).boxed()).await?;
     for status in statuses {
-        let totals = today.get(status.name.as_str()).copied().unwrap_or_default();
-        // The name may have been that of another tenant's transfer.
-        let tenant = caller
-            .tenants()
-            .and_then(|_| api.node.view().tenant_of(&ObjectKey::new(Kind::Transfer, &status.name)));
-        let subject = tenant.map_or(status.name.to_string(), |tenant| format!("{tenant}/{}", status.name));
+        let mut subjects = Vec::from_iter(view.transfers.get(&status.name).map(|transfer| transfer.id.to_string()));
+        // Events without IDs, such as the history of the demo, belong to no tenant.
+        if call.caller.tenants().is_none() {
+            subjects.push(status.name.to_string());
+        }
+        let totals = subjects.iter().filter_map(|subject| today.get(subject));
+        let last = subjects.iter().find_map(|subject| deliveries.get(subject));
         status.history = Some(TransferHistory {
-            last_delivery: deliveries.get(&subject).map(|latest| latest.time),
-            delivered_today: totals.delivered.files,
-            failed_today: totals.failures.files,
+            last_delivery: last.map(|latest| latest.time),
+            delivered_today: totals.clone().map(|totals| totals.delivered.files).sum(),
+            failed_today: totals.map(|totals| totals.failures.files).sum(),
         });
     }
     Some(())
@@ -162,7 +156,7 @@ async fn with_files(
         ..FileSearch::default()
     };
     let files = api
-        .try_index(|index| index.files(search).boxed())
+        .try_index(|index| index.files(Viewer::Cluster, search).boxed())
         .await
         .unwrap_or_default()
         .files;

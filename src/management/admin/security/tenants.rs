@@ -112,7 +112,13 @@ pub fn redact_file(caller: &Caller, [all, visible]: [&View; 2], file: &mut Track
         |kind, name: &str| all.objects(kind).revision(name).is_some() && visible.objects(kind).revision(name).is_none();
     let count = file.deliveries.len();
     file.tenants.retain(|tenant| tenants.contains(tenant));
-    file.sender.take_if(|sender| is_foreign(Kind::Account, sender));
+    if file
+        .sender
+        .take_if(|sender| is_foreign(Kind::Account, sender))
+        .is_some()
+    {
+        file.sender_id = None;
+    }
     file.storage
         .take_if(|storage| is_foreign(Kind::Storage, storage.as_str()));
     file.copies.retain(|copy| visible.is_in_tenant(&copy.location));

@@ -7,6 +7,7 @@ use argosy_api::files::{
     AccountFilter, Delivery, DueTime, GetFile, ListDeadlines, ListFiles, MAX_RESENT_FILES, Period, ResendFiles,
     ResendSelection, TrackedFile, TrackingFilter, TrackingState,
 };
+use argosy_events::EventType;
 use argosy_model::ids::Name;
 use argosy_util::text::{compact_size, plural};
 use clap::{Args, Subcommand};
@@ -152,7 +153,10 @@ pub enum ExpectedCommand {
 async fn print_receipt(context: &Context, id: String, partner: Option<String>) -> Result<(), CliError> {
     let filter = EventFilter {
         tracking_id: Some(id),
-        types: vec!["as2-received".to_owned(), "as2-receipt-received".to_owned()],
+        types: vec![EventType::join(&[
+            EventType::As2Received,
+            EventType::As2ReceiptReceived,
+        ])],
         ..EventFilter::default()
     };
     let order = EventOrder { order: Order::Newest };

@@ -2,6 +2,7 @@
 
 use argosy_api::accounts::{AccessQuery, AccessReport, CheckAccess};
 use argosy_api::audit::{EventFilter, Order};
+use argosy_events::EventType;
 use argosy_model::access::Explanation;
 use argosy_model::catalog::Operation;
 use jiff::Timestamp;
@@ -14,7 +15,9 @@ use crate::prelude::*;
 /// Number of login attempts that are shown.
 const MAX_ATTEMPTS: usize = 20;
 /// The events of a client that was turned away before it sent a user name.
-const CONNECTION_EVENTS: &str = "connection-rejected,connection-banned";
+const CONNECTION_EVENTS: &[EventType] = &[EventType::ConnectionRejected, EventType::ConnectionBanned];
+/// The events of attempts to log in.
+const LOGIN_EVENTS: &[EventType] = &[EventType::LoginFailed, EventType::LoginAccepted];
 
 /// Returns the routes.
 pub fn routes() -> Router {
@@ -129,7 +132,7 @@ async fn logins(ctx: Context) -> Result {
     let address = ctx.query.trimmed("address");
     let is_search = account.is_some() || address.is_some();
     let searches = [
-        is_search.then(|| ("login-failed,login-accepted", account.clone())),
+        is_search.then(|| (LOGIN_EVENTS, account.clone())),
         address.is_some().then_some((CONNECTION_EVENTS, None)),
     ];
     let mut records = Vec::new();
@@ -137,7 +140,7 @@ async fn logins(ctx: Context) -> Result {
     let mut error = String::new();
     for (types, account) in searches.into_iter().flatten() {
         let filter = EventFilter {
-            types: vec![types.to_owned()],
+            types: vec![EventType::join(types)],
             account: Vec::from_iter(account),
             address: address.clone(),
             ..EventFilter::default()

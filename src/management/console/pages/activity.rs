@@ -4,7 +4,7 @@ use argosy_api::Operation;
 use argosy_api::audit::{EventFilter, EventOrder, EventPage, FollowEvents, Order, SearchEvents};
 use argosy_api::options::Resume;
 use argosy_events::prose::{self, Audience};
-use argosy_events::{EVENT_NAMES, Outcome, csv, summary};
+use argosy_events::{EVENT_NAMES, EventType, FileVerb, Outcome, csv, summary};
 use argosy_util::text::sanitize;
 use axum::body::Body;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -42,24 +42,65 @@ const MORE_FILTERS: [(&str, &str, &str); 12] = [
     ("id", "Event ID", ""),
 ];
 /// The events that are listed only on request, because they repeat another one or are routine.
-const ROUTINE: &str = "file-arrived file-hashed folder-listed attributes-set session-ended transfer-completed storage-listed \
-    node-started node-stopped service-opened service-closed leader-changed peer-down peer-up";
+const ROUTINE: &[EventType] = &[
+    EventType::File(FileVerb::Arrived),
+    EventType::File(FileVerb::Hashed),
+    EventType::File(FileVerb::Listed),
+    EventType::File(FileVerb::AttributesSet),
+    EventType::SessionEnded,
+    EventType::TransferCompleted,
+    EventType::StorageListed,
+    EventType::NodeStarted,
+    EventType::NodeStopped,
+    EventType::ServiceOpened,
+    EventType::ServiceClosed,
+    EventType::LeaderChanged,
+    EventType::PeerDown,
+    EventType::PeerUp,
+];
 /// The filters that ask for routine events too.
 const SPECIFIC_FILTERS: [&str; 6] = ["routine", "outcome", "severity", "session", "sha256", "tracking_id"];
 /// The label, `type` and `outcome` of each quick filter.
-const QUICK_FILTERS: [(&str, &str, &str); 8] = [
-    ("All", "", ""),
-    ("Uploads", "file-uploaded,upload-aborted", ""),
-    ("Downloads", "file-downloaded,download-aborted", ""),
-    ("Logins", "login-accepted,admin-login", ""),
-    ("Failed logins", "login-failed,admin-login-failed", ""),
+const QUICK_FILTERS: [(&str, &[EventType], &str); 8] = [
+    ("All", &[], ""),
     (
-        "Deliveries",
-        "transfer-delivered,transfer-retrying,transfer-failed,transfer-in-doubt",
+        "Uploads",
+        &[
+            EventType::File(FileVerb::Uploaded),
+            EventType::File(FileVerb::UploadAborted),
+        ],
         "",
     ),
-    ("Configuration", "catalog-changed,change-rejected", ""),
-    ("Problems", "", "denied,error,aborted"),
+    (
+        "Downloads",
+        &[
+            EventType::File(FileVerb::Downloaded),
+            EventType::File(FileVerb::DownloadAborted),
+        ],
+        "",
+    ),
+    ("Logins", &[EventType::LoginAccepted, EventType::AdminLogin], ""),
+    (
+        "Failed logins",
+        &[EventType::LoginFailed, EventType::AdminLoginFailed],
+        "",
+    ),
+    (
+        "Deliveries",
+        &[
+            EventType::TransferDelivered,
+            EventType::TransferRetrying,
+            EventType::TransferFailed,
+            EventType::TransferInDoubt,
+        ],
+        "",
+    ),
+    (
+        "Configuration",
+        &[EventType::CatalogChanged, EventType::ChangeRejected],
+        "",
+    ),
+    ("Problems", &[], "denied,error,aborted"),
 ];
 
 /// Returns the routes.
@@ -219,9 +260,11 @@ fn event_filter(query: &Fields) -> EventFilter {
 fn list_filter(query: &Fields) -> EventFilter {
     let mut filter = event_filter(query);
     if filter.types.is_empty() && filter.actor.is_empty() && filter.id.is_none() {
-        filter.exclude_type.push("audit-read".to_owned());
+        filter.exclude_type.push(EventType::AuditRead.name().to_owned());
         if !SPECIFIC_FILTERS.iter().any(|name| query.has(name)) {
-            filter.exclude_type.extend(ROUTINE.split(' ').map(str::to_owned));
+            filter
+                .exclude_type
+                .extend(ROUTINE.iter().map(|routine| routine.name().to_owned()));
         }
     }
     filter
@@ -291,7 +334,12 @@ impl SearchPage<'_> {
     fn tabs(&self) -> Vec<(&'static str, String, bool)> {
         let query = &self.ctx.query;
         let tabs = QUICK_FILTERS.map(|(label, types, outcomes)| {
-            let changes = [("type", types), ("outcome", outcomes), ("live", query.get("live"))];
+            let types = EventType::join(types);
+            let changes = [
+                ("type", types.as_str()),
+                ("outcome", outcomes),
+                ("live", query.get("live")),
+            ];
             let is_current = query.get("type") == types && query.get("outcome") == outcomes;
             (label, self.link("", &changes), is_current)
         });
@@ -305,7 +353,7 @@ impl SearchPage<'_> {
         Some(
             QUICK_FILTERS
                 .iter()
-                .find(|filter| filter.1 == current)
+                .find(|filter| EventType::join(filter.1) == current)
                 .map_or(current, |filter| filter.0),
         )
     }

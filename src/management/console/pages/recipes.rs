@@ -1,5 +1,7 @@
 //! The common uses of event handlers. Each opens a form that is filled in.
 
+use argosy_events::{EventType, FileVerb};
+
 use crate::prelude::*;
 
 struct Recipe {
@@ -8,7 +10,7 @@ struct Recipe {
     /// The proposed name of the handler.
     name: &'static str,
     /// The types of events, or none for all.
-    events: &'static str,
+    events: &'static [EventType],
     /// Further fields, as a query. The action is an e-mail unless they set its type.
     fields: &'static str,
 }
@@ -16,17 +18,18 @@ struct Recipe {
 #[rustfmt::skip]
 const RECIPES: [Recipe; 6] = [
     Recipe { title: "Tell someone when a partner uploads", description: "An e-mail for each file that has arrived.",
-        name: "arrival-mail", events: "file-arrived", fields: "" },
+        name: "arrival-mail", events: &[EventType::File(FileVerb::Arrived)], fields: "" },
     Recipe { title: "Tell someone when something fails", description: "An e-mail for failed transfers, missing files and viruses.",
-        name: "failure-mail", events: "transfer-failed transfer-blocked transfer-in-doubt deadline-missed file-infected", fields: "" },
+        name: "failure-mail", events: &[EventType::TransferFailed, EventType::TransferBlocked, EventType::TransferInDoubt,
+            EventType::DeadlineMissed, EventType::File(FileVerb::Infected)], fields: "" },
     Recipe { title: "Confirm receipt to the partner", description: "An e-mail to the account that sent the file.",
-        name: "receipt", events: "file-arrived", fields: "action.to_account=true" },
+        name: "receipt", events: &[EventType::File(FileVerb::Arrived)], fields: "action.to_account=true" },
     Recipe { title: "Send to a SIEM", description: "Every event, by syslog over TLS, as JSON or CEF.",
-        name: "siem", events: "", fields: "action.type=syslog&action.transport=tls" },
+        name: "siem", events: &[], fields: "action.type=syslog&action.transport=tls" },
     Recipe { title: "Call a webhook when a file arrives", description: "An HTTP request that starts work in another system.",
-        name: "arrival-webhook", events: "file-arrived", fields: "action.type=webhook" },
+        name: "arrival-webhook", events: &[EventType::File(FileVerb::Arrived)], fields: "action.type=webhook" },
     Recipe { title: "Record events in a database", description: "Every event, in PostgreSQL, MySQL or SQLite.",
-        name: "database", events: "", fields: "action.type=database" },
+        name: "database", events: &[], fields: "action.type=database" },
 ];
 
 /// Returns the route.
@@ -52,7 +55,7 @@ impl RecipesPage<'_> {
     }
 
     fn href(&self, recipe: &Recipe) -> String {
-        let events = Vec::from_iter(recipe.events.split(' ').map(|event| ("filter.events", event)));
+        let events = Vec::from_iter(recipe.events.iter().map(|event| ("filter.events", event.name())));
         let form = url(
             &format!(
                 "/console/resources/event-handlers/new?name={}&{}",

@@ -8,7 +8,7 @@ use argosy_cli::sys;
 use argosy_events::tracking::Tracking;
 use argosy_events::{
     ArrivalRoute, DeadlineProgress, Event, EventOutcome, FileDetails, FileOperation, FileOrigin, FileVerb, Journal,
-    ReasonCode, TransferredFile,
+    ReasonCode, SourceAction, TransferredFile,
 };
 use argosy_model::catalog::{StoragePath, View};
 use argosy_model::clock::{Clock, UnixMillis};
@@ -98,7 +98,7 @@ impl History<'_> {
         let sha256 = Some(hex::encode(sha256(content.as_bytes())));
         let storage = Name::parse("files")?;
         let path = |folder: &str| VirtualPath::parse(format!("{folder}/{account}/{name}").as_bytes());
-        let tracking = Tracking::generate(time, account.to_owned());
+        let tracking = Tracking::generate(time, account.to_owned(), None);
         let source = path("/suppliers")?;
         let mut upload = FileOperation {
             verb: FileVerb::Uploaded,
@@ -161,7 +161,7 @@ impl History<'_> {
                 Event::TransferDelivered { file: put("erp")? },
                 Event::TransferCompleted {
                     file: put("archive")?,
-                    action: "archived",
+                    action: SourceAction::Archived,
                 },
             ]
         };

@@ -246,6 +246,7 @@ impl Store<'_> {
         let tracking = Tracking {
             id: file.tracking_id.clone(),
             sender: Some(self.session.account_id().to_string()),
+            sender_id: self.session.object_id(&self.as2.node.view()),
         };
         match self.find(upload, attachment).await? {
             Found::Complete(locked) => {
@@ -339,7 +340,7 @@ impl Store<'_> {
 
     /// Writes an upload.
     async fn stage(&self, attachment: &Attachment, others: &[InboundFile]) -> Result<InboundFile, Error> {
-        let tracking = Tracking::generate(self.as2.node.clock.now(), String::new());
+        let tracking = Tracking::generate(self.as2.node.clock.now(), String::new(), None);
         let tracking = tracking.ok_or_else(|| Error::failed_to("generate a tracking ID"))?;
         let new = NewUpload {
             path: self.free_path(attachment, others).await?,

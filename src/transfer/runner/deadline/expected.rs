@@ -10,7 +10,8 @@ use std::time::Duration;
 use argosy_audit::tracking::FileTracker;
 use argosy_audit::{AuditIndex, Search};
 use argosy_events::filter::Filter;
-use argosy_model::catalog::{Calendar, ExpectedFile, Kind, ObjectKey, StoragePath, Transfer, View};
+use argosy_events::{Event, EventType, FileVerb, RecordedEvent};
+use argosy_model::catalog::{Calendar, ExpectedFile, Kind, ObjectId, ObjectKey, StoragePath, Transfer, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
@@ -36,6 +37,20 @@ const REPLICATION_DELAY: Duration = Duration::from_secs(1);
 const PAGE_SIZE: usize = 1000;
 const MAX_PAGES: usize = 100;
 
+/// The events that show that a file was in the source of a transfer.
+const SOURCE_EVENTS: &[EventType] = &[
+    EventType::TransferDelivered,
+    EventType::TransferCompleted,
+    EventType::TransferFailed,
+];
+
+/// The events that put a file into a folder.
+const FOLDER_EVENTS: &[EventType] = &[
+    EventType::File(FileVerb::Arrived),
+    EventType::File(FileVerb::Moved),
+    EventType::TransferDelivered,
+];
+
 /// The kind of job that watches expected files.
 #[derive(Clone)]
 pub struct ExpectedFileJob {
@@ -57,6 +72,7 @@ struct Config {
     folder: Option<StoragePath>,
     /// The transfer, with the current dates.
     transfer: Option<Transfer>,
+    transfer_id: Option<ObjectId>,
     /// The revisions of its source storage and of the settings.
     revisions: Vec<u64>,
     time_zone: String,
@@ -77,36 +93,37 @@ impl Config {
     }
 
     /// Returns the file that `event`, which was recorded at `time`, has put into the folder of the account, if it counts.
-    fn put_into_folder(&self, event: &Value, time: UnixMillis) -> Option<Arrival> {
+    fn put_into_folder(&self, event: &Event, time: UnixMillis) -> Option<Arrival> {
         let folder = self.folder.as_ref()?;
-        let [storage, path] = match event["event"].as_str()? {
-            "file-arrived" => ["storage", "storage_path"],
-            "file-moved" => ["target_storage", "target_storage_path"],
-            _ => ["target_storage", "target"],
+        let StoragePath { storage, path } = match event {
+            Event::FileOperation(operation) if operation.verb == FileVerb::Arrived => operation.location()?,
+            Event::FileOperation(operation) if operation.verb == FileVerb::Moved => operation.target_location()?,
+            Event::TransferDelivered { file } => file.target_location()?,
+            _ => return None,
         };
-        let path = VirtualPath::parse(event[path].as_str()?.as_bytes()).ok()?;
         let is_inside = if self.spec.recursive {
             path.is_within(&folder.path)
         } else {
             path.parent()? == folder.path
         };
-        if event[storage] != folder.storage.as_str() || !is_inside || !self.includes(&path, time) {
+        if storage != folder.storage || !is_inside || !self.includes(&path, time) {
             return None;
         }
         // An upload counts once, however often it is renamed. The outputs of a transfer share their ID.
-        let path = match event["tracking_id"].as_str() {
-            Some(id) if event["transfer"].is_null() => VirtualPath::default().join(id.as_bytes()).ok()?,
+        let path = match (event, event.tracking_id()) {
+            (Event::FileOperation(_), Some(id)) => VirtualPath::default().join(id.as_bytes()).ok()?,
             _ => path,
         };
         Some(Arrival { path, time })
     }
 
     /// Returns the source file that `event` is about, if the transfer has taken it and it counts.
-    fn taken_from_source(&self, event: &Value) -> Option<Arrival> {
-        let path = VirtualPath::parse(event["path"].as_str()?.as_bytes()).ok()?;
-        let time = UnixMillis::from_rfc3339(event["arrived_at"].as_str()?).ok()?;
-        // A search ignores case.
-        let is_own = event["transfer"] == self.spec.transfer.as_ref()?.as_str();
+    fn taken_from_source(&self, RecordedEvent { event, attribution }: &RecordedEvent) -> Option<Arrival> {
+        let file = event.transferred_file()?;
+        let path = file.path.clone();
+        let time = file.arrived_at?;
+        // A search ignores case, and also finds earlier transfers of that name.
+        let is_own = attribution.object_id == Some(self.transfer_id?);
         (is_own && self.includes(&path, time)).then_some(Arrival { path, time })
     }
 }
@@ -142,14 +159,12 @@ impl WatchedFolder for Arrivals {
         tokio::time::sleep(REPLICATION_DELAY).await;
         self.index.catch_up().await;
         let path = String::from_utf8_lossy(folder.path.as_bytes());
-        let conditions = match &config.spec.transfer {
-            Some(transfer) => [
-                ("type", "transfer-delivered,transfer-completed,transfer-failed"),
-                ("transfer", transfer.as_str()),
-            ],
-            None => [("type", "file-arrived,file-moved,transfer-delivered"), ("path", &*path)],
+        let (condition, types) = match &config.spec.transfer {
+            Some(transfer) => (("transfer", transfer.as_str()), SOURCE_EVENTS),
+            None => (("path", &*path), FOLDER_EVENTS),
         };
-        let mut filter = Filter::parse(conditions, since, &TimeZone::UTC)?;
+        let mut filter = Filter::parse([condition], since, &TimeZone::UTC)?;
+        filter.set_types(types);
         filter.since = Some(since);
         let mut search = Search {
             filter,
@@ -164,11 +179,13 @@ impl WatchedFolder for Arrivals {
                 continue;
             };
             for record in &page.events {
-                let event = Value::Object(record.to_json());
+                let Some(recorded) = record.decode() else { continue };
                 let file = if config.spec.transfer.is_some() {
-                    config.taken_from_source(&event)
+                    config.taken_from_source(&recorded)
                 } else {
-                    record.time().and_then(|time| config.put_into_folder(&event, time))
+                    record
+                        .time()
+                        .and_then(|time| config.put_into_folder(&recorded.event, time))
                 };
                 if let Some(file) = file {
                     visit(file);
@@ -201,6 +218,7 @@ impl ExpectedFileJob {
         let mut config = Config {
             folder: spec.location(&view),
             transfer: None,
+            transfer_id: None,
             revisions: Vec::new(),
             time_zone: spec.time_zone(&view),
             holidays: view.holidays(spec.holidays.as_ref()),
@@ -221,6 +239,7 @@ impl ExpectedFileJob {
                 .extend(view.settings.values().map(|settings| settings.revision));
             config.folder = Some(StoragePath::new(&source.storage, &source.path));
             config.transfer = Some(transfer);
+            config.transfer_id = Some(object.id);
         }
         Some(config)
     }
@@ -325,32 +344,48 @@ impl Job for ExpectedFileJob {
 
 #[cfg(test)]
 mod tests {
+    use argosy_events::{Attribution, TransferredFile};
     use serde_json::json;
 
     use super::*;
 
     #[test]
     fn file_that_the_transfer_has_taken_counts_by_its_arrival() {
+        let name = Name::parse("pull").unwrap();
+        let id = |revision| ObjectId::new(&ObjectKey::new(Kind::Transfer, &name), revision, UnixMillis(0));
         let spec = json!({"transfer": "pull", "cron": "0 6 * * *", "include": ["{date:%d}.csv"]});
         let config = Config {
             spec: serde_json::from_value(spec).unwrap(),
             folder: None,
             transfer: None,
+            transfer_id: Some(id(2)),
             revisions: Vec::new(),
             time_zone: "UTC".to_owned(),
             holidays: Calendar::default(),
         };
         let arrived_at = UnixMillis::from_rfc3339("2027-01-31T23:59:59Z").unwrap();
         for (transfer, path, arrived_at, counts) in [
-            ("pull", "/out/31.csv", Some(arrived_at), true),
-            ("pull", "/out/01.csv", Some(arrived_at), false),
-            ("PULL", "/out/31.csv", Some(arrived_at), false),
+            (id(2), "/out/31.csv", Some(arrived_at), true),
+            (id(2), "/out/01.csv", Some(arrived_at), false),
+            // An earlier transfer of the same name.
+            (id(1), "/out/31.csv", Some(arrived_at), false),
             // A resend has no arrival.
-            ("pull", "/out/31.csv", None, false),
+            (id(2), "/out/31.csv", None, false),
         ] {
-            let event = json!({"transfer": transfer, "path": path, "arrived_at": arrived_at});
+            let location = StoragePath::new(&name, &VirtualPath::parse(path.as_bytes()).unwrap());
+            let file = TransferredFile {
+                arrived_at,
+                ..TransferredFile::new(name.clone(), location, 1)
+            };
+            let event = RecordedEvent {
+                event: Event::TransferDelivered { file },
+                attribution: Attribution {
+                    object_id: Some(transfer),
+                    ..Attribution::default()
+                },
+            };
             let time = config.taken_from_source(&event).map(|file| file.time);
-            assert_eq!(time, if counts { arrived_at } else { None }, "{event}");
+            assert_eq!(time, if counts { arrived_at } else { None }, "{event:?}");
         }
     }
 }

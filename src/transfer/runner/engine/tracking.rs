@@ -37,13 +37,6 @@ fn refuse<T>(reason: impl ToString) -> Result<T, TransferError> {
     Err(TransferError::CannotResend(reason.to_string()))
 }
 
-fn tracking_of(file: &TrackedFile) -> Tracking {
-    Tracking {
-        id: file.id.clone(),
-        sender: file.sender.clone(),
-    }
-}
-
 impl TransferRun {
     /// Describes a source file for an event.
     pub(super) fn describe(&self, location: StoragePath, size: u64, tracking: Option<&Tracking>) -> TransferredFile {
@@ -206,7 +199,7 @@ impl TransferRun {
         is_only_source: bool,
     ) -> Result<ResendOrder, TransferError> {
         let source = &deliveries[0].source;
-        let tracking = tracking_of(file);
+        let tracking = file.tracking();
         let is_unfinished = |delivery: &&Delivery| delivery.state <= TrackingState::Waiting;
         let mut event = self.describe(source.location.clone(), source.size, Some(&tracking));
         event.resend = true;

@@ -1,5 +1,6 @@
 //! The guided form that creates or edits a transfer with one destination. It can also create the partner's storage and an alert by e-mail.
 
+use argosy_events::EventType;
 use argosy_model::catalog::Storage;
 
 use crate::html::ValueExt;
@@ -14,11 +15,11 @@ const NEW_MAIL_SERVER: &str = "/smtp";
 /// Maximum number of storages and of mail servers to choose from.
 const MAX_CHOICES: usize = 1000;
 
-const FAILURE_EVENTS: [&str; 4] = [
-    "transfer-failed",
-    "transfer-blocked",
-    "transfer-in-doubt",
-    "deadline-missed",
+const FAILURE_EVENTS: [EventType; 4] = [
+    EventType::TransferFailed,
+    EventType::TransferBlocked,
+    EventType::TransferInDoubt,
+    EventType::DeadlineMissed,
 ];
 const ALERT_SUBJECT: &str = "[Argosy] Transfer {{ fields.transfer }} needs attention";
 const ALERT_BODY: &str = "{{ time }}: {{ event }} on {{ node }}\n\
@@ -206,7 +207,7 @@ pub async fn submit(ctx: Context, name: Option<Path<String>>) -> Result {
             change.put(Kind::SmtpServer, &mail_server, spec, 0);
         }
         let handler = json!({
-            "filter": { "events": FAILURE_EVENTS, "transfers": [name] },
+            "filter": { "events": FAILURE_EVENTS.map(EventType::name), "transfers": [name] },
             "action": {
                 "type": "email", "smtp_server": mail_server, "to": list(form.get("to")),
                 "subject": ALERT_SUBJECT, "body": ALERT_BODY,

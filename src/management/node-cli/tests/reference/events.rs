@@ -32,6 +32,7 @@ These fields have the same meaning in every event that has them, and are omitted
 | `peer` | The client's address and port. Behind a load balancer, it is taken from the PROXY header. |
 | `tenant` | The [tenant](../how-to/tenants.md) of the account, transfer or other object that the event is about. |
 | `account` | The account that a client used. |
+| `tenant_id`, `account_id`, `object_id` | The IDs of the tenant, the account, and the transfer or other object. Unlike names, they are never reused. |
 | `groups` | The account's direct and inherited groups at the time of the event. |
 | `actor` | Who made a change or an admin API request: an administrator, a local user or an account. |
 | `token` | The name of the API token that the administrator used. |
@@ -136,7 +137,7 @@ pub fn page() -> String {
     ]
     .map(read)
     .concat();
-    let pattern = r#"((?: *///.*\n)+) *#\[event\((\d+), "([a-z0-9-]+)"(?:, (\w+))?.*\n *\w+(?:,| \{([^}]*)\})"#;
+    let pattern = r#"((?: *///.*\n)+) *#\[event\((\d+), "([a-z0-9-]+)"(?:, (\w+))?.*\n(?: *#\[sentence.*\n)? *\w+(?:,| \{([^}]*)\})"#;
     let mut events = find_all::<5>(pattern, &source);
     assert_eq!(events.len(), argosy_events::EVENT_NAMES.len());
     events.sort_by_key(|[_, number, ..]| number.parse::<u32>().unwrap());

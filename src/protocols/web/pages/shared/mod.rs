@@ -15,6 +15,7 @@ use std::sync::Arc;
 use argosy_auth::AuthError;
 use argosy_auth::reason::{Reason, ReasonCode};
 use argosy_auth::shares::{self, ShareCommitError};
+use argosy_events::SHARE_LINK_METHOD;
 use argosy_model::catalog::Operation;
 use argosy_model::catalog::tables::shares::{Share, ShareTarget};
 use argosy_model::clock::UnixMillis;
@@ -287,7 +288,7 @@ async fn start_session(
     }
     // Learn of a revocation that another node has just confirmed.
     node.locks.catch_up().await;
-    let guard = auth::start_session(connection, admit(connection, share).await?, "share-link", 0).await;
+    let guard = auth::start_session(connection, admit(connection, share).await?, SHARE_LINK_METHOD, 0).await;
     let guard = guard.map_err(|error| match error {
         LoginError::Rejected(reason) => Refusal(reason),
         LoginError::TooManySessions(text) => Refusal::new(ReasonCode::Busy, text),

@@ -529,9 +529,9 @@ impl Destinations for Attempt<'_> {
         let step = self.record.progress(key).and_then(|progress| progress.step);
         if probe == Probe::Unknown && !matches!(step, Some(Step::InDoubt(_))) {
             let action = match self.in_doubt(key) {
-                InDoubt::Hold => "hold",
-                InDoubt::Resend => "resend",
-                InDoubt::AssumeDelivered => "assume-delivered",
+                InDoubt::Hold => InDoubtRule::Hold,
+                InDoubt::Resend => InDoubtRule::Resend,
+                InDoubt::AssumeDelivered => InDoubtRule::AssumeDelivered,
             };
             let reason = match (&handle.temporary, &handle.sha256) {
                 (None, _) => "the upload under the final name was interrupted",

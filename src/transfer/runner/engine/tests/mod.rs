@@ -91,7 +91,7 @@ impl Tracker for Alice {
             since: Clock::system().now(),
         };
         Some(Placement {
-            tracking: Tracking::generate(copy.since, "alice".to_owned())?,
+            tracking: Tracking::generate(copy.since, "alice".to_owned(), None)?,
             copy,
         })
     }
@@ -100,7 +100,7 @@ impl Tracker for Alice {
         Vec::new()
     }
 
-    async fn sent_by(&self, _: &str, _: Option<&str>) -> Option<TrackedFiles> {
+    async fn sent_by(&self, _: argosy_model::catalog::ObjectId, _: Option<&str>) -> Option<TrackedFiles> {
         None
     }
 

@@ -1,20 +1,83 @@
-//! Decides which tenant an event belongs to. The administrators of a tenant see no other events.
+//! Decides which account, tenant and other object an event belongs to.
 
-use argosy_model::catalog::{Kind, View};
+use argosy_model::catalog::{Kind, ObjectId, View};
 use argosy_model::ids::Name;
+use serde::Serialize;
 
 use crate::{Event, Requester};
 
+/// The objects that an event belongs to, as they were when it was recorded.
+///
+/// An event outlasts them, and others may take their names. So compare these IDs to decide whose it is.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+pub struct Attribution {
+    /// The name of the tenant, for display and for searches.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<Name>,
+    /// The tenant. Its administrators and event handlers get no other events.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tenant_id: Option<ObjectId>,
+    /// The local account in the field `account`, or the sender of a file that a transfer handles.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub account_id: Option<ObjectId>,
+    /// The transfer, `expected-file`, event handler, storage or AS2 partner that the event is about.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub object_id: Option<ObjectId>,
+}
+
+impl Attribution {
+    /// Looks up the objects of `event` in `view`.
+    pub fn new(event: &Event, view: &View) -> Self {
+        let mut attribution = Self {
+            account_id: event.other_account(view),
+            ..Self::default()
+        };
+        let Some((kind, name)) = event.subject() else {
+            return attribution;
+        };
+        let objects = view.objects(kind);
+        match kind {
+            Kind::Account => attribution.account_id = objects.id(name),
+            Kind::Tenant => {}
+            _ => attribution.object_id = objects.id(name),
+        }
+        let tenant = match kind {
+            _ if view.tenants.is_empty() => None,
+            Kind::Tenant => view.tenants.get(name),
+            _ => objects.tenant(name).and_then(|tenant| view.tenants.get(&tenant)),
+        };
+        attribution.tenant = tenant.map(|tenant| tenant.name.clone());
+        attribution.tenant_id = tenant.map(|tenant| tenant.id);
+        attribution
+    }
+}
+
 impl Event {
-    /// Returns the tenant of the object that the event is about. An event that is not listed here belongs to none.
+    /// Returns the account of an event whose [subject](Self::subject) is not an account.
+    fn other_account(&self, view: &View) -> Option<ObjectId> {
+        let name = match self {
+            Self::FileOperation(_) => return None,
+            Self::As2Received { account, .. } => account,
+            Self::DeadlineWarning { progress }
+            | Self::DeadlineMissed { progress }
+            | Self::DeadlineRecovered { progress }
+            | Self::DeadlineMet { progress } => progress.account.as_ref()?,
+            Self::CatalogChanged { requester, .. }
+            | Self::ChangeRejected { requester, .. }
+            | Self::ChangeOutcomeUnknown { requester, .. } => requester.account.as_ref()?,
+            _ => return self.tracking()?.sender_id,
+        };
+        view.objects(Kind::Account).id(name.as_str())
+    }
+
+    /// Returns the object that the event is about. An event that is not listed here belongs to no tenant.
     #[rustfmt::skip]
-    pub(crate) fn tenant(&self, view: &View) -> Option<Name> {
-        let (kind, name) = match self {
-            _ if view.tenants.is_empty() => return None,
+    fn subject(&self) -> Option<(Kind, &str)> {
+        Some(match self {
             Self::FileOperation(operation) if operation.details.provider.is_none() => (Kind::Account, operation.account.as_str()),
             Self::CatalogChanged { tenant, .. }
             | Self::ChangeRequested { tenant, .. }
-            | Self::ChangeRequestClosed { tenant, .. } => return tenant.clone(),
+            | Self::ChangeRequestClosed { tenant, .. } => (Kind::Tenant, tenant.as_ref()?.as_str()),
 
             Self::LoginAccepted { account, provider: None, .. }
             | Self::SessionEnded { account, provider: None, .. }
@@ -39,14 +102,6 @@ impl Event {
                 (Kind::Account, owner.as_str().strip_prefix("account:")?)
             }
 
-            Self::TransferDelivered { file }
-            | Self::TransferCompleted { file, .. }
-            | Self::TransferSkipped { file, .. }
-            | Self::TransferRetrying { file, .. }
-            | Self::TransferFailed { file, .. }
-            | Self::TransferInDoubt { file, .. }
-            | Self::TransferResending { file, .. }
-            | Self::FileFound { file } => (Kind::Transfer, file.transfer.as_str()),
             Self::TransferStep { transfer, .. }
             | Self::TransferBlocked { transfer, .. }
             | Self::TransferRecovered { transfer }
@@ -73,8 +128,7 @@ impl Event {
             | Self::As2ReceiptReceived { message, .. }
             | Self::As2ReceiptSent { message, .. } => (Kind::As2Partner, message.partner.as_str()),
             Self::As2Rejected { partner: Some(partner), .. } | Self::As2PartnerTested { partner, .. } => (Kind::As2Partner, partner.as_str()),
-            _ => return None,
-        };
-        view.objects(kind).tenant(name)
+            _ => (Kind::Transfer, self.transferred_file()?.transfer.as_str()),
+        })
     }
 }

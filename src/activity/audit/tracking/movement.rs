@@ -1,0 +1,108 @@
+//! The copies of a file that an event creates and removes.
+
+use argosy_events::tracking::{FileCopy, LocationRole, Placement};
+use argosy_events::{ArrivalRoute, Event, EventOutcome, FileOperation, FileVerb, SourceAction};
+use argosy_model::catalog::StoragePath;
+use argosy_model::clock::UnixMillis;
+use serde::{Deserialize, Serialize};
+
+/// A copy that has appeared or gone.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Movement {
+    /// The copy.
+    pub placement: Placement,
+    /// Whether it is there now.
+    pub is_present: bool,
+}
+
+/// What an event has done on the storages.
+struct Effect {
+    removed: Option<StoragePath>,
+    created: Option<StoragePath>,
+    role: LocationRole,
+    size: u64,
+}
+
+impl Effect {
+    fn creation(created: Option<StoragePath>, role: LocationRole, size: u64) -> Self {
+        Self {
+            removed: None,
+            created,
+            role,
+            size,
+        }
+    }
+
+    fn of_session(operation: &FileOperation) -> Option<Self> {
+        if operation.outcome != EventOutcome::Success {
+            return None;
+        }
+        let details = &operation.details;
+        let size = details.size?;
+        let uploaded = || Self::creation(operation.location(), LocationRole::Uploaded, size);
+        let moved = |role| Self {
+            removed: operation.location(),
+            created: operation.target_location(),
+            role,
+            size,
+        };
+        match operation.verb {
+            FileVerb::Uploaded => Some(uploaded()),
+            // Any other arrival follows the event of an upload or a rename.
+            FileVerb::Arrived if matches!(details.via, Some(ArrivalRoute::Edit | ArrivalRoute::Link)) => {
+                Some(uploaded())
+            }
+            FileVerb::Renamed if details.after_download => Some(moved(LocationRole::Archived)),
+            FileVerb::Renamed | FileVerb::Moved | FileVerb::Deleted => Some(moved(LocationRole::Uploaded)),
+            _ => None,
+        }
+    }
+
+    fn of_transfer(event: &Event) -> Option<Self> {
+        let file = event.transferred_file()?;
+        let moved = || Self {
+            removed: Some(file.location()),
+            created: file.target_location(),
+            role: LocationRole::Archived,
+            size: file.size,
+        };
+        Some(match event {
+            Event::FileFound { .. } => Self::creation(Some(file.location()), LocationRole::Found, file.size),
+            Event::TransferDelivered { .. } if !file.marker => {
+                Self::creation(file.target_location(), LocationRole::Delivered, file.size)
+            }
+            Event::TransferCompleted { action, .. } if *action != SourceAction::Kept => moved(),
+            Event::TransferFailed { .. } if file.target.is_some() => moved(),
+            _ => return None,
+        })
+    }
+}
+
+/// Returns the copies that `event` has removed and created at `time`.
+pub(super) fn movements(event: &Event, time: UnixMillis) -> Vec<Movement> {
+    let effect = match event {
+        Event::FileOperation(operation) => Effect::of_session(operation),
+        _ => Effect::of_transfer(event),
+    };
+    let Some((tracking, effect)) = event.tracking().zip(effect) else {
+        return Vec::new();
+    };
+    let placement = |location| Placement {
+        tracking: tracking.clone(),
+        copy: FileCopy {
+            location,
+            role: effect.role,
+            size: effect.size,
+            since: time,
+        },
+    };
+    let removed = effect.removed.map(|location| Movement {
+        placement: placement(location),
+        is_present: false,
+    });
+    let created = effect.created.map(|location| Movement {
+        placement: placement(location),
+        is_present: true,
+    });
+    removed.into_iter().chain(created).collect()
+}
