@@ -7,7 +7,7 @@ use argosy_api::status::{
 };
 use argosy_audit::tracking::Topic;
 use argosy_cluster::ClusterStatus;
-use argosy_model::catalog::{Kind, Object, Service, View};
+use argosy_model::catalog::{Object, Service, View};
 use argosy_model::health::Finding;
 use argosy_node::enforcement::EnforcementReport;
 use argosy_node::peers::MemberResponse;
@@ -17,7 +17,7 @@ use futures_util::FutureExt;
 use super::node::{describe_member, member_name};
 use crate::limits;
 use crate::request::dispatch::{Call, Route, route};
-use crate::security::tenants::has_account;
+use crate::security::tenant_status;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![route(status)]
@@ -26,47 +26,10 @@ pub(super) fn routes() -> Vec<Route> {
 async fn status(call: Call, _: GetStatus) -> Result<Status, Problem> {
     let status = of_cluster(&call).boxed().await;
     Ok(if call.caller.tenants().is_some() {
-        of_tenants(&call.view(), status)
+        tenant_status::visible(&call.view(), status)
     } else {
         status
     })
-}
-
-/// Reduces `status` to the state of the cluster and of its nodes, and to the objects in `view`.
-fn of_tenants(view: &View, mut status: Status) -> Status {
-    let is_own =
-        |kind: &str, name: &str| Kind::parse(kind).is_some_and(|kind| view.objects(kind).tenant(name).is_some());
-    status.findings.retain_mut(|finding| {
-        finding.affects.retain(|account| has_account(view, account));
-        finding
-            .subject
-            .as_deref()
-            .and_then(|subject| subject.split_once('/'))
-            .is_some_and(|(kind, name)| is_own(kind, name))
-    });
-    for node in &mut status.nodes {
-        node.services.retain(|name, _| view.services.contains_key(name));
-        node.storages.retain(|name, _| view.storages.contains_key(name));
-        for (_, shared) in node
-            .storages
-            .iter_mut()
-            .filter(|(name, _)| !is_own(Kind::Storage.as_str(), name.as_str()))
-        {
-            shared.reason = None;
-            shared.object_store = None;
-        }
-        if let Some(report) = &mut node.report {
-            (report.sessions, report.resources, report.failures) = Default::default();
-        }
-    }
-    Status {
-        problems: Vec::new(),
-        warnings: status.findings.iter().map(|finding| finding.message.clone()).collect(),
-        sessions: 0,
-        workers: Vec::new(),
-        gateways: Vec::new(),
-        ..status
-    }
 }
 
 async fn of_cluster(call: &Call) -> Status {
@@ -232,7 +195,7 @@ fn node_status(
                 state,
                 reason,
                 remote: storage.spec.remote().is_some(),
-                object_store,
+                object_store: object_store.map(Into::into),
             },
         )
     });

@@ -4,5 +4,6 @@ pub mod access_log;
 pub mod authn;
 pub mod route_authz;
 pub mod session;
+pub mod tenant_status;
 pub mod tenants;
 pub mod token_throttle;
