@@ -186,6 +186,24 @@ fn shared_functions_are_implemented_once() {
     assert_none(&violations, "second implementations");
 }
 
+/// `Debug` output changes with the compiler, with a library and with the name of a field.
+#[test]
+fn debug_output_is_not_used_as_data() {
+    let hashed = r#"(digest|sha256|hash)\(\s*&?format!\(\s*"[^"]*\?\}"#;
+    let converted = r#"\?\}"[^;\n]*\)\s*\.(as_bytes|into_bytes|to_lowercase)\("#;
+    let pattern = regex::bytes::RegexBuilder::new(&format!("{hashed}|{converted}"))
+        .unicode(false)
+        .build()
+        .unwrap();
+    let mut violations = Vec::new();
+    for source in sources(&["src", "cluster"], &[".rs"]) {
+        if pattern.is_match(source.product_lines().join("\n").as_bytes()) {
+            violations.push(source.path);
+        }
+    }
+    assert_none(&violations, "`Debug` output that is hashed or stored");
+}
+
 #[test]
 fn functions_have_at_most_150_lines() {
     let indent = |line: &str| line.len() - line.trim_start().len();

@@ -134,7 +134,7 @@ fn list_objects(api: &AdminApi, transaction: &Transaction, revision: u64) -> Vec
         OperationalOp::Migration {
             storage,
             change: MigrationOp::Start(mode),
-        } => Some(format!("{} storage `{storage}`", format!("{mode:?}").to_lowercase())),
+        } => Some(format!("{mode} storage `{storage}`")),
         OperationalOp::Resume => Some("resume jobs".to_owned()),
         OperationalOp::Delivery { handler, change } => match change {
             DeliveryOp::Retry(ids) => Some(format!(

@@ -39,13 +39,18 @@ impl RequestFingerprint {
     /// The hash is replicated. If the body may contain a password or another secret, a slow password hash is used,
     /// because a fast one could be brute-forced.
     pub async fn new(api: &AdminApi, id: RequestId, caller: &Caller, parts: &[&[u8]]) -> Result<Self, Problem> {
-        let mut text = Zeroizing::new(format!("{:?}", caller.actor).into_bytes());
+        let mut text = Zeroizing::new(serde_json::to_vec(&caller.actor).map_err(Problem::internal)?);
+        let request_start = text.len();
         for part in parts {
             // The length prefix keeps the boundaries between parts unambiguous.
             text.extend((part.len() as u64).to_be_bytes());
             text.extend_from_slice(part);
         }
-        let contains = |needle: &[u8]| text.windows(needle.len()).any(|window| window == needle);
+        let contains = |needle: &[u8]| {
+            text[request_start..]
+                .windows(needle.len())
+                .any(|window| window == needle)
+        };
         // A field name can be disguised with JSON `\u` escapes.
         let has_secret_field = dto::secret_field_names().iter().any(|name| contains(name.as_bytes()));
         if !contains(b"password") && !has_secret_field && !contains(b"\\u") {
@@ -289,7 +294,7 @@ impl GeneratedSecret {
 fn reveal(new: &GeneratedSecret, view: &View) -> NewSecret {
     let is_stored = view.object(&new.key).is_some_and(|object| new.is_in(&object.spec));
     NewSecret {
-        kind: new.key.kind,
+        kind: new.key.kind.into(),
         name: new.key.name.clone(),
         secret: is_stored.then(|| new.secret.to_string()),
     }

@@ -33,13 +33,25 @@ pub fn algorithms(public: &str) -> String {
         return String::new();
     };
     let subkeys = key.public_subkeys.iter().map(|subkey| subkey.algorithm());
-    Vec::from_iter(
-        [key.algorithm()]
-            .into_iter()
-            .chain(subkeys)
-            .map(|algorithm| format!("{algorithm:?}")),
-    )
-    .join(", ")
+    Vec::from_iter([key.algorithm()].into_iter().chain(subkeys).map(algorithm_name)).join(", ")
+}
+
+/// Returns the name of a public-key algorithm (RFC 9580, section 9.1).
+fn algorithm_name(algorithm: PublicKeyAlgorithm) -> String {
+    let name = match algorithm {
+        PublicKeyAlgorithm::RSA | PublicKeyAlgorithm::RSAEncrypt | PublicKeyAlgorithm::RSASign => "RSA",
+        PublicKeyAlgorithm::Elgamal | PublicKeyAlgorithm::ElgamalEncrypt => "Elgamal",
+        PublicKeyAlgorithm::DSA => "DSA",
+        PublicKeyAlgorithm::ECDH => "ECDH",
+        PublicKeyAlgorithm::ECDSA => "ECDSA",
+        PublicKeyAlgorithm::EdDSALegacy => "EdDSALegacy",
+        PublicKeyAlgorithm::X25519 => "X25519",
+        PublicKeyAlgorithm::X448 => "X448",
+        PublicKeyAlgorithm::Ed25519 => "Ed25519",
+        PublicKeyAlgorithm::Ed448 => "Ed448",
+        other => return format!("algorithm {}", u8::from(other)),
+    };
+    name.to_owned()
 }
 
 /// Why a key cannot be imported or used. A message follows the name of the key.
