@@ -7,10 +7,14 @@
 pub mod operation;
 pub mod kinds;
 pub mod limits;
+mod open;
 mod operations;
 pub mod options;
 pub mod problem;
+#[cfg(test)]
+mod tests;
 
+pub use open::Open;
 pub use operation::Operation;
 pub use operations::*;
 pub use problem::{Problem, ProblemCode};

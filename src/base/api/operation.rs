@@ -26,7 +26,7 @@ pub trait Operation: Sized + Send + 'static {
     /// Encodes a response as JSON.
     fn encode_response(response: &Self::Response) -> serde_json::Result<String>;
 
-    /// Decodes a response from JSON. Unknown fields are ignored.
+    /// Decodes a response from JSON. The fields and variants of a later release are no error.
     fn decode_response(body: &[u8]) -> serde_json::Result<Self::Response>;
 }
 
@@ -57,6 +57,9 @@ pub struct Declaration {
     pub parts: Vec<Part>,
     /// Returns the simplified schema of the response.
     pub response: fn() -> Value,
+    /// Decodes a response, and discards it.
+    #[cfg(test)]
+    pub(crate) decode: fn(&[u8]) -> serde_json::Result<()>,
 }
 
 /// One field of an operation.
@@ -219,6 +222,8 @@ macro_rules! operations {
                             schema: argosy_model::schema::of::<$type>(),
                         }),*],
                         response: argosy_model::schema::of::<$response>,
+                        #[cfg(test)]
+                        decode: |body| <$name as $crate::Operation>::decode_response(body).map(drop),
                     });
                     &DECLARATION
                 }

@@ -139,6 +139,10 @@ pub enum EndCode {
     ShuttingDown,
     /// The node could not read the events.
     Failed,
+    /// A value of a later release. No node sends it.
+    #[serde(other)]
+    #[schemars(skip)]
+    Unknown,
 }
 
 display_as_serialized!(Consistency, Wait, EndCode);

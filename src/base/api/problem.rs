@@ -19,17 +19,21 @@ macro_rules! codes {
         #[serde(rename_all = "kebab-case")]
         pub enum ProblemCode {
             $(#[doc = $title] $name,)*
+            /// A value of a later release. No node sends it.
+            #[serde(other)]
+            #[schemars(skip)]
+            Unknown,
         }
 
         impl ProblemCode {
             /// Returns the HTTP status.
             pub fn status(self) -> u16 {
-                match self { $(Self::$name => $status,)* }
+                match self { $(Self::$name => $status,)* Self::Unknown => 500 }
             }
 
             /// Returns the title.
             pub fn title(self) -> &'static str {
-                match self { $(Self::$name => $title,)* }
+                match self { $(Self::$name => $title,)* Self::Unknown => "Unknown problem" }
             }
         }
     };
@@ -239,7 +243,10 @@ impl Problem {
 
     /// Decodes the body of an error response. Returns `None` for any other content, such as the page of a proxy.
     pub fn decode(body: &[u8]) -> Option<Self> {
-        serde_json::from_slice(body).ok()
+        let mut members: serde_json::Map<String, Value> = serde_json::from_slice(body).ok()?;
+        // A member that names a kind or role of a later release must not hide the message.
+        members.retain(|name, value| serde_json::from_value::<Members>(json!({ name: value })).is_ok());
+        serde_json::from_value(members.into()).ok()
     }
 }
 

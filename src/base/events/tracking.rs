@@ -71,6 +71,10 @@ pub enum LocationRole {
     Delivered,
     /// It was moved there after its delivery, its failure or its download.
     Archived,
+    /// A value of a later release. No node sends it.
+    #[serde(other)]
+    #[schemars(skip)]
+    Unknown,
 }
 
 /// A copy of a tracked file.
@@ -144,6 +148,10 @@ pub enum TrackingState {
     Arrived,
     /// It was deleted or replaced without having been delivered or collected.
     Deleted,
+    /// A value of a later release. No node sends it.
+    #[serde(other)]
+    #[schemars(skip)]
+    Unknown,
 }
 
 impl TrackingState {

@@ -5,7 +5,7 @@ use argosy_api::approval::{
     Approval, ApproveChangeRequest, ChangeRequest, GetChangeRequest, ListChangeRequests, RejectChangeRequest,
     RequestFilter, RequestReview, RequestState,
 };
-use argosy_api::changes::Action;
+use argosy_api::changes::{Action, DesiredObject};
 use argosy_api::options::{ReadOptions, Wait, WriteOptions};
 use clap::Subcommand;
 use serde_json::json;
@@ -150,12 +150,14 @@ fn render(review: &RequestReview) -> String {
         return text + &format!("Objects: {}\n", review.request.subject());
     };
     text += &format!("Expires: {}\n\n", format_time(review.request.expires_at));
+    // An approver must also see the spec of an unknown kind, which only the JSON form has.
+    let created = Vec::from_iter(review.created.iter().map(|object| json!(object)));
     for change in plan.changes.iter().filter(|change| change.action != Action::Unchanged) {
-        let created = review
-            .created
-            .iter()
-            .find(|object| object.kind == change.kind && object.name == change.name);
-        text += &diff::render_change(change, created.map(|object| &object.spec));
+        let kind = json!(change.kind);
+        let object = created.iter().find(|object| {
+            object[field!(DesiredObject, kind)] == kind && object[field!(DesiredObject, name)] == change.name.as_str()
+        });
+        text += &diff::render_change(change, object.map(|object| &object[field!(DesiredObject, spec)]));
     }
     text + &diff::render_access(&plan.access)
 }

@@ -92,6 +92,10 @@ fn check<'a>(cluster: ClusterState, nodes: impl Iterator<Item = (&'a str, NodeSt
             Exit::Degraded,
             format!("the cluster is degraded{causes}"),
         )),
+        ClusterState::Unknown => Err(CliError::new(
+            Exit::Degraded,
+            "this version does not know the state of the cluster",
+        )),
         ClusterState::Healthy => Ok(()),
     }
 }

@@ -22,7 +22,7 @@ pub struct ObjectDiff {
     pub fields: Vec<FieldDiff>,
     /// Consequences that the fields do not show.
     pub warnings: Vec<String>,
-    kind: Kind,
+    kind: String,
     name: String,
 }
 
@@ -35,7 +35,7 @@ pub struct FieldDiff {
 }
 
 impl FieldDiff {
-    fn label(&self, kind: Kind) -> String {
+    fn label(&self, kind: &str) -> String {
         let parts = Vec::from_iter(self.path.split('.'));
         let label = |(end, part): (usize, &&str)| {
             part.parse::<usize>().map_or_else(
@@ -54,11 +54,16 @@ impl ObjectDiff {
         let action = change.action;
         let mut fields = Vec::new();
         let shown = |path: &str, value: &Value| for_display(change.kind.schema(), path, value);
-        let whole = || shown("", &compact_spec(change.kind, spec));
+        let whole = || {
+            change
+                .kind
+                .known()
+                .map_or(Value::Null, |kind| shown("", &compact_spec(*kind, spec)))
+        };
         match action {
             Action::Create => compare("", &Value::Null, &whole(), &mut fields),
             Action::Delete => compare("", &whole(), &Value::Null, &mut fields),
-            Action::Update | Action::Unchanged => {}
+            Action::Update | Action::Unchanged | Action::Unknown => {}
         }
         for field in &change.fields {
             let path = field.field.trim_start_matches("spec.");
@@ -87,7 +92,7 @@ impl ObjectDiff {
             action,
             warnings: change.warnings.clone(),
             fields,
-            kind: change.kind,
+            kind: change.kind.to_string(),
             name: change.name.to_string(),
         }
     }
@@ -166,7 +171,7 @@ mod tests {
         compare("grants", &json!([a, b, c]), &json!([a, c]), &mut fields);
         let shown: Vec<_> = fields
             .iter()
-            .map(|field| [field.label(Kind::Account), field.before.clone(), field.after.clone()])
+            .map(|field| [field.label("account"), field.before.clone(), field.after.clone()])
             .collect();
         assert_eq!(shown, [["Permissions in every folder › 2 › Folder", "/b⟨U+202E⟩", ""]]);
     }

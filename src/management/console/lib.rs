@@ -22,9 +22,9 @@ pub use serve::router;
 
 /// The names that most pages need.
 mod prelude {
-    pub use argosy_api::ProblemCode;
     pub use argosy_api::objects::{Object, ObjectPage};
     pub use argosy_api::options::Paging;
+    pub use argosy_api::{Open, ProblemCode};
     pub use argosy_model::catalog::{AdminRole, Kind};
     pub use argosy_util::percent::encode;
     pub use askama::Template;

@@ -148,7 +148,10 @@ impl Review {
             if review.count > limit {
                 continue;
             }
-            let kind = change.kind;
+            let Open::Known(kind) = change.kind else {
+                review.diffs.push(ObjectDiff::new(change, &Value::Null));
+                continue;
+            };
             let name = &change.name;
             let object = objects
                 .iter()
@@ -349,6 +352,7 @@ fn lagging<T>(reply: &Changed<T>) -> Vec<(&String, &str, &String)> {
         Enforcement::Pending(reason) => Some((name, "pending", reason)),
         Enforcement::Failed(reason) => Some((name, "failed", reason)),
         Enforcement::Unreachable(reason) => Some((name, "unreachable", reason)),
+        Enforcement::Unknown { state, reason } => Some((name, state.as_str(), reason.as_ref().unwrap_or(state))),
     });
     nodes.collect()
 }

@@ -94,7 +94,7 @@ async fn run(ctx: &mut Context, pages: Router, mut parts: Parts, body: Body) -> 
             return Ok(ctx.redirect(ENROLL, ""));
         }
         ctx.rights = Rights {
-            role: caller.role,
+            role: caller.role.known().copied().unwrap_or(AdminRole::Viewer),
             tenants: caller.tenants.map(FromIterator::from_iter),
         };
         ctx.has_tenants = caller.has_tenants;

@@ -138,7 +138,7 @@ impl From<&TemporaryCredential> for CredentialSummary {
                 (None, _) => CredentialType::Key,
             },
             fingerprint: credential.key.as_deref().map(argosy_crypto::keys::line_fingerprint),
-            scope: credential.scope.access,
+            scope: credential.scope.access.into(),
             folder: credential.scope.folder.clone(),
             created_at: credential.created_at,
             expires_at: credential.expires_at,

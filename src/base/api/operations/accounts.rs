@@ -11,6 +11,7 @@ use argosy_model::units::TimeSpan;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::Open;
 use crate::changes::Changed;
 use crate::limits::MAX_CREATED_FOLDERS;
 use crate::objects::NamePattern;
@@ -106,7 +107,7 @@ pub struct AccessQuery {
 pub struct AccessReport {
     /// The decision of the first service that allows the request, or else of the first service.
     #[serde(flatten)]
-    pub decision: Explanation,
+    pub decision: AccessDecision,
     /// The decision of each service.
     pub services: Vec<ServiceAccess>,
     /// Other reasons why a login may fail.
@@ -120,7 +121,7 @@ pub struct AccessReport {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct Restriction {
     /// The account, group or settings that have it.
-    pub object: ObjectKey,
+    pub object: Open<ObjectKey>,
     /// Its dotted path in that object, such as `restrictions.hours`.
     pub field: String,
     /// Its value as text.
@@ -134,7 +135,28 @@ pub struct ServiceAccess {
     pub service: Name,
     /// The decision.
     #[serde(flatten)]
-    pub decision: Explanation,
+    pub decision: AccessDecision,
+}
+
+/// A decision, and the rule that made it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct AccessDecision {
+    /// Whether the operation is allowed.
+    pub allowed: bool,
+    /// The rule, as a sentence without a final period.
+    pub rule: String,
+    /// The object that has the rule, or that would need one.
+    pub object: Open<ObjectKey>,
+}
+
+impl From<Explanation> for AccessDecision {
+    fn from(Explanation { allowed, rule, object }: Explanation) -> Self {
+        Self {
+            allowed,
+            rule,
+            object: object.into(),
+        }
+    }
 }
 
 /// Folders of an account.
@@ -203,6 +225,10 @@ pub enum CredentialType {
     /// A password and a key.
     #[serde(rename = "password+key")]
     PasswordAndKey,
+    /// A value of a later release. No node sends it.
+    #[serde(other)]
+    #[schemars(skip)]
+    Unknown,
 }
 
 /// A temporary credential without its secrets.
@@ -216,7 +242,7 @@ pub struct CredentialSummary {
     /// The SHA-256 fingerprint of the key.
     pub fingerprint: Option<String>,
     /// The operations that the credential allows, within the account's permissions.
-    pub scope: TokenAccess,
+    pub scope: Open<TokenAccess>,
     /// The credential works only in this folder.
     pub folder: VirtualPath,
     /// When the credential was created.

@@ -6,6 +6,7 @@ use argosy_model::clock::UnixMillis;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::Open;
 use crate::changes::{Changed, DesiredObject, Plan};
 use crate::options::{Paging, ReadOptions, WriteOptions};
 
@@ -49,7 +50,7 @@ pub struct ChangeRequest {
     /// The ID.
     pub id: u64,
     /// The state.
-    pub state: RequestState,
+    pub state: Open<RequestState>,
     /// The administrator who wants the change.
     pub requested_by: String,
     /// When the request was made.
@@ -59,7 +60,7 @@ pub struct ChangeRequest {
     /// Why the change is wanted.
     pub reason: String,
     /// The first of the objects that it changes.
-    pub objects: Vec<ObjectKey>,
+    pub objects: Vec<Open<ObjectKey>>,
     /// The number of all of them.
     pub object_count: usize,
     /// The decision, if there is one.
@@ -70,11 +71,10 @@ impl ChangeRequest {
     /// Names the objects: `account acme, group partners and 12 more`.
     pub fn subject(&self) -> String {
         const NAMED: usize = 3;
-        let names = self
-            .objects
-            .iter()
-            .take(NAMED)
-            .map(|key| format!("{} {}", key.kind, key.name));
+        let names = self.objects.iter().take(NAMED).map(|key| match key.known() {
+            Some(key) => format!("{} {}", key.kind, key.name),
+            None => key.to_string(),
+        });
         let more = (self.object_count > NAMED).then(|| format!("{} more", self.object_count - NAMED));
         argosy_util::text::enumerate(Vec::from_iter(names.chain(more)).iter().map(String::as_str))
     }
@@ -97,7 +97,7 @@ pub struct RequestReview {
     /// What it would change now, and how that affects access.
     pub plan: Option<Plan>,
     /// The objects that it creates, without their secrets.
-    pub created: Vec<DesiredObject>,
+    pub created: Vec<Open<DesiredObject>>,
     /// Identifies `plan`.
     pub digest: Option<String>,
     /// Why the caller cannot approve it.

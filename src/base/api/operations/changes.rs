@@ -11,6 +11,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::Open;
 use crate::objects::{NamePattern, Object};
 use crate::options::{Binary, DryRun, Idempotency, Paging, ReadOptions, WriteOptions};
 
@@ -88,7 +89,7 @@ impl Changed {
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 pub struct NewSecret {
     /// The kind of the object.
-    pub kind: Kind,
+    pub kind: Open<Kind>,
     /// The name of the object.
     pub name: Name,
     /// Null in the response to a repeated request.
@@ -107,6 +108,15 @@ pub enum Enforcement {
     Failed(String),
     /// The node did not respond.
     Unreachable(String),
+    /// A state of a later release. No node sends it.
+    #[serde(untagged)]
+    #[schemars(skip)]
+    Unknown {
+        /// The name of the state.
+        state: String,
+        /// Why the node is in that state.
+        reason: Option<String>,
+    },
 }
 
 /// The effects of a dry run or a rollback.
@@ -219,13 +229,17 @@ pub enum Action {
     Delete,
     /// The object stays as it is.
     Unchanged,
+    /// A value of a later release. No node sends it.
+    #[serde(other)]
+    #[schemars(skip)]
+    Unknown,
 }
 
 /// The effect of a change on one object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ObjectDiff {
     /// The kind of the object.
-    pub kind: Kind,
+    pub kind: Open<Kind>,
     /// The name of the object.
     pub name: Name,
     /// What happens to it.
@@ -258,7 +272,7 @@ pub struct FieldDiff {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct SkippedFields {
     /// The kind of the object.
-    pub kind: Kind,
+    pub kind: Open<Kind>,
     /// The name of the object.
     pub name: Name,
     /// The names of the fields.
@@ -343,7 +357,7 @@ pub struct ExportPage {
     /// The revision of the catalog.
     pub revision: u64,
     /// The objects, each after those that it refers to.
-    pub objects: Vec<DesiredObject>,
+    pub objects: Vec<Open<DesiredObject>>,
     /// What the objects lack.
     pub omitted: Vec<Omission>,
     /// The value of `after` for the next page, if there may be one.
@@ -354,7 +368,7 @@ pub struct ExportPage {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct Omission {
     /// The kind of the object.
-    pub kind: Kind,
+    pub kind: Open<Kind>,
     /// The name of the object.
     pub name: Name,
     /// What is missing.
@@ -403,7 +417,7 @@ pub struct HistoryEntry {
     #[serde(flatten)]
     pub justification: Justification,
     /// The kind of the object.
-    pub kind: Kind,
+    pub kind: Open<Kind>,
     /// The name of the object.
     pub name: Name,
     /// What happened to it.
@@ -439,9 +453,9 @@ pub struct ObjectChange {
     #[serde(flatten)]
     pub diff: ObjectDiff,
     /// Null if the change created the object.
-    pub before: Option<Object>,
+    pub before: Option<Open<Object>>,
     /// Null if the change deleted the object.
-    pub after: Option<Object>,
+    pub after: Option<Open<Object>>,
 }
 
 /// Selects two revisions of an object.

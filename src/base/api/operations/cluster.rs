@@ -237,6 +237,10 @@ pub enum JobState {
     Unassigned,
     /// It cannot start work without a quorum.
     NoQuorum,
+    /// A value of a later release. No node sends it.
+    #[serde(other)]
+    #[schemars(skip)]
+    Unknown,
 }
 
 display_as_serialized!(JobState);

@@ -9,6 +9,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::Open;
+
 operations! {
     /// Test a storage from this node, step by step.
     TestStorage: POST "/api/v1/storages/{name}/test", Owner + Tenants {
@@ -121,7 +123,7 @@ pub struct UserAccess {
     /// The groups of Argosy that the user is in.
     pub groups: Vec<Name>,
     /// The role, if the user is an administrator.
-    pub admin_role: Option<AdminRole>,
+    pub admin_role: Option<Open<AdminRole>>,
     /// The services that use the provider.
     pub services: Vec<Name>,
     /// The home as `STORAGE:FOLDER`.
@@ -168,7 +170,7 @@ pub struct StorageUsage {
     /// Null unless the storage is a file system that responds.
     pub space: Option<DiskSpace>,
     /// Up to 20 objects of each kind that refer to it.
-    pub used_by: Vec<ObjectKey>,
+    pub used_by: Vec<Open<ObjectKey>>,
     /// The number of further ones.
     pub more: usize,
 }

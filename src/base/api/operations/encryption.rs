@@ -5,6 +5,7 @@ use argosy_model::ids::Name;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::Open;
 use crate::options::Revision;
 
 operations! {
@@ -30,7 +31,7 @@ pub struct EncryptionStatus {
     /// Whether a backup contains every key of the storage.
     pub backed_up: bool,
     /// The running or last migration. Only operators and owners see the names of files.
-    pub migration: Option<Migration>,
+    pub migration: Option<Open<Migration>>,
     /// What is holding up the migration.
     pub error: Option<String>,
 }

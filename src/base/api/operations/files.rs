@@ -222,6 +222,10 @@ pub enum DeadlineState {
     Expected,
     /// They arrived by the due time.
     OnTime,
+    /// A value of a later release. No node sends it.
+    #[serde(other)]
+    #[schemars(skip)]
+    Unknown,
 }
 
 display_as_serialized!(DeadlineState);

@@ -49,6 +49,10 @@ pub enum HandlerState {
     Disabled,
     /// The node did not respond.
     Unreachable,
+    /// A value of a later release. No node sends it.
+    #[serde(other)]
+    #[schemars(skip)]
+    Unknown,
 }
 
 /// The state of an event handler in the cluster.

@@ -6,6 +6,7 @@ use argosy_model::ids::Name;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::Open;
 use crate::limits::MAX_SIGN_IN_BODY_BYTES;
 
 operations! {
@@ -77,7 +78,7 @@ pub struct CallerSummary {
     /// The name in the history and in events.
     pub actor: String,
     /// What the caller may do.
-    pub role: AdminRole,
+    pub role: Open<AdminRole>,
     /// The tenants to which the role is limited.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tenants: Option<Vec<Name>>,
@@ -115,6 +116,10 @@ pub enum SessionSource {
     Provider,
     /// With a one-time link.
     Link,
+    /// A value of a later release. No node sends it.
+    #[serde(other)]
+    #[schemars(skip)]
+    Unknown,
 }
 
 /// The result of signing out.

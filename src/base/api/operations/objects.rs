@@ -6,6 +6,7 @@ use argosy_model::catalog::Kind;
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use schemars::JsonSchema;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -87,23 +88,39 @@ pub struct Object {
     pub spec: Value,
     /// State that is not part of the revision, and that the ETag does not cover.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub status: Option<ObjectStatus>,
+    #[schemars(with = "Option<ObjectStatus>")]
+    pub status: Option<Value>,
+}
+
+impl Object {
+    /// Decodes the status, whose type follows from the kind, such as [`AccountStatus`].
+    pub fn decode_status<T: DeserializeOwned>(&self) -> Option<T> {
+        T::deserialize(self.status.as_ref()?).ok()
+    }
 }
 
 /// The status of an object. Only some kinds have one.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
-#[serde(untagged, deny_unknown_fields)]
+#[derive(Debug, Clone, Serialize, JsonSchema)]
+#[serde(untagged)]
 pub enum ObjectStatus {
     /// The status of an account.
-    Account {
-        /// The last day (UTC) with a session, which can lag by a minute.
-        last_login: Option<String>,
-    },
+    Account(AccountStatus),
     /// The status of a certificate.
-    Certificate {
-        /// Why the last attempt to renew the certificate failed.
-        renewal_error: Option<String>,
-    },
+    Certificate(CertificateStatus),
+}
+
+/// The status of an account.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct AccountStatus {
+    /// The last day (UTC) with a session, which can lag by a minute.
+    pub last_login: Option<String>,
+}
+
+/// The status of a certificate.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct CertificateStatus {
+    /// Why the last attempt to renew the certificate failed.
+    pub renewal_error: Option<String>,
 }
 
 /// One page of objects.

@@ -8,6 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::Open;
 use crate::cluster::Member;
 
 operations! {
@@ -149,6 +150,10 @@ pub enum GatewayState {
     NotEnrolled,
     /// The resource is disabled.
     Disabled,
+    /// A value of a later release. No node sends it.
+    #[serde(other)]
+    #[schemars(skip)]
+    Unknown,
 }
 
 /// Identifies a node.
@@ -170,6 +175,10 @@ pub enum ClusterState {
     Degraded,
     /// The configuration cannot be changed.
     NoQuorum,
+    /// A value of a later release. No node sends it.
+    #[serde(other)]
+    #[schemars(skip)]
+    Unknown,
 }
 
 /// A problem or a warning, with the object that it is about.
@@ -198,6 +207,10 @@ pub enum Severity {
     Urgent,
     /// The cluster can still be healthy.
     Warning,
+    /// A value of a later release. No node sends it.
+    #[serde(other)]
+    #[schemars(skip)]
+    Unknown,
 }
 
 /// A node's ability to take part in the cluster.
@@ -286,6 +299,10 @@ pub enum NodeState {
     Unhealthy,
     /// It did not respond.
     Unreachable,
+    /// A value of a later release. No node sends it.
+    #[serde(other)]
+    #[schemars(skip)]
+    Unknown,
 }
 
 /// The part that a member has in Raft.
@@ -298,6 +315,10 @@ pub enum NodeRole {
     Voter,
     /// It only receives the changes.
     Learner,
+    /// A value of a later release. No node sends it.
+    #[serde(other)]
+    #[schemars(skip)]
+    Unknown,
 }
 
 /// The state of a service on one node.
@@ -327,6 +348,10 @@ pub enum ServiceState {
     Pending,
     /// The node did not respond.
     Unreachable,
+    /// A value of a later release. No node sends it.
+    #[serde(other)]
+    #[schemars(skip)]
+    Unknown,
 }
 
 /// The result of a node's latest probe of a storage.
@@ -342,7 +367,7 @@ pub struct StorageStatus {
     pub remote: bool,
     /// How the node uses the storage, if it is an object store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub object_store: Option<ObjectStoreReport>,
+    pub object_store: Option<Open<ObjectStoreReport>>,
 }
 
 display_as_serialized!(ClusterState, GatewayState, Severity, NodeState, NodeRole, ServiceState);

@@ -100,6 +100,10 @@ pub enum TransferState {
     Unassigned,
     /// Its node did not respond.
     Unreachable,
+    /// A value of a later release. No node sends it.
+    #[serde(other)]
+    #[schemars(skip)]
+    Unknown,
 }
 
 /// The response to a request for a run.
@@ -273,6 +277,10 @@ pub enum FileState {
     Skipped,
     /// The file was delivered, and is still in the source.
     Kept,
+    /// A value of a later release. No node sends it.
+    #[serde(other)]
+    #[schemars(skip)]
+    Unknown,
 }
 
 /// A file that a transfer has a record of.

@@ -49,6 +49,10 @@ pub enum FindingKind {
     Rewritten,
     /// A line after the record is not a record of this journal.
     Damaged,
+    /// A value of a later release. No node sends it.
+    #[serde(other)]
+    #[schemars(skip)]
+    Unknown,
 }
 
 /// A range of records in one copy that failed verification.

@@ -6,7 +6,7 @@ use crate::ids::Name;
 use crate::path::VirtualPath;
 
 /// A decision, and the rule that made it.
-#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, schemars::JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Explanation {
     /// Whether the operation is allowed.
     pub allowed: bool,

@@ -41,12 +41,12 @@ pub fn check_key_export(call: &Call, subject: &str) -> Result<(), Problem> {
 pub fn describe(view: &View, request: &ChangeRequest, now: UnixMillis) -> approval::ChangeRequest {
     approval::ChangeRequest {
         id: request.id,
-        state: request.state(view, now),
+        state: request.state(view, now).into(),
         requested_by: request.requested_by.clone(),
         requested_at: request.requested_at,
         expires_at: request.expires_at,
         reason: request.reason.clone(),
-        objects: request.objects.clone(),
+        objects: request.objects.iter().cloned().map(Into::into).collect(),
         object_count: request.object_count,
         decision: request.verdict.clone(),
     }

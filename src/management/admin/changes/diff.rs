@@ -21,7 +21,7 @@ pub fn between(key: ObjectKey, before: Option<&Spec>, after: Option<&Spec>) -> O
     }
     let warnings = after.map(|after| warnings(before, after)).unwrap_or_default();
     ObjectDiff {
-        kind: key.kind,
+        kind: key.kind.into(),
         name: key.name,
         action: match (before, after) {
             (None, Some(_)) => Action::Create,

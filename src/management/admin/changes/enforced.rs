@@ -66,7 +66,7 @@ async fn member_state(api: &AdminApi, node: NodeId, target: &EnforcementTarget, 
         let state = query_member(api, node, target, remaining).await;
         let remaining = expires_at.saturating_duration_since(Instant::now());
         match state {
-            Enforcement::Enforced | Enforcement::Failed(_) => return state,
+            Enforcement::Enforced | Enforcement::Failed(_) | Enforcement::Unknown { .. } => return state,
             _ if remaining.is_zero() => return state,
             Enforcement::Pending(_) => tokio::time::sleep(limits::ENFORCED_POLL_INTERVAL.min(remaining)).await,
             Enforcement::Unreachable(_) => tokio::time::sleep(limits::RETRY_DELAY.min(remaining)).await,

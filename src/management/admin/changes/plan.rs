@@ -106,10 +106,8 @@ pub async fn dry_run(api: &AdminApi, caller: &Caller, transaction: Transaction) 
         .await
         .map_err(|problem| problem.with_plan(plan.clone()))?;
     let changed = plan.changes.iter().filter(|change| change.action != Action::Unchanged);
-    let changed = Vec::from_iter(changed.map(|change| ObjectKey {
-        kind: change.kind,
-        name: change.name.clone(),
-    }));
+    let changed =
+        Vec::from_iter(changed.filter_map(|change| Some(ObjectKey::new(*change.kind.known()?, &change.name))));
     for (key, warning) in hazards::all(api, [&view, &after], &changed).boxed().await {
         if let Some(change) = plan
             .changes

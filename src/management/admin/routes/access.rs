@@ -124,7 +124,7 @@ async fn check(call: Call, CheckAccess { name, query }: CheckAccess) -> Result<A
         );
         results.push(ServiceAccess {
             service: service.name.clone(),
-            decision: explanation,
+            decision: explanation.into(),
         });
     }
     let Some(overall) = results
@@ -182,7 +182,7 @@ fn restrictions(view: &View, account: &Object<Account>) -> Vec<Restriction> {
                     value.to_string().replace(['"', '[', ']'], "").replace(',', ", ")
                 };
                 found.push(Restriction {
-                    object: key.clone(),
+                    object: key.clone().into(),
                     field,
                     value,
                 });

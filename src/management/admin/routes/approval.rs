@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use argosy_api::Open;
 use argosy_api::approval::{
     self as api, ApproveChangeRequest, GetChangeRequest, ListChangeRequests, RejectChangeRequest, RequestPage,
     RequestReview, RequestState,
@@ -46,7 +47,7 @@ async fn list(
     let visible = all
         .filter(|request| request.is_visible_to(&call.caller.rights))
         .map(|request| describe(&view, request, now));
-    let selected = visible.filter(|request| filter.state.is_none_or(|state| state == request.state));
+    let selected = visible.filter(|request| filter.state.is_none_or(|state| request.state == state));
     let mut requests = Vec::from_iter(selected.take(limit + 1));
     let next = cut_page(&mut requests, limit).map(|last| last.id.to_string());
     Ok(RequestPage { requests, next })
@@ -90,7 +91,7 @@ fn digest(plan: &Plan) -> String {
     let changes = Vec::from_iter(
         plan.changes
             .iter()
-            .map(|change| (change.kind, &change.name, change.action, &change.fields)),
+            .map(|change| (&change.kind, &change.name, change.action, &change.fields)),
     );
     hex::encode(sha256(json!([changes, plan.access]).to_string().as_bytes()))
 }
@@ -146,7 +147,9 @@ async fn show(call: Call, GetChangeRequest { id, read }: GetChangeRequest) -> Re
     let is_created = |key: ObjectKey| {
         let position = plan
             .changes
-            .binary_search_by_key(&(key.kind, &key.name), |change| (change.kind, &change.name));
+            .binary_search_by_key(&(Some(&key.kind), &key.name), |change| {
+                (change.kind.known(), &change.name)
+            });
         position.is_ok_and(|index| plan.changes[index].action == Action::Create)
     };
     for (name, spec) in transaction
@@ -154,11 +157,11 @@ async fn show(call: Call, GetChangeRequest { id, read }: GetChangeRequest) -> Re
         .iter()
         .filter(|(name, spec)| is_created(ObjectKey::new(spec.kind(), name)))
     {
-        shown.created.push(DesiredObject {
+        shown.created.push(Open::Known(DesiredObject {
             kind: spec.kind(),
             name: name.clone(),
             spec: dto::spec_without_defaults(spec),
-        });
+        }));
     }
     Ok(RequestReview {
         digest: Some(digest(&plan)),

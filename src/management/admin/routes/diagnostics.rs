@@ -245,7 +245,7 @@ fn describe_access(
     let mut view = view.clone();
     let mut provider = provider.clone();
     provider.spec.enabled = true;
-    let admin_role = provider.spec.admin_rights(identity).map(|rights| rights.role);
+    let admin_role = provider.spec.admin_rights(identity).map(|rights| rights.role.into());
     view.identity_providers
         .insert(provider.name.clone(), Arc::new(provider));
     let account = identity.account(&view)?;

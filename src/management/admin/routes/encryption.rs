@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use argosy_api::Open;
 use argosy_api::encryption::{
     DestroyStorageKey, EncryptionStatus, GetEncryption, MigrateStorage, RestoreStorageKey, RotateStorageKey,
 };
@@ -55,7 +56,7 @@ fn describe(view: &View, name: &Name) -> EncryptionStatus {
             .filter(|key| Some(**key) != newest && key.spec.state != StorageKeyState::Unused)
             .count(),
         backed_up: !keys.is_empty() && keys.iter().all(|key| key.spec.backed_up),
-        migration: view.operational.migrations.get(name).cloned(),
+        migration: view.operational.migrations.get(name).cloned().map(Open::Known),
         error: view
             .operational
             .migrations
@@ -67,7 +68,7 @@ fn describe(view: &View, name: &Name) -> EncryptionStatus {
 async fn read(call: Call, GetEncryption { name }: GetEncryption) -> Result<EncryptionStatus, Problem> {
     let view = call.node.view();
     let mut status = describe(&view, &find_encrypted(&view, &name)?.name);
-    if let Some(migration) = status.migration.as_mut()
+    if let Some(Open::Known(migration)) = &mut status.migration
         && call.caller.rights.role < AdminRole::Operator
     {
         migration.progress.unreadable.clear();

@@ -3,6 +3,7 @@
 //! Credentials are included only if an owner requests them, and are then in plaintext so that the target cluster can seal
 //! them with its own key. Private keys of certificates are never included. `omitted` lists what is missing.
 
+use argosy_api::Open;
 use argosy_api::Problem;
 use argosy_api::changes::{DesiredObject, Export, ExportOptions, ExportPage, Omission};
 use argosy_api::limits::MAX_PAGE_SIZE;
@@ -76,24 +77,24 @@ async fn export_page(call: &Call, request: &Export) -> Result<ExportPage, Proble
             let export = dto::export(&object.spec, request.options.with_credentials);
             let name = &object.name;
             omitted.extend(export.omitted.iter().map(|description| Omission {
-                kind,
+                kind: kind.into(),
                 name: name.clone(),
                 description: description.to_string(),
             }));
             if kind == Kind::Storage && view.is_encrypted(name) {
                 omitted.push(Omission {
-                    kind,
+                    kind: kind.into(),
                     name: name.clone(),
                     description: "the keys of its files, which only a backup contains".to_owned(),
                 });
             }
             if let Some(mut spec) = export.spec {
                 unseal(call, &object, &mut spec).await?;
-                objects.push(DesiredObject {
+                objects.push(Open::Known(DesiredObject {
                     kind,
                     name: name.clone(),
                     spec,
-                });
+                }));
             }
             last = Some(format!("{kind}/{name}"));
             cursor = Some(object.name);

@@ -84,7 +84,7 @@ fn to_entry(record: Record) -> HistoryEntry {
         actor: record.actor,
         from: record.from,
         justification: record.justification,
-        kind: record.key.kind,
+        kind: record.key.kind.into(),
         name: record.key.name,
         action: difference.action,
         changed_fields: match difference.action {
@@ -106,8 +106,8 @@ async fn read_revision(call: Call, GetRevision { revision, page }: GetRevision) 
     let next = last.map(|(index, _)| format!("{revision}-{index}"));
     let objects = selected.into_iter().map(|(_, record)| ObjectChange {
         diff: difference(record),
-        before: record.before.as_ref().map(dto::describe),
-        after: record.after.as_ref().map(dto::describe),
+        before: record.before.as_ref().map(|object| dto::describe(object).into()),
+        after: record.after.as_ref().map(|object| dto::describe(object).into()),
     });
     Ok(RevisionPage {
         revision,

@@ -2,12 +2,16 @@
 
 use argosy_api::changes::{Changed, Planned};
 use argosy_api::kinds::input_schema;
-use argosy_api::objects::{DeleteObject, GetObject, ListObjects, ObjectPage, ObjectStatus, PatchObject, PutObject};
+use argosy_api::objects::{
+    AccountStatus, CertificateStatus, DeleteObject, GetObject, ListObjects, ObjectPage, ObjectStatus, PatchObject,
+    PutObject,
+};
 use argosy_api::options::{DryRun, WriteOptions};
 use argosy_api::{Problem, objects};
 use argosy_model::catalog::{JobId, Kind, ObjectKey, Precondition, Transaction, View};
 use axum::response::{IntoResponse, Response};
 use http::{StatusCode, header};
+use serde_json::json;
 
 use crate::changes::build::{DesiredSpec, add_puts, build, current_object};
 use crate::changes::propose::Change;
@@ -60,11 +64,11 @@ fn add_status(view: &View, object: &mut objects::Object) {
         let since_epoch = day.map(|day| jiff::SignedDuration::from_hours(24 * i64::from(day.0)));
         let date = since_epoch.and_then(|time| jiff::civil::date(1970, 1, 1).checked_add(time).ok());
         let last_login = date.map(|date| date.to_string());
-        object.status = Some(ObjectStatus::Account { last_login });
+        object.status = Some(json!(ObjectStatus::Account(AccountStatus { last_login })));
     } else if object.kind == Kind::Certificate {
         let job = JobId::new(object.kind.as_str(), &object.name);
         let renewal_error = view.operational.leases.get(&job).and_then(|lease| lease.error.clone());
-        object.status = Some(ObjectStatus::Certificate { renewal_error });
+        object.status = Some(json!(ObjectStatus::Certificate(CertificateStatus { renewal_error })));
     }
 }
 

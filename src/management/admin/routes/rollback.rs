@@ -122,7 +122,7 @@ async fn build_transaction(
         }
         if !restored.skipped.is_empty() {
             skipped.push(SkippedFields {
-                kind: key.kind,
+                kind: key.kind.into(),
                 name: key.name.clone(),
                 fields: restored.skipped,
             });

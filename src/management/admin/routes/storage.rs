@@ -44,7 +44,7 @@ async fn usage(call: Call, GetStorageUsage { name }: GetStorageUsage) -> Result<
             let count = counts.entry(user.kind).or_default();
             *count += 1;
             if *count <= MAX_USERS_PER_KIND {
-                usage.used_by.push(user);
+                usage.used_by.push(user.into());
             } else {
                 usage.more += 1;
             }

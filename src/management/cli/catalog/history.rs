@@ -2,6 +2,7 @@
 
 use argosy_api::changes::{CompareRevisions, ComparisonQuery, HistoryEntry, HistoryFilter, ListHistory};
 use argosy_api::objects::NamePattern;
+use argosy_api::objects::Object;
 use argosy_model::catalog::{Justification, Kind};
 use argosy_model::ids::Name;
 use clap::{Args, Subcommand};
@@ -143,7 +144,9 @@ async fn show_revision(context: &Context, revision: u64) -> Result<(), CliError>
     text.extend(reason.iter().map(|reason| format!("Reason: {}\n", one_line(reason))));
     text.push('\n');
     for change in &page.objects {
-        text += &diff::render_change(&change.diff, change.after.as_ref().map(|object| &object.spec));
+        // The JSON form also has the spec of an unknown kind.
+        let after = json!(change.after);
+        text += &diff::render_change(&change.diff, after.get(field!(Object, spec)));
     }
     output::emit(&text)
 }

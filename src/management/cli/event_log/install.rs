@@ -81,7 +81,7 @@ fn stop(manager: &ServiceManager) -> Result<Option<Service>, CliError> {
 async fn check_token(client: &Client) -> Result<(), CliError> {
     let caller = client.call(WhoAmI {}).await?;
     if caller.role != AdminRole::Auditor || caller.credential != "token" {
-        let role = caller.role.as_str();
+        let role = &caller.role;
         let credential = &caller.credential;
         return Err(CliError::usage(format!(
             "the service needs an API token with the role `auditor`, but this is a {credential} with the role `{role}`"

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use argosy_api::Open;
 use argosy_api::encryption::{
     DestroyOptions, DestroyStorageKey, EncryptionStatus, GetEncryption, MigrateStorage, MigrationOptions,
     RestoreKeyOptions, RestoreStorageKey, RotateStorageKey,
@@ -78,7 +79,11 @@ fn describe(status: &EncryptionStatus) -> String {
         ),
         format!(
             "Last migration:     {}",
-            status.migration.as_ref().map_or_else(|| "none".to_owned(), progress)
+            match &status.migration {
+                Some(Open::Known(migration)) => progress(migration),
+                Some(Open::Unknown(_)) => "unknown to this version; see `-o json`".to_owned(),
+                None => "none".to_owned(),
+            }
         ),
     ];
     lines.extend(
@@ -88,18 +93,20 @@ fn describe(status: &EncryptionStatus) -> String {
             .map(|error| format!("Problem:            {}", one_line(error))),
     );
     lines.extend(
-        status
-            .migration
-            .iter()
+        known_migration(status)
+            .into_iter()
             .flat_map(|migration| &migration.progress.unreadable)
             .map(|file| format!("  {}", one_line(file))),
     );
-    let unsearched = status
-        .migration
-        .iter()
+    let unsearched = known_migration(status)
+        .into_iter()
         .flat_map(|migration| &migration.progress.unsearched);
     lines.extend(unsearched.map(|reason| format!("Incomplete:         {}", one_line(reason))));
     lines.join("\n")
+}
+
+fn known_migration(status: &EncryptionStatus) -> Option<&Migration> {
+    status.migration.as_ref()?.known()
 }
 
 impl Run for EncryptionCommand {
@@ -133,10 +140,8 @@ impl Run for EncryptionCommand {
             None => read().await?,
         };
         let mut shown = String::new();
-        while let Some(migration) = status
-            .migration
-            .as_ref()
-            .filter(|migration| wait && migration.progress.phase != MigrationPhase::Finished)
+        while let Some(migration) =
+            known_migration(&status).filter(|migration| wait && migration.progress.phase != MigrationPhase::Finished)
         {
             let line = status.error.as_deref().map_or_else(|| progress(migration), one_line);
             if std::mem::replace(&mut shown, line) != shown {
@@ -146,21 +151,15 @@ impl Run for EncryptionCommand {
             status = read().await?;
         }
         context.print(&describe(&status), &status.json)?;
-        if wait
-            && status
-                .migration
-                .as_ref()
-                .is_some_and(|migration| migration.progress.unreadable_files > 0)
-        {
+        if wait && matches!(status.migration, Some(Open::Unknown(_))) {
+            return Err(CliError::failed("cannot tell whether the migration has finished")
+                .with_hint("use the same version of `argosy` as the node"));
+        }
+        if wait && known_migration(&status).is_some_and(|migration| migration.progress.unreadable_files > 0) {
             return Err(CliError::failed("some files cannot be read")
                 .with_hint("each has an event `file-undecryptable`; see docs/how-to/encryption.md"));
         }
-        if wait
-            && status
-                .migration
-                .as_ref()
-                .is_some_and(|migration| !migration.progress.unsearched.is_empty())
-        {
+        if wait && known_migration(&status).is_some_and(|migration| !migration.progress.unsearched.is_empty()) {
             return Err(
                 CliError::failed("the search was incomplete, so older keys remain in use")
                     .with_hint("remove the cause and start it again; see docs/concepts/encryption.md"),

@@ -35,6 +35,7 @@ pub fn render_change(change: &ObjectDiff, after: Option<&Value>) -> String {
         Action::Update => "updated",
         Action::Delete => "deleted",
         Action::Unchanged => "unchanged",
+        Action::Unknown => "changed",
     };
     let mut text = format!("{} `{}` {verb}\n", change.kind, change.name);
     let mut previous_field = "";

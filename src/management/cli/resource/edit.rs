@@ -358,7 +358,8 @@ async fn object_at_revision(
     };
     let mut changes = read::revision(context, next).await?.objects.into_iter();
     let change = changes.find(|change| change.diff.kind == kind && change.diff.name == *name);
-    Ok(change.and_then(|change| change.before.filter(|before| before.revision <= revision)))
+    let before = change.and_then(|change| change.before?.known().cloned());
+    Ok(before.filter(|before| before.revision <= revision))
 }
 
 /// Prints any generated secrets, then `message` with the new revision and, with `--wait`, each node's enforcement
@@ -406,6 +407,7 @@ fn print_enforced(nodes: &BTreeMap<String, Enforcement>) -> Result<(), CliError>
             Enforcement::Pending(reason) => ("pending", Some(reason)),
             Enforcement::Failed(reason) => ("failed", Some(reason)),
             Enforcement::Unreachable(reason) => ("unreachable", Some(reason)),
+            Enforcement::Unknown { state, reason } => (state.as_str(), reason.as_ref()),
         };
         json!({ "node": node, "state": state, "reason": reason })
     });

@@ -1,8 +1,8 @@
 //! The access check, and the explanation of failed logins.
 
-use argosy_api::accounts::{AccessQuery, AccessReport, CheckAccess};
+use argosy_api::accounts::{AccessDecision, AccessQuery, AccessReport, CheckAccess};
 use argosy_api::audit::{EventFilter, Order};
-use argosy_model::access::Explanation;
+
 use argosy_model::catalog::Operation;
 use jiff::Timestamp;
 
@@ -39,11 +39,6 @@ fn operation_label(operation: Operation) -> &'static str {
     }
 }
 
-/// Returns the URL of the form for the object that has the deciding rule.
-fn object_url(decision: &Explanation) -> String {
-    form_url(decision.object.kind, decision.object.name.as_str())
-}
-
 /// Returns whether the services do not all decide by the same rule.
 fn services_differ(report: &AccessReport) -> bool {
     report
@@ -53,7 +48,7 @@ fn services_differ(report: &AccessReport) -> bool {
 }
 
 /// Returns the rule of a decision for display.
-fn rule(decision: &Explanation) -> String {
+fn rule(decision: &AccessDecision) -> String {
     crate::html::capitalize(decision.rule.replace('`', "\""))
 }
 

@@ -1,6 +1,6 @@
 //! The list of accounts with its bulk actions, and the page of one account.
 
-use argosy_api::objects::ObjectStatus;
+use argosy_api::objects::AccountStatus;
 use argosy_api::usage::{ListShares, ShareFilter, SharePage};
 use argosy_model::catalog::{Account, GrantScope, Mount, Operations};
 use argosy_util::text::plural;
@@ -34,11 +34,8 @@ pub fn account_url(name: impl ToString) -> String {
 }
 
 /// Returns the last day on which an account had a session.
-fn last_login(account: &Object) -> Option<&str> {
-    match &account.status {
-        Some(ObjectStatus::Account { last_login }) => last_login.as_deref(),
-        _ => None,
-    }
+fn last_login(account: &Object) -> Option<String> {
+    account.decode_status::<AccountStatus>()?.last_login
 }
 
 /// Returns the path, glob or regular expression of a grant.

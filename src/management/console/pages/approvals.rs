@@ -31,11 +31,11 @@ struct ListPage<'a> {
 }
 
 fn tone(request: &ChangeRequest) -> &'static str {
-    match request.state {
-        RequestState::Pending => "warning",
-        RequestState::Approved => "ok",
-        RequestState::Rejected => "danger",
-        RequestState::Withdrawn | RequestState::Expired | RequestState::Outdated => "",
+    match request.state.known() {
+        Some(RequestState::Pending) => "warning",
+        Some(RequestState::Approved) => "ok",
+        Some(RequestState::Rejected) => "danger",
+        Some(RequestState::Withdrawn | RequestState::Expired | RequestState::Outdated) | None => "",
     }
 }
 
@@ -84,11 +84,12 @@ async fn show(ctx: Context, Path(id): Path<u64>) -> Result {
             read: Default::default(),
         })
         .await?;
+    let created = Vec::from_iter(review.created.iter().filter_map(Open::known).cloned());
     // An approver answers for every object, so none is left out.
     let shown = review
         .plan
         .as_ref()
-        .map(|plan| Review::of_first(usize::MAX, plan, &review.created));
+        .map(|plan| Review::of_first(usize::MAX, plan, &created));
     let Review {
         diffs,
         warnings,

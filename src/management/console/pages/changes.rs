@@ -72,15 +72,15 @@ async fn show(ctx: Context, Path(revision): Path<u64>) -> Result {
     let page = ctx.paging(PAGE_SIZE);
     let change = ctx.call(GetRevision { revision, page }).await?;
     let diff = |object: &ObjectChange| {
-        let side = object.after.as_ref().or(object.before.as_ref());
+        let side = object.after.as_ref().or(object.before.as_ref()).and_then(Open::known);
         ObjectDiff::new(&object.diff, side.map_or(&Value::Null, |side| &side.spec))
     };
-    let mut kinds = change.objects.iter().map(|object| object.diff.kind);
+    let mut kinds = change.objects.iter().map(|object| object.diff.kind.known());
     render(&ChangePage {
         ctx: &ctx,
         change: &change,
         diffs: change.objects.iter().map(diff).collect(),
-        can_undo: kinds.all(|kind| ctx.can_write(kind) && kind.metadata().is_declarative),
+        can_undo: kinds.all(|kind| kind.is_some_and(|kind| ctx.can_write(*kind) && kind.metadata().is_declarative)),
     })
 }
 
@@ -97,10 +97,13 @@ async fn undo(ctx: Context, Path(revision): Path<u64>) -> Result {
                 "this change has too many objects to undo them separately; roll back everything",
             ));
         }
-        objects.extend(change.objects.into_iter().map(|object| ObjectKey {
-            kind: object.diff.kind,
-            name: object.diff.name,
-        }));
+        for ObjectChange { diff, .. } in change.objects {
+            let kind = diff
+                .kind
+                .known()
+                .ok_or_else(|| Error::invalid("this change has an object of an unknown kind"))?;
+            objects.push(ObjectKey::new(*kind, &diff.name));
+        }
     }
     let rollback = |revision, dry_run| Rollback {
         write: write_options(dry_run),

@@ -46,6 +46,7 @@ impl Health {
             ClusterState::Healthy => ("ok", format!("Healthy, {tolerance}")),
             ClusterState::Degraded => ("warning", format!("Degraded, {tolerance}")),
             ClusterState::NoQuorum => ("danger", "No quorum".to_owned()),
+            ClusterState::Unknown => ("warning", "Unknown state".to_owned()),
         };
         let counts = format!("{reachable} of {} nodes reachable.", nodes.len());
         let detail = match &status.leader {

@@ -45,6 +45,12 @@ pub enum AdminRole {
     Owner,
 }
 
+impl std::fmt::Display for AdminRole {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(self.as_str())
+    }
+}
+
 impl AdminRole {
     /// Returns the name used in the API, the CLI and messages.
     pub fn as_str(self) -> &'static str {

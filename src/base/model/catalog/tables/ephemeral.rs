@@ -22,7 +22,6 @@ use crate::path::VirtualPath;
 
 /// A path within a storage. It identifies the same file for accounts that reach it through different mounts.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, schemars::JsonSchema)]
-#[serde(deny_unknown_fields)]
 pub struct StoragePath {
     /// The name of the storage.
     pub storage: Name,

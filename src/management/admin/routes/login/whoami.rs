@@ -37,7 +37,7 @@ pub(super) fn describe(api: &AdminApi, caller: &Caller) -> CallerSummary {
     let session = session_of(caller).ok();
     CallerSummary {
         actor: caller.to_string(),
-        role: caller.rights.role,
+        role: caller.rights.role.into(),
         tenants: caller.tenants().map(|tenants| tenants.iter().cloned().collect()),
         has_tenants: !view.tenants.is_empty(),
         has_approval: view.approval_settings().is_some(),

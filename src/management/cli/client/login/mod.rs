@@ -226,7 +226,7 @@ fn describe(caller: &CallerSummary) -> String {
     format!(
         "{} ({}{}){}",
         caller.actor,
-        caller.role.as_str(),
+        caller.role,
         tenants.unwrap_or_default(),
         until.unwrap_or_default()
     )

@@ -180,7 +180,7 @@ impl ListPage<'_> {
                 if let Some(store) = node
                     .storages
                     .get(&object.name)
-                    .and_then(|storage| storage.object_store.as_ref())
+                    .and_then(|storage| storage.object_store.as_ref()?.known())
                 {
                     notes.extend(
                         store
