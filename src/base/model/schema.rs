@@ -107,6 +107,23 @@ pub fn properties(schema: &Value) -> impl Iterator<Item = (&String, &Value)> {
     schema["properties"].as_object().into_iter().flatten()
 }
 
+/// Returns the fields at any depth and of every alternative, each with its dotted path. A path omits indexes and keys.
+pub fn nested_fields(schema: &Value) -> Vec<(String, &Value)> {
+    let mut fields = Vec::new();
+    for (name, field) in properties(schema) {
+        fields.push((name.clone(), field));
+        for (path, inner) in nested_fields(field) {
+            fields.push((format!("{name}.{path}"), inner));
+        }
+    }
+    let alternatives = schema["anyOf"].as_array().into_iter().flatten();
+    let entries = schema.get("items").or(schema.get("additionalProperties"));
+    for child in alternatives.chain(entries) {
+        fields.extend(nested_fields(child));
+    }
+    fields
+}
+
 /// Calls `visit` for each schema that is directly nested in `schema`.
 pub fn for_each_child(schema: &mut Value, mut visit: impl FnMut(&mut Value)) {
     for (keyword, value) in schema.as_object_mut().into_iter().flatten() {

@@ -18,17 +18,19 @@ pub struct Input {
     /// A new password, which must satisfy the password policy. Omit it to keep the current one; null removes it.
     pub password: Update<Plaintext>,
     /// A password hash from an export or another product: bcrypt, SHA-crypt, PBKDF2, yescrypt or Argon2. Only owners may set it.
+    #[schemars(extend("x-hidden" = true))]
     pub password_hash: Option<Plaintext>,
     /// Require a password change at the next login.
     pub password_must_change: Option<bool>,
     /// The password's age and history, from an export. Only owners may set it.
-    #[schemars(extend("writeOnly" = true, "x-flag" = false))]
+    #[schemars(extend("writeOnly" = true, "x-flag" = false, "x-hidden" = true))]
     pub password_state: Option<PasswordHistory>,
     /// Authorized SSH public keys.
     #[schemars(length(max = MAX_KEYS), extend("default" = [], "x-flag" = false, "x-verbatim" = true))]
+    #[schemars(extend("x-label" = "SSH keys"))]
     pub keys: Vec<ShortForm<KeyInput>>,
     /// The tokens to keep; the others are deleted. Omit it to keep all. Only the account itself creates tokens.
-    #[schemars(extend("maxItems" = MAX_TOKENS, "x-flag" = false))]
+    #[schemars(extend("maxItems" = MAX_TOKENS, "x-flag" = false, "x-hidden" = true))]
     pub tokens: Update<Vec<ShortForm<TokenInput>>>,
 }
 
@@ -74,6 +76,7 @@ pub struct TokenInput {
     #[serde(flatten)]
     pub token: TokenFields,
     /// The hash of the secret, from an export. Only owners may set it.
+    #[schemars(extend("x-hidden" = true))]
     pub secret_hash: Option<TokenHash>,
 }
 

@@ -12,6 +12,7 @@ pub struct Input {
     /// A new password. Omit it to keep the current one; null removes it.
     pub password: Update<Plaintext>,
     /// A password hash from an export. Only owners may set it.
+    #[schemars(extend("x-hidden" = true))]
     pub password_hash: Option<Plaintext>,
 }
 

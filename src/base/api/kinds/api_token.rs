@@ -10,6 +10,6 @@ use super::TokenHash;
 #[serde(default)]
 pub struct Input {
     /// The hash of a secret, from an export.
-    #[schemars(extend("writeOnly" = true))]
+    #[schemars(extend("writeOnly" = true, "x-hidden" = true))]
     pub secret_hash: Option<TokenHash>,
 }

@@ -15,9 +15,10 @@ pub struct Input {
     #[schemars(extend("x-verbatim" = true))]
     pub chain: Option<String>,
     /// The private key in PEM format.
+    #[schemars(extend("x-multiline" = true))]
     pub private_key: Option<Plaintext>,
     /// A PKCS#12 file in base64.
-    #[schemars(length(max = MAX_PKCS12_BASE64_BYTES))]
+    #[schemars(length(max = MAX_PKCS12_BASE64_BYTES), extend("x-multiline" = true))]
     pub pkcs12: Option<Plaintext>,
     /// The password of the PKCS#12 file.
     pub pkcs12_password: Option<Plaintext>,

@@ -1,5 +1,6 @@
 //! The fields that the API adds to the `host-key` resource.
 
+pub use argosy_crypto::host_key::HostKeyAlgorithm;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -13,6 +14,7 @@ pub struct Input {
     /// `ecdsa-nistp521`.
     pub algorithm: Option<String>,
     /// A private key to import, in PEM format and without a passphrase.
+    #[schemars(extend("x-multiline" = true))]
     pub private_key: Option<Plaintext>,
     /// A host certificate for the key. Omit it to keep the current one while the key pair is unchanged.
     #[schemars(extend("x-verbatim" = true, "x-flag" = false))]

@@ -22,6 +22,7 @@ pub struct Input {
     #[schemars(extend("x-verbatim" = true, "x-flag" = false))]
     pub public_key: Option<String>,
     /// A private key to import, in ASCII armor.
+    #[schemars(extend("x-multiline" = true))]
     pub private_key: Option<Plaintext>,
     /// The passphrase of `private_key`. It is not stored.
     pub passphrase: Option<Plaintext>,

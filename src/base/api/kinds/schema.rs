@@ -4,6 +4,9 @@ use argosy_model::catalog::ANY;
 use argosy_model::schema::{for_each_node, is_allow_list, is_required, properties};
 use serde_json::{Map, Value, json};
 
+/// The keywords besides `x-flag*` that concern only our own command line and console.
+const CLIENT_KEYWORDS: [&str; 5] = ["x-comma", "x-hidden", "x-hint", "x-label", "x-names"];
+
 /// Returns the simplified schemas of a request and of a response, given a resource and its extension's fields.
 pub(super) fn combine(resource: &Value, extra_input: &Value, extra_output: &Value) -> (Value, Value) {
     let mut input = resource.clone();
@@ -78,7 +81,7 @@ pub fn publish(simplified: &Value, usage: Usage) -> Value {
             .map(|(name, _)| name.clone())
             .collect();
         let Value::Object(keywords) = node else { return };
-        keywords.retain(|keyword, _| !keyword.starts_with("x-flag") && keyword != "x-comma");
+        keywords.retain(|keyword, _| !keyword.starts_with("x-flag") && !CLIENT_KEYWORDS.contains(&keyword.as_str()));
         // Our formats are not the standard ones: a JSON Schema `duration` would be ISO 8601.
         if keywords.get("format").is_some_and(|format| format != "date-time")
             && let Some(format) = keywords.remove("format")

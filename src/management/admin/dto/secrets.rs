@@ -84,26 +84,25 @@ pub(super) fn seal_all(
     Ok(())
 }
 
-/// The fields that decide who receives the secrets beside them, and whether they are encrypted on the way.
-const ENDPOINT_FIELDS: [&str; 17] = [
-    "account",
-    "admin_endpoints",
-    "directory",
-    "driver",
-    "endpoint",
-    "host",
-    "issuer",
-    "node_endpoints",
-    "oauth_token_url",
-    "port",
-    "proxy",
-    "security",
-    "servers",
-    "start_tls",
-    "tls_mode",
-    "type",
-    "url",
-];
+/// Returns the fields of the struct `schema` that decide who receives its field `secret`, and whether that is encrypted
+/// on the way. The tag of a union is one of them.
+fn endpoint_fields<'s>(schema: &'s Value, secret: &str) -> Vec<&'s str> {
+    if let Some(names) = schema["properties"][secret]["x-sent-to"].as_array() {
+        return names.iter().filter_map(Value::as_str).collect();
+    }
+    let endpoints = properties(schema).filter(|(_, field)| field["x-endpoint"] == true || field["const"].is_string());
+    endpoints.map(|(name, _)| name.as_str()).collect()
+}
+
+/// Returns the schema of the part of `value` at a JSON pointer, unless the schema hides that part.
+fn schema_at<'s>(mut schema: &'s Value, mut value: &Value, pointer: &str) -> Option<&'s Value> {
+    for name in pointer.split('/').skip(1) {
+        let parent = variant(schema, value);
+        schema = parent.get("items").or_else(|| member(parent, name))?;
+        value = value.pointer(&format!("/{name}"))?;
+    }
+    Some(variant(schema, value))
+}
 
 /// A stored secret that a change would send to another endpoint.
 pub struct MovedSecret {
@@ -119,16 +118,15 @@ pub fn moved_secret(current: &Spec, next: &Spec) -> Option<MovedSecret> {
     let after = next.to_value();
     next.secrets().into_iter().find_map(|(pointer, _)| {
         let (parent, name) = pointer.rsplit_once('/')?;
+        let schema = schema_at(next.kind().schema(), &after, parent)?;
         let before = before.pointer(parent)?;
         let after = after.pointer(parent)?;
-        let fields: &[&str] = match name {
-            _ if before[name] != after[name] => &[],
-            // The server learns nothing that it can use, and a generated key cannot be given again.
-            "private_key" => &[],
-            "proxy_password" => &["proxy"],
-            _ => &ENDPOINT_FIELDS,
-        };
-        let endpoint = fields.iter().find(|field| before[field] != after[field])?;
+        if before[name] != after[name] {
+            return None;
+        }
+        let endpoint = endpoint_fields(schema, name)
+            .into_iter()
+            .find(|field| before[field] != after[field])?;
         Some(MovedSecret {
             secret: super::field_name(&pointer),
             endpoint,
@@ -190,6 +188,9 @@ pub(super) fn mark_unset(schema: &Value, value: &mut Value) {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
+    use argosy_model::catalog::Kind;
     use schemars::JsonSchema;
     use serde::{Deserialize, Serialize};
 
@@ -270,5 +271,51 @@ mod tests {
             response,
             json!({ "proxy": { "password_set": true }, "targets": targets })
         );
+    }
+
+    /// A change to this table decides who can obtain a stored secret.
+    #[test]
+    fn endpoints_of_secrets_are_marked() {
+        let mut found = BTreeSet::new();
+        for kind in Kind::ALL {
+            for_each_node(&mut kind.schema().clone(), &mut |node| {
+                for (secret, _) in properties(node).filter(|(_, field)| is_secret(field)) {
+                    let endpoints = endpoint_fields(node, secret);
+                    if !endpoints.is_empty() {
+                        found.insert(format!("{kind} {secret}: {}", endpoints.join(" ")));
+                    }
+                    for (name, field) in properties(node).filter(|(_, field)| field["format"] == "http-url") {
+                        assert_eq!(field["x-endpoint"], true, "{kind} {name}");
+                    }
+                }
+            });
+        }
+        let expected = [
+            "as2-partner password: url",
+            "certificate eab_key: directory",
+            "event-handler password: driver host port tls_mode type",
+            "event-handler secret_headers: type url",
+            "event-handler secret_path: type url",
+            "event-handler signing_secret: type url",
+            "identity-provider bind_password: servers start_tls type",
+            "identity-provider client_secret: issuer type",
+            "identity-provider secret_headers: type url",
+            "identity-provider shared_secret: servers type",
+            "smtp-server oauth_client_secret: host oauth_token_url port security",
+            "smtp-server oauth_service_account_key: host oauth_token_url port security",
+            "smtp-server password: host oauth_token_url port security",
+            "storage access_key: account endpoint type",
+            "storage acct: host port proxy security type",
+            "storage admin_token: admin_endpoints",
+            "storage bearer_token: proxy type url",
+            "storage password: host port proxy security type",
+            "storage password: host port proxy type",
+            "storage password: proxy type url",
+            "storage proxy_password: proxy",
+            "storage secret_access_key: endpoint node_endpoints type",
+            "storage service_account_key: endpoint type",
+            "vault-server access_token: url",
+        ];
+        assert_eq!(Vec::from_iter(found), expected);
     }
 }

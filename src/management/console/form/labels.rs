@@ -1,54 +1,32 @@
 //! The words of a form: labels, hints and the groups of event types.
 
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+use argosy_api::kinds::input_schema;
+use argosy_model::catalog::Kind;
+use argosy_model::schema::nested_fields;
+
 use crate::html::{label, prose};
 
-/// The end of a field's path, and its label. The path starts with the kind and has no indexes. The longest match applies.
-#[rustfmt::skip]
-const FIELDS: &[(&str, &str)] = &[
-    ("account.certificates", "Client certificates"), ("account.keys", "SSH keys"), ("acct", "FTP account (ACCT)"),
-    ("acme", "Get it from Let's Encrypt or another ACME CA"), ("action.to", "Send to"),
-    ("action.to_account", "Also write to the account concerned"), ("admin_certificate", "Certificate of the console"),
-    ("admin_role", "Administrator role"), ("admin_session_lifetime", "Length of an administrator's session"),
-    ("after", "After delivery"), ("after_script", "Script after delivery"),
-    ("allow_missing_close_notify", "Accept uploads without a TLS close notification"),
-    ("ambient_credentials", "Use the node's own cloud credentials"), ("approval.kinds", "Kinds that need approval"),
-    ("approval.notify", "Also send mail to"),
-    ("armor", "ASCII armor"), ("ascii", "ASCII mode"),
-    ("bind_dn", "Service account"), ("bind_password", "Password of the service account"),
-    ("cron", "Schedule"),
-    ("data_idle_timeout", "Idle timeout of data connections"), ("data_peer", "Allowed source of data connections"),
-    ("drain_timeout", "Time to finish when stopping"), ("eab_key", "External account key"),
-    ("eab_key_id", "External account key ID"), ("email", "E-mail address"), ("exclude", "Excluded file patterns"),
-    ("external", "Group at the provider"), ("files_allowed", "Allowed file patterns"),
-    ("files_denied", "Denied file patterns"), ("filter.path", "Files"), ("filter", "Which events"),
-    ("from_name", "Sender name"), ("group.mounts", "Folders"), ("http", "Web client"),
-    ("ftp.active", "Allow active mode"), ("glob", "Wildcard pattern"),
-    ("grants.path", "Folder"), ("grants", "Permissions in every folder"), ("history_count", "Remembered passwords"),
-    ("home.grants", "Permissions"), ("home", "Home folder"), ("hours", "Login hours"),
-    ("in_doubt", "If a delivery is in doubt"), ("include", "File patterns"),
-    ("linger", "Minimum time in the source"), ("marker", "Marker file"), ("flatten", "Leave out subfolder names"),
-    ("transfer.mode", "Purpose"), ("tls.key_exchanges", "Key exchange groups"), ("account_budget", "Daily size per account"),
-    ("max_inactivity", "Lock unused accounts after"),
-    ("max_staleness", "Stop serving without a leader after"),
-    ("mfa.required_for", "Rules"), ("second_factor", "Use only as a second factor"), ("mounts.grants", "Permissions"), ("mounts.path", "Appears as"),
-    ("mounts", "Additional folders"), ("on_failure", "If it fails"),
-    ("overwrite", "If the name exists"), ("parallel", "Files at a time"), ("path", "Folder"),
-    ("path_regex", "Files by regular expression"), ("preset", "Directory"),
-    ("principals", "SSH certificate principals"),
-    ("public_host", "Public host name"), ("quota_files", "Quota (files)"), ("quota_size", "Quota (size)"),
-    ("recursive", "Include subfolders"), ("regex", "Regular expression"), ("report-schedule.to", "Send to"),
-    ("required", "Required for a node to be ready"),
-    ("required_auth", "Logs in with"), ("reserve", "Space to keep free"), ("restricted", "Only owners may use it"),
-    ("root", "Root folder"), ("scanner", "Virus scanner"),
-    ("script.source", "Script"), ("encryption.enabled", "Encrypt files at rest"), ("security", "Encryption"), ("self_signed", "Generate a self-signed certificate"),
-    ("service.type", "Protocol"), ("settings.mail", "Mail to accounts"),
-    ("sharing.allow", "Allowed links"), ("smtp-server.from", "Sender address"), ("smtp_server", "Mail server"),
-    ("stable_for", "Unchanged for"), ("start_tls", "Use STARTTLS"), ("stat", "Look up single files (stat)"),
-    ("stdout", "Write to standard output"),
-    ("publish_unencrypted", "Publish on gateways without TLS"),
-    ("local_name", "Our AS2 name"), ("partner_name", "The partner’s AS2 name"), ("as2-partner.certificates", "Our certificates"),
-    ("trigger.manual", "Only on request"),
-];
+/// The `x-label` of the fields of all kinds, by each ending of their dotted paths. A path starts with the kind and has no
+/// indexes. An ending has a label only if all fields with that ending have the same.
+static LABELS: LazyLock<BTreeMap<String, Option<&'static str>>> = LazyLock::new(|| {
+    let mut labels = BTreeMap::new();
+    for kind in Kind::ALL {
+        for (path, field) in nested_fields(input_schema(kind)) {
+            let label = field["x-label"].as_str();
+            let path = format!(".{kind}.{path}");
+            for (dot, _) in path.match_indices('.') {
+                let common = labels.entry(path[dot + 1..].to_owned()).or_insert(label);
+                if *common != label {
+                    *common = None;
+                }
+            }
+        }
+    }
+    labels
+});
 
 #[rustfmt::skip]
 const CHOICES: &[(&str, &str)] = &[
@@ -86,22 +64,20 @@ const EVENT_GROUPS: [(&str, &str); 9] = [
 ];
 
 /// Returns the label that was written for the field at the dotted `path`.
-pub fn custom_label(path: &str) -> Option<&'static str> {
-    let path = String::from_iter(
-        path.split('.')
-            .filter(|part| part.parse::<usize>().is_err())
-            .flat_map(|part| [".", part]),
-    );
-    let matching = FIELDS
-        .iter()
-        .filter(|(end, _)| path.strip_suffix(end).is_some_and(|rest| rest.ends_with('.')));
-    matching.max_by_key(|(end, _)| end.len()).map(|(_, label)| *label)
+fn custom_label(path: &str) -> Option<&'static str> {
+    let names = Vec::from_iter(path.split('.').filter(|part| part.parse::<usize>().is_err()));
+    *LABELS.get(&names.join("."))?
 }
 
 /// Returns the label of the field at the dotted `path`.
 pub fn field_label(path: &str) -> String {
     let name = path.rsplit('.').next().unwrap_or_default();
-    custom_label(path).map_or_else(|| label(name.strip_suffix("_at").unwrap_or(name)), str::to_owned)
+    custom_label(path).map_or_else(|| default_label(name), str::to_owned)
+}
+
+/// Returns the label of a field without `x-label`.
+pub fn default_label(name: &str) -> String {
+    label(name.strip_suffix("_at").unwrap_or(name))
 }
 
 /// Returns the label of a constant.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use argosy_api::kinds::host_key::HostKeyAlgorithm;
 use argosy_events::EVENT_NAMES;
 use argosy_model::catalog::Kind;
 use argosy_model::schema::is_required;
@@ -11,17 +12,6 @@ use serde_json::{Value, json};
 const SHARED_FIELDS: &str = "home.storage home.folder home.grants home.quota_size mounts.path mounts.storage mounts.folder mounts.grants quarantine.storage \
     quarantine.folder \
     grants.path grants.allow hours.days hours.from hours.to hours.time_zone";
-
-/// Fields that only exports and imports use, or that have their own page. A form leaves them unchanged.
-const HIDDEN_FIELDS: [&str; 4] = ["password_hash", "password_state", "secret_hash", "tokens"];
-
-const SSH_KEY_TYPES: [&str; 5] = [
-    "ed25519",
-    "rsa-3072",
-    "ecdsa-nistp256",
-    "ecdsa-nistp384",
-    "ecdsa-nistp521",
-];
 
 /// Returns the paths of the main fields of a kind, in order and without list indexes. The other fields of their objects
 /// are folded away unless they are required. An object without a main field shows all its fields.
@@ -216,54 +206,68 @@ fn annotate(kind: Kind, schema: &mut Value, path: &str, main: &[&str], defaults:
             field["x-rank"] = rank.into();
         }
         field["x-required"] = is_required(&required, name).into();
-        field["x-hidden"] = (field["readOnly"] == true || HIDDEN_FIELDS.contains(&name.as_str())).into();
+        field["x-hidden"] = (field["readOnly"] == true || field["x-hidden"] == true).into();
+        if let Some(hint) = field.get("x-hint").cloned() {
+            field["description"] = hint;
+        }
+        if let Some(named_kind) = field.get("x-names").cloned() {
+            field["items"]["x-ref"] = named_kind;
+        }
         match (kind, name.as_str()) {
-            (Kind::Storage, "generate_key") => {
-                field["enum"] = json!(SSH_KEY_TYPES);
-                field["description"] = "For SFTP: generate a key pair to log in with, unless there is one.".into();
-            }
-            (Kind::Storage, "host_keys") => {
-                field["description"] =
-                    "The fingerprints (`SHA256:...`) or public keys that the server may present. If \
-                    you do not have them, choose Test, which shows the server's key."
-                        .into();
-            }
             (Kind::Account, "folder") if path == ".home.folder" => {
                 field["description"] = "If empty, `/` followed by the name of the account.".into()
             }
             (Kind::IdentityProvider, "folder") if path == ".home.folder" => {
                 field["description"] = "`{username}` stands for the name of each user.".into()
             }
-            (_, "home" | "allow" | "deny" | "action" | "filter") if !path.contains("sharing") => {
-                field["description"] = "".into()
+            (Kind::HostKey, "algorithm") | (Kind::Storage, "generate_key") => {
+                field["enum"] = json!(HostKeyAlgorithm::NAMES)
             }
-            (Kind::EventHandler, "transfers") => field["items"]["x-ref"] = "transfer".into(),
-            (Kind::Group, "mounts") => {
-                field["description"] =
-                    "Folders that every member sees. In a folder, `{username}` stands for the member’s name.".into()
-            }
-            (_, "mounts") => field["description"] = "Folders from elsewhere that appear within the home.".into(),
-            (_, "grants") => {
-                field["description"] = "A row also applies to subfolders. What nothing allows is denied.".into()
-            }
-            (_, "cron") => field["description"] = "".into(),
-            (Kind::HostKey, "algorithm") => field["enum"] = json!(SSH_KEY_TYPES),
             (Kind::EventHandler, "events" | "exclude_events") => {
                 field["items"]["enum"] = json!(BTreeSet::from_iter(EVENT_NAMES));
                 field["items"]["x-events"] = true.into();
-                field["description"] = if name == "events" {
-                    "If none is chosen, all are delivered."
-                } else {
-                    ""
-                }
-                .into();
             }
-            (Kind::As2Partner | Kind::Service | Kind::Storage | Kind::Tenant, "gateways") => {
-                field["items"]["x-ref"] = "gateway".into()
-            }
-            (Kind::EventHandler | Kind::Service, "accounts") => field["items"]["x-ref"] = "account".into(),
             _ => {}
         }
         annotate(kind, field, &path, main, &defaults[name]);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use argosy_api::kinds::input_schema;
+    use argosy_model::schema::nested_fields;
+
+    use super::*;
+
+    fn has_field(kind: Kind, entry: &str) -> bool {
+        let is_nested = |path: &str| entry.contains('.') && path.ends_with(&format!(".{entry}"));
+        nested_fields(input_schema(kind))
+            .iter()
+            .any(|(path, _)| path == entry || is_nested(path))
+    }
+
+    #[test]
+    fn tabs_and_main_fields_name_existing_fields() {
+        for kind in Kind::ALL {
+            let mut types = vec![Value::Null];
+            for (path, field) in nested_fields(input_schema(kind)) {
+                if path == "type" {
+                    types.extend(field.get("const").cloned());
+                    types.extend(field["enum"].as_array().into_iter().flatten().cloned());
+                }
+                if let Some(named_kind) = field["x-names"].as_str() {
+                    assert!(Kind::parse(named_kind).is_some(), "{kind}: {path}");
+                }
+            }
+            let main = types.iter().map(|name| main_fields(kind, &json!({ "type": name })));
+            let lists = main.chain(tabs(kind).iter().map(|(_, fields)| *fields));
+            for entry in BTreeSet::from_iter(lists.flat_map(str::split_whitespace)) {
+                assert!(has_field(kind, entry), "{kind}: {entry}");
+            }
+        }
+        for entry in SHARED_FIELDS.split_whitespace() {
+            assert!(Kind::ALL.into_iter().any(|kind| has_field(kind, entry)), "{entry}");
+        }
     }
 }

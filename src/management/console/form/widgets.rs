@@ -4,20 +4,10 @@ use argosy_model::catalog::Operation;
 use argosy_model::schema::{is_allow_list, properties, variant};
 
 use super::draft::{self, Control, alternative_name, alternatives, has_switch, plain_text, shown_text};
-use super::labels::{choice_label, custom_label, event_groups, field_label, hint, noun};
+use super::labels::{choice_label, default_label, event_groups, hint, noun};
 use super::layout;
 use crate::html::{ValueExt, capitalize};
 use crate::prelude::*;
-
-/// The secrets that span several lines.
-const MULTILINE_SECRETS: [&str; 6] = [
-    "client_key",
-    "pkcs12",
-    "private_key",
-    "secret_headers",
-    "service_account_key",
-    "signing_secret",
-];
 
 /// The label and the operations of each choice in a table of permissions.
 pub const PRESETS: [(&str, &str); 5] = [
@@ -238,10 +228,10 @@ impl<'a> Builder<'a> {
         group.is_set = false;
         for (name, field) in fields {
             // The title of a struct is a heading that was written for it.
-            let path = format!("{}.{name}", group.path.replacen("spec", self.kind.as_str(), 1));
-            let label = custom_label(&path)
+            let label = field["x-label"]
+                .as_str()
                 .or(field["title"].as_str())
-                .map_or_else(|| field_label(name), str::to_owned);
+                .map_or_else(|| default_label(name), str::to_owned);
             let mut widget = self.widget(field, &value[name], &format!("{}.{name}", group.path), label);
             let is_folder = matches!(name.as_str(), "folder" | "path")
                 && (name == "folder" || schema["properties"]["folder"].is_null());
@@ -251,7 +241,6 @@ impl<'a> Builder<'a> {
             widget.is_multiline |= name == "key" && widget.picker.is_none();
             if widget.control == Control::Secret {
                 let is_stored = value[format!("{name}_set")] == true || (self.exists && widget.is_required);
-                widget.is_multiline |= MULTILINE_SECRETS.contains(&name.as_str());
                 widget.is_set |= is_stored;
                 widget.placeholder = if is_stored {
                     "Set. Enter a new value to replace it."

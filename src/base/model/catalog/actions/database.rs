@@ -12,12 +12,13 @@ use crate::catalog::{ClientTls, FieldError, Secret};
 #[serde(default, deny_unknown_fields)]
 pub struct DatabaseAction {
     /// The kind of database.
+    #[schemars(extend("x-endpoint" = true))]
     pub driver: DatabaseDriver,
     /// The server's DNS name or IP address.
-    #[schemars(length(max = 253))]
+    #[schemars(length(max = 253), extend("x-endpoint" = true))]
     pub host: Option<String>,
     /// The server's port. The default is 5432 for PostgreSQL and 3306 for MySQL.
-    #[schemars(range(min = 1))]
+    #[schemars(range(min = 1), extend("x-endpoint" = true))]
     pub port: Option<u16>,
     /// The database on the server, which must exist.
     #[schemars(length(min = 1, max = 128))]
@@ -32,6 +33,7 @@ pub struct DatabaseAction {
     #[schemars(length(max = 63))]
     pub table: String,
     /// Whether the connection is encrypted and the server is verified.
+    #[schemars(extend("x-endpoint" = true))]
     pub tls_mode: DatabaseTlsMode,
     /// Certificates for TLS. The CAs of the operating system are always trusted as well.
     pub tls: ClientTls,

@@ -12,13 +12,15 @@ use crate::units::TimeSpan;
 #[serde(deny_unknown_fields)]
 pub struct EmailAction {
     /// The mail server.
+    #[schemars(extend("x-label" = "Mail server"))]
     pub smtp_server: Ref<SmtpServer>,
     /// The recipients' addresses.
     #[serde(default)]
-    #[schemars(length(max = 50), inner(email, length(max = 254)), extend("uniqueItems" = true))]
+    #[schemars(length(max = 50), inner(email, length(max = 254)), extend("uniqueItems" = true, "x-label" = "Send to"))]
     pub to: Vec<String>,
     /// Write to the event's account, if it has an address. Its message is separate, and by default has no internal names.
     #[serde(default)]
+    #[schemars(extend("x-label" = "Also write to the account concerned"))]
     pub to_account: bool,
     /// A template for the subject. The default says what happened.
     #[serde(default)]

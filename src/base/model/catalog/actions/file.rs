@@ -14,6 +14,7 @@ pub struct FileAction {
     /// The format of the events.
     pub format: FileFormat,
     /// Write to the node's standard output instead of a file.
+    #[schemars(extend("x-label" = "Write to standard output"))]
     pub stdout: bool,
     /// The size at which the file is rotated.
     #[default(ByteSize(100 << 20))]

@@ -14,7 +14,7 @@ use crate::units::TimeSpan;
 #[schemars(extend("required" = ["url"]))]
 pub struct WebhookAction {
     /// The URL to post to.
-    #[schemars(length(max = 2048), extend("format" = "http-url"))]
+    #[schemars(length(max = 2048), extend("format" = "http-url", "x-endpoint" = true))]
     pub url: String,
     /// A secret path or query that is appended to the URL.
     pub secret_path: Option<Secret>,
@@ -29,8 +29,10 @@ pub struct WebhookAction {
     #[schemars(length(max = 32), inner(length(max = 1024)))]
     pub headers: Vec<String>,
     /// Headers with credentials, such as `Authorization: Bearer TOKEN`, one per line.
+    #[schemars(extend("x-multiline" = true))]
     pub secret_headers: Option<Secret>,
     /// Sign requests as Standard Webhooks specifies, with this key (`whsec_...`). One per line during a rotation.
+    #[schemars(extend("x-multiline" = true))]
     pub signing_secret: Option<Secret>,
     /// The maximum number of events in one request. Above 1, a JSON body is always an array, and an event waits up to a
     /// second for others.

@@ -11,8 +11,10 @@ use crate::path::VirtualPath;
 #[serde(default, deny_unknown_fields)]
 pub struct AfterDownload {
     /// What happens to the file.
+    #[schemars(extend("x-hint" = ""))]
     pub action: DownloadAction,
     /// Only files below this path, as the account sees it, such as `/outbox`. By default, all files of the home or mount.
+    #[schemars(extend("x-label" = "Folder"))]
     pub path: Option<VirtualPath>,
     /// The folder for `archive`, as the account sees it. It must be in the same home or mount.
     pub archive: Option<VirtualPath>,

@@ -17,6 +17,7 @@ pub struct ClientTls {
     #[schemars(length(max = 65_536), extend("x-verbatim" = true, "x-file" = true, "x-certificates" = true))]
     pub client_certificate: Option<String>,
     /// The unencrypted private key of the client certificate in PEM format.
+    #[schemars(extend("x-multiline" = true))]
     pub client_key: Option<Secret>,
 }
 

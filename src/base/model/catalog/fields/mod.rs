@@ -26,7 +26,7 @@ pub use boxed_default::{BoxedDefault, StaticDefault};
 pub(crate) use client_tls::parse_pem;
 pub use client_tls::{ClientTls, TlsTrust};
 pub use cron::{CronError, CronSchedule};
-pub use mount::{Grant, GrantScope, Mount, USERNAME_PLACEHOLDER};
+pub use mount::{Grant, GrantFields, GrantScope, Mount, MountFields, USERNAME_PLACEHOLDER};
 pub(super) use mount::{Home, validate_mounts};
 pub use name_template::{NameTemplate, NameTemplateError, NameValues};
 pub use network::{Network, NetworkError};

@@ -159,22 +159,25 @@ impl GrantScope {
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-exclusive" = ["path", "glob", "regex"]))]
-struct GrantFields {
+pub struct GrantFields {
     /// Applies to this path and everything below it. The default is the mount's path, or `/`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    path: Option<VirtualPath>,
+    #[schemars(extend("x-label" = "Folder"))]
+    pub path: Option<VirtualPath>,
     /// Applies to the paths that match this glob.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(extend("format" = "glob"))]
-    glob: Option<String>,
+    #[schemars(extend("format" = "glob", "x-label" = "Wildcard pattern"))]
+    pub glob: Option<String>,
     /// Applies to the paths that match this regular expression in full.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(extend("format" = "byte-regex"))]
-    regex: Option<String>,
+    #[schemars(extend("format" = "byte-regex", "x-label" = "Regular expression"))]
+    pub regex: Option<String>,
     /// Allowed operations.
-    allow: Operations,
+    #[schemars(extend("x-hint" = ""))]
+    pub allow: Operations,
     /// Denied operations.
-    deny: Operations,
+    #[schemars(extend("x-hint" = ""))]
+    pub deny: Operations,
 }
 
 impl GrantFields {
@@ -228,18 +231,20 @@ pub struct Home {
     folder: VirtualPath,
     /// Checks the files that are uploaded to the folder, in addition to the scanner of the storage.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-label" = "Virus scanner"))]
     scanner: Option<Ref<Scanner>>,
     /// Permissions within the folder. Whatever no grant allows is denied.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[schemars(length(max = MAX_GRANTS))]
+    #[schemars(length(max = MAX_GRANTS), extend("x-label" = "Permissions"))]
+    #[schemars(extend("x-hint" = "A row also applies to subfolders. What nothing allows is denied."))]
     grants: Vec<GrantFields>,
     /// Maximum total size of the files in the folder.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(extend("x-flag" = "quota-size"))]
+    #[schemars(extend("x-flag" = "quota-size", "x-label" = "Quota (size)"))]
     quota_size: Option<ByteSize>,
     /// Maximum number of files in the folder.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(extend("x-flag" = "quota-files"))]
+    #[schemars(extend("x-flag" = "quota-files", "x-label" = "Quota (files)"))]
     quota_files: Option<u64>,
     /// What happens to a file once the account has downloaded all of it with SFTP, SCP or FTP.
     #[serde(default, skip_serializing_if = "AfterDownload::is_default")]
@@ -249,30 +254,35 @@ pub struct Home {
 
 /// A folder of a storage, made visible at a virtual path.
 #[derive(Serialize, Deserialize, JsonSchema)]
-struct MountFields {
+pub struct MountFields {
     /// The virtual path at which the account sees the folder.
-    path: VirtualPath,
+    #[schemars(extend("x-label" = "Appears as"))]
+    pub path: VirtualPath,
     /// The storage that holds the files.
-    storage: Ref<Storage>,
+    pub storage: Ref<Storage>,
     /// The folder within the storage, created on first use; `/` is the entire storage.
-    folder: VirtualPath,
+    pub folder: VirtualPath,
     /// Checks the files that are uploaded to the folder, in addition to the scanner of the storage.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    scanner: Option<Ref<Scanner>>,
+    #[schemars(extend("x-label" = "Virus scanner"))]
+    pub scanner: Option<Ref<Scanner>>,
     /// Permissions within the folder. Whatever no grant allows is denied.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[schemars(length(max = MAX_GRANTS))]
-    grants: Vec<GrantFields>,
+    #[schemars(length(max = MAX_GRANTS), extend("x-label" = "Permissions"))]
+    #[schemars(extend("x-hint" = "A row also applies to subfolders. What nothing allows is denied."))]
+    pub grants: Vec<GrantFields>,
     /// Maximum total size of the files in the folder.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    quota_size: Option<ByteSize>,
+    #[schemars(extend("x-label" = "Quota (size)"))]
+    pub quota_size: Option<ByteSize>,
     /// Maximum number of files in the folder.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    quota_files: Option<u64>,
+    #[schemars(extend("x-label" = "Quota (files)"))]
+    pub quota_files: Option<u64>,
     /// What happens to a file once the account has downloaded all of it with SFTP, SCP or FTP.
     #[serde(default, skip_serializing_if = "AfterDownload::is_default")]
     #[schemars(title = "After a download", extend("x-flag-prefix" = "after-download"))]
-    after_download: AfterDownload,
+    pub after_download: AfterDownload,
 }
 
 impl TryFrom<MountFields> for Mount {

@@ -23,13 +23,14 @@ pub struct Restrictions {
     /// Patterns for the names of the files that may be uploaded, downloaded or created by a rename.
     #[serde(serialize_with = "serialize_allowed", deserialize_with = "deserialize_allowed")]
     #[schemars(with = "AllowList<FilePattern>", length(max = MAX_FILE_PATTERNS))]
+    #[schemars(extend("x-label" = "Allowed file patterns"))]
     pub files_allowed: AllowList<Pattern>,
     /// Files whose name matches one of these patterns are denied, even if they are also allowed.
     #[serde(serialize_with = "serialize_patterns", deserialize_with = "deserialize_patterns")]
-    #[schemars(with = "Vec<FilePattern>", length(max = MAX_FILE_PATTERNS))]
+    #[schemars(with = "Vec<FilePattern>", length(max = MAX_FILE_PATTERNS), extend("x-label" = "Denied file patterns"))]
     pub files_denied: Vec<Pattern>,
     /// The hours during which logins and sessions are allowed.
-    #[schemars(length(max = MAX_HOUR_RANGES))]
+    #[schemars(length(max = MAX_HOUR_RANGES), extend("x-label" = "Login hours"))]
     pub hours: AllowList<Hours>,
     /// Maximum upload rate of all sessions, per second: across the cluster for an account, per node for a service.
     #[schemars(extend("x-min" = "1KiB"))]

@@ -13,6 +13,7 @@ use crate::units::TimeSpan;
 #[serde(default, deny_unknown_fields)]
 pub struct Sharing {
     /// The kinds of links that may be given to people without an account. If unset everywhere, none.
+    #[schemars(extend("x-label" = "Allowed links"))]
     pub allow: Option<AllowedShares>,
     /// Maximum lifetime of a link, which also shortens existing ones. If unset everywhere, 30 days.
     #[schemars(extend("x-min" = "1m", "x-max" = "3650d"))]

@@ -31,7 +31,7 @@ pub struct Account {
     #[schemars(length(max = MAX_TEXT_BYTES), extend("x-multiline" = true))]
     pub description: String,
     /// The e-mail address of the person who is responsible for the account.
-    #[schemars(length(max = 254), extend("format" = "email"))]
+    #[schemars(length(max = 254), extend("format" = "email", "x-label" = "E-mail address"))]
     pub email: Option<String>,
     /// A disabled account cannot log in, and its sessions are closed.
     #[default(true)]
@@ -41,6 +41,7 @@ pub struct Account {
     #[schemars(extend("x-flag-alias" = "expires"))]
     pub expires_at: Option<UnixMillis>,
     /// The credentials required to log in.
+    #[schemars(extend("x-label" = "Logs in with"))]
     pub required_auth: RequiredAuth,
     /// `None` disables password logins.
     #[schemars(skip)]
@@ -52,11 +53,12 @@ pub struct Account {
     /// Authorized SSH public keys.
     pub keys: Vec<AuthorizedKey>,
     /// TLS client certificates that authenticate the account, if the service trusts their issuer.
-    #[schemars(length(max = MAX_KEYS))]
+    #[schemars(length(max = MAX_KEYS), extend("x-label" = "Client certificates"))]
     pub certificates: Vec<CertificateRule>,
     /// SSH certificate principals that authenticate the account. `{username}` stands for its name.
     #[default(vec![USERNAME_PLACEHOLDER.to_owned()])]
     #[schemars(length(max = MAX_PRINCIPALS), inner(length(min = 1, max = 256)), extend("x-not-null" = true))]
+    #[schemars(extend("x-label" = "SSH certificate principals"))]
     pub principals: Vec<String>,
     /// Groups that the account is a member of, in order of precedence.
     #[schemars(length(max = MAX_MEMBERSHIPS), extend("uniqueItems" = true))]
@@ -66,7 +68,7 @@ pub struct Account {
         serialize_with = "Home::serialize_mount",
         deserialize_with = "Home::deserialize_mount"
     )]
-    #[schemars(with = "Option<Home>", extend("x-flag-prefix" = "home"))]
+    #[schemars(with = "Option<Home>", extend("x-flag-prefix" = "home", "x-label" = "Home folder", "x-hint" = ""))]
     pub home: Option<Mount>,
     /// Let the home contain the homes of other users, whose files the account then reaches.
     pub allow_nested_homes: bool,
@@ -74,10 +76,12 @@ pub struct Account {
     /// folder means `/`.
     pub start_folder: VirtualPath,
     /// Additional mounts. They deny everything that no grant allows.
-    #[schemars(length(max = MAX_MOUNTS))]
+    #[schemars(length(max = MAX_MOUNTS), extend("x-label" = "Additional folders"))]
+    #[schemars(extend("x-hint" = "Folders from elsewhere that appear within the home."))]
     pub mounts: Vec<Mount>,
     /// Grants that apply to every mount, including those of groups.
-    #[schemars(length(max = MAX_GRANTS))]
+    #[schemars(length(max = MAX_GRANTS), extend("x-label" = "Permissions in every folder"))]
+    #[schemars(extend("x-hint" = "A row also applies to subfolders. What nothing allows is denied."))]
     pub grants: Vec<Grant>,
     /// The networks from which the account can log in.
     #[schemars(length(max = MAX_NETWORKS))]

@@ -24,7 +24,7 @@ pub struct Administrator {
     pub tenants: AllowList<Ref<Tenant>>,
     /// The address that receives mail about change requests.
     #[serde(default)]
-    #[schemars(length(max = 254), extend("format" = "email"))]
+    #[schemars(length(max = 254), extend("format" = "email", "x-label" = "E-mail address"))]
     pub email: Option<String>,
     /// The password for signing in. If unset, the administrator can only use tokens.
     #[schemars(skip)]

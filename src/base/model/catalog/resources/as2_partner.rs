@@ -35,13 +35,13 @@ pub struct As2Partner {
     #[default(true)]
     pub enabled: bool,
     /// Our AS2 name, as the partner knows it. Case matters.
-    #[schemars(length(min = 1, max = 128))]
+    #[schemars(length(min = 1, max = 128), extend("x-label" = "Our AS2 name"))]
     pub local_name: String,
     /// The partner's AS2 name. Case matters.
-    #[schemars(length(min = 1, max = 128))]
+    #[schemars(length(min = 1, max = 128), extend("x-label" = "The partner’s AS2 name"))]
     pub partner_name: String,
     /// Our certificate, with an RSA key. During a rollover there are two: the first signs, and both decrypt.
-    #[schemars(length(max = 2), extend("uniqueItems" = true))]
+    #[schemars(length(max = 2), extend("uniqueItems" = true, "x-label" = "Our certificates"))]
     pub certificates: Vec<Ref<Certificate>>,
     /// Our certificate for signing, if it is another than the first of `certificates`.
     pub signing_certificate: Option<Ref<Certificate>>,
@@ -56,7 +56,7 @@ pub struct As2Partner {
     /// Allow SHA-1, 3DES, RSA keys of 1024 bits and signatures without a time. No other partner may then have the same certificate of ours.
     pub allow_weak_algorithms: bool,
     /// The partner's AS2 URL. Without it, nothing can be sent.
-    #[schemars(length(max = 2048), extend("format" = "http-url"))]
+    #[schemars(length(max = 2048), extend("format" = "http-url", "x-endpoint" = true))]
     pub url: Option<String>,
     /// The user name for HTTP authentication at the partner.
     #[schemars(length(min = 1, max = 256))]
@@ -67,7 +67,7 @@ pub struct As2Partner {
     #[schemars(title = "TLS")]
     pub tls: ClientTls,
     /// Gateways through which the partner is reached, in order of preference.
-    #[schemars(length(max = 8), extend("uniqueItems" = true))]
+    #[schemars(length(max = 8), extend("uniqueItems" = true, "x-names" = "gateway"))]
     pub gateways: Vec<Name>,
     /// Let the partner of a tenant have a private or loopback address. Other partners always can.
     pub allow_private_network: bool,

@@ -26,9 +26,11 @@ pub struct Certificate {
     #[default(UnixMillis(0))]
     pub created_at: UnixMillis,
     /// Generate a key and a self-signed certificate. Both are kept while the subject and validity stay the same.
+    #[schemars(extend("x-label" = "Generate a self-signed certificate"))]
     pub self_signed: Option<SelfSigned>,
     /// Generate a key, and obtain and renew the certificate with ACME.
     #[schemars(title = "ACME", extend("x-flag-prefix" = "acme"))]
+    #[schemars(extend("x-label" = "Get it from Let's Encrypt or another ACME CA"))]
     pub acme: Option<Acme>,
     /// The URL and key of the ACME account, once it has been registered.
     #[schemars(skip)]
@@ -128,7 +130,7 @@ pub struct Acme {
     pub agree_to_terms: bool,
     /// The URL of the CA's ACME directory.
     #[default("https://acme-v02.api.letsencrypt.org/directory".to_owned())]
-    #[schemars(length(max = 2048), extend("format" = "http-url"))]
+    #[schemars(length(max = 2048), extend("format" = "http-url", "x-endpoint" = true))]
     pub directory: String,
     /// E-mail addresses at which the CA can reach you.
     #[schemars(length(max = 10), inner(email))]
@@ -139,9 +141,10 @@ pub struct Acme {
     #[schemars(length(max = 65_536), extend("x-verbatim" = true, "x-flag" = false))]
     pub ca_certificates: Option<String>,
     /// The key ID for external account binding, which some CAs require.
-    #[schemars(length(min = 1, max = 256))]
+    #[schemars(length(min = 1, max = 256), extend("x-label" = "External account key ID"))]
     pub eab_key_id: Option<String>,
     /// The HMAC key for external account binding, in base64url.
+    #[schemars(extend("x-label" = "External account key"))]
     pub eab_key: Option<Secret>,
 }
 

@@ -26,10 +26,10 @@ pub struct EventHandler {
     pub enabled: bool,
     /// The events to deliver. The default is all events.
     #[serde(default)]
-    #[schemars(title = "Filter")]
+    #[schemars(title = "Filter", extend("x-label" = "Which events", "x-hint" = ""))]
     pub filter: EventFilter,
     /// What to do with the events.
-    #[schemars(title = "Action")]
+    #[schemars(title = "Action", extend("x-hint" = ""))]
     pub action: ActionSpec,
     /// Move events to the dead-letter list after this many failed attempts. By default, that happens only to an
     /// event that keeps failing while others succeed.
@@ -49,9 +49,10 @@ pub struct EventHandler {
 pub struct EventFilter {
     /// Only events of these types, such as `file-arrived`.
     #[schemars(length(max = MAX_FILTER_VALUES), extend("uniqueItems" = true, "x-comma" = true))]
+    #[schemars(extend("x-hint" = "If none is chosen, all are delivered."))]
     pub events: Vec<String>,
     /// No events of these types.
-    #[schemars(length(max = MAX_FILTER_VALUES), extend("uniqueItems" = true, "x-comma" = true))]
+    #[schemars(length(max = MAX_FILTER_VALUES), extend("uniqueItems" = true, "x-comma" = true, "x-hint" = ""))]
     pub exclude_events: Vec<String>,
     /// Only events with these outcomes.
     #[schemars(extend("uniqueItems" = true, "x-comma" = true))]
@@ -60,20 +61,20 @@ pub struct EventFilter {
     pub min_severity: Option<Severity>,
     /// Only events of these accounts.
     // Plain names, so that an account can be deleted while it is listed here.
-    #[schemars(length(max = MAX_FILTER_VALUES), extend("uniqueItems" = true))]
+    #[schemars(length(max = MAX_FILTER_VALUES), extend("uniqueItems" = true, "x-names" = "account"))]
     pub accounts: Vec<Name>,
     /// Only events of the members of these groups.
     #[schemars(length(max = MAX_FILTER_VALUES), extend("uniqueItems" = true))]
     pub groups: Vec<Ref<Group>>,
     /// Only events of these transfers.
-    #[schemars(length(max = MAX_FILTER_VALUES), extend("uniqueItems" = true))]
+    #[schemars(length(max = MAX_FILTER_VALUES), extend("uniqueItems" = true, "x-names" = "transfer"))]
     pub transfers: Vec<Name>,
     /// Only events about these files of clients: a virtual path and everything below it (`/in`), a name in any folder
     /// (`*.csv`), or a glob for the entire path (`/in/*.csv`). It does not set where an action writes.
-    #[schemars(extend("format" = "glob"))]
+    #[schemars(extend("format" = "glob", "x-label" = "Files"))]
     pub path: Option<String>,
     /// Only events whose entire virtual path matches this regular expression, such as `.*\.csv`.
-    #[schemars(extend("format" = "byte-regex"))]
+    #[schemars(extend("format" = "byte-regex", "x-label" = "Files by regular expression"))]
     pub path_regex: Option<String>,
     /// Only events of these protocols, such as `sftp`.
     #[schemars(length(max = MAX_FILTER_VALUES), extend("uniqueItems" = true, "x-comma" = true))]

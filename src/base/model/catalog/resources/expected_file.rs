@@ -38,6 +38,7 @@ pub struct ExpectedFile {
     pub folder: VirtualPath,
     /// Also count the files in its subfolders.
     #[serde(default)]
+    #[schemars(extend("x-label" = "Include subfolders"))]
     pub recursive: bool,
     /// Count only the files whose name matches one of these globs, such as `*.csv` or `sales-{date:%Y%m%d}.csv`. Case is ignored.
     #[serde(
@@ -45,10 +46,10 @@ pub struct ExpectedFile {
         serialize_with = "serialize_patterns",
         deserialize_with = "deserialize_patterns"
     )]
-    #[schemars(with = "Vec<FilePattern>", length(max = MAX_FILE_PATTERNS))]
+    #[schemars(with = "Vec<FilePattern>", length(max = MAX_FILE_PATTERNS), extend("x-label" = "File patterns"))]
     pub include: Vec<Pattern>,
     /// The times at which the files are due, such as `0 6 * * MON-FRI` for 06:00 on weekdays.
-    #[schemars(length(min = 1, max = 256))]
+    #[schemars(length(min = 1, max = 256), extend("x-label" = "Schedule", "x-hint" = ""))]
     pub cron: String,
     /// The IANA time zone of `cron`. By default, that of the settings.
     #[serde(default)]

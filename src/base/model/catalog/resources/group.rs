@@ -28,14 +28,18 @@ pub struct Group {
     pub groups: Vec<Ref<Group>>,
     /// Mounts that the members see, unless they have their own at the same path. In `folder`, `{username}` stands
     /// for the member's name.
-    #[schemars(length(max = MAX_MOUNTS))]
+    #[schemars(length(max = MAX_MOUNTS), extend("x-label" = "Folders"))]
+    #[schemars(extend("x-hint" = "Folders that every member sees. In a folder, `{username}` stands for the member’s name."))]
     pub mounts: Vec<Mount>,
     /// Grants that apply to every mount of a member.
-    #[schemars(length(max = MAX_GRANTS))]
+    #[schemars(length(max = MAX_GRANTS), extend("x-label" = "Permissions in every folder"))]
+    #[schemars(extend("x-hint" = "A row also applies to subfolders. What nothing allows is denied."))]
     pub grants: Vec<Grant>,
     /// Maximum total size of the files in each member's home, unless the home sets its own.
+    #[schemars(extend("x-label" = "Quota (size)"))]
     pub quota_size: Option<ByteSize>,
     /// Maximum number of files in each member's home, unless the home sets its own.
+    #[schemars(extend("x-label" = "Quota (files)"))]
     pub quota_files: Option<u64>,
     /// The share links that members may create, unless their account says otherwise.
     #[schemars(title = "Share links", extend("x-flag-prefix" = "share"))]
@@ -44,6 +48,7 @@ pub struct Group {
     #[schemars(length(max = MAX_NETWORKS))]
     pub allowed_networks: AllowList<Network>,
     /// The credentials that members need to log in, in addition to what their account requires.
+    #[schemars(extend("x-label" = "Logs in with"))]
     pub required_auth: RequiredAuth,
     /// Restrictions on the file names, file sizes, login hours and bandwidth of each member, in addition to its own.
     #[schemars(title = "Restrictions")]
@@ -64,7 +69,7 @@ pub struct GroupPasswordRules {
     #[schemars(extend("x-min" = "1d", "x-max" = "3650d"))]
     pub max_age: Option<TimeSpan>,
     /// Number of previous passwords that cannot be reused.
-    #[schemars(range(max = MAX_PASSWORD_HISTORY))]
+    #[schemars(range(max = MAX_PASSWORD_HISTORY), extend("x-label" = "Remembered passwords"))]
     pub history_count: Option<u32>,
 }
 

@@ -73,7 +73,7 @@ pub struct ReportSchedule {
     /// The report.
     pub report: ReportName,
     /// When to produce it, in the time zone of the settings, such as `0 0 1 * *` for the start of each month.
-    #[schemars(length(min = 1, max = 256))]
+    #[schemars(length(min = 1, max = 256), extend("x-label" = "Schedule", "x-hint" = ""))]
     pub cron: String,
     /// The time that a report covers, up to its scheduled time. By default, the time since the previous one.
     #[serde(default)]
@@ -84,7 +84,7 @@ pub struct ReportSchedule {
     pub account: Option<Name>,
     /// The recipients' addresses. The mail goes through the SMTP server of the settings.
     #[serde(default)]
-    #[schemars(length(max = 50), inner(email, length(max = 254)), extend("uniqueItems" = true))]
+    #[schemars(length(max = 50), inner(email, length(max = 254)), extend("uniqueItems" = true, "x-label" = "Send to"))]
     pub to: Vec<String>,
     /// The storage that receives the reports.
     #[serde(default)]

@@ -35,6 +35,7 @@ pub struct Scanner {
     #[schemars(range(min = 1, max = 256))]
     pub max_concurrent_scans: u32,
     /// What happens to a file that could not be scanned.
+    #[schemars(extend("x-label" = "If it fails"))]
     pub on_failure: ScanFailurePolicy,
     /// Where infected files are kept. Without it, they are deleted.
     #[schemars(extend("x-flag-prefix" = "quarantine"))]

@@ -21,7 +21,7 @@ const MAX_VARIABLE_BYTES: usize = 4096;
 pub struct Script {
     /// The text of the script. A first line such as `#!/usr/bin/python3` selects the interpreter; the default is
     /// /bin/sh.
-    #[schemars(length(min = 1, max = 65536), extend("x-multiline" = true, "x-verbatim" = true))]
+    #[schemars(length(min = 1, max = 65536), extend("x-multiline" = true, "x-verbatim" = true, "x-label" = "Script"))]
     pub source: String,
     /// Time after which the script and all its child processes are killed.
     #[default(TimeSpan::secs(30))]

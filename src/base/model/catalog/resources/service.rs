@@ -32,6 +32,7 @@ pub struct Service {
     pub enabled: bool,
     /// The protocol.
     #[serde(rename = "type")]
+    #[schemars(extend("x-label" = "Protocol"))]
     pub kind: ServiceKind,
     /// The TCP port.
     #[schemars(range(min = 1))]
@@ -44,10 +45,11 @@ pub struct Service {
     pub address: Option<IpAddr>,
     /// Gateways on which the service is published, in addition to its port on the nodes.
     // Plain names, so that a compromised gateway can be deleted at once.
-    #[schemars(length(max = MAX_MEMBERSHIPS), extend("uniqueItems" = true))]
+    #[schemars(length(max = MAX_MEMBERSHIPS), extend("uniqueItems" = true, "x-names" = "gateway"))]
     pub gateways: Vec<Name>,
     /// Allow publishing the service although it accepts connections without TLS, whose passwords and files a gateway
     /// can read.
+    #[schemars(extend("x-label" = "Publish on gateways without TLS"))]
     pub publish_unencrypted: bool,
     /// SSH host keys to present. Of several keys with the same algorithm, only the first is used.
     #[schemars(length(max = 16))]
@@ -77,7 +79,7 @@ pub struct Service {
     pub keepalive: TimeSpan,
     /// Time that running sessions get to finish when the service is disabled or the node stops.
     #[default(TimeSpan::secs(30))]
-    #[schemars(extend("x-max" = "7d"))]
+    #[schemars(extend("x-max" = "7d", "x-label" = "Time to finish when stopping"))]
     pub drain_timeout: TimeSpan,
     /// The networks that may connect.
     #[schemars(length(max = MAX_NETWORKS))]
@@ -87,7 +89,7 @@ pub struct Service {
     pub proxy_networks: Vec<Network>,
     /// Local accounts that may use the service. `any` admits every user, including those of identity providers.
     // Plain names, so that an account can be deleted while it is listed here.
-    #[schemars(length(max = MAX_SERVICE_MEMBERS), extend("uniqueItems" = true))]
+    #[schemars(length(max = MAX_SERVICE_MEMBERS), extend("uniqueItems" = true, "x-names" = "account"))]
     pub accounts: AllowList<Name>,
     /// Groups whose members may use the service in addition to `accounts`, which must then not be `any`. To admit only
     /// groups, make `accounts` empty (`--account none`).
@@ -118,7 +120,7 @@ pub struct Service {
     pub ftp: FtpSettings,
     /// HTTP features and timeouts.
     #[schemars(title = "HTTP")]
-    #[schemars(extend("x-types" = ["http", "https"]))]
+    #[schemars(extend("x-types" = ["http", "https"], "x-label" = "Web client"))]
     pub http: HttpSettings,
     /// Overrides for individual nodes, by node name.
     #[schemars(extend("maxProperties" = MAX_OVERRIDES))]
@@ -432,6 +434,7 @@ pub struct TlsSettings {
     pub cipher_suites: Vec<String>,
     /// Key exchange groups by IANA name.
     #[schemars(length(max = MAX_ALGORITHMS), extend("x-comma" = true, "x-flag" = "tls-key-exchange"))]
+    #[schemars(extend("x-label" = "Key exchange groups"))]
     pub key_exchanges: Vec<String>,
     /// Whether to request client certificates.
     pub client_certificates: ClientCertificates,
@@ -482,11 +485,13 @@ pub struct FtpSettings {
     pub passive_networks: Vec<PassiveNetwork>,
     /// Allow active mode (PORT and EPRT).
     #[default(true)]
+    #[schemars(extend("x-label" = "Allow active mode"))]
     pub active: bool,
     /// Allow EPSV over IPv4. Turn it off if data connections bypass a load balancer, because EPSV announces no address.
     #[default(true)]
     pub epsv: bool,
     /// Which peers may open a session's passive data connections.
+    #[schemars(extend("x-label" = "Allowed source of data connections"))]
     pub data_peer: DataPeer,
     /// Require AUTH TLS before login. The default is false for the type `ftp`.
     #[default(true)]
@@ -495,10 +500,11 @@ pub struct FtpSettings {
     #[default(true)]
     pub require_tls_data: bool,
     /// Publish uploads whose TLS stream ends without close_notify, for clients that never send it.
+    #[schemars(extend("x-label" = "Accept uploads without a TLS close notification"))]
     pub allow_missing_close_notify: bool,
     /// Abort an upload or download after this time without progress.
     #[default(TimeSpan::mins(2))]
-    #[schemars(extend("x-min" = "1s", "x-max" = "7d"))]
+    #[schemars(extend("x-min" = "1s", "x-max" = "7d", "x-label" = "Idle timeout of data connections"))]
     pub data_idle_timeout: TimeSpan,
 }
 

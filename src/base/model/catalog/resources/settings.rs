@@ -22,7 +22,7 @@ pub const SETTINGS_NAME: &str = "cluster";
 #[serde(default, deny_unknown_fields)]
 pub struct Settings {
     /// The DNS name or IP address by which partners reach the cluster. It appears in connection details and in links.
-    #[schemars(length(min = 1, max = 253))]
+    #[schemars(length(min = 1, max = 253), extend("x-label" = "Public host name"))]
     pub public_host: Option<String>,
     /// The name of your organization, which appears in mail to partners, on the pages of links and in reports.
     #[schemars(length(min = 1, max = 100))]
@@ -45,17 +45,18 @@ pub struct Settings {
     #[schemars(with = "Vec<FilePattern>", length(max = MAX_FILE_PATTERNS))]
     pub temporary_names: TemporaryNames,
     /// A node rejects logins and file operations after this time without contact with a leader.
-    #[schemars(extend("x-min" = "30s", "x-max" = "3650d"))]
+    #[schemars(extend("x-min" = "30s", "x-max" = "3650d", "x-label" = "Stop serving without a leader after"))]
     pub max_staleness: Option<TimeSpan>,
     /// An account that has not been used for this time cannot log in. Use is tracked in whole days.
-    #[schemars(extend("x-min" = "1d", "x-max" = "3650d"))]
+    #[schemars(extend("x-min" = "1d", "x-max" = "3650d", "x-label" = "Lock unused accounts after"))]
     pub max_inactivity: Option<TimeSpan>,
     /// The admin port presents this certificate to clients that connect by one of its DNS names. All other clients get
     /// the certificate from the cluster CA.
+    #[schemars(extend("x-label" = "Certificate of the console"))]
     pub admin_certificate: Option<Ref<Certificate>>,
     /// The session of an administrator who signs in ends after this time. Existing sessions are not affected.
     #[default(TimeSpan::hours(8))]
-    #[schemars(extend("x-min" = "1m", "x-max" = "30d"))]
+    #[schemars(extend("x-min" = "1m", "x-max" = "30d", "x-label" = "Length of an administrator's session"))]
     pub admin_session_lifetime: TimeSpan,
     /// The networks that can read `/metrics`, which needs no token and names transfers and storages.
     #[schemars(length(max = 100))]
@@ -67,7 +68,7 @@ pub struct Settings {
     #[schemars(title = "Second factor", extend("x-flag-prefix" = "mfa"))]
     pub mfa: MfaSettings,
     /// E-mail to the owners of accounts.
-    #[schemars(title = "Invitations and password reset")]
+    #[schemars(title = "Invitations and password reset", extend("x-label" = "Mail to accounts"))]
     pub mail: MailSettings,
     /// Thresholds for automatic bans after failed logins.
     #[schemars(title = "Bans for failed logins")]
@@ -87,9 +88,11 @@ pub struct Settings {
 pub struct ApprovalSettings {
     /// Changes to objects of these kinds need approval.
     #[schemars(length(max = 100), extend("uniqueItems" = true, "x-comma" = true))]
+    #[schemars(extend("x-label" = "Kinds that need approval"))]
     pub kinds: Vec<Kind>,
     /// Addresses that get mail about every request, in addition to the administrators who can approve it.
     #[schemars(length(max = 20), inner(email, length(max = 254)), extend("uniqueItems" = true, "x-flag" = "approval-notify"))]
+    #[schemars(extend("x-label" = "Also send mail to"))]
     pub notify: Vec<String>,
 }
 
@@ -98,6 +101,7 @@ pub struct ApprovalSettings {
 #[serde(default, deny_unknown_fields)]
 pub struct MailSettings {
     /// The server that sends invitations, share links, password reset links, reminders and reports.
+    #[schemars(extend("x-label" = "Mail server"))]
     pub smtp_server: Option<Ref<SmtpServer>>,
     /// Let an account that has a password and an e-mail address request a link at which it sets a new password.
     #[schemars(extend("x-flag" = "password-reset"))]
@@ -109,6 +113,7 @@ pub struct MailSettings {
 #[serde(default, deny_unknown_fields)]
 pub struct AuditSettings {
     /// What a node does with file operations while it cannot write its journal.
+    #[schemars(extend("x-label" = "If it fails"))]
     pub on_failure: AuditFailurePolicy,
     /// Events are deleted after this time, such as 90d. The default of 397 days covers 13 months.
     #[default(TimeSpan::days(397))]
@@ -120,7 +125,7 @@ pub struct AuditSettings {
     pub min_age: TimeSpan,
     /// The size of the events that one account can cause on one node in a day. Beyond it, the account is slowed down. The
     /// default is a twentieth of `max_size`, and at least 16MiB.
-    #[schemars(extend("x-min" = "1MiB", "x-max" = "1000TiB"))]
+    #[schemars(extend("x-min" = "1MiB", "x-max" = "1000TiB", "x-label" = "Daily size per account"))]
     pub account_budget: Option<ByteSize>,
     /// The oldest events are deleted when all journals and the search index on one node exceed this size.
     #[default(ByteSize(20 << 30))]
@@ -164,7 +169,7 @@ pub struct PasswordRules {
     #[schemars(extend("x-min" = "1d", "x-max" = "3650d"))]
     pub max_age: Option<TimeSpan>,
     /// Number of previous passwords that cannot be reused.
-    #[schemars(range(max = MAX_PASSWORD_HISTORY))]
+    #[schemars(range(max = MAX_PASSWORD_HISTORY), extend("x-label" = "Remembered passwords"))]
     pub history_count: u32,
 }
 

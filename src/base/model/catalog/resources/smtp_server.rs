@@ -14,18 +14,19 @@ use crate::catalog::{ClientTls, FieldError, KindMetadata, Resource, Secret};
 #[schemars(extend("required" = ["host", "from"]))]
 pub struct SmtpServer {
     /// The server's DNS name or IP address.
-    #[schemars(length(min = 1, max = 253))]
+    #[schemars(length(min = 1, max = 253), extend("x-endpoint" = true))]
     pub host: String,
     /// The TCP port. The default is 587 for `starttls`, 465 for `tls` and 25 for `none`.
-    #[schemars(range(min = 1))]
+    #[schemars(range(min = 1), extend("x-endpoint" = true))]
     pub port: Option<u16>,
     /// How the connection is encrypted.
+    #[schemars(extend("x-label" = "Encryption", "x-endpoint" = true))]
     pub security: SmtpSecurity,
     /// The sender's address.
-    #[schemars(length(max = 254), extend("format" = "email"))]
+    #[schemars(length(max = 254), extend("format" = "email", "x-label" = "Sender address"))]
     pub from: String,
     /// The sender's display name.
-    #[schemars(length(min = 1, max = 100))]
+    #[schemars(length(min = 1, max = 100), extend("x-label" = "Sender name"))]
     pub from_name: Option<String>,
     /// The user name for authentication. Without one, mail is sent anonymously.
     #[schemars(length(min = 1, max = 254))]
@@ -33,7 +34,7 @@ pub struct SmtpServer {
     /// The password for authentication.
     pub password: Option<Secret>,
     /// The token endpoint of OAuth 2.0. With it, `username` logs in with XOAUTH2 instead of a password.
-    #[schemars(length(max = 2048), extend("format" = "http-url"))]
+    #[schemars(length(max = 2048), extend("format" = "http-url", "x-endpoint" = true))]
     pub oauth_token_url: Option<String>,
     /// The ID of the application, for the client credentials grant of Microsoft 365.
     #[schemars(length(min = 1, max = 254))]

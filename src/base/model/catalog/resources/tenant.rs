@@ -46,6 +46,7 @@ pub struct TenantFolder {
     /// The storage.
     pub storage: Ref<Storage>,
     /// The folder within the storage; `/` is the entire storage.
+    #[schemars(extend("x-label" = "Folder"))]
     pub path: VirtualPath,
 }
 
@@ -76,7 +77,7 @@ pub struct SharedObjects {
     pub calendars: Vec<Ref<Calendar>>,
     /// Gateways through which its remote storages may connect.
     // Plain names, so that a compromised gateway can be deleted at once.
-    #[schemars(length(max = MAX_TENANT_REFERENCES), extend("uniqueItems" = true))]
+    #[schemars(length(max = MAX_TENANT_REFERENCES), extend("uniqueItems" = true, "x-names" = "gateway"))]
     pub gateways: Vec<Name>,
 }
 

@@ -167,7 +167,7 @@ impl fmt::Display for TotpOwner {
 #[serde(default, deny_unknown_fields)]
 pub struct MfaSettings {
     /// A login needs a second factor if any of these rules applies to it. If several do, the first with a `provider` decides.
-    #[schemars(length(max = 100))]
+    #[schemars(length(max = 100), extend("x-label" = "Rules"))]
     pub required_for: Vec<MfaRule>,
     /// Administrators who sign in need a one-time code. API tokens are not affected.
     pub required_for_administrators: bool,

@@ -12,7 +12,7 @@ use crate::catalog::{ClientTls, FieldError, KindMetadata, Resource, Secret};
 #[schemars(extend("required" = ["url"]))]
 pub struct VaultServer {
     /// The address, such as `https://vault.example.org:8200`. Plain HTTP works only within a private network.
-    #[schemars(length(max = 2048), extend("format" = "http-url"))]
+    #[schemars(length(max = 2048), extend("format" = "http-url", "x-endpoint" = true))]
     pub url: String,
     /// A token that may encrypt and decrypt with the transit key. The nodes renew it. A Vault proxy needs none.
     pub access_token: Option<Secret>,

@@ -14,7 +14,7 @@ use crate::path::VirtualPath;
 #[schemars(extend("required" = ["url"]))]
 pub struct HttpProvider {
     /// The URL to post credentials to. An `http://` URL must lead to a private or loopback address.
-    #[schemars(length(max = 2048), extend("format" = "http-url"))]
+    #[schemars(length(max = 2048), extend("format" = "http-url", "x-endpoint" = true))]
     pub url: String,
     /// Allow private and loopback addresses. Link-local and cloud metadata addresses are never allowed.
     pub allow_private_network: bool,
@@ -28,6 +28,7 @@ pub struct HttpProvider {
     #[schemars(length(max = MAX_MOUNTS))]
     pub allowed_folders: Vec<AllowedFolder>,
     /// Headers with credentials, such as `Authorization: Bearer TOKEN`, one per line.
+    #[schemars(extend("x-multiline" = true))]
     pub secret_headers: Option<Secret>,
     /// The CAs that verify the server, and a client certificate.
     pub tls: ClientTls,

@@ -17,12 +17,14 @@ const MAX_DN_CHARS: usize = 1_024;
 #[schemars(extend("required" = ["preset", "servers", "base_dn"]))]
 pub struct LdapProvider {
     /// The kind of directory, which determines the attributes of users and groups.
+    #[schemars(extend("x-label" = "Directory"))]
     pub preset: LdapPreset,
     /// Replicas of the directory, as `ldaps://HOST[:PORT]` or `ldap://HOST[:PORT]`. The next one is used during an outage.
-    #[schemars(length(max = 8), inner(length(max = 300)), extend("uniqueItems" = true))]
+    #[schemars(length(max = 8), inner(length(max = 300)), extend("uniqueItems" = true, "x-endpoint" = true))]
     pub servers: Vec<String>,
     /// Whether `ldap://` servers are contacted with StartTLS. By default they are, except on loopback addresses. With
     /// `false`, passwords cross the network unencrypted.
+    #[schemars(extend("x-label" = "Use STARTTLS", "x-endpoint" = true))]
     pub start_tls: Option<bool>,
     /// How the servers are verified.
     pub tls: ClientTls,
@@ -30,9 +32,10 @@ pub struct LdapProvider {
     #[schemars(length(max = MAX_DN_CHARS))]
     pub base_dn: String,
     /// The DN or user principal name of a service account that can read users and groups.
-    #[schemars(length(min = 1, max = MAX_DN_CHARS))]
+    #[schemars(length(min = 1, max = MAX_DN_CHARS), extend("x-label" = "Service account"))]
     pub bind_dn: Option<String>,
     /// The password of the service account.
+    #[schemars(extend("x-label" = "Password of the service account"))]
     pub bind_password: Option<Secret>,
     /// Instead of a service account, the name that users bind with: `uid={username},ou=people,dc=example,dc=com` or
     /// `{username}@example.com`. SSH keys and rechecks of running sessions then do not work.

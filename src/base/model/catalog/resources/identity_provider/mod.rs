@@ -46,7 +46,7 @@ pub struct IdentityProvider {
         serialize_with = "Home::serialize_mount",
         deserialize_with = "Home::deserialize_mount"
     )]
-    #[schemars(with = "Option<Home>", extend("x-flag-prefix" = "home"))]
+    #[schemars(with = "Option<Home>", extend("x-flag-prefix" = "home", "x-label" = "Home folder", "x-hint" = ""))]
     pub home: Option<Mount>,
     /// Admit a user whose folder is or contains the home of a local account, or the folder of a mount.
     pub allow_nested_homes: bool,
@@ -120,7 +120,7 @@ impl ProviderSource {
 #[serde(deny_unknown_fields)]
 pub struct GroupMapping {
     /// The name of the group at the provider. Case is ignored for `ldap`.
-    #[schemars(length(min = 1, max = MAX_EXTERNAL_GROUP_CHARS))]
+    #[schemars(length(min = 1, max = MAX_EXTERNAL_GROUP_CHARS), extend("x-label" = "Group at the provider"))]
     pub external: String,
     /// Groups that its members are members of.
     #[serde(default)]
@@ -128,6 +128,7 @@ pub struct GroupMapping {
     pub groups: Vec<Ref<Group>>,
     /// The role with which its members can sign in as administrators.
     #[serde(default)]
+    #[schemars(extend("x-label" = "Administrator role"))]
     pub admin_role: Option<AdminRole>,
     /// The tenants to which that role applies. With `any`, it applies to the whole cluster.
     #[serde(default)]

@@ -14,7 +14,7 @@ use crate::catalog::{FieldError, Secret, TlsTrust};
 #[schemars(extend("required" = ["issuer", "client_id"]))]
 pub struct OidcProvider {
     /// The provider's issuer URL, exactly as its metadata has it.
-    #[schemars(length(max = 2048), extend("format" = "http-url"))]
+    #[schemars(length(max = 2048), extend("format" = "http-url", "x-endpoint" = true))]
     pub issuer: String,
     /// The ID of the application that is registered with the provider.
     #[schemars(length(min = 1, max = 256))]

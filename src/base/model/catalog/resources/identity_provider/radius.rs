@@ -16,12 +16,13 @@ const DEFAULT_PORT: u16 = 1812;
 #[schemars(extend("required" = ["servers"]))]
 pub struct RadiusProvider {
     /// The servers, as `HOST[:PORT]`. The default port is 1812. The next one is used during an outage.
-    #[schemars(length(max = 8), inner(length(max = 300)), extend("uniqueItems" = true))]
+    #[schemars(length(max = 8), inner(length(max = 300)), extend("uniqueItems" = true, "x-endpoint" = true))]
     pub servers: Vec<String>,
     /// The secret that the servers share with every node.
     pub shared_secret: Option<Secret>,
     /// If set, the provider has no users of its own, and rules for second factors can name it. The value says what the
     /// server is sent as the password.
+    #[schemars(extend("x-label" = "Use only as a second factor"))]
     pub second_factor: Option<RadiusFactor>,
     /// The domain that is added to user names, as `user@domain`. Users may type it or leave it out.
     #[schemars(length(min = 1, max = 180))]

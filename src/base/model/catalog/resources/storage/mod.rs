@@ -35,6 +35,7 @@ pub struct Storage {
     /// not verify that they share it.
     pub read_only: bool,
     /// Only owners may mount the storage, or change the accounts and groups that reach it.
+    #[schemars(extend("x-label" = "Only owners may use it"))]
     pub restricted: bool,
     /// Store names that mean something else on Windows: with a colon or a backslash, with a final dot or space, or those
     /// of devices such as NUL. By default clients cannot create them, and transfers percent-encode them.
@@ -42,8 +43,10 @@ pub struct Storage {
     /// A node is not ready while the storage has failed on it and is healthy on another node. Off by default for the
     /// types `sftp`, `ftp`, `webdav` and `http`.
     #[default(true)]
+    #[schemars(extend("x-label" = "Required for a node to be ready"))]
     pub required: bool,
     /// Checks every file that is uploaded to the storage before it becomes visible.
+    #[schemars(extend("x-label" = "Virus scanner"))]
     pub scanner: Option<Ref<Scanner>>,
     /// Encryption of the content of files at rest.
     pub encryption: Encryption,
@@ -58,7 +61,7 @@ pub struct Storage {
 pub struct Encryption {
     /// Encrypt files, so that only Argosy can read them. Turning this on for an existing storage also encrypts its files.
     /// It cannot be turned off again.
-    #[schemars(extend("x-flag" = "encryption-enabled"))]
+    #[schemars(extend("x-flag" = "encryption-enabled", "x-label" = "Encrypt files at rest"))]
     pub enabled: bool,
     /// Wrap the keys of the storage with this Vault server.
     #[schemars(extend("x-flag" = "encryption-vault-server"))]
@@ -111,7 +114,7 @@ fn make_type_optional(schema: &mut Schema) {
 #[serde(default, deny_unknown_fields)]
 pub struct PosixStorage {
     /// Absolute path of the folder on every node. It must not contain a node's data directory or be inside one.
-    #[schemars(length(max = 4096), extend("format" = "path", "pattern" = "^/"))]
+    #[schemars(length(max = 4096), extend("format" = "path", "pattern" = "^/", "x-label" = "Root folder"))]
     pub root: String,
     /// With `strict`, an acknowledged upload survives a power failure. `relaxed` is faster and survives only a crash of
     /// the node's process.
@@ -119,6 +122,7 @@ pub struct PosixStorage {
     /// Reject uploads when the free space is below this. With 0, uploads can fill the disk, which also blocks
     /// configuration changes if a node's data directory is on it.
     #[default(DEFAULT_RESERVE)]
+    #[schemars(extend("x-label" = "Space to keep free"))]
     pub reserve: ByteSize,
     /// The file system ignores case, as SMB and vfat do, so a rule for `/secret` also applies to `/SECRET`.
     pub case_insensitive: bool,

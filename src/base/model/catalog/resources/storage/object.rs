@@ -40,18 +40,21 @@ pub struct S3Storage {
     #[schemars(length(max = MAX_PREFIX_CHARS))]
     pub prefix: String,
     /// The URL of the service, if it is not the provider's public one.
-    #[schemars(length(max = 2048), extend("format" = "http-url"))]
+    #[schemars(length(max = 2048), extend("format" = "http-url", "x-endpoint" = true))]
     pub endpoint: Option<String>,
     /// The URL that each node prefers to `endpoint`, by the name of the node. A node whose URL fails uses the others. All
     /// of them must lead to the same data.
     #[schemars(extend("maxProperties" = 32, "additionalProperties" = {"type": "string", "format": "http-url", "maxLength": 2048}))]
+    #[schemars(extend("x-endpoint" = true))]
     pub node_endpoints: BTreeMap<String, String>,
     /// Instead of a key, use the credentials that each node gets from its environment variables or its cloud platform.
+    #[schemars(extend("x-label" = "Use the node's own cloud credentials"))]
     pub ambient_credentials: bool,
     /// The CAs that verify the server.
     pub tls: TlsTrust,
     /// Reject uploads when a disk of Garage has less free space than this. Has no effect without `garage`.
     #[default(DEFAULT_RESERVE)]
+    #[schemars(extend("x-label" = "Space to keep free"))]
     pub reserve: ByteSize,
     /// The admin API of Garage, which reports its free space.
     #[schemars(title = "Garage", extend("x-flag-prefix" = "garage"))]
@@ -70,6 +73,7 @@ pub struct GarageAdmin {
             "items" = {"type": "string", "format": "http-url", "maxLength": 2048},
         )
     )]
+    #[schemars(extend("x-endpoint" = true))]
     pub admin_endpoints: Vec<String>,
     /// A token for Garage's admin API with the scope `GetClusterStatus`.
     pub admin_token: Option<Secret>,
@@ -110,7 +114,7 @@ pub enum S3Encryption {
 #[schemars(extend("required" = ["account", "container"]))]
 pub struct AzureStorage {
     /// The name of the storage account.
-    #[schemars(length(min = 1, max = 255))]
+    #[schemars(length(min = 1, max = 255), extend("x-endpoint" = true))]
     pub account: String,
     /// The name of the container, which must exist.
     #[schemars(length(min = 1, max = 255))]
@@ -121,9 +125,10 @@ pub struct AzureStorage {
     #[schemars(length(max = MAX_PREFIX_CHARS))]
     pub prefix: String,
     /// The URL of the service, if it is not the provider's public one.
-    #[schemars(length(max = 2048), extend("format" = "http-url"))]
+    #[schemars(length(max = 2048), extend("format" = "http-url", "x-endpoint" = true))]
     pub endpoint: Option<String>,
     /// Instead of a key, use the credentials that each node gets from its environment variables or its cloud platform.
+    #[schemars(extend("x-label" = "Use the node's own cloud credentials"))]
     pub ambient_credentials: bool,
     /// The CAs that verify the server.
     pub tls: TlsTrust,
@@ -138,14 +143,16 @@ pub struct GcsStorage {
     #[schemars(length(min = 1, max = 255))]
     pub bucket: String,
     /// The key of a service account, in JSON.
+    #[schemars(extend("x-multiline" = true))]
     pub service_account_key: Option<Secret>,
     /// The folder within the bucket that holds the files, such as `argosy/files`. By default, the whole bucket.
     #[schemars(length(max = MAX_PREFIX_CHARS))]
     pub prefix: String,
     /// The URL of the service, if it is not the provider's public one.
-    #[schemars(length(max = 2048), extend("format" = "http-url"))]
+    #[schemars(length(max = 2048), extend("format" = "http-url", "x-endpoint" = true))]
     pub endpoint: Option<String>,
     /// Instead of a key, use the credentials that each node gets from its environment variables or its cloud platform.
+    #[schemars(extend("x-label" = "Use the node's own cloud credentials"))]
     pub ambient_credentials: bool,
     /// The CAs that verify the server.
     pub tls: TlsTrust,

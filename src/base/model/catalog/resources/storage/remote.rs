@@ -20,7 +20,7 @@ use crate::units::TimeSpan;
 pub struct RemoteSettings {
     /// The folder on the server that holds the files. Unless it begins with `/`, it is relative to the login folder.
     /// With a `url`, it is always relative to that.
-    #[schemars(length(max = 1024))]
+    #[schemars(length(max = 1024), extend("x-label" = "Root folder"))]
     pub root: String,
     /// The user name on the server. SFTP requires one; the other types log in anonymously without it.
     #[schemars(length(min = 1, max = 256))]
@@ -29,15 +29,16 @@ pub struct RemoteSettings {
     pub password: Option<Secret>,
     /// Gateways through which the server is reached, in order of preference. The node then never connects directly.
     // Plain names, so that a compromised gateway can be deleted at once.
-    #[schemars(length(max = 8), extend("uniqueItems" = true))]
+    #[schemars(length(max = 8), extend("uniqueItems" = true, "x-names" = "gateway"))]
     pub gateways: Vec<Name>,
     /// Let the storage of a tenant connect to private and loopback addresses. Other storages always can.
     pub allow_private_network: bool,
     /// The proxy through which the server is reached: `socks5://HOST:PORT` or `http://HOST:PORT`, with `USER@` before the host
     /// if it requires a login.
-    #[schemars(length(min = 1, max = 600))]
+    #[schemars(length(min = 1, max = 600), extend("x-endpoint" = true))]
     pub proxy: Option<String>,
     /// The password on the proxy.
+    #[schemars(extend("x-sent-to" = ["proxy"]))]
     pub proxy_password: Option<Secret>,
     /// The most connections that each node opens to the server.
     #[default(8)]
@@ -49,6 +50,7 @@ pub struct RemoteSettings {
     pub timeout: TimeSpan,
     /// The server reports the size and type of a single file. Turn this off to look files up in listings instead.
     #[default(true)]
+    #[schemars(extend("x-label" = "Look up single files (stat)"))]
     pub stat: bool,
     /// The server allows renaming. Turn this off to upload directly to the final name, where the partner can see an
     /// incomplete file.
@@ -69,16 +71,20 @@ pub struct RemoteSettings {
 #[schemars(extend("required" = ["host"]))]
 pub struct SftpStorage {
     /// The server's DNS name or IP address.
-    #[schemars(length(min = 1, max = 253))]
+    #[schemars(length(min = 1, max = 253), extend("x-endpoint" = true))]
     pub host: String,
     /// The TCP port. The default is 22 for SFTP, 21 for FTP and 990 for FTP with implicit TLS.
-    #[schemars(range(min = 1))]
+    #[schemars(range(min = 1), extend("x-endpoint" = true))]
     pub port: Option<u16>,
     /// The host keys that the server may present, each as a fingerprint (`SHA256:...`) or a public key. Without one,
     /// the storage never logs in.
     #[schemars(length(max = 16), inner(length(max = 4096)))]
+    #[schemars(extend("x-hint" = "The fingerprints (`SHA256:...`) or public keys that the server may present. \
+        If you do not have them, choose Test, which shows the server's key."))]
     pub host_keys: Vec<String>,
     /// The unencrypted private key with which to log in.
+    // The server learns nothing that it can use, and a generated key cannot be given again.
+    #[schemars(extend("x-sent-to" = [], "x-multiline" = true))]
     pub private_key: Option<Secret>,
     /// The public half of `private_key`, for the server's `authorized_keys`.
     #[schemars(extend("readOnly" = true))]
@@ -94,17 +100,20 @@ pub struct SftpStorage {
 #[schemars(extend("required" = ["host"]))]
 pub struct FtpStorage {
     /// The server's DNS name or IP address.
-    #[schemars(length(min = 1, max = 253))]
+    #[schemars(length(min = 1, max = 253), extend("x-endpoint" = true))]
     pub host: String,
     /// The TCP port. The default is 22 for SFTP, 21 for FTP and 990 for FTP with implicit TLS.
-    #[schemars(range(min = 1))]
+    #[schemars(range(min = 1), extend("x-endpoint" = true))]
     pub port: Option<u16>,
     /// How the control and data connections are encrypted.
+    #[schemars(extend("x-label" = "Encryption", "x-endpoint" = true))]
     pub security: FtpSecurity,
     /// The argument of the `ACCT` command, for a server that requires one after the password.
+    #[schemars(extend("x-label" = "FTP account (ACCT)"))]
     pub acct: Option<Secret>,
     /// Upload and download in ASCII mode, in which the server converts text to and from its own form, such as EBCDIC
     /// records. It damages files that are not text. Implies `ignore_sizes`.
+    #[schemars(extend("x-label" = "ASCII mode"))]
     pub ascii: bool,
     /// The CAs that verify the server, and a client certificate.
     pub tls: ClientTls,
@@ -132,7 +141,7 @@ pub enum FtpSecurity {
 #[schemars(extend("required" = ["url"]))]
 pub struct HttpStorage {
     /// The URL of the folder on the server.
-    #[schemars(length(max = 2048), extend("format" = "http-url"))]
+    #[schemars(length(max = 2048), extend("format" = "http-url", "x-endpoint" = true))]
     pub url: String,
     /// A bearer token to send instead of a user name and password.
     pub bearer_token: Option<Secret>,

@@ -28,6 +28,7 @@ pub struct TransferDestination {
     pub as2_partner: Option<Ref<As2Partner>>,
     /// The folder within the storage, created on first use. It can contain dates, such as `/in/{date:%Y%m}`.
     #[serde(default)]
+    #[schemars(extend("x-label" = "Folder"))]
     pub path: VirtualPath,
     /// Only source files whose name matches one of these globs. A file that no destination takes stays in the source.
     #[serde(
@@ -35,7 +36,7 @@ pub struct TransferDestination {
         serialize_with = "serialize_patterns",
         deserialize_with = "deserialize_patterns"
     )]
-    #[schemars(with = "Vec<FilePattern>", length(max = MAX_FILE_PATTERNS))]
+    #[schemars(with = "Vec<FilePattern>", length(max = MAX_FILE_PATTERNS), extend("x-label" = "File patterns"))]
     pub include: Vec<Pattern>,
     /// No source files whose name matches one of these globs.
     #[serde(
@@ -44,6 +45,7 @@ pub struct TransferDestination {
         deserialize_with = "deserialize_patterns"
     )]
     #[schemars(with = "Vec<FilePattern>", length(max = MAX_FILE_PATTERNS))]
+    #[schemars(extend("x-label" = "Excluded file patterns"))]
     pub exclude: Vec<Pattern>,
     /// What is done to each file for this destination, after the steps of the transfer.
     #[serde(default)]
@@ -57,6 +59,7 @@ pub struct TransferDestination {
     pub name: Option<String>,
     /// Do not recreate the subfolders of the source.
     #[serde(default)]
+    #[schemars(extend("x-label" = "Leave out subfolder names"))]
     pub flatten: bool,
     /// Give the file the modification time of its source. An object store cannot.
     #[serde(default)]
@@ -64,13 +67,14 @@ pub struct TransferDestination {
     /// Write this file after each delivered one, such as `{name}.done`. Without `{name}` or `{stem}`, such as `READY`,
     /// it is written after each batch.
     #[serde(default)]
-    #[schemars(length(min = 1, max = 255))]
+    #[schemars(length(min = 1, max = 255), extend("x-label" = "Marker file"))]
     pub marker: Option<String>,
     /// What the marker contains.
     #[serde(default)]
     pub marker_content: MarkerContent,
     /// What to do if a file of that name exists.
     #[serde(default)]
+    #[schemars(extend("x-label" = "If the name exists"))]
     pub overwrite: OverwriteRule,
     /// The name that a file has on a remote server until it is complete, where `{id}` differs for each attempt. Choose
     /// one that the partner does not collect. With `none`, the file is written under its final name.
@@ -86,6 +90,7 @@ pub struct TransferDestination {
     pub verify: Verification,
     /// What to do if a failure leaves it unknown whether the file was delivered.
     #[serde(default)]
+    #[schemars(extend("x-label" = "If a delivery is in doubt"))]
     pub in_doubt: InDoubtRule,
 }
 

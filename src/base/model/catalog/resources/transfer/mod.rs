@@ -48,6 +48,7 @@ pub struct Transfer {
     pub paused: bool,
     /// Whether files are delivered, or only removed when they are old.
     #[serde(default)]
+    #[schemars(extend("x-label" = "Purpose"))]
     pub mode: TransferMode,
     /// The folder to take files from, and which of them to take.
     #[schemars(title = "Source")]
@@ -77,6 +78,7 @@ pub struct Transfer {
     pub destinations: Vec<TransferDestination>,
     /// What happens to a source file once every destination has it.
     #[serde(default)]
+    #[schemars(extend("x-label" = "After delivery"))]
     pub after: AfterDelivery,
     /// The folder for `after: archive`, in which files stay. By default, they go to a hidden folder for 14 days.
     #[serde(default)]
@@ -92,10 +94,11 @@ pub struct Transfer {
     pub error_folder: Option<TransferArchive>,
     /// A script to run once every destination has a file. It can run more than once for a file if a node fails.
     #[serde(default)]
+    #[schemars(extend("x-label" = "Script after delivery"))]
     pub after_script: Option<Ref<Script>>,
     /// The number of files that are copied at the same time.
     #[serde(default = "default_parallel")]
-    #[schemars(range(min = 1, max = 256))]
+    #[schemars(range(min = 1, max = 256), extend("x-label" = "Files at a time"))]
     pub parallel: u32,
     /// The most bytes per second that the transfer copies, for all its files together.
     #[serde(default)]
@@ -145,6 +148,7 @@ pub struct TransferArchive {
     #[serde(default)]
     pub storage: Option<Ref<Storage>>,
     /// The folder within the storage, created on first use. It can contain dates, such as `/sent/{date:%Y%m%d}`.
+    #[schemars(extend("x-label" = "Folder"))]
     pub path: VirtualPath,
 }
 

@@ -17,9 +17,10 @@ pub struct TransferTrigger {
     pub interval: TimeSpan,
     /// Run only at these times, such as `0 6 * * MON-FRI`: minute, hour, day, month and day of the week. A sixth field
     /// in front gives the second.
-    #[schemars(length(min = 1, max = 256))]
+    #[schemars(length(min = 1, max = 256), extend("x-label" = "Schedule", "x-hint" = ""))]
     pub cron: Option<String>,
     /// Run only on request.
+    #[schemars(extend("x-label" = "Only on request"))]
     pub manual: bool,
 }
 

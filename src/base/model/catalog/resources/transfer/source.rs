@@ -18,9 +18,11 @@ pub struct TransferSource {
     pub storage: Ref<Storage>,
     /// The folder within the storage. It can contain dates, such as `/out/{date:%Y%m%d}`.
     #[serde(default)]
+    #[schemars(extend("x-label" = "Folder"))]
     pub path: VirtualPath,
     /// Also take the files in subfolders.
     #[serde(default)]
+    #[schemars(extend("x-label" = "Include subfolders"))]
     pub recursive: bool,
     /// Only files whose name matches one of these globs, such as `*.pdf` or `sales-{date-1d:%Y%m%d}.csv`. Case is ignored.
     #[serde(
@@ -28,7 +30,7 @@ pub struct TransferSource {
         serialize_with = "serialize_patterns",
         deserialize_with = "deserialize_patterns"
     )]
-    #[schemars(with = "Vec<FilePattern>", length(max = MAX_FILE_PATTERNS))]
+    #[schemars(with = "Vec<FilePattern>", length(max = MAX_FILE_PATTERNS), extend("x-label" = "File patterns"))]
     pub include: Vec<Pattern>,
     /// No files whose name matches one of these globs.
     #[serde(
@@ -37,11 +39,12 @@ pub struct TransferSource {
         deserialize_with = "deserialize_patterns"
     )]
     #[schemars(with = "Vec<FilePattern>", length(max = MAX_FILE_PATTERNS))]
+    #[schemars(extend("x-label" = "Excluded file patterns"))]
     pub exclude: Vec<Pattern>,
     /// Only files whose entire path below the folder, such as `eu/a.csv`, matches this regular expression. Name
     /// templates can use its groups.
     #[serde(default)]
-    #[schemars(extend("format" = "byte-regex"))]
+    #[schemars(extend("format" = "byte-regex", "x-label" = "Regular expression"))]
     pub regex: Option<String>,
     /// Only files that were last modified at least this long ago.
     #[serde(default)]
@@ -57,17 +60,17 @@ pub struct TransferSource {
     /// The time for which a file's size and modification time must stay the same. It does not delay a file that
     /// arrives through Argosy.
     #[serde(default = "default_stable_for")]
-    #[schemars(extend("x-max" = "1d"))]
+    #[schemars(extend("x-max" = "1d", "x-label" = "Unchanged for"))]
     pub stable_for: TimeSpan,
     /// The time after its arrival for which a file stays in the source, so that its client can check it or set its
     /// attributes. It does not delay the delivery.
     #[serde(default = "default_stable_for")]
-    #[schemars(extend("x-max" = "1m"))]
+    #[schemars(extend("x-max" = "1m", "x-label" = "Minimum time in the source"))]
     pub linger: TimeSpan,
     /// Take a file only when this file exists next to it: `{name}.done`, `{stem}.ok`, or a fixed name such as `READY`
     /// for the whole folder. A marker covers the files that were there before it, and is not delivered.
     #[serde(default)]
-    #[schemars(length(min = 1, max = 255))]
+    #[schemars(length(min = 1, max = 255), extend("x-label" = "Marker file"))]
     pub marker: Option<String>,
     /// The order in which files are started.
     #[serde(default)]

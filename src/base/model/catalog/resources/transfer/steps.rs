@@ -63,6 +63,7 @@ impl Step {
 #[serde(deny_unknown_fields)]
 pub struct ScanStep {
     /// The scanner. Its `on_failure` decides whether a file that could not be scanned is delivered.
+    #[schemars(extend("x-label" = "Virus scanner"))]
     pub scanner: Ref<Scanner>,
 }
 
@@ -77,6 +78,7 @@ pub struct PgpEncryptStep {
     /// Also sign the file with this private key, in the same message.
     pub sign_with: Option<Ref<PgpKey>>,
     /// Write ASCII armor instead of binary data.
+    #[schemars(extend("x-label" = "ASCII armor"))]
     pub armor: bool,
 }
 
@@ -91,6 +93,7 @@ pub struct PgpSignStep {
     pub detached: bool,
     /// Write ASCII armor instead of binary data.
     #[serde(default)]
+    #[schemars(extend("x-label" = "ASCII armor"))]
     pub armor: bool,
 }
 
