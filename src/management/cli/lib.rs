@@ -2,14 +2,8 @@
 //!
 //! `resource` derives the commands of every resource kind from its schema; `kinds` holds the hand-written additions.
 
-/// Returns the JSON name of a field of an API type, for code that adjusts the schema-driven form of an object. It does
-/// not compile if the type has no such field.
-macro_rules! field {
-    ($type:ty, $name:ident) => {{
-        let _ = std::mem::offset_of!($type, $name);
-        stringify!($name)
-    }};
-}
+#[macro_use(decode_field, field)]
+extern crate argosy_api;
 
 mod access;
 mod approval;

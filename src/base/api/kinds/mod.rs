@@ -9,6 +9,7 @@ pub mod api_token;
 pub mod authority;
 pub mod certificate;
 mod credentials;
+pub mod fields;
 pub mod gateway;
 pub mod host_key;
 pub mod join_token;

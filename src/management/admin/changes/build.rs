@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
-use argosy_api::{Problem, ProblemCode, objects};
-use argosy_model::catalog::{AdminRole, Kind, ObjectKey, Precondition, Transaction, View};
+use argosy_api::{Problem, ProblemCode, field, objects};
+use argosy_model::catalog::{
+    Account, AdminRole, Kind, MountFields, ObjectKey, Precondition, Service, SshSettings, Transaction, View,
+};
 use serde_json::{Map, Value, json};
 
 use crate::changes::merge;
@@ -67,7 +69,9 @@ impl DesiredSpec {
     /// Returns `true` for a service that accepts DSA user keys. Accounts in the same change may then have DSA keys.
     fn accepts_dsa(&self, kind: Kind) -> bool {
         match self {
-            Self::Full(spec) => kind == Kind::Service && spec["ssh"]["legacy_dsa"] == true,
+            Self::Full(spec) => {
+                kind == Kind::Service && spec[field!(Service, ssh)][field!(SshSettings, legacy_dsa)] == true
+            }
             Self::Patch(_) | Self::Action(_) => false,
         }
     }
@@ -79,7 +83,7 @@ impl DesiredSpec {
             Self::Patch(patch) => {
                 let current = current_object(context.view, key)?;
                 if let Some(home) = patch.get("home") {
-                    check_home_patch(&current.spec["home"], home)?;
+                    check_home_patch(&current.spec[field!(Account, home)], home)?;
                 }
                 let spec = merge::apply(&current.spec, patch, argosy_api::kinds::input_schema(key.kind));
                 dto::build(key, spec, path, context)
@@ -92,8 +96,9 @@ impl DesiredSpec {
 /// Rejects a patch that would carry a home at the root of one storage over to the root of another, which may hold the
 /// files of other accounts.
 fn check_home_patch(current: &Value, patch: &Value) -> Result<(), Problem> {
-    let changes_storage = patch["storage"].is_string() && patch["storage"] != current["storage"];
-    if changes_storage && current["folder"] == "/" && patch.get("folder").is_none() {
+    let changes_storage = patch[field!(MountFields, storage)].is_string()
+        && patch[field!(MountFields, storage)] != current[field!(MountFields, storage)];
+    if changes_storage && current[field!(MountFields, folder)] == "/" && patch.get("folder").is_none() {
         let reason =
             "is needed, because the home would otherwise be the entire new storage; give `/` if that is intended";
         return Err(Problem::invalid("spec.home.folder", reason));

@@ -300,3 +300,22 @@ pub fn type_of(value: &Value) -> &'static str {
         Value::Object(_) => "an object",
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn requests_get_none_of_the_tolerance_of_responses() {
+        let schema = argosy_model::schema::of::<argosy_api::transfers::FileFilter>();
+        for (name, value, is_valid) in [
+            ("state", "failed", true),
+            ("state", "later", false),
+            ("state", "unknown", false),
+            ("later", "failed", false),
+        ] {
+            let mut filter = serde_json::json!({ name: value });
+            assert_eq!(check_verbatim(&schema, &mut filter, "").is_ok(), is_valid, "{filter}");
+        }
+    }
+}

@@ -110,20 +110,35 @@ pub fn redact_file(caller: &Caller, [all, visible]: [&View; 2], file: &mut Track
     // An object that has been deleted may have been theirs.
     let is_foreign =
         |kind, name: &str| all.objects(kind).revision(name).is_some() && visible.objects(kind).revision(name).is_none();
-    let count = file.deliveries.len();
-    file.tenants.retain(|tenant| tenants.contains(tenant));
-    file.sender.take_if(|sender| is_foreign(Kind::Account, sender));
-    file.storage
-        .take_if(|storage| is_foreign(Kind::Storage, storage.as_str()));
-    file.copies.retain(|copy| visible.is_in_tenant(&copy.location));
-    file.downloads
+    // The pattern has no `..`, so that a new field does not compile until it is either shown or hidden here.
+    let TrackedFile {
+        id: _,
+        name: _,
+        size: _,
+        sha256: _,
+        arrived_at: _,
+        tenants: file_tenants,
+        sender,
+        storage,
+        state,
+        reason,
+        copies,
+        deliveries,
+        downloads,
+    } = file;
+    let count = deliveries.len();
+    file_tenants.retain(|tenant| tenants.contains(tenant));
+    sender.take_if(|sender| is_foreign(Kind::Account, sender));
+    storage.take_if(|storage| is_foreign(Kind::Storage, storage.as_str()));
+    copies.retain(|copy| visible.is_in_tenant(&copy.location));
+    downloads
         .retain(|download| visible.is_in_tenant(&download.location) && !is_foreign(Kind::Account, &download.account));
-    file.deliveries.retain(|delivery| {
+    deliveries.retain(|delivery| {
         visible.is_in_tenant(&delivery.source.location) && !is_foreign(Kind::Transfer, delivery.transfer.as_str())
     });
-    if file.deliveries.len() < count && file.state != TrackingState::Rejected {
-        let urgent = file.deliveries.iter().min_by_key(|delivery| delivery.state);
-        file.reason = urgent.and_then(|delivery| delivery.reason.clone());
-        file.state = urgent.map_or(file.state, |delivery| delivery.state);
+    if deliveries.len() < count && *state != TrackingState::Rejected {
+        let urgent = deliveries.iter().min_by_key(|delivery| delivery.state);
+        *reason = urgent.and_then(|delivery| delivery.reason.clone());
+        *state = urgent.map_or(*state, |delivery| delivery.state);
     }
 }

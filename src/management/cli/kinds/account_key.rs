@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use argosy_api::kinds::account::KeyOutput;
-use argosy_model::catalog::Kind;
+use argosy_model::catalog::{AuthorizedKey, Kind};
 use clap::Subcommand;
 use serde_json::{Value, json};
 
@@ -16,8 +16,8 @@ use crate::{Context, Run, input, parse};
 
 const COLUMNS: &[Column] = &[
     ("FINGERPRINT", field!(KeyOutput, fingerprint)),
-    ("COMMENT", "comment"),
-    ("EXPIRES", "expires_at"),
+    ("COMMENT", field!(AuthorizedKey, comment)),
+    ("EXPIRES", field!(AuthorizedKey, expires_at)),
 ];
 
 /// Subcommands of `argosy account key`.

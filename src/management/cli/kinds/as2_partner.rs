@@ -47,7 +47,9 @@ impl Run for As2PartnerCommand {
                     ));
                 }
                 let object = read::get(context, Kind::Certificate, &name).await?;
-                let chain = object.spec["chain"].as_str().unwrap_or_default();
+                let chain = object.spec[field!(certificate::Output, chain)]
+                    .as_str()
+                    .unwrap_or_default();
                 // Partners trust the certificate itself, and not its CAs.
                 let leaf = chain.split_inclusive("-----END CERTIFICATE-----").next();
                 context.print(

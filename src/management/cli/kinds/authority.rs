@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use argosy_crypto::certificates::pem;
-use argosy_model::catalog::Kind;
+use argosy_model::catalog::{Authority, AuthorityKind, Kind};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
@@ -17,11 +17,11 @@ use crate::{Context, Run, input};
 #[derive(Debug, Args)]
 #[command(
     mut_arg("key_file", |arg| arg.required_unless_present("certificate_file")),
-    mut_arg("certificate_file", |arg| arg.required_if_eq("authority_type", "tls-client"))
+    mut_arg("certificate_file", |arg| arg.required_if_eq("authority_type", AuthorityKind::TlsClient.as_str()))
 )]
 pub struct NewAuthorityArgs {
     /// Whether the CA signs OpenSSH user certificates or TLS client certificates [default: inferred from the files]
-    #[arg(long = "type", value_name = "TYPE", value_parser = ["ssh-user", "tls-client"])]
+    #[arg(long = "type", value_name = "TYPE", value_parser = [AuthorityKind::SshUser.as_str(), AuthorityKind::TlsClient.as_str()])]
     authority_type: Option<String>,
     #[command(flatten)]
     files: AuthorityArgs,
@@ -48,7 +48,7 @@ impl ToPatch for NewAuthorityArgs {
     const REPLACES: &'static [&'static str] = AuthorityArgs::REPLACES;
 
     fn to_patch(self, label: &str) -> Result<Fields, CliError> {
-        let inferred = (!self.files.certificate_file.is_empty()).then_some("tls-client");
+        let inferred = (!self.files.certificate_file.is_empty()).then_some(AuthorityKind::TlsClient.as_str());
         let mut fields = self.files.to_patch(label)?;
         put(&mut fields, "type", self.authority_type.as_deref().or(inferred));
         Ok(fields)
@@ -58,13 +58,13 @@ impl ToPatch for NewAuthorityArgs {
 impl ToPatch for AuthorityArgs {
     const REPLACES: &'static [&'static str] = &[
         "type",
-        "keys",
-        "certificates",
-        "crls",
-        "crl_url",
-        "revoked_serials",
-        "revoked_ids",
-        "revoked_keys",
+        field!(Authority, keys),
+        field!(Authority, certificates),
+        field!(Authority, crls),
+        field!(Authority, crl_url),
+        field!(Authority, revoked_serials),
+        field!(Authority, revoked_ids),
+        field!(Authority, revoked_keys),
     ];
 
     fn to_patch(self, _label: &str) -> Result<Fields, CliError> {
@@ -73,10 +73,10 @@ impl ToPatch for AuthorityArgs {
         for file in &self.key_file {
             keys.extend(input::read_public_keys(file)?);
         }
-        put(&mut fields, "keys", (!keys.is_empty()).then_some(keys));
+        put(&mut fields, field!(Authority, keys), (!keys.is_empty()).then_some(keys));
         for (field, files, label) in [
-            ("certificates", self.certificate_file, "CERTIFICATE"),
-            ("crls", self.crl_file, CRL_PEM_LABEL),
+            (field!(Authority, certificates), self.certificate_file, "CERTIFICATE"),
+            (field!(Authority, crls), self.crl_file, CRL_PEM_LABEL),
         ] {
             let texts = files.iter().map(|file| input::read_pem(file, label));
             let texts = texts.collect::<Result<Vec<_>, _>>()?;
@@ -85,7 +85,7 @@ impl ToPatch for AuthorityArgs {
         let url = self
             .crl_url
             .map(|url| if url == "none" { Value::Null } else { url.into() });
-        put(&mut fields, "crl_url", url);
+        put(&mut fields, field!(Authority, crl_url), url);
         Ok(fields)
     }
 }
@@ -162,9 +162,21 @@ impl Run for AuthorityCommand {
             }
         };
         let change = &mut |spec: &mut Value| {
-            set_items(&mut spec["revoked_serials"], items(&json!(selector.serial)), revoke);
-            set_items(&mut spec["revoked_ids"], items(&json!(selector.id)), revoke);
-            set_items(&mut spec["revoked_keys"], items(&json!(selector.key)), revoke);
+            set_items(
+                &mut spec[field!(Authority, revoked_serials)],
+                items(&json!(selector.serial)),
+                revoke,
+            );
+            set_items(
+                &mut spec[field!(Authority, revoked_ids)],
+                items(&json!(selector.id)),
+                revoke,
+            );
+            set_items(
+                &mut spec[field!(Authority, revoked_keys)],
+                items(&json!(selector.key)),
+                revoke,
+            );
             Ok(())
         };
         target

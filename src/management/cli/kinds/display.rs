@@ -1,10 +1,16 @@
 //! What `list` and `show` print for the kinds that need more than their fields.
 
+use argosy_api::kinds::fields::decode_type;
 use argosy_api::kinds::{account, authority, certificate};
-use argosy_api::objects::ObjectStatus;
+use argosy_api::objects::{AccountStatus, CertificateStatus, Object};
 use argosy_api::status::{GetStatus, ServiceState, ServiceStatus, StorageStatus};
-use argosy_model::catalog::{As2Partner, Kind, USERNAME_PLACEHOLDER};
-use argosy_model::clock::{Clock, UnixMillis};
+use argosy_model::catalog::{
+    Account, Acme, As2Partner, Authority, AuthorityKind, AuthorizedKey, AzureStorage, Certificate, ExpectedFile,
+    HttpSettings, HttpStorage, Kind, MountFields, PosixStorage, S3Storage, Service, ServiceKind, ServiceOverride,
+    SftpStorage, TlsSettings, USERNAME_PLACEHOLDER,
+};
+use argosy_model::clock::Clock;
+use argosy_model::health::StorageState;
 use argosy_model::schema::fields_of_other_types;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -36,7 +42,7 @@ pub fn customize(kind: Kind, extension: &mut Extension) {
         }
         Kind::ExpectedFile => {
             extension.rows = |mut row| {
-                hide_folder_of_transfer(&mut row["spec"]);
+                hide_folder_of_transfer(&mut row[field!(Object, spec)]);
                 vec![row]
             };
             extension.describe = hide_folder_of_transfer;
@@ -50,7 +56,7 @@ pub fn customize(kind: Kind, extension: &mut Extension) {
         }
         Kind::Storage => {
             extension.rows = storage_rows;
-            extension.describe = |fields| fields["nodes"] = fields["status"]["nodes"].take();
+            extension.describe = |fields| fields["nodes"] = fields[field!(Object, status)]["nodes"].take();
             extension.add_status = |context, storages| Box::pin(add_node_states(context, Kind::Storage, storages));
         }
         _ => {}
@@ -59,8 +65,8 @@ pub fn customize(kind: Kind, extension: &mut Extension) {
 
 /// Leaves out the fields of an `expected-file` that apply only to an account.
 fn hide_folder_of_transfer(fields: &mut Value) {
-    if fields["transfer"].is_string() {
-        remove(fields, &["folder", "recursive"]);
+    if fields[field!(ExpectedFile, transfer)].is_string() {
+        remove(fields, &[field!(ExpectedFile, folder), field!(ExpectedFile, recursive)]);
     }
 }
 
@@ -71,27 +77,26 @@ fn remove(object: &mut Value, names: &[&str]) {
 }
 
 fn account_state(spec: &Value) -> &'static str {
-    let expires_at = spec["expires_at"].as_str();
-    match expires_at.and_then(|text| UnixMillis::from_rfc3339(text).ok()) {
-        _ if spec["enabled"] == false => "disabled",
+    match decode_field!(spec, Account, expires_at).flatten() {
+        _ if spec[field!(Account, enabled)] == false => "disabled",
         Some(expires_at) if expires_at <= Clock::system().now() => "expired",
         _ => "enabled",
     }
 }
 
 fn last_login(status: &Value) -> Value {
-    match ObjectStatus::deserialize(status) {
-        Ok(ObjectStatus::Account { last_login: Some(day) }) => day.into(),
+    match AccountStatus::deserialize(status) {
+        Ok(AccountStatus { last_login: Some(day) }) => day.into(),
         _ => "never".into(),
     }
 }
 
 fn account_rows(mut row: Value) -> Vec<Value> {
-    let spec = row["spec"].clone();
+    let spec = row[field!(Object, spec)].clone();
     let credentials = [
         ("password", spec[field!(account::Output, password_set)] == true),
-        ("key", !items(&spec["keys"]).is_empty()),
-        ("certificate", !items(&spec["certificates"]).is_empty()),
+        ("key", !items(&spec[field!(Account, keys)]).is_empty()),
+        ("certificate", !items(&spec[field!(Account, certificates)]).is_empty()),
         ("token", !items(&spec[field!(account::Output, tokens)]).is_empty()),
         (
             "temporary",
@@ -101,16 +106,17 @@ fn account_rows(mut row: Value) -> Vec<Value> {
     let credentials = credentials.into_iter().filter(|(_, is_set)| *is_set);
     row["credentials"] = credentials.map(|(name, _)| name).collect();
     row["state"] = account_state(&spec).into();
-    row["status"]["last_login"] = last_login(&row["status"]);
-    if let Some(storage) = spec["home"]["storage"].as_str() {
-        row["home"] = format!("{storage}:{}", format_scalar(&spec["home"]["folder"])).into();
+    row[field!(Object, status)][field!(AccountStatus, last_login)] = last_login(&row[field!(Object, status)]);
+    let home = &spec[field!(Account, home)];
+    if let Some(storage) = home[field!(MountFields, storage)].as_str() {
+        row["home"] = format!("{storage}:{}", format_scalar(&home[field!(MountFields, folder)])).into();
     }
     vec![row]
 }
 
 fn describe_account(fields: &mut Value) {
     fields["state"] = account_state(fields).into();
-    fields["last_login"] = last_login(&fields["status"]);
+    fields["last_login"] = last_login(&fields[field!(Object, status)]);
     let mut password = match (
         fields[field!(account::Output, password_set)] == true,
         &fields[field!(account::Output, password_changed_at)],
@@ -126,25 +132,29 @@ fn describe_account(fields: &mut Value) {
         password += "; must be changed at the next login";
     }
     fields["password"] = password.into();
-    if fields["principals"] == json!([USERNAME_PLACEHOLDER]) {
-        remove(fields, &["principals"]);
-    } else if fields["principals"] == json!([]) {
-        fields["principals"] = crate::parse::NONE.into();
+    if fields[field!(Account, principals)] == json!([USERNAME_PLACEHOLDER]) {
+        remove(fields, &[field!(Account, principals)]);
+    } else if fields[field!(Account, principals)] == json!([]) {
+        fields[field!(Account, principals)] = crate::parse::NONE.into();
     }
-    for key in fields["keys"].as_array_mut().into_iter().flatten() {
-        key["algorithm"] = json!(key["key"].as_str().and_then(|key| key.split(' ').next()));
-        remove(key, &["key"]);
+    for key in fields[field!(Account, keys)].as_array_mut().into_iter().flatten() {
+        key["algorithm"] = json!(
+            key[field!(AuthorizedKey, key)]
+                .as_str()
+                .and_then(|key| key.split(' ').next())
+        );
+        remove(key, &[field!(AuthorizedKey, key)]);
     }
     describe_mounts(fields);
     remove(
         fields,
         &[
-            "enabled",
-            "status",
-            "password_set",
-            "password_imported",
-            "password_changed_at",
-            "password_must_change",
+            field!(Account, enabled),
+            field!(Object, status),
+            field!(account::Output, password_set),
+            field!(account::Output, password_imported),
+            field!(account::Output, password_changed_at),
+            field!(account::Output, password_must_change),
         ],
     );
 }
@@ -153,21 +163,28 @@ fn describe_account(fields: &mut Value) {
 fn describe_mounts(fields: &mut Value) {
     let mut mounts = mount_rows(fields);
     let grants = grant_rows(fields);
-    mounts.iter_mut().for_each(|mount| remove(mount, &["grants"]));
+    mounts
+        .iter_mut()
+        .for_each(|mount| remove(mount, &[field!(MountFields, grants)]));
     // Without a grant, a mount allows nothing, so the absence is worth showing.
     let lacks_grants = grants.is_empty() && !mounts.is_empty();
-    fields["grants"] = if lacks_grants { "none".into() } else { grants.into() };
-    fields["mounts"] = mounts.into();
-    remove(fields, &["home"]);
+    fields[field!(Account, grants)] = if lacks_grants { "none".into() } else { grants.into() };
+    fields[field!(Account, mounts)] = mounts.into();
+    remove(fields, &[field!(Account, home)]);
 }
 
 fn authority_rows(mut row: Value) -> Vec<Value> {
-    let spec = &row["spec"];
-    let listed = ["revoked_serials", "revoked_ids", "revoked_keys"].map(|field| items(&spec[field]).len() as u64);
+    let spec = &row[field!(Object, spec)];
+    let listed = [
+        field!(Authority, revoked_serials),
+        field!(Authority, revoked_ids),
+        field!(Authority, revoked_keys),
+    ]
+    .map(|field| items(&spec[field]).len() as u64);
     let in_crls = items(&spec[field!(authority::Output, crl_summaries)])
         .iter()
         .filter_map(|crl| crl[field!(authority::CrlSummary, revoked)].as_u64());
-    let keys = items(&spec["keys"]).len();
+    let keys = items(&spec[field!(Authority, keys)]).len();
     let revoked = in_crls.chain(listed).sum::<u64>();
     row["keys"] = json!((keys > 0).then_some(keys));
     row["revoked"] = revoked.into();
@@ -175,35 +192,40 @@ fn authority_rows(mut row: Value) -> Vec<Value> {
 }
 
 fn describe_authority(fields: &mut Value) {
-    fields["certificates"] = fields[field!(authority::Output, certificate_summaries)].take();
-    fields["crls"] = fields[field!(authority::Output, crl_summaries)].take();
-    for field in ["keys", "revoked_keys"] {
+    fields[field!(Authority, certificates)] = fields[field!(authority::Output, certificate_summaries)].take();
+    fields[field!(Authority, crls)] = fields[field!(authority::Output, crl_summaries)].take();
+    for field in [field!(Authority, keys), field!(Authority, revoked_keys)] {
         let lines: Vec<_> = items(&fields[field]).iter().map(format_scalar).collect();
         fields[field] = lines.join("\n").into();
     }
-    if fields["type"] != "tls-client" {
-        remove(fields, &["allow_stale_crl"]);
+    if decode_type(fields) == Some(AuthorityKind::SshUser) {
+        remove(fields, &[field!(Authority, allow_stale_crl)]);
     }
 }
 
 fn certificate_rows(mut row: Value) -> Vec<Value> {
-    row["days_left"] = days_until_expiry(&row["spec"]);
+    row["days_left"] = days_until_expiry(&row[field!(Object, spec)]);
     vec![row]
 }
 
 /// Shows the partner's own certificates by their fingerprints, and which of them messages are encrypted to.
 fn describe_as2_partner(fields: &mut Value) {
-    let text = |name| fields[name].as_str().map(str::to_owned);
     let partner = As2Partner {
-        partner_certificates: text("partner_certificates"),
-        partner_encryption_certificates: text("partner_encryption_certificates"),
-        switch_certificate_at: text("switch_certificate_at").and_then(|time| UnixMillis::from_rfc3339(&time).ok()),
+        partner_certificates: decode_field!(fields, As2Partner, partner_certificates).flatten(),
+        partner_encryption_certificates: decode_field!(fields, As2Partner, partner_encryption_certificates).flatten(),
+        switch_certificate_at: decode_field!(fields, As2Partner, switch_certificate_at).flatten(),
         ..As2Partner::default()
     };
     let recipient = partner.recipient(Clock::system().now());
     for (field, certificates) in [
-        ("partner_certificates", partner.verifying_certificates()),
-        ("partner_encryption_certificates", partner.encrypting_certificates()),
+        (
+            field!(As2Partner, partner_certificates),
+            partner.verifying_certificates(),
+        ),
+        (
+            field!(As2Partner, partner_encryption_certificates),
+            partner.encrypting_certificates(),
+        ),
     ] {
         let rows = certificates.iter().filter_map(|certificate| {
             let metadata = certificate.metadata()?;
@@ -224,7 +246,7 @@ fn describe_certificate(fields: &mut Value) {
     fields["days_left"] = days_until_expiry(fields);
     let is_requested = fields[field!(certificate::Output, csr)].is_string()
         || fields[field!(certificate::Output, renewal_pending)] == true;
-    let is_placeholder = fields["acme"].is_object()
+    let is_placeholder = fields[field!(Certificate, acme)].is_object()
         && fields[field!(certificate::Output, subject)] == fields[field!(certificate::Output, issuer)];
     fields["state"] = json!(match (fields["days_left"].as_i64(), is_requested) {
         (None, _) => "waiting for the signed certificate",
@@ -233,22 +255,38 @@ fn describe_certificate(fields: &mut Value) {
         (Some(_), true) => "issued; a renewal has been requested",
         (Some(_), false) => "issued",
     });
-    if let Ok(ObjectStatus::Certificate { renewal_error }) = ObjectStatus::deserialize(&fields["status"].take()) {
+    if let Ok(CertificateStatus { renewal_error }) =
+        CertificateStatus::deserialize(&fields[field!(Object, status)].take())
+    {
         fields["renewal_error"] = renewal_error.into();
     }
-    fields["self_signed"] = fields["self_signed"].is_object().then_some(true).into();
+    fields[field!(Certificate, self_signed)] = fields[field!(Certificate, self_signed)]
+        .is_object()
+        .then_some(true)
+        .into();
     remove(
-        &mut fields["acme"],
-        &["agree_to_terms", "ca_certificates", "eab_key_set"],
+        &mut fields[field!(Certificate, acme)],
+        &[
+            field!(Acme, agree_to_terms),
+            field!(Acme, ca_certificates),
+            "eab_key_set",
+        ],
     );
-    remove(fields, &["chain", "issued", "renewal_pending"]);
+    remove(
+        fields,
+        &[
+            field!(certificate::Output, chain),
+            field!(certificate::Output, issued),
+            field!(certificate::Output, renewal_pending),
+        ],
+    );
 }
 
 /// Sets `status.nodes` of each service or storage to its state on every node.
 async fn add_node_states(context: &Context, kind: Kind, objects: &mut [Value]) -> Result<(), CliError> {
     let cluster = context.call(GetStatus {}).await?;
     for object in objects {
-        let name = object["name"].as_str().unwrap_or_default();
+        let name = object[field!(Object, name)].as_str().unwrap_or_default();
         let nodes = cluster.nodes.iter().map(|node| {
             let mut state = match kind {
                 Kind::Service => json!(node.services.get(name)),
@@ -266,15 +304,25 @@ async fn add_node_states(context: &Context, kind: Kind, objects: &mut [Value]) -
             state["name"] = json!(node.member.name);
             state
         });
-        object["status"] = json!({ "nodes": nodes.collect::<Vec<_>>() });
+        object[field!(Object, status)] = json!({ "nodes": nodes.collect::<Vec<_>>() });
     }
     Ok(())
 }
 
 /// Summarizes where the files are, and names the nodes on which the storage is not healthy.
 fn storage_rows(mut row: Value) -> Vec<Value> {
-    let parts = ["host", "url", "bucket", "container", "root", "prefix"].map(|field| row["spec"][field].as_str());
-    let port = row["spec"]["port"].as_u64().map(|port| port.to_string());
+    let parts = [
+        field!(SftpStorage, host),
+        field!(HttpStorage, url),
+        field!(S3Storage, bucket),
+        field!(AzureStorage, container),
+        field!(PosixStorage, root),
+        field!(S3Storage, prefix),
+    ]
+    .map(|field| row[field!(Object, spec)][field].as_str());
+    let port = row[field!(Object, spec)][field!(SftpStorage, port)]
+        .as_u64()
+        .map(|port| port.to_string());
     let mut parts: Vec<_> = parts.into_iter().flatten().filter(|part| !part.is_empty()).collect();
     if let Some(port) = port.as_deref()
         && !parts.is_empty()
@@ -282,12 +330,16 @@ fn storage_rows(mut row: Value) -> Vec<Value> {
         parts.insert(1, port);
     }
     row["location"] = parts
-        .join(if row["spec"]["host"].is_string() { ":" } else { "/" })
+        .join(if row[field!(Object, spec)][field!(SftpStorage, host)].is_string() {
+            ":"
+        } else {
+            "/"
+        })
         .into();
-    let nodes = items(&row["status"]["nodes"]).iter();
+    let nodes = items(&row[field!(Object, status)]["nodes"]).iter();
     let states: Vec<_> = nodes
         .map(|node| [field!(StorageStatus, state), "name"].map(|field| format_scalar(&node[field])))
-        .filter(|[state, _]| state != "healthy")
+        .filter(|[state, _]| state != StorageState::Healthy.as_str())
         .map(|[state, node]| format!("{state} on {node}"))
         .collect();
     row["state"] = if states.is_empty() {
@@ -300,11 +352,15 @@ fn storage_rows(mut row: Value) -> Vec<Value> {
 
 /// Returns one row for each node.
 fn service_rows(service: Value) -> Vec<Value> {
-    let spec = &service["spec"];
-    let rows = items(&service["status"]["nodes"]).iter().map(|node| {
-        let overrides = &spec["nodes"][node["name"].as_str().unwrap_or_default()];
+    let spec = &service[field!(Object, spec)];
+    let rows = items(&service[field!(Object, status)]["nodes"]).iter().map(|node| {
+        let overrides = &spec[field!(Service, nodes)][node["name"].as_str().unwrap_or_default()];
         let mut row = service.clone();
-        row["port"] = json!(overrides["port"].as_u64().or(spec["port"].as_u64()));
+        row["port"] = json!(
+            overrides[field!(ServiceOverride, port)]
+                .as_u64()
+                .or(spec[field!(Service, port)].as_u64())
+        );
         row["node"] = node.clone();
         row
     });
@@ -312,23 +368,28 @@ fn service_rows(service: Value) -> Vec<Value> {
 }
 
 fn describe_service(fields: &mut Value) {
-    let overrides = fields["nodes"].as_object().into_iter().flatten();
+    let overrides = fields[field!(Service, nodes)].as_object().into_iter().flatten();
     let overrides = overrides.map(|(node, overrides)| {
         let mut row = overrides.clone();
         row["node"] = node.as_str().into();
         row
     });
     fields["overrides"] = overrides.collect();
-    fields["nodes"] = fields["status"]["nodes"].take();
+    fields["nodes"] = fields[field!(Object, status)]["nodes"].take();
 
-    let kind = format_scalar(&fields["type"]);
-    let has_certificate = !items(&fields["tls"]["certificates"]).is_empty();
-    remove(fields, &fields_of_other_types(Kind::Service.schema(), &kind));
-    if kind == "http" {
-        remove(&mut fields["http"], &["hsts"]);
+    let kind = decode_type::<ServiceKind>(fields);
+    let has_certificate = !items(&fields[field!(Service, tls)][field!(TlsSettings, certificates)]).is_empty();
+    if let Some(kind) = kind {
+        remove(
+            fields,
+            &fields_of_other_types(Kind::Service.schema(), &format_scalar(&json!(kind))),
+        );
+    }
+    if kind == Some(ServiceKind::Http) {
+        remove(&mut fields[field!(Service, http)], &[field!(HttpSettings, hsts)]);
     }
     if !has_certificate {
-        remove(fields, &["tls"]);
+        remove(fields, &[field!(Service, tls)]);
     }
 }
 
@@ -400,5 +461,44 @@ Mounts:
         let row = &account_rows(account)[0];
         assert_eq!([&row["state"], &row["home"]], ["expired", "files:/alice"]);
         assert_eq!(row["credentials"], json!(["password"]));
+    }
+
+    #[test]
+    fn authority_shows_that_it_allows_stale_crls() {
+        for (kind, is_shown) in [
+            (json!(AuthorityKind::TlsClient), true),
+            (json!(AuthorityKind::SshUser), false),
+            (json!("later"), true),
+        ] {
+            let authority = json!({ "name": "ca", "spec": { "type": kind, "allow_stale_crl": is_shown } });
+            let text = describe(Kind::Authority, &authority);
+            assert_eq!(text.contains("Allow stale CRL:"), is_shown, "{text}");
+        }
+    }
+
+    #[test]
+    fn account_of_a_later_release_is_listed_and_shown() {
+        let spec = json!({ "enabled": false, "required_auth": "passkey", "color": "blue" });
+        let account = json!({ "name": "alice", "spec": spec, "status": { "last_login": "2030-01-01", "later": 1 } });
+        let text = describe(Kind::Account, &account);
+        for expected in ["disabled", "passkey", "blue", "2030-01-01"] {
+            assert!(text.contains(expected), "{text}");
+        }
+        assert_eq!(account_rows(account)[0]["status"]["last_login"], "2030-01-01");
+    }
+
+    #[test]
+    fn columns_name_existing_fields() {
+        for kind in Kind::ALL {
+            let fields = argosy_model::schema::nested_fields(argosy_api::kinds::output_schema(kind));
+            for column in kind
+                .metadata()
+                .columns
+                .iter()
+                .filter_map(|(_, path)| path.strip_prefix("spec."))
+            {
+                assert!(fields.iter().any(|(path, _)| path == column), "{kind}: {column}");
+            }
+        }
     }
 }

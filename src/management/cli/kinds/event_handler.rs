@@ -4,6 +4,7 @@ use argosy_api::handlers::{
     DeadLetter, DiscardDeadLetters, HandlerError, HandlerState, HandlerStatus, LetterSelection, ListDeadLetters,
     ListHandlerStatus, RetryDeadLetters, TestHandler,
 };
+use argosy_api::objects::Object;
 use argosy_model::ids::Name;
 use argosy_util::text::plural;
 use clap::{Args, Subcommand};
@@ -83,14 +84,14 @@ pub fn customize(extension: &mut Extension) {
     extension.verbs = CustomVerbs::of::<EventHandlerCommand>();
     extension.add_status = |context, handlers| Box::pin(add_status(context, handlers));
     extension.rows = |mut row| {
-        row["last_error"] = HandlerStatus::deserialize(&row["status"])
+        row["last_error"] = HandlerStatus::deserialize(&row[field!(Object, status)])
             .ok()
             .and_then(describe_error)
             .into();
         vec![row]
     };
     extension.describe = |fields| {
-        if let Ok(status) = HandlerStatus::deserialize(&fields["status"].take()) {
+        if let Ok(status) = HandlerStatus::deserialize(&fields[field!(Object, status)].take()) {
             fields["state"] = json!(status.state);
             fields["backlog"] = json!(status.backlog);
             fields["lag"] = json!(status.lag);
@@ -111,7 +112,11 @@ fn describe_error(status: HandlerStatus) -> Option<String> {
 async fn add_status(context: &Context, handlers: &mut [Value]) -> Result<(), CliError> {
     let statuses = context.call(ListHandlerStatus {}).await?.value.handlers;
     for handler in handlers {
-        handler["status"] = json!(statuses.iter().find(|status| handler["name"] == status.name.as_str()));
+        handler[field!(Object, status)] = json!(
+            statuses
+                .iter()
+                .find(|status| handler[field!(Object, name)] == status.name.as_str())
+        );
     }
     Ok(())
 }

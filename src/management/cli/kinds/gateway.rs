@@ -1,8 +1,9 @@
 //! Additional subcommands and flags of `argosy gateway`.
 
 use argosy_api::credentials::RotateGateway;
-use argosy_api::status::GetStatus;
-use argosy_model::catalog::Kind;
+use argosy_api::objects::Object;
+use argosy_api::status::{GatewayStatus, GetStatus};
+use argosy_model::catalog::{Gateway, Kind};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
@@ -56,7 +57,7 @@ impl ToPatch for GatewayArgs {
         let mut fields = Fields::new();
         put(
             &mut fields,
-            "weights",
+            field!(Gateway, weights),
             Some(weights).filter(|weights| !weights.is_empty()),
         );
         Ok(fields)
@@ -85,10 +86,11 @@ async fn add_status(context: &Context, objects: &mut [Value]) -> Result<(), CliE
         let status = cluster
             .gateways
             .iter()
-            .find(|gateway| object["name"] == gateway.name.as_str());
-        object["status"] = json!(status);
-        if let Value::Object(status) = &mut object["status"] {
-            status.retain(|field, _| !matches!(&**field, "name" | "address"));
+            .find(|gateway| object[field!(Object, name)] == gateway.name.as_str());
+        object[field!(Object, status)] = json!(status);
+        if let Value::Object(status) = &mut object[field!(Object, status)] {
+            status.remove(field!(GatewayStatus, name));
+            status.remove(field!(GatewayStatus, address));
         }
     }
     Ok(())

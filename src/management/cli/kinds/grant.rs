@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use argosy_model::catalog::{Account, Grant, Group, Kind};
+use argosy_model::catalog::{Account, Grant, GrantFields, Group, Kind, MountFields};
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use clap::{Args, Subcommand};
@@ -18,11 +18,11 @@ use crate::{Context, parse};
 
 const COLUMNS: &[Column] = &[
     ("IN", "in"),
-    ("PATH", "path"),
-    ("GLOB", "glob"),
-    ("REGEX", "regex"),
-    ("ALLOW", "allow"),
-    ("DENY", "deny"),
+    ("PATH", field!(GrantFields, path)),
+    ("GLOB", field!(GrantFields, glob)),
+    ("REGEX", field!(GrantFields, regex)),
+    ("ALLOW", field!(GrantFields, allow)),
+    ("DENY", field!(GrantFields, deny)),
 ];
 
 /// The `grant` subcommands of accounts and groups.
@@ -86,8 +86,8 @@ impl ScopeArgs {
     /// Returns whether `grant` has exactly this scope.
     fn matches(&self, grant: &Value) -> bool {
         path_of(grant) == self.path
-            && grant["glob"].as_str() == self.glob.as_deref()
-            && grant["regex"].as_str() == self.regex.as_deref()
+            && grant[field!(GrantFields, glob)].as_str() == self.glob.as_deref()
+            && grant[field!(GrantFields, regex)].as_str() == self.regex.as_deref()
     }
 }
 
@@ -107,8 +107,8 @@ impl GrantCommand {
                     return Err(CliError::usage("at least one of --allow and --deny is required"));
                 }
                 let mut grant = scope.to_json();
-                grant["allow"] = json!(allow);
-                grant["deny"] = json!(deny);
+                grant[field!(GrantFields, allow)] = json!(allow);
+                grant[field!(GrantFields, deny)] = json!(deny);
                 // The grants of the account's own mounts do not reach into a group's mount, and a denial alone must not
                 // replace the home's default. Both kinds of grant are stored on the account itself.
                 let mut own_path = if kind == Kind::Account && !allow.is_empty() {
@@ -125,8 +125,10 @@ impl GrantCommand {
                 let mut stays_open = false;
                 let change = &mut |spec: &mut Value| {
                     let had_default = has_default_home(spec);
-                    let grants = grants_of(&spec["home"]);
-                    let allows_everything = |grant: &Value| grant["path"] == "/" && grant["allow"] == json!(["all"]);
+                    let grants = grants_of(&spec[field!(Account, home)]);
+                    let allows_everything = |grant: &Value| {
+                        grant[field!(GrantFields, path)] == "/" && grant[field!(GrantFields, allow)] == json!(["all"])
+                    };
                     stays_open = grants
                         .iter()
                         .any(|grant| allows_everything(grant) && !scope.matches(grant));
@@ -135,7 +137,7 @@ impl GrantCommand {
                         remove_grant(spec, &scope);
                     }
                     if had_default {
-                        spec["home"]["grants"] = json!([full_access]);
+                        spec[field!(Account, home)][field!(MountFields, grants)] = json!([full_access]);
                     }
                     let owner = grant_owner(spec, own_path);
                     let mut grants = grants_of(owner);
@@ -143,7 +145,7 @@ impl GrantCommand {
                         !(scope.matches(grant) || had_default && own_path.is_some() && *grant == full_access)
                     });
                     grants.push(grant.clone());
-                    owner["grants"] = grants.into();
+                    owner[field!(MountFields, grants)] = grants.into();
                     replaced_default = had_default && !has_default_home(spec);
                     Ok(())
                 };
@@ -151,7 +153,9 @@ impl GrantCommand {
                 if stays_open && own_path.is_some() {
                     eprintln!("note: the grant for / still allows everything elsewhere in the home");
                 }
-                if replaced_default && !(own_path.is_some_and(VirtualPath::is_root) && grant["allow"] == json!(["all"]))
+                if replaced_default
+                    && !(own_path.is_some_and(VirtualPath::is_root)
+                        && grant[field!(GrantFields, allow)] == json!(["all"]))
                 {
                     eprintln!(
                         "note: the home now allows only what is granted; to allow everything else as before, run \
@@ -168,7 +172,7 @@ impl GrantCommand {
                         has_default_home(spec) && grants_of(spec).iter().any(|grant| scope.matches(grant));
                     if remove_grant(spec, &scope) {
                         if keeps_default {
-                            spec["home"]["grants"] = json!([Grant::full_access()]);
+                            spec[field!(Account, home)][field!(MountFields, grants)] = json!([Grant::full_access()]);
                         }
                         return Ok(());
                     }
@@ -183,7 +187,7 @@ impl GrantCommand {
 pub(super) fn grant_rows(spec: &Value) -> Vec<Value> {
     let mut rows = Vec::new();
     for mount in &mount_rows(spec) {
-        let mount_path = mount["path"].as_str().unwrap_or("/");
+        let mount_path = mount[field!(MountFields, path)].as_str().unwrap_or("/");
         let location = if mount_path == "/" { "home" } else { mount_path };
         rows.extend(grants_of(mount).iter().map(|grant| row(location, grant)));
     }
@@ -198,33 +202,36 @@ fn row(location: &str, grant: &Value) -> Value {
 }
 
 fn grants_of(owner: &Value) -> Vec<Value> {
-    items(&owner["grants"]).to_vec()
+    items(&owner[field!(MountFields, grants)]).to_vec()
 }
 
 fn has_default_home(spec: &Value) -> bool {
-    spec["home"]["grants"] == json!([Grant::full_access()])
+    spec[field!(Account, home)][field!(MountFields, grants)] == json!([Grant::full_access()])
 }
 
 /// Grants full access to the home of a new account or identity provider, unless the flags have set its grants.
 pub(super) fn add_default(spec: &mut Fields) {
-    if let Some(Value::Object(home)) = spec.get_mut("home") {
-        home.entry("grants").or_insert_with(|| json!([Grant::full_access()]));
+    if let Some(Value::Object(home)) = spec.get_mut(field!(Account, home)) {
+        home.entry(field!(MountFields, grants))
+            .or_insert_with(|| json!([Grant::full_access()]));
     }
 }
 
 /// Returns whether `path` is in a mount that the account inherits from a direct or indirect group.
 async fn is_in_group_mount(context: &Context, account: &Name, path: &VirtualPath) -> Result<bool, CliError> {
-    let mut pending = read::spec::<Account>(context, account).await?.resource.groups;
+    let account = read::get(context, Kind::Account, account).await?;
+    let mut pending = decode_field!(account.spec, Account, groups).unwrap_or_default();
     let mut visited = BTreeSet::new();
     while let Some(group) = pending.pop() {
         if !visited.insert(group.name().clone()) {
             continue;
         }
-        let group = read::spec::<Group>(context, &group).await?.resource;
-        if group.mounts.iter().any(|mount| path.is_within(&mount.path)) {
+        let group = read::get(context, Kind::Group, &group).await?;
+        let mut mount_paths = items(&group.spec[field!(Group, mounts)]).iter().filter_map(path_of);
+        if mount_paths.any(|mount_path| path.is_within(&mount_path)) {
             return Ok(true);
         }
-        pending.extend(group.groups);
+        pending.extend(decode_field!(group.spec, Group, groups).unwrap_or_default());
     }
     Ok(false)
 }
@@ -234,7 +241,7 @@ fn grant_owner<'a>(spec: &'a mut Value, path: Option<&VirtualPath>) -> &'a mut V
     let Some(path) = path else {
         return spec;
     };
-    let mounts = items(&spec["mounts"]);
+    let mounts = items(&spec[field!(Account, mounts)]);
     let innermost = mounts
         .iter()
         .enumerate()
@@ -242,8 +249,8 @@ fn grant_owner<'a>(spec: &'a mut Value, path: Option<&VirtualPath>) -> &'a mut V
         .filter(|(_, mount_path)| path.is_within(mount_path))
         .max_by_key(|(_, mount_path)| mount_path.as_bytes().len());
     match innermost {
-        Some((index, _)) => &mut spec["mounts"][index],
-        None if spec["home"].is_object() => &mut spec["home"],
+        Some((index, _)) => &mut spec[field!(Account, mounts)][index],
+        None if spec[field!(Account, home)].is_object() => &mut spec[field!(Account, home)],
         None => spec,
     }
 }
@@ -252,15 +259,15 @@ fn grant_owner<'a>(spec: &'a mut Value, path: Option<&VirtualPath>) -> &'a mut V
 fn remove_grant(spec: &mut Value, scope: &ScopeArgs) -> bool {
     let mut found = false;
     let mut remove_from = |owner: &mut Value| {
-        if let Some(grants) = owner.get_mut("grants").and_then(Value::as_array_mut) {
+        if let Some(grants) = owner.get_mut(field!(MountFields, grants)).and_then(Value::as_array_mut) {
             found |= grants.extract_if(.., |grant| scope.matches(grant)).count() > 0;
         }
     };
     remove_from(spec);
-    if let Some(home) = spec.get_mut("home") {
+    if let Some(home) = spec.get_mut(field!(Account, home)) {
         remove_from(home);
     }
-    let mounts = spec.get_mut("mounts").and_then(Value::as_array_mut);
+    let mounts = spec.get_mut(field!(Account, mounts)).and_then(Value::as_array_mut);
     mounts.into_iter().flatten().for_each(remove_from);
     found
 }
@@ -322,5 +329,14 @@ mod tests {
             assert!(!remove_grant(&mut spec, &scope));
         }
         assert_eq!(grant_rows(&spec), Vec::<Value>::new());
+    }
+
+    #[test]
+    fn removing_a_grant_keeps_what_a_later_release_has_added() {
+        let later = json!({ "tag": "red", "deny": ["later"] });
+        let spec = |grants: Value| json!({ "later": 1, "home": { "later": 2, "grants": grants } });
+        let mut edited = spec(json!([{ "path": "/" }, later]));
+        assert!(remove_grant(&mut edited, &path_scope("/")));
+        assert_eq!(edited, spec(json!([later])));
     }
 }

@@ -1,6 +1,6 @@
 //! `argosy group ...`: manages the mounts, grants and members of a group.
 
-use argosy_model::catalog::Kind;
+use argosy_model::catalog::{Account, Kind};
 use argosy_model::ids::Name;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
@@ -79,13 +79,13 @@ impl MembersArgs {
     async fn set_membership(self, context: &Context, is_member: bool) -> Result<(), CliError> {
         let group = &self.target.name;
         let change = &mut |account: &Name, spec: &mut Value| {
-            if items(&spec["groups"]).contains(&json!(group)) == is_member {
+            if items(&spec[field!(Account, groups)]).contains(&json!(group)) == is_member {
                 let state = if is_member { "already" } else { "not" };
                 let message =
                     format!("account `{account}` is {state} a member of group `{group}`; nothing was changed");
                 return Err(CliError::failed(message));
             }
-            set_items(&mut spec["groups"], &[json!(group)], is_member);
+            set_items(&mut spec[field!(Account, groups)], &[json!(group)], is_member);
             Ok(())
         };
         let response = edit::modify(context, Kind::Account, &self.accounts, &self.target.write, change).await?;

@@ -1,6 +1,6 @@
 //! `argosy account|group mount ...`: manages the storage folders that are mounted in addition to the home.
 
-use argosy_model::catalog::Kind;
+use argosy_model::catalog::{Account, Kind, MountFields};
 use argosy_model::path::VirtualPath;
 use argosy_model::units::ByteSize;
 use clap::{Args, Subcommand};
@@ -14,11 +14,11 @@ use crate::resource::{self, NameArg};
 use crate::{Context, parse};
 
 const COLUMNS: &[Column] = &[
-    ("PATH", "path"),
-    ("STORAGE", "storage"),
-    ("FOLDER", "folder"),
-    ("GRANTS", "grants"),
-    ("QUOTA", "quota_size"),
+    ("PATH", field!(MountFields, path)),
+    ("STORAGE", field!(MountFields, storage)),
+    ("FOLDER", field!(MountFields, folder)),
+    ("GRANTS", field!(MountFields, grants)),
+    ("QUOTA", field!(MountFields, quota_size)),
 ];
 
 /// Subcommands of `argosy account mount` and `argosy group mount`.
@@ -91,8 +91,8 @@ pub struct QuotaArgs {
 impl QuotaArgs {
     fn apply(&self, mount: &mut Value) {
         for (field, limit) in [
-            ("quota_size", json!(self.quota_size)),
-            ("quota_files", json!(self.quota_files)),
+            (field!(MountFields, quota_size), json!(self.quota_size)),
+            (field!(MountFields, quota_files), json!(self.quota_files)),
         ] {
             if !limit.is_null() || !mount[field].is_null() {
                 mount[field] = limit;
@@ -120,14 +120,16 @@ impl MountCommand {
             } => {
                 let mut mount = json!({ "path": path.to_string(), "storage": storage, "folder": folder });
                 if let Some(scanner) = scanner {
-                    mount["scanner"] = scanner.into();
+                    mount[field!(MountFields, scanner)] = scanner.into();
                 }
                 if let Some(action) = after_download_action {
-                    mount["after_download"] = json!({ "action": action, "archive": after_download_archive });
+                    mount[field!(MountFields, after_download)] =
+                        json!({ "action": action, "archive": after_download_archive });
                 }
                 quota.apply(&mut mount);
                 if !allow.is_empty() {
-                    mount["grants"] = json!([{ "path": path.to_string(), "allow": allow, "deny": [] }]);
+                    mount[field!(MountFields, grants)] =
+                        json!([{ "path": path.to_string(), "allow": allow, "deny": [] }]);
                 }
                 let message = format!("{} already has a mount at {path}", resource::label(kind, &target.name));
                 let exists = || CliError::new(Exit::Precondition, &message).with_hint("remove it first");
@@ -152,12 +154,14 @@ impl MountCommand {
 
 /// Returns the rows of `mount list`: the home at `/`, followed by the other mounts.
 pub(super) fn mount_rows(spec: &Value) -> Vec<Value> {
-    let mut home = spec["home"].clone();
+    let mut home = spec[field!(Account, home)].clone();
     if home.is_object() {
-        home["path"] = "/".into();
+        home[field!(MountFields, path)] = "/".into();
     }
     let home = home.is_object().then_some(home);
-    home.into_iter().chain(items(&spec["mounts"]).iter().cloned()).collect()
+    home.into_iter()
+        .chain(items(&spec[field!(Account, mounts)]).iter().cloned())
+        .collect()
 }
 
 fn is_mounted_at(mount: &Value, path: &VirtualPath) -> bool {
@@ -166,5 +170,5 @@ fn is_mounted_at(mount: &Value, path: &VirtualPath) -> bool {
 
 /// Returns the path of a mount or a grant.
 pub(super) fn path_of(entry: &Value) -> Option<VirtualPath> {
-    parse::virtual_path(entry["path"].as_str()?).ok()
+    parse::virtual_path(entry[field!(MountFields, path)].as_str()?).ok()
 }

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use argosy_api::kinds::pgp_key;
 use argosy_model::catalog::{Kind, PgpKey};
 use clap::{Args, Subcommand};
 use serde_json::Value;
@@ -15,7 +16,7 @@ pub fn customize(extension: &mut Extension) {
     extension.create = CustomFlags::of::<ImportArgs<true>>();
     extension.set = CustomFlags::of::<ImportArgs<false>>();
     extension.verbs = CustomVerbs::of::<PgpKeyCommand>();
-    extension.describe = |fields| fields["public_key"] = Value::from("(see `argosy pgp-key export`)");
+    extension.describe = |fields| fields[field!(PgpKey, public_key)] = Value::from("(see `argosy pgp-key export`)");
 }
 
 /// Flags of `argosy pgp-key create` (`IS_NEW`) and `set`.
@@ -38,13 +39,13 @@ impl<const IS_NEW: bool> ToPatch for ImportArgs<IS_NEW> {
     fn to_patch(self, _label: &str) -> Result<Fields, CliError> {
         let mut fields = Fields::new();
         for (field, part, file) in [
-            ("public_key", "public", self.public_key_file),
-            ("private_key", "private", self.private_key_file),
+            (field!(pgp_key::Input, public_key), "public", self.public_key_file),
+            (field!(pgp_key::Input, private_key), "private", self.private_key_file),
         ] {
             put(&mut fields, field, file.map(|file| read_key(&file, part)).transpose()?);
         }
         let passphrase = self.passphrase_file.as_deref().map(input::read_secret_file);
-        put(&mut fields, "passphrase", passphrase.transpose()?);
+        put(&mut fields, field!(pgp_key::Input, passphrase), passphrase.transpose()?);
         Ok(fields)
     }
 }

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use argosy_model::catalog::Kind;
+use argosy_model::catalog::{Kind, Service, ServiceKind, ServiceOverride};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
@@ -55,11 +55,23 @@ pub struct OverrideArgs {
 impl OverrideArgs {
     fn into_patch(self, node: &str) -> Value {
         let mut overrides = Fields::new();
-        put(&mut overrides, "address", self.address.map(|address| json!(address)));
-        put(&mut overrides, "port", self.port);
-        put(&mut overrides, "enabled", self.enabled);
-        put(&mut overrides, "passive_address", self.passive_address);
-        put(&mut overrides, "passive_ports", self.passive_ports);
+        put(
+            &mut overrides,
+            field!(ServiceOverride, address),
+            self.address.map(|address| json!(address)),
+        );
+        put(&mut overrides, field!(ServiceOverride, port), self.port);
+        put(&mut overrides, field!(ServiceOverride, enabled), self.enabled);
+        put(
+            &mut overrides,
+            field!(ServiceOverride, passive_address),
+            self.passive_address,
+        );
+        put(
+            &mut overrides,
+            field!(ServiceOverride, passive_ports),
+            self.passive_ports,
+        );
         let overrides = if self.clear { Value::Null } else { overrides.into() };
         json!({ "nodes": { node: overrides } })
     }
@@ -94,7 +106,11 @@ pub struct ServiceArgs {
 impl ToPatch for ServiceArgs {
     fn to_patch(self, _label: &str) -> Result<Fields, CliError> {
         let mut fields = Fields::new();
-        put(&mut fields, "address", self.reset_address.then_some(Value::Null));
+        put(
+            &mut fields,
+            field!(Service, address),
+            self.reset_address.then_some(Value::Null),
+        );
         put(&mut fields, "ftp.passive_networks", parse::list(self.passive_network));
         self.hours.put(&mut fields);
         Ok(fields)
@@ -111,9 +127,13 @@ fn parse_passive_network(text: &str) -> Result<Value, ValueError> {
 
 /// Chooses the host keys of a new SFTP service unless `--host-key` was given.
 pub async fn add_defaults(context: &Context, spec: &mut Fields) -> Result<(), CliError> {
-    let is_sftp = spec.get("type").is_none_or(|kind| kind == "sftp");
-    if is_sftp && !spec.contains_key("host_keys") {
-        put(spec, "host_keys", Some(default_host_keys(context).await?));
+    let is_sftp = spec.get("type").is_none_or(|kind| *kind == json!(ServiceKind::Sftp));
+    if is_sftp && !spec.contains_key(field!(Service, host_keys)) {
+        put(
+            spec,
+            field!(Service, host_keys),
+            Some(default_host_keys(context).await?),
+        );
     }
     Ok(())
 }
@@ -125,7 +145,7 @@ pub async fn add_defaults(context: &Context, spec: &mut Fields) -> Result<(), Cl
 async fn default_host_keys(context: &Context) -> Result<Value, CliError> {
     let no_filter = read::ListArgs::default();
     let services = read::list_all(context, Kind::Service, &no_filter).await?;
-    let lists = services.iter().map(|service| &service.spec["host_keys"]);
+    let lists = services.iter().map(|service| &service.spec[field!(Service, host_keys)]);
     let mut lists: Vec<&Value> = lists.filter(|list| !list[0].is_null()).collect();
     lists.dedup();
     if let [shared] = lists[..] {

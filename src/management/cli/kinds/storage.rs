@@ -1,7 +1,9 @@
 //! Additional flags and subcommands of `argosy storage`.
 
 use argosy_api::diagnostics::{FolderEntry, FolderQuery, ListFolder, StorageTestOptions, TestStorage};
+use argosy_api::kinds::storage;
 use argosy_crypto::host_key::HostKeyAlgorithm;
+use argosy_model::catalog::SftpStorage;
 use argosy_model::path::VirtualPath;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
@@ -25,10 +27,10 @@ impl ToPatch for StorageArgs {
         // Without this, the API would keep an existing key.
         put(
             &mut fields,
-            "private_key",
+            field!(SftpStorage, private_key),
             self.generate_key.as_ref().map(|_| Value::Null),
         );
-        put(&mut fields, "generate_key", self.generate_key);
+        put(&mut fields, field!(storage::Input, generate_key), self.generate_key);
         Ok(fields)
     }
 }

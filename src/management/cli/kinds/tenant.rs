@@ -1,5 +1,7 @@
 //! The `--folder` flag of `argosy tenant`.
 
+use argosy_api::objects::Object;
+use argosy_model::catalog::{Tenant, TenantFolder};
 use clap::Args;
 use serde_json::{Value, json};
 
@@ -14,8 +16,15 @@ pub fn customize(extension: &mut Extension) {
     extension.create = CustomFlags::of::<TenantArgs>();
     extension.set = CustomFlags::of::<TenantArgs>();
     extension.rows = |mut row| {
-        let folder = |folder: &Value| ["storage", "path"].map(|field| format_scalar(&folder[field])).join(":");
-        row["folders"] = items(&row["spec"]["folders"]).iter().map(folder).collect();
+        let folder = |folder: &Value| {
+            [field!(TenantFolder, storage), field!(TenantFolder, path)]
+                .map(|field| format_scalar(&folder[field]))
+                .join(":")
+        };
+        row["folders"] = items(&row[field!(Object, spec)][field!(Tenant, folders)])
+            .iter()
+            .map(folder)
+            .collect();
         vec![row]
     };
 }
@@ -30,7 +39,7 @@ struct TenantArgs {
 impl ToPatch for TenantArgs {
     fn to_patch(self, _label: &str) -> Result<Fields, CliError> {
         let mut fields = Fields::new();
-        put(&mut fields, "folders", parse::list(self.folder));
+        put(&mut fields, field!(Tenant, folders), parse::list(self.folder));
         Ok(fields)
     }
 }

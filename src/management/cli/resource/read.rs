@@ -3,17 +3,15 @@
 use std::collections::BTreeMap;
 
 use argosy_api::changes::{GetRevision, RevisionPage};
-use argosy_api::kinds::{Extended, Shown};
 use argosy_api::objects::{GetObject, ListObjects, NamePattern, Object};
 use argosy_api::options::{Consistency, Paging, ReadOptions};
 use argosy_model::catalog::Kind;
 use argosy_model::ids::Name;
 use argosy_model::schema::for_display;
 use clap::Args;
-use serde::Deserialize;
 use serde_json::Value;
 
-use crate::client::{Reply, unexpected_response};
+use crate::client::Reply;
 use crate::error::CliError;
 use crate::output::{self, Format};
 use crate::parse::ValueError;
@@ -78,11 +76,6 @@ pub async fn get(context: &Context, kind: Kind, name: &Name) -> Result<Reply<Obj
     context.call(GetObject { kind, name, read }).await
 }
 
-/// Fetches the spec of one object.
-pub async fn spec<T: Extended>(context: &Context, name: &Name) -> Result<Shown<T>, CliError> {
-    Shown::deserialize(&get(context, T::KIND, name).await?.spec).map_err(unexpected_response)
-}
-
 /// Fetches all objects of a kind that match `filter`.
 pub async fn list_all(context: &Context, kind: Kind, filter: &ListArgs) -> Result<Vec<Object>, CliError> {
     let mut filters: BTreeMap<_, _> = filter.conditions.iter().cloned().collect();
@@ -129,7 +122,7 @@ pub fn describe(kind: Kind, object: &Value) -> String {
     if kind.metadata().singleton.is_none() {
         fields["name"] = object[field!(Object, name)].clone();
     }
-    fields["status"] = object[field!(Object, status)].clone();
+    fields[field!(Object, status)] = object[field!(Object, status)].clone();
     fields["revision"] = object[field!(Object, revision)].clone();
     if let Some(actor) = object[field!(Object, changed_by)].as_str() {
         fields["last_change"] = format!(

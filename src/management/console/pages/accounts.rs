@@ -1,5 +1,6 @@
 //! The list of accounts with its bulk actions, and the page of one account.
 
+use argosy_api::field;
 use argosy_api::objects::AccountStatus;
 use argosy_api::usage::{ListShares, ShareFilter, SharePage};
 use argosy_model::catalog::{Account, GrantScope, Mount, Operations};
@@ -184,14 +185,14 @@ impl Action {
         };
         match self {
             Self::Delete => return change.delete(Kind::Account, name, revision),
-            Self::Enable(enabled) => spec["enabled"] = json!(enabled),
-            Self::JoinGroup(group) => add(&mut spec["groups"], group),
-            Self::AddKey(key) => add(&mut spec["keys"], key),
+            Self::Enable(enabled) => spec[field!(Account, enabled)] = json!(enabled),
+            Self::JoinGroup(group) => add(&mut spec[field!(Account, groups)], group),
+            Self::AddKey(key) => add(&mut spec[field!(Account, keys)], key),
             Self::RemoveKey(fingerprint) => {
                 let keys = account.spec.computed.keys.iter();
-                spec["keys"] = json!(Vec::from_iter(keys.filter(|key| key.fingerprint != *fingerprint)));
+                spec[field!(Account, keys)] = json!(Vec::from_iter(keys.filter(|key| key.fingerprint != *fingerprint)));
             }
-            Self::SetPassword(password) => spec["password"] = json!(password),
+            Self::SetPassword(password) => spec[field!(Account, password)] = json!(password),
         }
         change.put(Kind::Account, name, spec, revision);
     }

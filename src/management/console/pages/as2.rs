@@ -2,7 +2,9 @@
 
 use argosy_api::audit::{EventFilter, Order, as2_receipt};
 use argosy_api::diagnostics::{TestAs2Partner, TestReport};
+use argosy_api::field;
 use argosy_api::kinds::certificate;
+use argosy_api::kinds::certificate::Output;
 use argosy_model::catalog::{As2Partner, As2Receipt, Certificate, Service, ServiceKind};
 use argosy_model::endpoints::origin;
 use http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
@@ -51,7 +53,9 @@ struct WizardPage<'a> {
 
 async fn form(ctx: Context) -> Result {
     let all = ctx.objects(Kind::Certificate, MAX_OBJECTS).await?.into_iter();
-    let fit = all.filter(|one| one.spec.text("algorithm").starts_with("rsa") && one.spec["renews_at"].is_null());
+    let fit = all.filter(|one| {
+        one.spec.text(field!(Output, algorithm)).starts_with("rsa") && one.spec[field!(Output, renews_at)].is_null()
+    });
     let certificates = fit.map(|one| one.name.to_string()).collect();
     render(&WizardPage {
         ctx: &ctx,

@@ -3,7 +3,8 @@
 use argosy_api::accounts::{
     CreateFolders, CreateInvitation, EndpointQuery, Endpoints, Folders, InvitationOptions, ListEndpoints, NewInvitation,
 };
-use argosy_model::catalog::{ANY, Account, GrantScope, Operations, SETTINGS_NAME, Settings};
+use argosy_api::field;
+use argosy_model::catalog::{ANY, Account, GrantScope, Operations, SETTINGS_NAME, Settings, Tenant, TenantFolder};
 use argosy_model::endpoints::{Endpoint, Fingerprint};
 use argosy_model::path::VirtualPath;
 use argosy_util::crypto::fill_random;
@@ -155,10 +156,13 @@ async fn create(ctx: Context) -> Result {
     });
     let mut handover = Handover::default();
     match ctx.form.get("credential") {
-        "key" => spec["keys"] = json!([field("key").ok_or_else(|| Error::invalid("paste the partner's public key"))?]),
+        "key" => {
+            spec[field!(Account, keys)] =
+                json!([field("key").ok_or_else(|| Error::invalid("paste the partner's public key"))?])
+        }
         "password" => {
             handover.password = Some(generate_password(&ctx).await?);
-            spec["password"] = json!(handover.password);
+            spec[field!(Account, password)] = json!(handover.password);
         }
         "invitation" => {}
         _ => return Err(Error::invalid("choose how the partner logs in")),
@@ -216,10 +220,12 @@ async fn tenant_folder(ctx: &Context) -> Result<String> {
     let tenant = ctx.object(Kind::Tenant, &name).await?;
     let folder = tenant
         .spec
-        .items("folders")
+        .items(field!(Tenant, folders))
         .iter()
-        .find(|folder| folder["storage"] == ctx.form.get("storage"));
-    Ok(folder.map(|folder| folder.text("path")).unwrap_or_default())
+        .find(|folder| folder[field!(TenantFolder, storage)] == ctx.form.get("storage"));
+    Ok(folder
+        .map(|folder| folder.text(field!(TenantFolder, path)))
+        .unwrap_or_default())
 }
 
 async fn create_folders(ctx: &Context, name: &str, layout: &Layout) -> Result<Folders> {

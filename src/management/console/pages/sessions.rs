@@ -3,8 +3,10 @@
 use std::net::SocketAddr;
 
 use argosy_api::cluster::Member;
+use argosy_api::field;
 use argosy_api::status::GetStatus;
 use argosy_api::usage::{CloseSession, ListSessions, Session, SessionFilter, SessionPage};
+use argosy_model::catalog::Ban;
 use jiff::{SignedDuration, Timestamp};
 
 use crate::objects::list_local;
@@ -99,7 +101,7 @@ async fn ban(ctx: Context) -> Result {
     let target = ctx.form.get(field);
     let mut spec = json!({ field: target, "reason": ctx.form.get("reason") });
     if ctx.form.has("until") {
-        spec["until"] = ctx.form.get("until").into();
+        spec[field!(Ban, until)] = ctx.form.get("until").into();
     }
     let mut change = review::Change::new(format!("Ban {target}"), PAGE);
     change.put(Kind::Ban, ctx.form.get("name"), spec, 0);

@@ -1,5 +1,6 @@
 //! The steps that make a new cluster useful: storage, protocols, the first account and the next node.
 
+use argosy_api::field;
 use argosy_api::status::{GetStatus, Status};
 use argosy_model::catalog::{SETTINGS_NAME, Service, Settings};
 
@@ -80,7 +81,7 @@ async fn create_services(ctx: Context) -> Result {
     let settings = settings(&ctx).await?;
     if settings.spec.public_host.as_deref().unwrap_or_default() != host {
         let mut spec = settings.object.spec;
-        spec["public_host"] = json!(host);
+        spec[field!(Settings, public_host)] = json!(host);
         let revision = ctx.form.get("revision").parse().unwrap_or_default();
         change.put(Kind::Settings, SETTINGS_NAME, spec, revision);
     }

@@ -3,9 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use argosy_admin::dto;
+use argosy_api::field;
+use argosy_api::kinds::account;
 use argosy_cli::DEFAULT_DATA_DIR;
 use argosy_model::catalog::limits::{MAX_GRANTS, MAX_MEMBERSHIPS, MAX_NETWORKS};
-use argosy_model::catalog::{Kind, Operations, RequiredAuth};
+use argosy_model::catalog::{Account as AccountSpec, Kind, MountFields, Operations, RequiredAuth};
 use argosy_model::ids::{Name, skeleton};
 use argosy_model::path::VirtualPath;
 use ipnet::IpNet;
@@ -95,7 +97,7 @@ pub fn convert(mut import: Import, source: &str, options: &Options) -> Converted
         match problem {
             Some(problem) => account.report(Effect::Skipped, "account", format!("{problem}; create it by hand")),
             None => {
-                if !account.new_folders.is_empty() && !spec["home"].is_null() {
+                if !account.new_folders.is_empty() && !spec[field!(AccountSpec, home)].is_null() {
                     folders.insert(account.name.clone(), std::mem::take(&mut account.new_folders));
                 }
                 add(Kind::Account, &account.name, spec);
@@ -119,11 +121,11 @@ pub fn convert(mut import: Import, source: &str, options: &Options) -> Converted
 /// Keeps and reports the homes that contain other homes.
 fn allow_nested_homes(objects: &mut [Value], import: &mut Import) {
     let home_of = |object: &Value| {
-        let home = &object["spec"]["home"];
+        let home = &object["spec"][field!(AccountSpec, home)];
         Some(format!(
             "{}{}/",
-            home["storage"],
-            home["folder"].as_str()?.to_lowercase()
+            home[field!(MountFields, storage)],
+            home[field!(MountFields, folder)].as_str()?.to_lowercase()
         ))
     };
     let homes: BTreeSet<_> = objects.iter().filter_map(home_of).collect();
@@ -134,7 +136,7 @@ fn allow_nested_homes(objects: &mut [Value], import: &mut Import) {
                 .nth(1)
                 .is_some_and(|next| next.starts_with(&home))
         }) {
-            object["spec"]["allow_nested_homes"] = true.into();
+            object["spec"][field!(AccountSpec, allow_nested_homes)] = true.into();
             let subject = format!("account {}", object["name"].as_str().unwrap_or_default());
             import.report(
                 Effect::Note,
@@ -170,16 +172,16 @@ fn hash_passwords(accounts: &mut [Account]) {
 fn account_spec(account: &mut Account, storages: &[StorageRoot], accepted: &[String]) -> Value {
     let mut spec = Value::Object(std::mem::take(&mut account.fields));
     match &account.password {
-        Some(Password::Hash(hash)) => spec["password_hash"] = json!(hash),
+        Some(Password::Hash(hash)) => spec[field!(account::Input, password_hash)] = json!(hash),
         // Explicit, because `apply` would keep the password of an account that it replaces.
-        _ => spec["password"] = Value::Null,
+        _ => spec[field!(account::Input, password)] = Value::Null,
     }
-    if spec["password_hash"].is_null() && account.keys.is_empty() {
+    if spec[field!(account::Input, password_hash)].is_null() && account.keys.is_empty() {
         account.report(Effect::Note, "credentials", "has no password and no key; set one");
     }
     if !account.email.is_empty() {
         match dto::check_input(Kind::Account, json!({ "email": account.email })) {
-            Ok(()) => spec["email"] = json!(account.email),
+            Ok(()) => spec[field!(AccountSpec, email)] = json!(account.email),
             Err(_) => account.report(Effect::Skipped, "email", "is not a valid address; set another one"),
         }
     }
@@ -196,7 +198,7 @@ fn account_spec(account: &mut Account, storages: &[StorageRoot], accepted: &[Str
             let advice = format!("only the first {MAX_NETWORKS} allowed networks are kept; use bans for denials");
             account.report(Effect::Narrowed, "networks", advice);
         }
-        spec["allowed_networks"] = json!(networks);
+        spec[field!(AccountSpec, allowed_networks)] = json!(networks);
     }
     account.groups.retain(|group| Name::parse(group).is_ok());
     if account.groups.len() > MAX_MEMBERSHIPS {
@@ -218,13 +220,14 @@ fn account_spec(account: &mut Account, storages: &[StorageRoot], accepted: &[Str
         .findings
         .iter()
         .any(|finding| finding.effect == Effect::Disabled);
-    spec["enabled"] = json!(!account.disabled && !is_disabled);
-    spec["description"] = json!(printable(&account.description));
-    spec["expires_at"] = json!(account.expires_at);
-    spec["keys"] = json!(account.keys);
-    spec["groups"] = json!(account.groups.iter().take(MAX_MEMBERSHIPS).collect::<Vec<_>>());
-    spec["locked_credentials"] = json!(account.locked_credentials);
-    spec["required_auth"] = json!(Some(account.required_auth).filter(|auth| *auth != RequiredAuth::Any));
+    spec[field!(AccountSpec, enabled)] = json!(!account.disabled && !is_disabled);
+    spec[field!(AccountSpec, description)] = json!(printable(&account.description));
+    spec[field!(AccountSpec, expires_at)] = json!(account.expires_at);
+    spec[field!(account::Input, keys)] = json!(account.keys);
+    spec[field!(AccountSpec, groups)] = json!(account.groups.iter().take(MAX_MEMBERSHIPS).collect::<Vec<_>>());
+    spec[field!(AccountSpec, locked_credentials)] = json!(account.locked_credentials);
+    spec[field!(AccountSpec, required_auth)] =
+        json!(Some(account.required_auth).filter(|auth| *auth != RequiredAuth::Any));
     if let Some(fields) = spec.as_object_mut() {
         let is_default = |value: &Value| value.is_null() || *value == json!([]) || *value == json!("");
         // An empty allow list allows nothing, whereas an omitted one allows everything.
@@ -272,19 +275,19 @@ fn add_folders(account: &mut Account, storages: &[StorageRoot], spec: &mut Value
     for (path, ((storage, folder), quota)) in located {
         let mut mount = json!({ "storage": storage, "folder": folder, "grants": grants.within(&path) });
         if let Some(size) = quota.size {
-            mount["quota_size"] = json!(size);
+            mount[field!(MountFields, quota_size)] = json!(size);
         }
         if let Some(files) = quota.files {
-            mount["quota_files"] = json!(files);
+            mount[field!(MountFields, quota_files)] = json!(files);
         }
         if path.is_root() {
-            spec["home"] = mount;
+            spec[field!(AccountSpec, home)] = mount;
         } else {
-            mount["path"] = json!(path);
+            mount[field!(MountFields, path)] = json!(path);
             mounts.push(mount);
         }
     }
-    spec["mounts"] = json!(mounts);
+    spec[field!(AccountSpec, mounts)] = json!(mounts);
 }
 
 /// A storage, and the directory of the old server whose content is at its root.

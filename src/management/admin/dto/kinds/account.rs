@@ -1,15 +1,15 @@
 //! Parses the credentials of an account: its password, SSH keys and tokens.
 
-use argosy_api::Problem;
 use argosy_api::kinds::account::{
     Input, KeyInput, KeyOutput, Output, PasswordHistory, ShortForm, TokenFields, TokenInput,
 };
 use argosy_api::kinds::{TokenHash, Update};
+use argosy_api::{Problem, field};
 use argosy_auth::password_formats::imported_algorithm;
 use argosy_auth::password_policy;
 use argosy_crypto::keys::{SshKeyError, line_fingerprint, parse_user_key};
 use argosy_model::catalog::limits::MAX_TEXT_BYTES;
-use argosy_model::catalog::{Account, AccountToken, AuthorizedKey, PasswordState, TokenScope, inherit};
+use argosy_model::catalog::{Account, AccountToken, AuthorizedKey, MountFields, PasswordState, TokenScope, inherit};
 use serde_json::json;
 
 use crate::dto::credentials::Password;
@@ -27,7 +27,7 @@ impl Extension for Account {
     ];
 
     fn build(input: Input, request: &mut Request<'_>) -> Result<Self, Problem> {
-        let has_default_folder = request.fields["home"]["folder"].is_null();
+        let has_default_folder = request.fields[field!(Account, home)][field!(MountFields, folder)].is_null();
         let default_folder = default_folder(request);
         if let Some(home) = request.fields.get_mut("home").and_then(|home| home.as_object_mut()) {
             home.entry("folder").or_insert(default_folder.into());
@@ -112,10 +112,11 @@ impl Extension for Account {
         export.password(self.password.as_ref());
         let state = &self.password_state;
         if let (true, Some(spec)) = (export.with_credentials, &mut export.spec) {
-            spec["password_state"] =
+            spec[field!(Account, password_state)] =
                 json!({ "changed_at": state.changed_at, "previous_hashes": state.previous_hashes });
             for (index, token) in self.tokens.iter().enumerate() {
-                spec["tokens"][index]["secret_hash"] = hex::encode(token.secret_hash).into();
+                spec[field!(Account, tokens)][index][field!(AccountToken, secret_hash)] =
+                    hex::encode(token.secret_hash).into();
             }
             return;
         }
@@ -137,10 +138,12 @@ impl Extension for Account {
 fn default_folder(request: &Request<'_>) -> String {
     let fields = &request.fields;
     let view = request.context.view;
-    let tenant = fields["tenant"].as_str().and_then(|name| view.tenants.get(name));
+    let tenant = fields[field!(Account, tenant)]
+        .as_str()
+        .and_then(|name| view.tenants.get(name));
     let mut folders = tenant.into_iter().flat_map(|tenant| &tenant.spec.folders);
     let parent = folders
-        .find(|folder| fields["home"]["storage"] == folder.storage.as_str())
+        .find(|folder| fields[field!(Account, home)][field!(MountFields, storage)] == folder.storage.as_str())
         .map(|folder| folder.path.to_string());
     format!(
         "{}/{}",

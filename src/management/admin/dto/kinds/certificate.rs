@@ -17,7 +17,7 @@
 use argosy_api::credentials::{RenewalOptions, SigningOptions};
 use argosy_api::kinds::Plaintext;
 use argosy_api::kinds::certificate::{Input, Output};
-use argosy_api::{Problem, ProblemCode};
+use argosy_api::{Problem, ProblemCode, field};
 use argosy_crypto::certificates;
 use argosy_crypto::certificates::issue::{CertificateSubject, GeneratedKey};
 use argosy_crypto::certificates::limits::PLACEHOLDER_DAYS;
@@ -95,8 +95,11 @@ impl Extension for Certificate {
         let forms = [
             ("chain", chain.is_some() || private.is_some()),
             ("pkcs12", input.pkcs12.is_some()),
-            ("self_signed", request.fields["self_signed"].is_object()),
-            ("acme", request.fields["acme"].is_object()),
+            (
+                "self_signed",
+                request.fields[field!(Certificate, self_signed)].is_object(),
+            ),
+            ("acme", request.fields[field!(Certificate, acme)].is_object()),
         ];
         match forms.iter().filter(|(_, is_present)| *is_present).collect::<Vec<_>>()[..] {
             [] | [("self_signed" | "acme", _)] => {}
@@ -111,11 +114,11 @@ impl Extension for Certificate {
             new_key: false,
             algorithm: input.algorithm.as_deref(),
         };
-        let eab_key = request.fields["acme"]["eab_key"].as_str();
+        let eab_key = request.fields[field!(Certificate, acme)][field!(Acme, eab_key)].as_str();
         if eab_key.is_some_and(|text| certificates::decode_eab_key(text.as_bytes()).is_none()) {
             return Err(request.invalid("acme.eab_key", "is not base64url"));
         }
-        request.fields["created_at"] = serde_json::json!(context.now);
+        request.fields[field!(Certificate, created_at)] = serde_json::json!(context.now);
         let wanted: Self = request.parse()?;
         if let Some(settings) = wanted.self_signed {
             return self_signed(settings, &renewal, current, request);

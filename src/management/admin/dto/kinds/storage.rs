@@ -1,10 +1,10 @@
 //! Generates or imports the client key of an SFTP storage.
 
-use argosy_api::Problem;
 use argosy_api::kinds::NoFields;
 use argosy_api::kinds::storage::Input;
+use argosy_api::{Problem, field};
 use argosy_crypto::host_key::{HostKeyAlgorithm, KeyPair};
-use argosy_model::catalog::{Storage, StorageBackend};
+use argosy_model::catalog::{SftpStorage, Storage, StorageBackend};
 use serde_json::Value;
 use zeroize::Zeroizing;
 
@@ -28,7 +28,7 @@ impl Extension for Storage {
         };
         let pair = new_key_pair(&input, request, kept.is_some())?;
         if let Some(pair) = &pair {
-            request.fields["private_key"] = pair.private.as_str().into();
+            request.fields[field!(SftpStorage, private_key)] = pair.private.as_str().into();
         }
         let mut storage: Self = request.parse()?;
         if let StorageBackend::Sftp(sftp) = &mut storage.backend {

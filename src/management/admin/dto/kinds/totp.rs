@@ -1,7 +1,7 @@
 //! Validates the name and the base32 secret of a second factor.
 
-use argosy_api::Problem;
 use argosy_api::kinds::NoFields;
+use argosy_api::{Problem, field};
 use argosy_auth::totp::TotpSecret;
 use argosy_model::catalog::{Totp, TotpOwner};
 
@@ -13,7 +13,10 @@ impl Extension for Totp {
             let reason = format!("must be {}", TotpOwner::FORMS);
             return Err(Problem::invalid("name", reason));
         }
-        let secret = request.fields["secret"].as_str().map(TotpSecret::parse).transpose();
+        let secret = request.fields[field!(Totp, secret)]
+            .as_str()
+            .map(TotpSecret::parse)
+            .transpose();
         let secret = secret.map_err(|error| request.invalid("secret", error))?;
         let mut spec: Self = request.parse()?;
         let current = request.context.view.totps.get(&request.key.name);

@@ -1,5 +1,6 @@
 //! The flags of `argosy transfer create` and `set` that name folders, and how `set` changes a transfer.
 
+use argosy_model::catalog::{Transfer, TransferDestination, TransferTrigger};
 use clap::Args;
 use serde_json::{Value, json};
 
@@ -81,21 +82,29 @@ impl<const REQUIRED: bool> ToPatch for TransferArgs<REQUIRED> {
     fn to_patch(self, _label: &str) -> Result<Fields, CliError> {
         let mut options = Fields::new();
         let name = self.name_template.map(|name| (name != NONE).then_some(name));
-        put(&mut options, "name", name);
-        put(&mut options, "flatten", self.flatten);
+        put(&mut options, field!(TransferDestination, name), name);
+        put(&mut options, field!(TransferDestination, flatten), self.flatten);
         let marker = self.write_marker.map(|name| (name != NONE).then_some(name));
         let content = marker.as_ref().filter(|marker| marker.is_none()).map(|_| "empty");
         put(
             &mut options,
-            "marker_content",
+            field!(TransferDestination, marker_content),
             self.marker_content.as_deref().or(content),
         );
-        put(&mut options, "marker", marker);
-        put(&mut options, "preserve_time", self.preserve_time);
-        put(&mut options, "overwrite", self.overwrite);
-        put(&mut options, "temporary_name", self.temporary_name);
-        put(&mut options, "verify", self.verify);
-        put(&mut options, "in_doubt", self.in_doubt);
+        put(&mut options, field!(TransferDestination, marker), marker);
+        put(
+            &mut options,
+            field!(TransferDestination, preserve_time),
+            self.preserve_time,
+        );
+        put(&mut options, field!(TransferDestination, overwrite), self.overwrite);
+        put(
+            &mut options,
+            field!(TransferDestination, temporary_name),
+            self.temporary_name,
+        );
+        put(&mut options, field!(TransferDestination, verify), self.verify);
+        put(&mut options, field!(TransferDestination, in_doubt), self.in_doubt);
         let folders = self.destinations.iter().filter_map(Value::as_object);
         let destinations = folders.map(|folder| Fields::from_iter(folder.clone().into_iter().chain(options.clone())));
         let destinations = match (self.destinations.is_empty(), options.is_empty()) {
@@ -106,16 +115,16 @@ impl<const REQUIRED: bool> ToPatch for TransferArgs<REQUIRED> {
             (true, false) => Some(options.clone().into()),
         };
         let mut fields = Fields::new();
-        put(&mut fields, "source", self.source);
-        put(&mut fields, "destinations", destinations);
+        put(&mut fields, field!(Transfer, source), self.source);
+        put(&mut fields, field!(Transfer, destinations), destinations);
         let implied = (self.archive.as_ref().map(|_| "archive")).or(self.rename.as_ref().map(|_| "rename"));
         let after = self.after.as_deref().or(implied);
-        put(&mut fields, "after", after);
+        put(&mut fields, field!(Transfer, after), after);
         for (field, value) in [("archive", self.archive), ("rename", self.rename.map(Value::from))] {
             let removed = after.filter(|after| *after != field).map(|_| Value::Null);
             put(&mut fields, field, value.or(removed));
         }
-        put(&mut fields, "error_folder", self.error_folder);
+        put(&mut fields, field!(Transfer, error_folder), self.error_folder);
         Ok(fields)
     }
 }
@@ -123,25 +132,36 @@ impl<const REQUIRED: bool> ToPatch for TransferArgs<REQUIRED> {
 /// Applies the `fields` of `set` to `spec`, keeping the options of the destinations that stay.
 pub fn update(spec: &mut Value, fields: Fields) -> Result<(), CliError> {
     let mut patch = Value::from(fields);
-    let current = spec["destinations"].as_array().cloned().unwrap_or_default();
+    let current = spec[field!(Transfer, destinations)]
+        .as_array()
+        .cloned()
+        .unwrap_or_default();
     let with = |mut destination: Value, options: &Value| {
         merge(&mut destination, options);
         destination
     };
-    let destinations = match &patch["destinations"] {
+    let destinations = match &patch[field!(Transfer, destinations)] {
         Value::Null => current,
         Value::Array(folders) => {
             let is_replacement = current.len() == 1 && folders.len() == 1;
             let keep_options = |folder: &Value| {
                 let stays = |old: &&Value| {
-                    ["storage", "as2_partner", "path"]
-                        .iter()
-                        .all(|field| old[field] == folder[field])
+                    [
+                        field!(TransferDestination, storage),
+                        field!(TransferDestination, as2_partner),
+                        field!(TransferDestination, path),
+                    ]
+                    .iter()
+                    .all(|field| old[field] == folder[field])
                 };
                 let old = current.iter().find(|old| is_replacement || stays(old));
                 let mut old = old.cloned().unwrap_or_default();
-                old.as_object_mut()
-                    .map(|old| (old.remove("storage"), old.remove("as2_partner")));
+                old.as_object_mut().map(|old| {
+                    (
+                        old.remove(field!(TransferDestination, storage)),
+                        old.remove(field!(TransferDestination, as2_partner)),
+                    )
+                });
                 with(old, folder)
             };
             folders.iter().map(keep_options).collect()
@@ -149,12 +169,12 @@ pub fn update(spec: &mut Value, fields: Fields) -> Result<(), CliError> {
         _ if current.is_empty() => return Err(no_destination()),
         options => current.into_iter().map(|old| with(old, options)).collect(),
     };
-    patch["destinations"] = destinations.into();
+    patch[field!(Transfer, destinations)] = destinations.into();
     // `--cron` and `--manual true` replace each other.
-    if patch["trigger"]["cron"].is_string() {
-        spec["trigger"]["manual"] = false.into();
-    } else if patch["trigger"]["manual"] == true {
-        spec["trigger"]["cron"] = Value::Null;
+    if patch[field!(Transfer, trigger)][field!(TransferTrigger, cron)].is_string() {
+        spec[field!(Transfer, trigger)][field!(TransferTrigger, manual)] = false.into();
+    } else if patch[field!(Transfer, trigger)][field!(TransferTrigger, manual)] == true {
+        spec[field!(Transfer, trigger)][field!(TransferTrigger, cron)] = Value::Null;
     }
     merge(spec, &patch);
     Ok(())
@@ -199,5 +219,26 @@ fn parse_optional_folder(text: &str) -> Result<Value, ValueError> {
         Ok(Value::Null)
     } else {
         parse_folder(text)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn set_keeps_what_a_later_release_has_added() {
+        let destination = json!({ "storage": "a", "path": "/", "verify": "later", "later": 1 });
+        let mut spec = json!({ "destinations": [destination], "steps": [{ "type": "later" }], "later": 2 });
+        let mut expected = spec.clone();
+        expected["destinations"][0]["path"] = "/new".into();
+        let mut fields = Fields::new();
+        put(
+            &mut fields,
+            "destinations",
+            Some(vec![parse_destination("a:/new").unwrap()]),
+        );
+        update(&mut spec, fields).unwrap();
+        assert_eq!(spec, expected);
     }
 }

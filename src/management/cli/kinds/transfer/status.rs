@@ -3,10 +3,12 @@
 use std::io::IsTerminal;
 
 use argosy_api::ProblemCode;
+use argosy_api::objects::Object;
 use argosy_api::transfers::{
     ActiveFile, FileFilter, FileState, GetTransferStatus, ListTransferFiles, ListTransferStatus, MAX_NOTED_FILES,
     NotedFile, RecordedFile, RunSummary, TransferStatus,
 };
+use argosy_model::catalog::{Transfer, TransferDestination, TransferMode, TransferTrigger};
 use argosy_model::ids::Name;
 use argosy_util::text::{compact_size, plural};
 use serde_json::{Value, json};
@@ -23,7 +25,11 @@ const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 pub async fn add_status(context: &Context, transfers: &mut [Value]) -> Result<(), CliError> {
     let statuses = context.call(ListTransferStatus {}).await?.value.transfers;
     for transfer in transfers {
-        transfer["status"] = json!(statuses.iter().find(|status| transfer["name"] == status.name.as_str()));
+        transfer[field!(Object, status)] = json!(
+            statuses
+                .iter()
+                .find(|status| transfer[field!(Object, name)] == status.name.as_str())
+        );
     }
     Ok(())
 }
@@ -31,40 +37,43 @@ pub async fn add_status(context: &Context, transfers: &mut [Value]) -> Result<()
 /// Adds the columns `from` and `to`.
 pub fn rows(mut row: Value) -> Vec<Value> {
     let folder = |folder: &Value| {
-        if let Some(partner) = folder["as2_partner"].as_str() {
+        if let Some(partner) = folder[field!(TransferDestination, as2_partner)].as_str() {
             return format!("as2:{partner}");
         }
         format!(
             "{}:{}",
-            format_scalar(&folder["storage"]),
-            format_scalar(&folder["path"])
+            format_scalar(&folder[field!(TransferDestination, storage)]),
+            format_scalar(&folder[field!(TransferDestination, path)])
         )
     };
-    let spec = row["spec"].clone();
-    row["from"] = folder(&spec["source"]).into();
-    row["to"] = if spec["mode"] == "retention" {
-        format!("({})", format_scalar(&spec["after"])).into()
+    let spec = row[field!(Object, spec)].clone();
+    row["from"] = folder(&spec[field!(Transfer, source)]).into();
+    row["to"] = if decode_field!(spec, Transfer, mode) == Some(TransferMode::Retention) {
+        format!("({})", format_scalar(&spec[field!(Transfer, after)])).into()
     } else {
-        items(&spec["destinations"]).iter().map(folder).collect()
+        items(&spec[field!(Transfer, destinations)])
+            .iter()
+            .map(folder)
+            .collect()
     };
     vec![row]
 }
 
 /// Reduces the status in `show` to a summary, and leaves out the trigger fields that do not apply.
 pub fn describe(fields: &mut Value) {
-    let mut status = fields["status"].take();
+    let mut status = fields[field!(Object, status)].take();
     fields["state"] = status[field!(TransferStatus, state)].take();
     fields["node"] = status[field!(TransferStatus, node)].take();
     fields["error"] = status[field!(TransferStatus, error)].take();
-    fields["paused"].take();
-    let trigger = &mut fields["trigger"];
-    let unused: &[&str] = match (trigger["cron"].is_string(), trigger["manual"] == true) {
-        (true, _) => &["interval", "manual"],
-        (_, true) => &["interval"],
-        _ => &["manual"],
-    };
-    for field in unused {
-        trigger[*field].take();
+    fields[field!(Transfer, paused)].take();
+    let trigger = &mut fields[field!(Transfer, trigger)];
+    let is_manual = trigger[field!(TransferTrigger, manual)] == true;
+    let has_cron = trigger[field!(TransferTrigger, cron)].is_string();
+    if has_cron || is_manual {
+        trigger[field!(TransferTrigger, interval)].take();
+    }
+    if has_cron || !is_manual {
+        trigger[field!(TransferTrigger, manual)].take();
     }
 }
 

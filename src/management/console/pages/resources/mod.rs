@@ -6,7 +6,10 @@ mod uses;
 use std::collections::{BTreeMap, BTreeSet};
 
 use argosy_api::accounts::{CreateFolders, Folders};
+use argosy_api::field;
 use argosy_api::status::{GatewayStatus, GetStatus, NodeStatus};
+use argosy_model::catalog::actions::EmailAction;
+use argosy_model::catalog::{Account, Certificate, EventHandler, GrantFields, MountFields};
 use argosy_model::health::Coordination;
 use argosy_model::path::VirtualPath;
 use argosy_model::schema::{properties, variant};
@@ -431,7 +434,10 @@ struct FormPage<'a> {
 impl FormPage<'_> {
     /// Returns whether the object is a certificate that the cluster can renew.
     fn is_renewable(&self) -> bool {
-        let has_source = |object: &Object| object.spec["self_signed"].is_object() || object.spec["acme"].is_object();
+        let has_source = |object: &Object| {
+            object.spec[field!(Certificate, self_signed)].is_object()
+                || object.spec[field!(Certificate, acme)].is_object()
+        };
         self.kind == Kind::Certificate && self.object.is_some_and(has_source)
     }
 }
@@ -451,11 +457,11 @@ async fn initial_spec(ctx: &Context, kind: Kind) -> Result<Value> {
         Kind::Account | Kind::IdentityProvider => {
             if let Some(storage) = storages::own(ctx).await?.first() {
                 let folder = (kind == Kind::IdentityProvider).then_some("/users/{username}");
-                spec["home"] = json!({ "storage": storage.name, "folder": folder, "grants": [argosy_model::catalog::Grant::full_access()] });
+                spec[field!(Account, home)] = json!({ "storage": storage.name, "folder": folder, "grants": [argosy_model::catalog::Grant::full_access()] });
             }
         }
         Kind::EventHandler => {
-            spec["action"]["smtp_server"] = json!(
+            spec[field!(EventHandler, action)][field!(EmailAction, smtp_server)] = json!(
                 ctx.objects(Kind::SmtpServer, 1)
                     .await?
                     .first()
@@ -636,13 +642,13 @@ async fn save(ctx: &Context, state: &FormState, spec: Value) -> Result {
 /// Returns the subfolders that the permissions of an account's home and mounts let it list. It may be unable to create them.
 fn listed_folders(account: &Value) -> BTreeSet<VirtualPath> {
     let grants = account
-        .items("mounts")
+        .items(field!(Account, mounts))
         .iter()
-        .chain([&account["home"]])
-        .flat_map(|mount| mount.items("grants"));
+        .chain([&account[field!(Account, home)]])
+        .flat_map(|mount| mount.items(field!(MountFields, grants)));
     let paths = grants
-        .filter(|grant| grant.items("allow").contains(&json!("list")))
-        .filter_map(|grant| VirtualPath::parse(grant["path"].as_str()?.as_bytes()).ok());
+        .filter(|grant| grant.items(field!(GrantFields, allow)).contains(&json!("list")))
+        .filter_map(|grant| VirtualPath::parse(grant[field!(GrantFields, path)].as_str()?.as_bytes()).ok());
     paths.filter(|path| !path.is_root()).collect()
 }
 

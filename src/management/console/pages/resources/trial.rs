@@ -4,7 +4,8 @@ use argosy_api::diagnostics::{
     ScannerTestOptions, SmtpTestOptions, StorageTestOptions, TestLogin, TestProvider, TestReport, TestScanner,
     TestSmtpServer, TestStorage, UserAccess,
 };
-use argosy_model::catalog::{Operation, Operations};
+use argosy_api::field;
+use argosy_model::catalog::{Operation, Operations, Storage};
 
 use crate::prelude::*;
 
@@ -46,7 +47,8 @@ pub async fn run<'a>(ctx: &'a Context, kind: Kind, name: &str, spec: Value) -> R
     trial.report = match kind {
         Kind::Storage => {
             // A test file on a partner's server could be processed there.
-            let write = !crate::pages::storages::is_remote(&trial.spec) && trial.spec["read_only"] != true;
+            let write =
+                !crate::pages::storages::is_remote(&trial.spec) && trial.spec[field!(Storage, read_only)] != true;
             let test = ctx
                 .call(TestStorage {
                     name,

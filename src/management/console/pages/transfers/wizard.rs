@@ -1,6 +1,8 @@
 //! The guided form that creates or edits a transfer with one destination. It can also create the partner's storage and an alert by e-mail.
 
-use argosy_model::catalog::Storage;
+use argosy_api::field;
+use argosy_api::kinds::storage;
+use argosy_model::catalog::{SmtpServer, Storage, Transfer, TransferSource, TransferTrigger};
 
 use crate::html::ValueExt;
 use crate::navigation::form_url;
@@ -55,15 +57,15 @@ fn route_inputs(direction: &str) -> [[&'static str; 2]; 2] {
 
 /// Returns the values of the inputs for `spec`, or `None` if they cannot express its route or its patterns.
 fn values(spec: &Value, storages: &[Typed<Storage>]) -> Option<Fields> {
-    let [destination] = spec.items("destinations") else {
+    let [destination] = spec.items(field!(Transfer, destinations)) else {
         return None;
     };
-    let places = [&spec["source"], destination];
-    let trigger = &spec["trigger"];
+    let places = [&spec[field!(Transfer, source)], destination];
+    let trigger = &spec[field!(Transfer, trigger)];
     let is_remote = |place: &Value| {
         storages
             .iter()
-            .find(|storage| place["storage"] == storage.name.as_str())
+            .find(|storage| place[field!(TransferSource, storage)] == storage.name.as_str())
             .map(|storage| storage.spec.remote().is_some())
     };
     let direction = match [is_remote(places[0])?, is_remote(places[1])?] {
@@ -72,9 +74,9 @@ fn values(spec: &Value, storages: &[Typed<Storage>]) -> Option<Fields> {
         [false, false] => "local",
         [true, true] => return None,
     };
-    let when = if trigger.flag("manual") {
+    let when = if trigger.flag(field!(TransferTrigger, manual)) {
         "manual"
-    } else if trigger["cron"].is_string() {
+    } else if trigger[field!(TransferTrigger, cron)].is_string() {
         "schedule"
     } else {
         "arrival"
@@ -83,7 +85,7 @@ fn values(spec: &Value, storages: &[Typed<Storage>]) -> Option<Fields> {
     let is_exact = list(&include).iter().eq(spec.items("source.include"))
         && places
             .iter()
-            .all(|place| place["path"] == folder_path(&place.text("path")));
+            .all(|place| place[field!(TransferSource, path)] == folder_path(&place.text(field!(TransferSource, path))));
     let mut values = vec![
         ("direction", direction.to_owned()),
         ("when", when.to_owned()),
@@ -104,7 +106,10 @@ fn values(spec: &Value, storages: &[Typed<Storage>]) -> Option<Fields> {
             .map(|(input, path)| (*input, spec.text(path))),
     );
     for (place, [storage, folder]) in places.into_iter().zip(route_inputs(direction)) {
-        values.extend([(storage, place.text("storage")), (folder, place.text("path"))]);
+        values.extend([
+            (storage, place.text(field!(TransferSource, storage))),
+            (folder, place.text(field!(TransferSource, path))),
+        ]);
     }
     is_exact.then(|| {
         Fields(
@@ -192,7 +197,7 @@ pub async fn submit(ctx: Context, name: Option<Path<String>>) -> Result {
         let mut storage = connection(form, "");
         storage["type"] = form.get("server").trim_start_matches('/').into();
         if form.get("server") == NEW_SFTP && !form.has("password") {
-            storage["generate_key"] = "ed25519".into();
+            storage[field!(storage::Input, generate_key)] = "ed25519".into();
         }
         change.put(Kind::Storage, &server, storage, 0);
     }
@@ -200,9 +205,9 @@ pub async fn submit(ctx: Context, name: Option<Path<String>>) -> Result {
         let mut mail_server = form.get("mail_server").to_owned();
         if mail_server == NEW_MAIL_SERVER {
             let mut spec = connection(form, "mail_");
-            spec["security"] = form.get("mail_security").into();
-            spec["from"] = form.get("mail_from").trim().into();
-            mail_server = spec["host"].as_str().unwrap_or("mail").to_owned();
+            spec[field!(SmtpServer, security)] = form.get("mail_security").into();
+            spec[field!(SmtpServer, from)] = form.get("mail_from").trim().into();
+            mail_server = spec[field!(SmtpServer, host)].as_str().unwrap_or("mail").to_owned();
             change.put(Kind::SmtpServer, &mail_server, spec, 0);
         }
         let handler = json!({
