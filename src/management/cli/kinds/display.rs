@@ -311,6 +311,8 @@ async fn add_node_states(context: &Context, kind: Kind, objects: &mut [Value]) -
 
 /// Summarizes where the files are, and names the nodes on which the storage is not healthy.
 fn storage_rows(mut row: Value) -> Vec<Value> {
+    let spec = &row[field!(Object, spec)];
+    let has_host = spec[field!(SftpStorage, host)].is_string();
     let parts = [
         field!(SftpStorage, host),
         field!(HttpStorage, url),
@@ -319,23 +321,15 @@ fn storage_rows(mut row: Value) -> Vec<Value> {
         field!(PosixStorage, root),
         field!(S3Storage, prefix),
     ]
-    .map(|field| row[field!(Object, spec)][field].as_str());
-    let port = row[field!(Object, spec)][field!(SftpStorage, port)]
-        .as_u64()
-        .map(|port| port.to_string());
+    .map(|field| spec[field].as_str());
+    let port = spec[field!(SftpStorage, port)].as_u64().map(|port| port.to_string());
     let mut parts: Vec<_> = parts.into_iter().flatten().filter(|part| !part.is_empty()).collect();
     if let Some(port) = port.as_deref()
         && !parts.is_empty()
     {
         parts.insert(1, port);
     }
-    row["location"] = parts
-        .join(if row[field!(Object, spec)][field!(SftpStorage, host)].is_string() {
-            ":"
-        } else {
-            "/"
-        })
-        .into();
+    row["location"] = parts.join(if has_host { ":" } else { "/" }).into();
     let nodes = items(&row[field!(Object, status)]["nodes"]).iter();
     let states: Vec<_> = nodes
         .map(|node| [field!(StorageStatus, state), "name"].map(|field| format_scalar(&node[field])))

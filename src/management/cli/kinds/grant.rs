@@ -132,17 +132,17 @@ impl GrantCommand {
                     stays_open = grants
                         .iter()
                         .any(|grant| allows_everything(grant) && !scope.matches(grant));
-                    let full_access = json!(Grant::full_access());
+                    let default_grants = if had_default { grants } else { Vec::new() };
                     if kind == Kind::Account {
                         remove_grant(spec, &scope);
                     }
                     if had_default {
-                        spec[field!(Account, home)][field!(MountFields, grants)] = json!([full_access]);
+                        spec[field!(Account, home)][field!(MountFields, grants)] = json!(default_grants);
                     }
                     let owner = grant_owner(spec, own_path);
                     let mut grants = grants_of(owner);
                     grants.retain(|grant| {
-                        !(scope.matches(grant) || had_default && own_path.is_some() && *grant == full_access)
+                        !(scope.matches(grant) || own_path.is_some() && default_grants.contains(grant))
                     });
                     grants.push(grant.clone());
                     owner[field!(MountFields, grants)] = grants.into();
@@ -170,9 +170,10 @@ impl GrantCommand {
                     // A denial for `/` is removed first, and the full access that it limits only by a second command.
                     let keeps_default =
                         has_default_home(spec) && grants_of(spec).iter().any(|grant| scope.matches(grant));
+                    let home_grants = grants_of(&spec[field!(Account, home)]);
                     if remove_grant(spec, &scope) {
                         if keeps_default {
-                            spec[field!(Account, home)][field!(MountFields, grants)] = json!([Grant::full_access()]);
+                            spec[field!(Account, home)][field!(MountFields, grants)] = home_grants.into();
                         }
                         return Ok(());
                     }
@@ -205,8 +206,12 @@ fn grants_of(owner: &Value) -> Vec<Value> {
     items(&owner[field!(MountFields, grants)]).to_vec()
 }
 
+/// Returns whether the only grant of the home is that of [`add_default`], whatever fields a later release adds to it.
 fn has_default_home(spec: &Value) -> bool {
-    spec[field!(Account, home)][field!(MountFields, grants)] == json!([Grant::full_access()])
+    let grants = grants_of(&spec[field!(Account, home)]);
+    let full_access = json!(Grant::full_access());
+    let mut known_fields = full_access.as_object().into_iter().flatten();
+    grants.len() == 1 && known_fields.all(|(name, value)| grants[0][name] == *value)
 }
 
 /// Grants full access to the home of a new account or identity provider, unless the flags have set its grants.
@@ -338,5 +343,14 @@ mod tests {
         let mut edited = spec(json!([{ "path": "/" }, later]));
         assert!(remove_grant(&mut edited, &path_scope("/")));
         assert_eq!(edited, spec(json!([later])));
+    }
+
+    #[test]
+    fn default_grant_of_a_later_release_is_recognized() {
+        let mut grant = json!(Grant::full_access());
+        grant["later"] = Value::Null;
+        assert!(has_default_home(&json!({ "home": { "grants": [grant] } })));
+        grant["path"] = "/in".into();
+        assert!(!has_default_home(&json!({ "home": { "grants": [grant] } })));
     }
 }

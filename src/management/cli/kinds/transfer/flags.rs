@@ -156,12 +156,10 @@ pub fn update(spec: &mut Value, fields: Fields) -> Result<(), CliError> {
                 };
                 let old = current.iter().find(|old| is_replacement || stays(old));
                 let mut old = old.cloned().unwrap_or_default();
-                old.as_object_mut().map(|old| {
-                    (
-                        old.remove(field!(TransferDestination, storage)),
-                        old.remove(field!(TransferDestination, as2_partner)),
-                    )
-                });
+                if let Value::Object(old) = &mut old {
+                    old.remove(field!(TransferDestination, storage));
+                    old.remove(field!(TransferDestination, as2_partner));
+                }
                 with(old, folder)
             };
             folders.iter().map(keep_options).collect()
