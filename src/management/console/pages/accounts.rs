@@ -1,6 +1,7 @@
 //! The list of accounts with its bulk actions, and the page of one account.
 
-use argosy_api::objects::ObjectStatus;
+use argosy_api::field;
+use argosy_api::objects::AccountStatus;
 use argosy_api::usage::{ListShares, ShareFilter, SharePage};
 use argosy_model::catalog::{Account, GrantScope, Mount, Operations};
 use argosy_util::text::plural;
@@ -34,11 +35,8 @@ pub fn account_url(name: impl ToString) -> String {
 }
 
 /// Returns the last day on which an account had a session.
-fn last_login(account: &Object) -> Option<&str> {
-    match &account.status {
-        Some(ObjectStatus::Account { last_login }) => last_login.as_deref(),
-        _ => None,
-    }
+fn last_login(account: &Object) -> Option<String> {
+    account.decode_status::<AccountStatus>()?.last_login
 }
 
 /// Returns the path, glob or regular expression of a grant.
@@ -187,14 +185,14 @@ impl Action {
         };
         match self {
             Self::Delete => return change.delete(Kind::Account, name, revision),
-            Self::Enable(enabled) => spec["enabled"] = json!(enabled),
-            Self::JoinGroup(group) => add(&mut spec["groups"], group),
-            Self::AddKey(key) => add(&mut spec["keys"], key),
+            Self::Enable(enabled) => spec[field!(Account, enabled)] = json!(enabled),
+            Self::JoinGroup(group) => add(&mut spec[field!(Account, groups)], group),
+            Self::AddKey(key) => add(&mut spec[field!(Account, keys)], key),
             Self::RemoveKey(fingerprint) => {
                 let keys = account.spec.computed.keys.iter();
-                spec["keys"] = json!(Vec::from_iter(keys.filter(|key| key.fingerprint != *fingerprint)));
+                spec[field!(Account, keys)] = json!(Vec::from_iter(keys.filter(|key| key.fingerprint != *fingerprint)));
             }
-            Self::SetPassword(password) => spec["password"] = json!(password),
+            Self::SetPassword(password) => spec[field!(Account, password)] = json!(password),
         }
         change.put(Kind::Account, name, spec, revision);
     }

@@ -24,7 +24,7 @@ pub struct Administrator {
     pub tenants: AllowList<Ref<Tenant>>,
     /// The address that receives mail about change requests.
     #[serde(default)]
-    #[schemars(length(max = 254), extend("format" = "email"))]
+    #[schemars(length(max = 254), extend("format" = "email", "x-label" = "E-mail address"))]
     pub email: Option<String>,
     /// The password for signing in. If unset, the administrator can only use tokens.
     #[schemars(skip)]
@@ -43,6 +43,12 @@ pub enum AdminRole {
     Operator,
     /// Changes everything, including services, keys, storages, administrators and nodes.
     Owner,
+}
+
+impl std::fmt::Display for AdminRole {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(self.as_str())
+    }
 }
 
 impl AdminRole {

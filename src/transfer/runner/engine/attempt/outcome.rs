@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use argosy_api::transfers::FileState;
 use argosy_delivery::{FaultKind, Fenced, Hold, Outcome, Record, Records, Source, Stage};
-use argosy_events::{Event, TransferredFile};
+use argosy_events::{Event, SourceAction, TransferredFile};
 use argosy_model::catalog::AfterDelivery;
 use argosy_util::backoff;
 use futures_util::FutureExt;
@@ -261,10 +261,10 @@ impl Attempt<'_> {
         self.run.note_available(&Dependency::Source);
         let action = match self.config.spec.after {
             _ if !self.is_file() => return,
-            AfterDelivery::Keep => "kept",
-            AfterDelivery::Delete => "deleted",
-            AfterDelivery::Archive => "archived",
-            AfterDelivery::Rename => "renamed",
+            AfterDelivery::Keep => SourceAction::Kept,
+            AfterDelivery::Delete => SourceAction::Deleted,
+            AfterDelivery::Archive => SourceAction::Archived,
+            AfterDelivery::Rename => SourceAction::Renamed,
         };
         let file = self.describe_moved();
         (self.run.node.record)(Event::TransferCompleted { file, action });

@@ -27,6 +27,8 @@ use tokio::task::JoinHandle;
 use self::server::Server;
 
 use super::*;
+use super::queue::Work;
+use crate::select::SourceFile;
 use crate::steps::PipelineParts;
 
 /// What becomes of a commit.
@@ -472,7 +474,7 @@ async fn outage_of_one_destination_costs_no_attempt_and_delays_no_other() {
     eventually("the other destination", || fixture.read("files/out").len() == 2).await;
     fixture.collect("files/out");
     eventually("more failures than attempts", || {
-        run.queue.outages.values().any(|outage| outage.failures > 3)
+        run.queue.longest_outage() > 3
     })
     .await;
     assert!(run.report().error.is_some());
@@ -667,7 +669,7 @@ async fn retention_spares_a_file_that_was_written_after_the_scan() {
     let arrived = UnixMillis(1);
     let mut version = endpoint.version(&path).await.unwrap().unwrap();
     version.modified = arrived;
-    run.push(
+    run.queue.push(
         FileKey::new(&name("files"), &path),
         Work::Deliver(SourceFile::with_version(path, version, arrived)),
     );
