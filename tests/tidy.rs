@@ -26,7 +26,7 @@ impl Source {
         let lines: Vec<_> = self.text.lines().collect();
         let inline_tests = lines
             .iter()
-            .position(|line| ["mod tests {", "pub mod testing {"].contains(line));
+            .position(|line| line.ends_with("mod tests {") || *line == "pub mod testing {");
         let product = &lines[..inline_tests.unwrap_or(lines.len())];
         product
             .iter()
@@ -204,6 +204,53 @@ fn debug_output_is_not_used_as_data() {
     assert_none(&violations, "`Debug` output that is hashed or stored");
 }
 
+/// Code that searches, splits or rewrites a message. It is recognized by the usual names and by our separators.
+const INSPECTS_MESSAGE: &str = concat!(
+    r"\b(message|detail|hint|reason|error|failure|cause|problem|rejection|warning)(\.to_string\(\)|\.as_str\(\))?",
+    r"\.(contains|starts_with|ends_with|r?split\w*|strip_\w+|replacen?|r?find|matches|trim_\w*matches)\(",
+    r#"|\.r?split\w*\(("; "|": "|'`')"#,
+);
+
+/// The files that may match [`INSPECTS_MESSAGE`], and how often.
+const MAY_INSPECT: &[(&str, usize)] = &[
+    // The text is not ours, and has no code: from sled and from Active Directory.
+    ("cluster/src/store/applied.rs", 1),
+    ("src/access/identity/ldap/account.rs", 1),
+    ("src/access/identity/ldap/lookup.rs", 1),
+    // The text is not an error: a server-sent event, and a list of keys.
+    ("src/management/console/pages/activity.rs", 2),
+    ("src/transfer/runner/steps/transform.rs", 1),
+    // Typesetting, on which no decision depends.
+    ("src/base/util/text.rs", 1),
+    ("src/management/console/form/labels.rs", 1),
+    ("src/management/console/html.rs", 3),
+];
+
+#[test]
+fn messages_are_not_inspected() {
+    let pattern = regex::bytes::RegexBuilder::new(INSPECTS_MESSAGE)
+        .unicode(false)
+        .build()
+        .unwrap();
+    let count = |code: &str| pattern.find_iter(code.replace("\n.", ".").as_bytes()).count();
+    assert_eq!(
+        count("error\n.to_string()\n.contains(x); text.split('`'); name.contains(x)"),
+        2
+    );
+    let mut violations = Vec::new();
+    for source in sources(&["src", "cluster/src"], &[".rs"]) {
+        let exemption = MAY_INSPECT.iter().find(|(path, _)| source.path == *path);
+        let allowed = exemption.map_or(0, |(_, count)| *count);
+        if count(&source.product_lines().join("\n")) > allowed {
+            violations.push(source.path);
+        }
+    }
+    assert_none(
+        &violations,
+        "match a variant, a code or a field of the error, not its message",
+    );
+}
+
 #[test]
 fn functions_have_at_most_150_lines() {
     let indent = |line: &str| line.len() - line.trim_start().len();
@@ -256,6 +303,7 @@ fn remote_commands_depend_on_no_server_code() {
         "cli",
         "crypto",
         "events",
+        "macros",
         "model",
         "russh",
         "state-machine",

@@ -1,5 +1,7 @@
 //! Results and errors of proposals and reads.
 
+use argosy_util::error::explained;
+
 /// Identifies a request, so that a retry is applied only once. Consists of 128 bits from the system RNG.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
 pub struct RequestId(pub [u8; 16]);
@@ -26,6 +28,7 @@ pub struct Committed<O> {
 }
 
 /// The reason why a proposal did not return [`Committed`].
+#[explained]
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// Rejected before anything was appended to the log. Nothing was changed, and it is safe to retry.
@@ -35,7 +38,8 @@ pub enum ProposeError {
         reason: String,
     },
     /// The command may or may not have been applied. Retry with the same request ID.
-    #[error("the outcome of the change is unknown: {reason}; retry with request ID {request}")]
+    #[error("the outcome of the change is unknown: {reason}")]
+    #[hint("retry with request ID {request}")]
     OutcomeUnknown {
         /// Request ID to use for the retry.
         request: RequestId,

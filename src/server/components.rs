@@ -10,6 +10,7 @@ use argosy_audit::tracking::FileTracker;
 use argosy_auth::provider::{ProviderFactory, ProviderMonitor, Providers};
 use argosy_auth::{Authenticator, AuthenticatorDeps};
 use argosy_automation::LocalPolicy;
+use argosy_model::health::NodeFailure;
 
 use argosy_automation::actions::{FileContent, FileReader, unsealer};
 use argosy_automation::engine::{Engine, EngineDeps};
@@ -58,7 +59,7 @@ pub struct Components {
     pub enforced: watch::Receiver<EnforcementStatus>,
     pub supervisor: Supervisor,
     pub data_dirs: Vec<PathBuf>,
-    pub replica_problems: watch::Sender<Vec<String>>,
+    pub replica_problems: watch::Sender<Vec<NodeFailure>>,
     pub resources: watch::Sender<argosy_model::health::NodeResources>,
     pub replication: Arc<Replication>,
     pub index: Arc<AuditIndex>,

@@ -10,6 +10,7 @@ use std::time::Duration;
 use argosy_automation::actions::DEFAULT_OUTPUT_DIR;
 use argosy_cluster::PeerAddress;
 use argosy_model::units::TimeSpan;
+use argosy_util::error::explained;
 use ipnet::IpNet;
 use rustls_pki_types::ServerName;
 use serde::Deserialize;
@@ -85,10 +86,12 @@ pub enum LogFormat {
 }
 
 /// A failure to load the node configuration.
+#[explained]
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     /// The file could not be read.
-    #[error("failed to read the node configuration {}: {error}; {advice}", .path.display())]
+    #[error("failed to read the node configuration {}: {error}", .path.display())]
+    #[hint("{advice}")]
     Read {
         /// Path of the configuration file.
         path: PathBuf,

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use argosy_events::metrics::Samples;
 use argosy_model::catalog::{Kind, ObjectKey, View};
-use argosy_model::health::{Finding, Readiness};
+use argosy_model::health::{Finding, NodeFailure, Readiness};
 use argosy_node::enforcement::EnforcementReport;
 
 use crate::components::Components;
@@ -13,11 +13,12 @@ use crate::{metrics, object_stores, ready};
 impl Components {
     /// Returns the report that this node sends to other members.
     pub fn report(&self) -> EnforcementReport {
+        let mut general = Vec::from_iter(self.clocks.skew_warning());
+        general.extend(self.supervisor.failures());
+        general.extend(ready::journal_problem(&self.node.journal));
+        general.extend(self.replication.problems());
         let mut advice = self.replica_problems.borrow().clone();
-        advice.extend(self.clocks.skew_warning());
-        advice.extend(self.supervisor.failures());
-        advice.extend(ready::journal_problem(&self.node.journal));
-        advice.extend(self.replication.problems());
+        advice.extend(general.into_iter().map(NodeFailure::general));
         let mut warnings = [
             self.provider_monitor.warnings(),
             self.scanners.warnings(),

@@ -30,7 +30,7 @@ use argosy_model::catalog::Catalog;
 use argosy_node::NodeHandle;
 use argosy_node::clock_skew::Clocks;
 use argosy_session::CloseReason;
-use argosy_util::error::with_causes;
+use argosy_util::error::{explained, with_causes};
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -42,6 +42,7 @@ use crate::drain::NodeDrain;
 use crate::reconcile::EnforcementStatus;
 
 /// A failure to start a node.
+#[explained]
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum StartError {
@@ -55,17 +56,16 @@ pub enum StartError {
     AdminSocket(#[source] std::io::Error),
     #[error("failed to prepare the folder transfer-spool in the data directory: {0}")]
     TransferSpool(#[source] std::io::Error),
-    #[error("failed to read {}: {source}; check that every storage is mounted, and remove the file", path.display())]
+    #[error("failed to read {}: {source}", path.display())]
+    #[hint("check that every storage is mounted, and remove the file")]
     StorageRoots {
         path: std::path::PathBuf,
         source: std::io::Error,
     },
     #[error(transparent)]
     AdminName(#[from] argosy_model::ids::NameError),
-    #[error(
-        "failed to bind the admin port {address}: {error}{}; check `admin_address` in argosy.toml",
-        reconcile::ports::bind_hint(.address, .error)
-    )]
+    #[error("failed to bind the admin port {address}: {error}{}", reconcile::ports::bind_hint(.address, .error))]
+    #[hint("check `admin_address` in argosy.toml")]
     AdminPort {
         address: std::net::SocketAddr,
         #[source]

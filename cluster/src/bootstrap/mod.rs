@@ -75,7 +75,7 @@ pub async fn discover(options: &DiscoverOptions, on_wait: impl Fn(&str)) -> Resu
     check_node_name(&options.name)?;
     if !options.peers.contains(&options.peer_address) {
         let address = &options.peer_address;
-        return Err(NodeError(format!(
+        return Err(NodeError::new(format!(
             "the list of peers must contain this node's peer address, {address}"
         )));
     }
@@ -123,7 +123,7 @@ pub async fn discover(options: &DiscoverOptions, on_wait: impl Fn(&str)) -> Resu
 }
 
 fn load_ballot(path: &Path) -> Result<BallotV1, NodeError> {
-    let failed = |error: &dyn fmt::Display| NodeError(format!("failed to read {}: {error}", path.display()));
+    let failed = |error: &dyn fmt::Display| NodeError::new(format!("failed to read {}: {error}", path.display()));
     match std::fs::read(path) {
         Ok(bytes) => BallotV1::decode(&bytes.into()).map_err(|error| failed(&error)),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {

@@ -123,7 +123,7 @@ impl CertificateAuthority {
         let key_pair = KeyPair::from_pkcs8_der_and_sign_algo(&PrivatePkcs8KeyDer::from(pkcs8), &PKCS_ED25519)
             .map_err(|e| rcgen_error("read the CA key", e))?;
         if fingerprint(&certificate) != sha256(&key_pair.subject_public_key_info()) {
-            return Err(NodeError("the CA key does not match the CA certificate".into()));
+            return Err(NodeError::new("the CA key does not match the CA certificate"));
         }
         Ok(Self { certificate, key_pair })
     }
@@ -189,7 +189,7 @@ pub(crate) fn sign_csr(
     csr: &[u8],
 ) -> Result<CertificateDer<'static>, NodeError> {
     if csr.len() > limits::MAX_CSR_BYTES {
-        return Err(NodeError(format!(
+        return Err(NodeError::new(format!(
             "the certificate signing request of {} bytes exceeds the limit of {} bytes",
             csr.len(),
             limits::MAX_CSR_BYTES
@@ -258,7 +258,7 @@ fn params_for_subject(name: String) -> CertificateParams {
 }
 
 fn rcgen_error(action: &str, error: rcgen::Error) -> NodeError {
-    NodeError(format!("failed to {action}: {error}"))
+    NodeError::new(format!("failed to {action}: {error}"))
 }
 
 #[cfg(test)]

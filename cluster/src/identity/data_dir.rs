@@ -10,6 +10,7 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use argosy_util::error::{Explain, Message};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use rustls_pki_types::CertificateDer;
@@ -75,20 +76,22 @@ impl Identity {
     /// Loads the identity from an initialized data directory.
     pub(crate) fn load(dir: &Path) -> Result<Self, NodeError> {
         let path = dir.join(IDENTITY_FILE);
-        let to_error = |reason: String| NodeError(format!("failed to read node identity {}: {reason}", path.display()));
+        let context = format!("failed to read node identity {}", path.display());
+        let to_error = |reason: &dyn Explain| NodeError::new(Message::caused(&context, reason));
         if !path.exists() {
-            return Err(to_error(
-                "the file does not exist; run `argosy init` or `argosy join` first".into(),
-            ));
+            return Err(to_error(&Message::hinted(
+                "the file does not exist",
+                "run `argosy init` or `argosy join` first",
+            )));
         }
-        let text = read_bounded(&path, limits::MAX_IDENTITY_FILE_BYTES).map_err(|e| to_error(e.to_string()))?;
-        let text = String::from_utf8(text).map_err(|_| to_error("not valid UTF-8".into()))?;
+        let text = read_bounded(&path, limits::MAX_IDENTITY_FILE_BYTES).map_err(|e| to_error(&e.to_string()))?;
+        let text = String::from_utf8(text).map_err(|_| to_error(&"not valid UTF-8"))?;
         let certificate = read_certificate(&dir.join(NODE_CERTIFICATE_FILE))?;
         let ca_certificate = read_certificate(&dir.join(CA_CERTIFICATE_FILE))?;
-        let identity = parse_identity(&text, certificate, ca_certificate).map_err(|e| to_error(e.to_string()))?;
-        let subject = super::node_of_certificate(&identity.certificate).map_err(|e| to_error(e.to_string()))?;
+        let identity = parse_identity(&text, certificate, ca_certificate).map_err(|e| to_error(&e.to_string()))?;
+        let subject = super::node_of_certificate(&identity.certificate).map_err(|e| to_error(&e.to_string()))?;
         if subject != (identity.cluster, identity.node) {
-            return Err(to_error(format!(
+            return Err(to_error(&format!(
                 "{NODE_CERTIFICATE_FILE} belongs to node {} of cluster {}",
                 subject.1, subject.0
             )));
@@ -131,15 +134,15 @@ impl Identity {
 pub(crate) fn check_empty(dir: &Path) -> Result<(), NodeError> {
     match fs::read_dir(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        Err(error) => Err(NodeError(format!(
+        Err(error) => Err(NodeError::new(format!(
             "failed to read directory {}: {error}",
             dir.display()
         ))),
         Ok(mut entries) => match entries.next() {
             None => Ok(()),
-            Some(_) => Err(NodeError(format!(
-                "{} is not empty; choose another directory or move the existing one away",
-                dir.display()
+            Some(_) => Err(NodeError::new(Message::hinted(
+                format!("{} is not empty", dir.display()),
+                "choose another directory or move the existing one away",
             ))),
         },
     }
@@ -151,7 +154,7 @@ fn create_empty_dir(dir: &Path) -> Result<(), NodeError> {
         .recursive(true)
         .mode(0o700)
         .create(dir)
-        .map_err(|e| NodeError(format!("failed to create directory {}: {e}", dir.display())))?;
+        .map_err(|e| NodeError::new(format!("failed to create directory {}: {e}", dir.display())))?;
     if let Some(parent) = dir.parent().filter(|parent| !parent.as_os_str().is_empty()) {
         sync_dir(parent)?;
     }
@@ -176,14 +179,14 @@ pub(crate) fn write_atomically(path: &Path, bytes: &[u8], mode: u32) -> Result<(
         file.sync_all()?;
         fs::rename(&temp_path, path)
     };
-    write().map_err(|e| NodeError(format!("failed to write {}: {e}", path.display())))?;
+    write().map_err(|e| NodeError::new(format!("failed to write {}: {e}", path.display())))?;
     path.parent().map_or(Ok(()), sync_dir)
 }
 
 fn sync_dir(dir: &Path) -> Result<(), NodeError> {
     File::open(dir)
         .and_then(|dir| dir.sync_all())
-        .map_err(|e| NodeError(format!("failed to sync directory {}: {e}", dir.display())))
+        .map_err(|e| NodeError::new(format!("failed to sync directory {}: {e}", dir.display())))
 }
 
 pub(super) fn read_bounded(path: &Path, max_bytes: u64) -> io::Result<Vec<u8>> {
@@ -196,7 +199,7 @@ pub(super) fn read_bounded(path: &Path, max_bytes: u64) -> io::Result<Vec<u8>> {
 }
 
 fn read_certificate(path: &Path) -> Result<CertificateDer<'static>, NodeError> {
-    let to_error = |reason: String| NodeError(format!("failed to read certificate {}: {reason}", path.display()));
+    let to_error = |reason: String| NodeError::new(format!("failed to read certificate {}: {reason}", path.display()));
     let bytes = read_bounded(path, limits::MAX_IDENTITY_FILE_BYTES).map_err(|e| to_error(e.to_string()))?;
     CertificateDer::from_pem_slice(&bytes).map_err(|e| to_error(e.to_string()))
 }

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::fs::{File, TryLockError};
 use std::path::{Path, PathBuf};
 
+use argosy_util::error::{Explain, Message};
 use parking_lot::Mutex;
 use rustls_pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use serde::{Deserialize, Serialize};
@@ -173,7 +174,7 @@ impl KeyStore {
             return Ok(());
         }
         if secrets.data_keys.len() >= limits::MAX_DATA_KEYS {
-            return Err(NodeError(format!(
+            return Err(NodeError::new(format!(
                 "this node already has the maximum of {} data keys",
                 limits::MAX_DATA_KEYS
             )));
@@ -216,7 +217,7 @@ pub(crate) fn reseal(dir: &Path, current: Option<&Passphrase>, new: Option<&Pass
 /// Writes the key file atomically.
 pub(super) fn write(dir: &Path, secrets: &SecretsV1, seal: Option<&SealingKey>) -> Result<(), NodeError> {
     let path = dir.join(SECRET_FILE);
-    let to_error = |reason: String| NodeError(format!("failed to write key file {}: {reason}", path.display()));
+    let to_error = |reason: String| NodeError::new(format!("failed to write key file {}: {reason}", path.display()));
     let plaintext = postcard::to_stdvec(secrets).map(Zeroizing::new);
     let plaintext = plaintext.map_err(|e| to_error(e.to_string()))?;
     let (format, body) = match seal {
@@ -236,37 +237,42 @@ pub(super) fn write(dir: &Path, secrets: &SecretsV1, seal: Option<&SealingKey>) 
 
 fn read(dir: &Path, passphrase: Option<&Passphrase>) -> Result<(SecretsV1, Option<SealingKey>), NodeError> {
     let path = dir.join(SECRET_FILE);
-    let to_error = |reason: String| NodeError(format!("failed to read key file {}: {reason}", path.display()));
-    let bytes = read_bounded(&path, limits::MAX_SECRET_FILE_BYTES).map_err(|e| to_error(e.to_string()))?;
+    let context = format!("failed to read key file {}", path.display());
+    let to_error = |reason: &dyn Explain| NodeError::new(Message::caused(&context, reason));
+    let bytes = read_bounded(&path, limits::MAX_SECRET_FILE_BYTES).map_err(|e| to_error(&e.to_string()))?;
     let bytes = Zeroizing::new(bytes);
     let (format, body) = bytes
         .strip_prefix(MAGIC)
         .and_then(<[u8]>::split_first)
-        .ok_or_else(|| to_error("not a node key file".into()))?;
+        .ok_or_else(|| to_error(&"not a node key file"))?;
     if ![PLAINTEXT, SEALED].contains(format) {
-        let reason = format!("unsupported format {format}; the file may have been written by a newer release");
-        return Err(to_error(reason));
+        let reason = Message::hinted(
+            format!("unsupported format {format}"),
+            "the file may have been written by a newer release",
+        );
+        return Err(to_error(&reason));
     }
     let (body, checksum) = body
         .split_last_chunk::<4>()
-        .ok_or_else(|| to_error("the file is truncated".into()))?;
+        .ok_or_else(|| to_error(&"the file is truncated"))?;
     if crc32c::crc32c(body) != u32::from_be_bytes(*checksum) {
-        return Err(to_error(
-            "checksum mismatch; restore the file from a backup or rejoin the cluster".into(),
-        ));
+        return Err(to_error(&Message::hinted(
+            "checksum mismatch",
+            "restore the file from a backup or rejoin the cluster",
+        )));
     }
-    let decode = |body: &[u8]| postcard::from_bytes(body).map_err(|e| to_error(e.to_string()));
+    let decode = |body: &[u8]| postcard::from_bytes(body).map_err(|e| to_error(&e.to_string()));
     if *format == PLAINTEXT {
         return Ok((decode(body)?, None));
     }
     let passphrase = passphrase.ok_or_else(|| {
-        to_error(
-            "the file is sealed and no passphrase was given; provide it as the systemd credential \
-                 `argosy-node-key` or with --passphrase-file, --unlock-prompt or --unlock-stdin"
-                .into(),
-        )
+        to_error(&Message::hinted(
+            "the file is sealed and no passphrase was given",
+            "provide it as the systemd credential `argosy-node-key` or with --passphrase-file, --unlock-prompt \
+                 or --unlock-stdin",
+        ))
     })?;
-    let (seal, plaintext) = SealingKey::decrypt(passphrase, body).map_err(|e| to_error(e.to_string()))?;
+    let (seal, plaintext) = SealingKey::decrypt(passphrase, body).map_err(|e| to_error(&e.to_string()))?;
     Ok((decode(&plaintext)?, Some(seal)))
 }
 
@@ -274,14 +280,16 @@ fn read(dir: &Path, passphrase: Option<&Passphrase>) -> Result<(SecretsV1, Optio
 /// file, the only file that is never replaced, so that all processes lock the same inode.
 fn lock_dir(dir: &Path) -> Result<File, NodeError> {
     let path = dir.join(IDENTITY_FILE);
-    let to_error = |reason: String| NodeError(format!("failed to lock {}: {reason}", path.display()));
-    let file = File::open(&path).map_err(|e| to_error(e.to_string()))?;
+    let context = format!("failed to lock {}", path.display());
+    let to_error = |reason: &dyn Explain| NodeError::new(Message::caused(&context, reason));
+    let file = File::open(&path).map_err(|e| to_error(&e.to_string()))?;
     match file.try_lock() {
         Ok(()) => Ok(file),
-        Err(TryLockError::WouldBlock) => Err(to_error(
-            "another process is running this node or changing its key file; stop it first".into(),
-        )),
-        Err(TryLockError::Error(error)) => Err(to_error(error.to_string())),
+        Err(TryLockError::WouldBlock) => Err(to_error(&Message::hinted(
+            "another process is running this node or changing its key file",
+            "stop it first",
+        ))),
+        Err(TryLockError::Error(error)) => Err(to_error(&error.to_string())),
     }
 }
 

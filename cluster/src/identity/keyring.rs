@@ -73,7 +73,8 @@ impl KeyRing {
 
     /// Seals `secret` with key `id`, bound to `context`.
     pub(crate) fn seal(&self, id: u32, context: &[u8], secret: &[u8]) -> Result<Vec<u8>, NodeError> {
-        let to_error = |reason: &str| NodeError(format!("failed to seal a secret with data key {id:08x}: {reason}"));
+        let to_error =
+            |reason: &str| NodeError::new(format!("failed to seal a secret with data key {id:08x}: {reason}"));
         let key = self
             .secret(id)
             .ok_or_else(|| to_error("this node does not have the key yet; try again shortly"))?;
@@ -136,7 +137,7 @@ pub(crate) fn new_data_key(newest: u32) -> Result<(u32, DataKey), NodeError> {
     let step = u32::from(u16::from_be_bytes(random()?)) + 1;
     let id = newest
         .checked_add(step)
-        .ok_or_else(|| NodeError("data key IDs are exhausted".into()))?;
+        .ok_or_else(|| NodeError::new("data key IDs are exhausted"))?;
     Ok((id, Zeroizing::new(random()?)))
 }
 

@@ -47,8 +47,8 @@ impl Passphrase {
     /// Creates a passphrase. Fails if `bytes` is empty or unreasonably long.
     pub fn new(bytes: Zeroizing<Vec<u8>>) -> Result<Self, NodeError> {
         match bytes.len() {
-            0 => Err(NodeError("the passphrase is empty".into())),
-            length if length > limits::MAX_PASSPHRASE_BYTES => Err(NodeError(format!(
+            0 => Err(NodeError::new("the passphrase is empty")),
+            length if length > limits::MAX_PASSPHRASE_BYTES => Err(NodeError::new(format!(
                 "the passphrase of {length} bytes exceeds the limit of {} bytes",
                 limits::MAX_PASSPHRASE_BYTES
             ))),
@@ -78,7 +78,7 @@ impl SealingKey {
             field.copy_from_slice(&cost.to_be_bytes());
         }
         header[12..].copy_from_slice(&random::<SALT_BYTES>()?);
-        Self::derive(header, passphrase).map_err(|error| NodeError(error.to_string()))
+        Self::derive(header, passphrase).map_err(|error| NodeError::new(error.to_string()))
     }
 
     /// Decrypts the output of [`encrypt`](Self::encrypt). Also returns the derived key for use in later writes.

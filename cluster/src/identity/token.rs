@@ -4,6 +4,7 @@
 
 use std::fmt;
 
+use argosy_util::error::{Explain, Message};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use zeroize::Zeroizing;
@@ -66,32 +67,40 @@ impl JoinToken {
 
     /// Parses a token, ignoring surrounding whitespace. Errors never include the input.
     pub(crate) fn parse(text: &str) -> Result<Self, NodeError> {
-        let invalid = |reason: &str| NodeError(format!("not a join token: {reason}"));
+        let invalid = |reason: &dyn Explain| NodeError::new(Message::caused("not a join token", reason));
         let text = text.trim();
         if text.len() > limits::MAX_TOKEN_CHARS {
-            return Err(invalid("the text is too long"));
+            return Err(invalid(&"the text is too long"));
         }
         let encoded = text
             .strip_prefix(PREFIX)
-            .ok_or_else(|| invalid("missing prefix \"argosy-join-\""))?;
-        let bytes = URL_SAFE_NO_PAD
-            .decode(encoded)
-            .map(Zeroizing::new)
-            .map_err(|_| invalid("a character is wrong or missing; copy the complete token again"))?;
-        let (body, checksum) = bytes
-            .split_last_chunk::<4>()
-            .ok_or_else(|| invalid("the text is truncated; copy the complete token again"))?;
+            .ok_or_else(|| invalid(&"missing prefix \"argosy-join-\""))?;
+        let bytes = URL_SAFE_NO_PAD.decode(encoded).map(Zeroizing::new).map_err(|_| {
+            invalid(&Message::hinted(
+                "a character is wrong or missing",
+                "copy the complete token again",
+            ))
+        })?;
+        let (body, checksum) = bytes.split_last_chunk::<4>().ok_or_else(|| {
+            invalid(&Message::hinted(
+                "the text is truncated",
+                "copy the complete token again",
+            ))
+        })?;
         if body.first().is_some_and(|version| *version != VERSION) {
-            return Err(invalid(
-                "unsupported version from a newer release; install that release on this machine first",
-            ));
+            return Err(invalid(&Message::hinted(
+                "unsupported version from a newer release",
+                "install that release on this machine first",
+            )));
         }
         if crc32c::crc32c(body) != u32::from_be_bytes(*checksum) {
-            return Err(invalid(
-                "a character is wrong or missing; copy the complete token again",
-            ));
+            return Err(invalid(&Message::hinted(
+                "a character is wrong or missing",
+                "copy the complete token again",
+            )));
         }
-        Self::read(&mut Reader(&body[1..])).ok_or_else(|| invalid("malformed contents; create a new token"))
+        Self::read(&mut Reader(&body[1..]))
+            .ok_or_else(|| invalid(&Message::hinted("malformed contents", "create a new token")))
     }
 
     fn read(reader: &mut Reader<'_>) -> Option<Self> {

@@ -6,6 +6,7 @@
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 
+use argosy_util::error::explained;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
@@ -22,20 +23,27 @@ use crate::store::format;
 use crate::{NodeError, Passphrase, StateMachine};
 
 /// A failure to create or read a backup.
+#[explained]
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum BackupError {
-    #[error("the file is not an Argosy backup; check its name")]
+    #[error("the file is not an Argosy backup")]
+    #[hint("check its name")]
     NotBackup,
-    #[error("the backup has the unknown format {0}; use the release that wrote it, or a newer one")]
+    #[error("the backup has the unknown format {0}")]
+    #[hint("use the release that wrote it, or a newer one")]
     UnknownFormat(u8),
-    #[error("the passphrase is incorrect; use the one that the backup was created with")]
+    #[error("the passphrase is incorrect")]
+    #[hint("use the one that the backup was created with")]
     WrongPassphrase,
-    #[error("the backup is damaged or incomplete; use another copy or an earlier backup")]
+    #[error("the backup is damaged or incomplete")]
+    #[hint("use another copy or an earlier backup")]
     Damaged,
-    #[error("this node is busy with other backups; retry later")]
+    #[error("this node is busy with other backups")]
+    #[hint("retry later")]
     Busy,
-    #[error("this node does not have the cluster's current state and keys; use another node")]
+    #[error("this node does not have the cluster's current state and keys")]
+    #[hint("use another node")]
     Unsynchronized,
     #[error(transparent)]
     Node(#[from] NodeError),

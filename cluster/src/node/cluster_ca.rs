@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use argosy_util::error::{Message, explained};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use rustls::crypto::aws_lc_rs;
@@ -46,22 +47,23 @@ impl ClusterCertificates {
 }
 
 /// A failure to rotate or retire the cluster CA.
+#[explained]
 #[derive(Debug, thiserror::Error)]
 pub enum CaError {
     /// Another rotation would end the overlap of the previous one without notice.
-    #[error(
-        "the CA has already been rotated, and clients may still rely on the previous one; nothing was changed; to \
-         rotate again, first run `argosy node ca retire`"
-    )]
+    #[error("the CA has already been rotated, and clients may still rely on the previous one; nothing was changed")]
+    #[hint("to rotate again, first run `argosy node ca retire`")]
     OverlapActive,
     /// Another rotation was committed first.
-    #[error("another request has just rotated the CA; nothing was changed; see `argosy node ca show`")]
+    #[error("another request has just rotated the CA; nothing was changed")]
+    #[hint("see `argosy node ca show`")]
     Concurrent,
     /// There is no quorum.
     #[error("{0}; nothing was changed")]
     Unavailable(String),
     /// The change may or may not have been committed.
-    #[error("the outcome is unknown: {0}; check `argosy node ca show`")]
+    #[error("the outcome is unknown: {0}")]
+    #[hint("check `argosy node ca show`")]
     Unknown(String),
     /// This node could not prepare the change.
     #[error(transparent)]
@@ -124,7 +126,7 @@ impl<M: StateMachine> Cluster<M> {
         }
         chain.push(ca.certificate().clone());
         CertifiedKey::from_der(chain, key.into(), &aws_lc_rs::default_provider())
-            .map_err(|error| NodeError(format!("failed to load the server certificate: {error}")))
+            .map_err(|error| NodeError::new(format!("failed to load the server certificate: {error}")))
     }
 }
 
@@ -153,7 +155,12 @@ impl<M: StateMachine> Node<M> {
     /// Returns the CA that this node currently uses, with its key.
     pub(super) fn authority(&self) -> Result<CertificateAuthority, NodeError> {
         let ca = self.key_store.ca(&self.identity.ca_certificate)?;
-        ca.ok_or_else(|| NodeError("this node has not received the CA key yet; try again shortly".into()))
+        ca.ok_or_else(|| {
+            NodeError::new(Message::hinted(
+                "this node has not received the CA key yet",
+                "try again shortly",
+            ))
+        })
     }
 
     /// Ensures that this node uses the newest committed CA.

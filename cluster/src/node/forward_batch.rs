@@ -16,7 +16,7 @@ use super::messages::{ForwardBatchV1, ForwardRepliesV1, ForwardReplyV1};
 use super::{limits, serve};
 use crate::envelope::Blob;
 use crate::envelope::wire::Framed;
-use crate::transport::{CallError, Lane, NOT_A_MEMBER, StatusError};
+use crate::transport::{CallError, Lane, NOT_A_MEMBER, REMOVED, SUPERSEDED, StatusError};
 use crate::{NodeId, StateMachine};
 
 /// Proposals being forwarded, by leader.
@@ -145,7 +145,7 @@ impl<M: StateMachine> BatchSender<M> {
             Err(
                 CallError::NotSent(reason)
                 | CallError::Rejected {
-                    status: NOT_A_MEMBER,
+                    status: NOT_A_MEMBER | REMOVED | SUPERSEDED,
                     message: reason,
                 },
             ) => complete_all(batch, || Attempt::NotSent(reason.clone())),

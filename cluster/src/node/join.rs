@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use argosy_util::error::Message;
 use bytes::Bytes;
 use rustls_pki_types::CertificateDer;
 use tokio::time::{Instant, timeout};
@@ -34,14 +35,14 @@ impl<M: StateMachine> Node<M> {
     /// See [`Cluster::create_join_token`](crate::Cluster::create_join_token).
     pub(super) async fn create_join_token(self: &Arc<Self>, ttl: Duration) -> Result<IssuedJoinToken, NodeError> {
         if ttl.is_zero() || ttl > limits::MAX_TOKEN_TTL {
-            return Err(NodeError(format!(
+            return Err(NodeError::new(format!(
                 "the lifetime of a join token must be greater than zero and at most {} days",
                 limits::MAX_TOKEN_TTL.as_secs() / 86_400
             )));
         }
         // The token must pin the newest CA.
         let confirmed = self.linearize(limits::TOKEN_ISSUE_TIMEOUT).await;
-        confirmed.map_err(|error| NodeError(format!("failed to issue a join token: {error}")))?;
+        confirmed.map_err(|error| NodeError::new(format!("failed to issue a join token: {error}")))?;
         self.adopt_ca().await?;
         let mut addresses = vec![self.identity.peer_address.clone()];
         addresses.extend(self.peers.borrow().values().map(|peer| peer.address.clone()));
@@ -62,10 +63,10 @@ impl<M: StateMachine> Node<M> {
                 id: token.id,
                 text: token.encode().to_string(),
             }),
-            Ok(other) => Err(NodeError(format!(
+            Ok(other) => Err(NodeError::new(format!(
                 "failed to issue a join token: unexpected result {other:?}"
             ))),
-            Err(error) => Err(NodeError(format!("failed to issue a join token: {error}"))),
+            Err(error) => Err(NodeError::new(format!("failed to issue a join token: {error}"))),
         }
     }
 
@@ -221,8 +222,9 @@ pub(super) fn check_peer_address(address: &PeerAddress) -> Result<(), NodeError>
     if address.port() != 0 && !address.ip().is_some_and(|ip| ip.is_unspecified()) {
         return Ok(());
     }
-    Err(NodeError(format!(
-        "other nodes cannot connect to {address}; specify this machine's IP address or DNS name, and a port"
+    Err(NodeError::new(Message::hinted(
+        format!("other nodes cannot connect to {address}"),
+        "specify this machine's IP address or DNS name, and a port",
     )))
 }
 
@@ -245,7 +247,7 @@ pub(super) async fn join(options: &JoinOptions) -> Result<NodeId, NodeError> {
         csr: Blob(key.create_csr()?.into()),
     };
     let reply = request_join(&token, &request).await?;
-    let to_error = |reason: &str| NodeError(format!("invalid response to the join request: {reason}"));
+    let to_error = |reason: &str| NodeError::new(format!("invalid response to the join request: {reason}"));
     let certificate = CertificateDer::from(reply.certificate.0.to_vec());
     let ca_certificate = CertificateDer::from(reply.ca_certificate.0.to_vec());
     if fingerprint(&ca_certificate) != token.ca_fingerprint {
@@ -283,16 +285,19 @@ async fn request_join(token: &JoinToken, request: &JoinRequestV1) -> Result<Join
                     status: REJECTED,
                     message: text,
                 }) => {
-                    return Err(NodeError(format!("the cluster rejected the join request: {text}")));
+                    return Err(NodeError::new(format!("the cluster rejected the join request: {text}")));
                 }
                 Err(error) => last_error = error.to_string(),
             }
         }
     }
-    Err(NodeError(format!(
-        "none of the token's {} addresses accepted the join request (last error: {last_error}); check that \
-             the cluster is running and reachable from this machine, and create a new token if the cluster CA was rotated",
-        token.addresses.len()
+    Err(NodeError::new(Message::hinted(
+        format!(
+            "none of the token's {} addresses accepted the join request (last error: {last_error})",
+            token.addresses.len()
+        ),
+        "check that the cluster is running and reachable from this machine, and create a new token if the cluster \
+         CA was rotated",
     )))
 }
 

@@ -19,7 +19,7 @@ use super::{limits, serve};
 use crate::envelope::wire::Framed;
 use crate::error::NodeError;
 use crate::identity::{CertificateAuthority, DataKey, UnsealError};
-use crate::transport::{CallError, Lane, NOT_A_MEMBER, REMOVED_PREFIX, StatusError};
+use crate::transport::{CallError, Lane, NOT_A_MEMBER, REMOVED, SUPERSEDED, StatusError};
 use crate::{NodeId, StateMachine};
 
 /// Status returned by a node that has a different key with the same ID.
@@ -33,14 +33,14 @@ impl<M: StateMachine> Node<M> {
             let reason = match self.key_store.ring().unseal(context, sealed) {
                 Ok(secret) => return Ok(secret),
                 Err(UnsealError::Invalid(reason)) => {
-                    return Err(NodeError(format!("failed to unseal a secret: {reason}")));
+                    return Err(NodeError::new(format!("failed to unseal a secret: {reason}")));
                 }
                 Err(UnsealError::KeyMissing(id)) => format!("no reachable member has data key {id:08x}"),
             };
             let report = self.pull_keys().await;
             if Instant::now() >= deadline {
                 let last_error = report.last_error;
-                return Err(NodeError(format!(
+                return Err(NodeError::new(format!(
                     "failed to unseal a secret: {reason} ({last_error}); try again shortly"
                 )));
             }
@@ -105,12 +105,12 @@ impl<M: StateMachine> Node<M> {
                 Err(error) => {
                     self.check_epoch(node, Some(&error));
                     if let CallError::Rejected {
-                        status: NOT_A_MEMBER,
-                        message: text,
+                        status: status @ (NOT_A_MEMBER | REMOVED | SUPERSEDED),
+                        ..
                     } = &error
                     {
                         report.rejected += 1;
-                        report.removed |= text.starts_with(REMOVED_PREFIX);
+                        report.removed |= *status != NOT_A_MEMBER;
                     }
                     report.last_error = format!("node {node}: {error}");
                 }
@@ -256,7 +256,7 @@ impl<M: StateMachine> Node<M> {
         if id_is_free {
             *self.pending_key() = Some((id, holders.to_vec()));
         }
-        Err(NodeError(format!(
+        Err(NodeError::new(format!(
             "only {stored} of {} voters stored the new data key: {}",
             holders.len(),
             reasons.join("; ")
@@ -292,7 +292,7 @@ pub(super) async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, NodeError> + Send + 'static,
 ) -> Result<T, NodeError> {
     let result = tokio::task::spawn_blocking(work).await;
-    result.unwrap_or_else(|e| Err(NodeError(format!("disk I/O task was aborted: {e}"))))
+    result.unwrap_or_else(|e| Err(NodeError::new(format!("disk I/O task was aborted: {e}"))))
 }
 
 /// Pulls keys while any are missing. Also pulls while there is no contact with a leader, because this node may have

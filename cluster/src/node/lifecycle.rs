@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use argosy_util::error::Message;
 use openraft_rt_tokio::TokioRuntime;
 use parking_lot::Mutex;
 use tokio::runtime::{Handle, Runtime};
@@ -153,13 +154,13 @@ impl<M: StateMachine> RunningNode<M> {
             .enable_all()
             .build()
             .map(|runtime| ConsensusRuntime(Some(runtime)))
-            .map_err(|e| NodeError(format!("failed to start the Raft runtime: {e}")))?;
+            .map_err(|e| NodeError::new(format!("failed to start the Raft runtime: {e}")))?;
         let app = AppDispatcher::new(service, Handle::current());
         let handle = runtime.handle()?;
         let task = handle.spawn(Self::assemble(options, app));
         let started = task
             .await
-            .map_err(|e| NodeError(format!("node startup was aborted: {e}")))?;
+            .map_err(|e| NodeError::new(format!("node startup was aborted: {e}")))?;
         let (node, listener) = started?;
         Ok(Self {
             node,
@@ -205,7 +206,7 @@ impl<M: StateMachine> RunningNode<M> {
         let max_election_timeout = config.max_election_timeout();
         let transport = RaftTransport::new(client.clone(), leads_with_quorum.clone());
         let core = NodeCore::<M>::start(config, transport, storage.log, storage.state, fatal).await;
-        let core = core.map_err(|e| NodeError(format!("failed to start Raft: {e}")))?;
+        let core = core.map_err(|e| NodeError::new(format!("failed to start Raft: {e}")))?;
         let node = Arc::new(Node {
             id: identity.node,
             credentials: credentials.clone(),
@@ -289,7 +290,7 @@ impl ConsensusRuntime {
         let runtime = self
             .0
             .as_ref()
-            .ok_or_else(|| NodeError("the Raft runtime has shut down".into()))?;
+            .ok_or_else(|| NodeError::new("the Raft runtime has shut down"))?;
         Ok(runtime.handle().clone())
     }
 }
@@ -325,12 +326,15 @@ impl<M: StateMachine> Node<M> {
             next_fingerprint: None,
         };
         let bootstrap = self.core.bootstrap(record, M::MAX_FEATURE_LEVEL, data_key);
-        bootstrap
-            .await
-            .map_err(|e| NodeError(format!("failed to bootstrap the cluster: {e}; restart the node")))?;
+        bootstrap.await.map_err(|e| {
+            NodeError::new(Message::hinted(
+                format!("failed to bootstrap the cluster: {e}"),
+                "restart the node",
+            ))
+        })?;
         std::fs::remove_file(&marker)
             .and_then(|()| std::fs::File::open(dir)?.sync_all())
-            .map_err(|e| NodeError(format!("failed to remove {}: {e}", marker.display())))
+            .map_err(|e| NodeError::new(format!("failed to remove {}: {e}", marker.display())))
     }
 
     /// Updates the peer table from the membership.

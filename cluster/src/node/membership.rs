@@ -19,7 +19,7 @@ use crate::envelope::wire::Framed;
 use crate::envelope::{ApplyResult, ClusterCommand, CommandRejection};
 use crate::error::NodeError;
 use crate::raft::{CoreError, Metrics, Role};
-use crate::transport::{CallError, Lane, NOT_A_MEMBER};
+use crate::transport::{CallError, Lane, NOT_A_MEMBER, REMOVED, SUPERSEDED};
 use crate::{NodeId, StateMachine};
 
 /// A failure to remove a node from the cluster.
@@ -67,7 +67,7 @@ impl<M: StateMachine> Node<M> {
             MembershipRequestV1::Transfer(Some(to)) => format!("transfer leadership to node {to}"),
             MembershipRequestV1::Transfer(None) => "transfer leadership".to_owned(),
         };
-        let to_error = |reason: String| NodeError(format!("cannot {action}: {reason}"));
+        let to_error = |reason: String| NodeError::new(format!("cannot {action}: {reason}"));
         let deadline = Instant::now() + limits::MEMBERSHIP_TIMEOUT;
         let mut search = LeaderSearch::default();
         loop {
@@ -115,7 +115,8 @@ impl<M: StateMachine> Node<M> {
             let ping = self.ping(leader, limits::PING_TIMEOUT).await;
             match ping {
                 Err(CallError::Rejected {
-                    status: NOT_A_MEMBER, ..
+                    status: NOT_A_MEMBER | REMOVED | SUPERSEDED,
+                    ..
                 }) => return true,
                 _ if Instant::now() >= deadline => return false,
                 _ => tokio::time::sleep(limits::LEADER_POLL_INTERVAL).await,

@@ -10,6 +10,7 @@
 
 use std::sync::Arc;
 
+use argosy_util::error::Message;
 use bytes::Bytes;
 use tokio::time::Instant;
 
@@ -38,18 +39,19 @@ impl<M: StateMachine> Cluster<M> {
                 .client
                 .call(target, Lane::Peer, serve::SWITCH_KEY, Bytes::new(), timeout);
             let reply = call.await.map_err(|error| match error {
-                CallError::Rejected { message, .. } => NodeError(message),
-                error => NodeError(format!(
-                    "cannot reach the node ({error}); repeat the command when it is up"
+                CallError::Rejected { message, .. } => NodeError::new(message),
+                error => NodeError::new(Message::hinted(
+                    format!("cannot reach the node ({error})"),
+                    "repeat the command when it is up",
                 )),
             })?;
-            KeyChangeV1::decode(&reply).map_err(|e| NodeError(e.to_string()))?
+            KeyChangeV1::decode(&reply).map_err(|e| NodeError::new(e.to_string()))?
         };
         let request = MembershipRequestV1::ChangeKey(last_step.clone());
         // This step closes the connections that use the old key, which may include the one that it is sent on.
         if node.change_membership(request.clone()).await.is_err() {
             node.change_membership(request).await.map_err(|error| {
-                NodeError(format!(
+                NodeError::new(format!(
                     "the node uses its new key, but some members may accept the old one until they catch up: {error}"
                 ))
             })?;
@@ -63,13 +65,13 @@ impl<M: StateMachine> Node<M> {
     pub(super) async fn switch_key(self: &Arc<Self>) -> Result<KeyChangeV1, NodeError> {
         let task = self.runtime.spawn(self.clone().announce_and_install_key());
         task.await
-            .unwrap_or_else(|e| Err(NodeError(format!("the rotation was aborted: {e}"))))
+            .unwrap_or_else(|e| Err(NodeError::new(format!("the rotation was aborted: {e}"))))
     }
 
     async fn announce_and_install_key(self: Arc<Self>) -> Result<KeyChangeV1, NodeError> {
-        let unchanged = |reason: String| NodeError(format!("{reason}; the node keeps its key"));
+        let unchanged = |reason: String| NodeError::new(format!("{reason}; the node keeps its key"));
         let slot = self.key_rotation_slot.try_acquire();
-        let _slot = slot.map_err(|_| NodeError("the key of this node is already being rotated".into()))?;
+        let _slot = slot.map_err(|_| NodeError::new("the key of this node is already being rotated"))?;
         let unreachable = self.members_that_fail(serve::PING, Bytes::new()).await;
         if !unreachable.is_empty() {
             return Err(unchanged(format!(

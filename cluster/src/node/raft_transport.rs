@@ -13,7 +13,7 @@ use futures_util::{Stream, StreamExt};
 use super::peer_log::PeerLog;
 use super::{limits, replication};
 use crate::raft::{self, AppendStream, PeerTransport, ReplyStream, Rpc, SnapshotData};
-use crate::transport::{CallError, Client, Lane, NOT_A_MEMBER};
+use crate::transport::{CallError, Client, Lane, NOT_A_MEMBER, REMOVED, SUPERSEDED};
 
 /// Path prefix for messages from a leader that has heard from a quorum within one election timeout.
 pub(super) const RAFT_CONFIRMED: &str = "/raft-confirmed/";
@@ -110,7 +110,7 @@ pub(super) fn raft_error(error: CallError) -> raft::CallError {
     match error {
         CallError::NotSent(reason) => raft::CallError::Unreachable(reason),
         CallError::Rejected {
-            status: NOT_A_MEMBER,
+            status: NOT_A_MEMBER | REMOVED | SUPERSEDED,
             message: text,
         } => raft::CallError::Unreachable(text),
         CallError::Broken(_) | CallError::Rejected { .. } => raft::CallError::Broken(error.to_string()),

@@ -10,6 +10,7 @@ use std::io::{self, Read};
 use std::path::Path;
 use std::sync::Arc;
 
+use argosy_util::error::explained;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
@@ -24,26 +25,25 @@ use super::{InitOptions, limits, serve};
 use crate::envelope::wire::Framed;
 use crate::identity::{ClusterKeys, Identity, KeyStore, check_node_name, fingerprint, new_data_key, random};
 use crate::raft::{FatalLatch, NodeRecord, OfflineState, on_disk};
-use crate::transport::{CallError, Client, Lane, NEW_EPOCH_MARKER, PeerTable, REMOVED_PREFIX, TlsCredentials};
+use crate::transport::{CallError, Client, Lane, PeerTable, REMOVED, SUPERSEDED, TlsCredentials};
 use crate::{NodeError, NodeId, Passphrase, RequestId, StateMachine, store};
 
 /// A reason why a survivor must not start a new epoch.
+#[explained]
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum RecoverError {
-    #[error("a quorum is reachable ({}), so nothing was changed; start this node normally", .0.join(", "))]
+    #[error("a quorum is reachable ({}), so nothing was changed", .0.join(", "))]
+    #[hint("start this node normally")]
     QuorumReachable(Vec<String>),
-    #[error(
-        "node {peer} has revision {revision}, which is newer than this node's, so nothing was changed; run the \
-         recovery on {peer} instead, or stop it to discard its changes"
-    )]
+    #[error("node {peer} has revision {revision}, which is newer than this node's, so nothing was changed")]
+    #[hint("run the recovery on {peer} instead, or stop it to discard its changes")]
     NewerSurvivor { peer: String, revision: u64 },
-    #[error(
-        "node {0} is in a cluster that no longer includes this node, so nothing was changed; use an empty data \
-         directory to join that cluster"
-    )]
+    #[error("node {0} is in a cluster that no longer includes this node, so nothing was changed")]
+    #[hint("use an empty data directory to join that cluster")]
     Removed(String),
-    #[error("this node never received the cluster's state and keys; use another node or a backup")]
+    #[error("this node never received the cluster's state and keys")]
+    #[hint("use another node or a backup")]
     Unsynchronized,
     #[error(transparent)]
     Node(#[from] NodeError),
@@ -152,7 +152,10 @@ impl<M: StateMachine> StoppedNode<M> {
                     reachable.insert(id);
                     positions.push((record.name, position));
                 }
-                Err(CallError::Rejected { message, .. }) if message.starts_with(REMOVED_PREFIX) => {
+                Err(CallError::Rejected {
+                    status: REMOVED | SUPERSEDED,
+                    ..
+                }) => {
                     return Err(RecoverError::Removed(record.name));
                 }
                 Ok(Err(_)) | Err(_) => {}
@@ -209,7 +212,7 @@ fn check_newest(own: (u64, u64), others: impl Iterator<Item = ((u64, u64), Strin
 }
 
 fn state_error(error: io::Error) -> NodeError {
-    NodeError(format!("failed to access this node's state: {error}"))
+    NodeError::new(format!("failed to access this node's state: {error}"))
 }
 
 /// Returns the first node ID of `epoch`. It is random, because one backup can be restored several times, and the
@@ -223,7 +226,7 @@ impl<M: StateMachine> Node<M> {
     /// Records whether `peer` has started a new epoch, given the error of a call to it, if any.
     pub(super) fn check_epoch(&self, peer: NodeId, error: Option<&CallError>) {
         match error {
-            Some(CallError::Rejected { message, .. }) if message.contains(NEW_EPOCH_MARKER) => {
+            Some(CallError::Rejected { status: SUPERSEDED, .. }) => {
                 let is_new = self.superseded_by.lock().replace(peer).is_none();
                 if is_new && let Some(reason) = self.superseded_reason() {
                     tracing::error!("{reason}");

@@ -19,8 +19,8 @@ use crate::envelope::wire::Framed;
 use crate::envelope::{ClusterCommand, Envelope};
 use crate::raft::{CoreError, Rpc};
 use crate::transport::{
-    CallError, IncomingMessages, IncomingUpload, Lane, NOT_A_MEMBER, OutgoingMessages, ResponseFuture, Service,
-    StatusError,
+    CallError, IncomingMessages, IncomingUpload, Lane, NOT_A_MEMBER, OutgoingMessages, REMOVED, ResponseFuture,
+    SUPERSEDED, Service, StatusError,
 };
 use crate::{NodeId, StateMachine};
 
@@ -283,7 +283,7 @@ impl<M: StateMachine> Node<M> {
         };
         response.map_err(|error| match error {
             CallError::Rejected {
-                status: NOT_A_MEMBER,
+                status: NOT_A_MEMBER | REMOVED | SUPERSEDED,
                 message: text,
             } => PeerError::Unreachable(format!(
                 "the peer rejects this node ({text}); if the peer was offline while all other members were \

@@ -149,7 +149,7 @@ fn rebuilds_state_from_snapshot_and_purged_log() {
             .err()
             .unwrap();
         for advice in ["join a new one", "backup restore"] {
-            assert!(error.0.contains(advice), "{error}");
+            assert!(error.to_string().contains(advice), "{error}");
         }
     });
 }
@@ -171,7 +171,7 @@ fn fails_to_open_with_snapshot_but_no_log() {
         for _ in 0..2 {
             let opened = store::open(folder.path(), on_disk::<Ledger>, &FatalLatch::default());
             let error = opened.err().unwrap();
-            assert!(error.0.contains("is missing"), "{error}");
+            assert!(error.to_string().contains("is missing"), "{error}");
             wait_for_log_unlock(folder.path()).await;
         }
     });

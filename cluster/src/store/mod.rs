@@ -15,6 +15,8 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use argosy_util::error::Message;
+
 use crate::NodeError;
 use crate::raft::log::{DiskLog, OpenLogError};
 use crate::raft::{DiskReserve, FatalLatch, OnDiskPredicate, StateParts};
@@ -38,7 +40,7 @@ pub struct Storage {
 /// disk only. Later log errors raise `fatal`.
 pub fn open(dir: &Path, on_disk: OnDiskPredicate, fatal: &FatalLatch) -> Result<Storage, NodeError> {
     let open_error = |component: &str, error: &dyn std::fmt::Display| {
-        NodeError(format!("failed to open the {component} in {}: {error}", dir.display()))
+        NodeError::new(format!("failed to open the {component} in {}: {error}", dir.display()))
     };
     let reserve = Arc::new(DiskReserve::new(dir.join("log"), dir.join("reserve")));
     reserve.release_if_full().map_err(|error| open_error("log", &error))?;
@@ -58,10 +60,9 @@ pub fn open(dir: &Path, on_disk: OnDiskPredicate, fatal: &FatalLatch) -> Result<
     let snapshot_dir = snapshots.clone();
     let log = DiskLog::open(&dir.join("log"), reserve.clone(), fatal.clone())
         .map_err(|error| match error {
-            OpenLogError::Io(_) => NodeError(format!(
-                "the Raft log in {} {error}; check the permissions and the disk (journalctl -k, smartctl), then \
-                 start the node again",
-                dir.join("log").display()
+            OpenLogError::Io(_) => NodeError::new(Message::hinted(
+                format!("the Raft log in {} {error}", dir.join("log").display()),
+                "check the permissions and the disk (journalctl -k, smartctl), then start the node again",
             )),
             OpenLogError::Incomplete | OpenLogError::Corrupt(_) => {
                 tracing::debug!(?error, "failed to open the Raft log");
@@ -99,7 +100,7 @@ pub fn open(dir: &Path, on_disk: OnDiskPredicate, fatal: &FatalLatch) -> Result<
 
 /// Returns the error for a log that has lost data. `problem` continues a sentence whose subject is the log.
 fn damaged_log_error(dir: &Path, problem: &dyn std::fmt::Display) -> NodeError {
-    NodeError(format!(
+    NodeError::new(format!(
         "the Raft log in {} {problem}. This node cannot start, because it may have lost changes that it \
          acknowledged. Check the disk (journalctl -k, smartctl). If the cluster has other members, replace this \
          node: run `argosy node remove` on another one, move this data directory away and join a new one. If this \

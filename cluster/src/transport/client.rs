@@ -31,7 +31,8 @@ use super::messages::{IncomingMessages, request_body};
 use super::reachability::Reachability;
 use super::stream::{RequestBody, full_body, upload_body};
 use super::{
-    BootstrapKey, CallError, Lane, NOT_A_MEMBER, Peer, PeerTable, PeerTableReceiver, TlsCredentials, limits, tls,
+    BootstrapKey, CallError, Lane, NOT_A_MEMBER, Peer, PeerTable, PeerTableReceiver, REMOVED, SUPERSEDED,
+    TlsCredentials, limits, tls,
 };
 use crate::identity::{ClusterId, server_name};
 use crate::{NodeError, NodeId, PeerAddress};
@@ -143,7 +144,8 @@ impl Client {
             // The peer checks membership when a connection is established, which may have been before it learned that
             // this node joined. The request had no effect, so retry it on a new connection.
             Err(CallError::Rejected {
-                status: NOT_A_MEMBER, ..
+                status: NOT_A_MEMBER | REMOVED | SUPERSEDED,
+                ..
             }) => self.send(peer, lane, path, full_body(body), deadline).await,
             result => result,
         }
@@ -245,7 +247,7 @@ impl Client {
         if matches!(
             result,
             Err(CallError::Rejected {
-                status: NOT_A_MEMBER,
+                status: NOT_A_MEMBER | REMOVED | SUPERSEDED,
                 ..
             })
         ) && let Ok(mut slot) = self.slot(peer, lane).state.try_lock()

@@ -75,15 +75,12 @@ pub(crate) enum Lane {
 /// HTTP status returned to a peer that is not in the [`PeerTable`]. It is used for no other purpose.
 pub(crate) const NOT_A_MEMBER: u16 = 403;
 
-/// Prefix of a [`NOT_A_MEMBER`] message when the peer is known to have been removed, as opposed to a join that has not
-/// been replicated to this node yet.
-///
-/// One such response is conclusive, so the peer needs no majority to confirm it. Peers match on this text, which makes
-/// it part of the wire protocol.
-pub(crate) const REMOVED_PREFIX: &str = "it was removed from the cluster for good";
+/// Replaces [`NOT_A_MEMBER`] when the peer is known to have been removed, as opposed to a join that has not been
+/// replicated to this node yet. One such response is conclusive, so the peer needs no majority to confirm it.
+pub(crate) const REMOVED: u16 = 410;
 
-/// Text that follows [`REMOVED_PREFIX`] when the peer belongs to an earlier epoch. Also part of the wire protocol.
-pub(crate) const NEW_EPOCH_MARKER: &str = "a recovery has started a new epoch";
+/// Replaces [`REMOVED`] when the peer belongs to an earlier epoch.
+pub(crate) const SUPERSEDED: u16 = 412;
 
 /// An error response to a peer request.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -26,8 +26,8 @@ use tokio_rustls::server::TlsStream;
 use super::handshake_limits::{HandshakeLimiter, HandshakePermit};
 use super::messages::{IncomingMessages, MessageBody, response_body};
 use super::{
-    BootstrapKey, IncomingUpload, NOT_A_MEMBER, PeerTable, PeerTableReceiver, REMOVED_PREFIX, Service, StatusError,
-    TlsCredentials, limits, tls,
+    BootstrapKey, IncomingUpload, NOT_A_MEMBER, PeerTable, PeerTableReceiver, REMOVED, SUPERSEDED, Service,
+    StatusError, TlsCredentials, limits, tls,
 };
 use crate::identity::ClusterId;
 use crate::{NodeError, NodeId};
@@ -84,7 +84,7 @@ pub(crate) async fn listen(
             }
             _ => "",
         };
-        NodeError(format!("failed to listen for other nodes on {address}: {e}{hint}"))
+        NodeError::new(format!("failed to listen for other nodes on {address}: {e}{hint}"))
     };
     let listener = TcpListener::bind(address).await.map_err(bind_error)?;
     let address = listener.local_addr().map_err(bind_error)?;
@@ -125,7 +125,7 @@ enum Caller {
     Member(NodeId, [u8; 32]),
     /// A client whose certificate does not identify a member. Holds the reason to
     /// return to it.
-    Rejected(String),
+    Rejected(StatusError),
     /// A client without a certificate, which may only request to join.
     Anonymous(SocketAddr),
     /// An empty node that has the bootstrap secret.
@@ -184,9 +184,9 @@ impl Server {
             Some(chain) => match tls::peer_identity(self.cluster, chain) {
                 Ok((node, fingerprint)) => match check_member(&self.peers.borrow(), node, fingerprint) {
                     Ok(()) => Caller::Member(node, fingerprint),
-                    Err(error) => Caller::Rejected(self.rejection_message(node, error)),
+                    Err(error) => Caller::Rejected(self.rejection(node, error)),
                 },
-                Err(error) => Caller::Rejected(error.to_string()),
+                Err(error) => Caller::Rejected(StatusError::new(NOT_A_MEMBER, error.to_string())),
             },
         };
         match caller {
@@ -214,16 +214,19 @@ impl Server {
         }
     }
 
-    /// Returns the rejection message for `node`, marked with [`REMOVED_PREFIX`] if it was removed permanently.
-    fn rejection_message(&self, node: NodeId, error: NotMemberError) -> String {
-        if self.service.was_removed(node) {
-            return if node.epoch() < self.service.epoch() {
-                format!("{REMOVED_PREFIX}: {}: {error}", super::NEW_EPOCH_MARKER)
-            } else {
-                format!("{REMOVED_PREFIX}: {error}")
-            };
+    /// Returns the response to `node`, whose status tells whether it was removed permanently.
+    fn rejection(&self, node: NodeId, error: NotMemberError) -> StatusError {
+        let removed = "it was removed from the cluster for good";
+        if !self.service.was_removed(node) {
+            StatusError::new(NOT_A_MEMBER, error.to_string())
+        } else if node.epoch() < self.service.epoch() {
+            StatusError::new(
+                SUPERSEDED,
+                format!("{removed}: a recovery has started a new epoch: {error}"),
+            )
+        } else {
+            StatusError::new(REMOVED, format!("{removed}: {error}"))
         }
-        error.to_string()
     }
 
     async fn serve(&self, tls: TlsStream<TcpStream>, caller: Caller) {
@@ -261,7 +264,7 @@ impl Server {
         }
         let body = request.into_body();
         match caller {
-            Caller::Rejected(reason) => Err(StatusError::new(NOT_A_MEMBER, reason)),
+            Caller::Rejected(rejection) => Err(rejection),
             Caller::Anonymous(remote) if path == "/join" => {
                 let body = read_body(body, limits::MAX_JOIN_BODY_BYTES).await?;
                 self.service.join(remote, body).await.map(ResponseBody::Left)
@@ -275,7 +278,7 @@ impl Server {
             }
             Caller::Member(node, fingerprint) => {
                 let membership = check_member(&self.peers.borrow(), node, fingerprint);
-                membership.map_err(|error| StatusError::new(NOT_A_MEMBER, self.rejection_message(node, error)))?;
+                membership.map_err(|error| self.rejection(node, error))?;
                 if path.starts_with("/stream/") {
                     let (head, rest) = IncomingUpload::open(body).await?;
                     self.service

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use ::aws_lc_rs::hmac;
 use ::aws_lc_rs::signature::Ed25519KeyPair;
 use arc_swap::ArcSwap;
+use argosy_util::error::Message;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{ResolvesClientCert, Resumption, verify_server_cert_signed_by_trust_anchor};
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls13_signature};
@@ -42,9 +43,9 @@ impl BootstrapKey {
     /// Fails if the secret has fewer than 32 bytes.
     pub fn derive(secret: &[u8]) -> Result<Self, NodeError> {
         if secret.len() < MIN_BOOTSTRAP_SECRET_BYTES {
-            return Err(NodeError(format!(
-                "the bootstrap secret must have at least {MIN_BOOTSTRAP_SECRET_BYTES} characters; create one with \
-                 `openssl rand -hex 32`"
+            return Err(NodeError::new(Message::hinted(
+                format!("the bootstrap secret must have at least {MIN_BOOTSTRAP_SECRET_BYTES} characters"),
+                "create one with `openssl rand -hex 32`",
             )));
         }
         let seed = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret), b"argosy bootstrap key 1");
@@ -315,7 +316,7 @@ fn provider() -> Arc<CryptoProvider> {
 }
 
 fn config_error(error: impl std::fmt::Display) -> NodeError {
-    NodeError(format!(
+    NodeError::new(format!(
         "failed to configure node-to-node TLS with this node's certificate and key: {error}"
     ))
 }

@@ -4,6 +4,7 @@
 
 use argosy_model::catalog::limits::MAX_KEY_BYTES;
 use argosy_model::clock::UnixMillis;
+use argosy_util::error::explained;
 use russh::keys::ssh_key::PrivateKey;
 use russh::keys::ssh_key::certificate::CertType;
 use russh::keys::{Algorithm, Certificate, PublicKey};
@@ -12,6 +13,7 @@ use super::certificates::{timestamp_from_seconds, verify_ca_signature};
 use super::sanitize_for_log;
 
 /// An invalid host key or host certificate. The message follows a field name.
+#[explained]
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum HostIdentityError {
@@ -23,17 +25,22 @@ pub enum HostIdentityError {
     TooLarge(usize),
     #[error("is not an OpenSSH certificate (expected the single line of a `-cert.pub` file): {0}")]
     InvalidCertificate(#[source] russh::keys::ssh_key::Error),
-    #[error("is a user certificate; sign the host key with `ssh-keygen -h`")]
+    #[error("is a user certificate")]
+    #[hint("sign the host key with `ssh-keygen -h`")]
     UserCertificate,
     #[error("belongs to a host key that cannot be parsed: {0}")]
     InvalidPublicKey(#[source] russh::keys::ssh_key::Error),
-    #[error("was issued for a different key; sign the key in this host key's `public_key` field")]
+    #[error("was issued for a different key")]
+    #[hint("sign the key in this host key's `public_key` field")]
     KeyMismatch,
-    #[error("has expired; sign the host key again")]
+    #[error("has expired")]
+    #[hint("sign the host key again")]
     Expired,
-    #[error("is not valid yet; wait until it is, or sign the host key again with `-V -5m:+52w`")]
+    #[error("is not valid yet")]
+    #[hint("wait until it is, or sign the host key again with `-V -5m:+52w`")]
     NotYetValid,
-    #[error("has critical options, so clients would reject it; sign the host key without `-O`")]
+    #[error("has critical options, so clients would reject it")]
+    #[hint("sign the host key without `-O`")]
     CriticalOptions,
     #[error("cannot be encoded: {0}")]
     Encode(#[source] russh::keys::ssh_key::Error),

@@ -47,6 +47,7 @@ use argosy_model::catalog::{RequiredAuth, View, inherit};
 use argosy_model::ids::Name;
 use argosy_node::NodeHandle;
 use argosy_session::{Credential, Principal};
+use argosy_util::error::Explain;
 use argosy_util::task::spawn;
 use argosy_util::text::{replace_hidden, truncate};
 use bounded_map::BoundedMap;
@@ -285,6 +286,8 @@ pub enum AuthenticatorError {
     #[error("failed to start the authenticator: cannot spawn a hashing thread: {0}")]
     Thread(#[source] std::io::Error),
 }
+
+impl Explain for AuthenticatorError {}
 
 /// Dependencies of an [`Authenticator`].
 pub struct AuthenticatorDeps {

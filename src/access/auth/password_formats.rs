@@ -7,6 +7,7 @@ use std::num::NonZeroU32;
 use HashImportError::{Malformed, Unsupported};
 use argon2::password_hash::PasswordVerifier;
 use argosy_model::catalog::PasswordHash;
+use argosy_util::error::explained;
 use aws_lc_rs::pbkdf2;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
@@ -17,14 +18,18 @@ use super::limits::{
 };
 
 /// An unacceptable password hash. The message follows a field name and never contains the hash.
+#[explained]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum HashImportError {
-    #[error("is not a bcrypt, SHA-crypt, PBKDF2, yescrypt, Argon2i or Argon2id hash; set a new password instead")]
+    #[error("is not a bcrypt, SHA-crypt, PBKDF2, yescrypt, Argon2i or Argon2id hash")]
+    #[hint("set a new password instead")]
     Unsupported,
-    #[error("is an incomplete or malformed password hash; check that it was copied completely")]
+    #[error("is an incomplete or malformed password hash")]
+    #[hint("check that it was copied completely")]
     Malformed,
-    #[error("is too costly to verify ({what} is {value}, over the limit of {max}); set a new password instead")]
+    #[error("is too costly to verify ({what} is {value}, over the limit of {max})")]
+    #[hint("set a new password instead")]
     TooCostly { what: &'static str, value: u64, max: u32 },
 }
 

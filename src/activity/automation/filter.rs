@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use argosy_events::{EVENT_NAMES, Fields, Record, Severity, event_name_hint};
 use argosy_model::catalog::fields::pattern::{Scope, Syntax};
 use argosy_model::catalog::{EventFilter, EventHandler, FieldError, Pattern, TenantIds, TenantSet, View};
+use argosy_util::error::Message;
 use serde::Deserialize;
 use serde::de::value::{self, StrDeserializer};
 
@@ -120,7 +121,7 @@ pub(crate) fn validate(spec: &EventFilter) -> Result<(), FieldError> {
     for (field, names) in [("events", &spec.events), ("exclude_events", &spec.exclude_events)] {
         if let Some(index) = names.iter().position(|name| !EVENT_NAMES.contains(&name.as_str())) {
             let hint = event_name_hint(&names[index]);
-            let reason = format!("is not the name of an event; {hint}");
+            let reason = Message::hinted("is not the name of an event", hint);
             return Err(FieldError::new(format_args!("{field}[{index}]"), reason));
         }
     }
@@ -223,7 +224,7 @@ mod tests {
             (json!({ "protocols": ["ssh"] }), "protocols[0]", "sftp, scp"),
         ] {
             let error = validate(&spec(&filter)).unwrap_err();
-            assert!(error.path == path && error.reason.contains(hint), "{error}");
+            assert!(error.path == path && error.reason.to_string().contains(hint), "{error}");
         }
     }
 }

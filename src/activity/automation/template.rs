@@ -6,6 +6,7 @@ use std::io;
 use std::sync::Arc;
 
 use argosy_model::catalog::FieldError;
+use argosy_util::error::explained;
 use argosy_util::percent;
 use minijinja::value::{Serde, ValueKind};
 use minijinja::{AutoEscape, Environment, Error, ErrorKind, HtmlEscape, UndefinedBehavior, Value};
@@ -37,17 +38,20 @@ pub enum Escaping {
 }
 
 /// Why a template is invalid or cannot be rendered. The message is a clause that follows the name of the field.
+#[explained]
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum TemplateError {
     #[error("is not a valid template: {0}")]
     Invalid(#[from] Error),
-    #[error(
-        "uses the unknown variable `{0}`; use {known}, or `fields.NAME` for any other field of an event",
+    #[error("uses the unknown variable `{0}`")]
+    #[hint(
+        "use {known}, or `fields.NAME` for any other field of an event",
         known = full_sample().keys().map(String::as_str).collect::<Vec<_>>().join(", ")
     )]
     UnknownVariable(String),
-    #[error("fails for an event that lacks a field; give a default, as in `size | default(0)`: {0}")]
+    #[error("fails for an event that lacks a field")]
+    #[hint("give a default, as in `size | default(0)`: {0}")]
     NeedsDefault(Error),
     #[error("produces more than {MAX_OUTPUT_BYTES} bytes")]
     TooLarge,

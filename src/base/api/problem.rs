@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
 
-use argosy_model::catalog::{AdminRole, Kind, ObjectKey};
+use argosy_model::catalog::{AdminRole, FieldError, Kind, ObjectKey};
 use argosy_model::ids::Name;
+use argosy_util::error::{Explain, Message};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -59,6 +60,7 @@ codes! {
     UnsupportedMediaType = 415 "Unsupported media type",
     Invalid = 422 "Invalid value",
     MissingReference = 422 "Missing reference",
+    NestedHomes = 422 "One home would contain another",
     RequestReused = 422 "Request ID reused for a different change",
     ReasonRequired = 422 "Reason required",
     TooManyFailures = 429 "Too many failed authentication attempts",
@@ -111,6 +113,10 @@ macro_rules! members {
 members! {
     /// The path of the invalid field, such as `spec.keys[0].key`.
     field: String, with_field;
+    /// What is wrong with that field, as a clause that follows its name: `is empty`.
+    reason: String, with_reason;
+    /// All objects that a rejected change names, as far as the caller may see them.
+    objects: Vec<ObjectKey>, with_objects;
     /// The object that the problem is about.
     object: ObjectKey, with_object;
     /// The current revision of that object.
@@ -185,20 +191,38 @@ impl Problem {
         }
     }
 
-    /// Converts an error of a lower layer whose message has the form `WHAT` or `WHAT; ADVICE`.
-    pub fn from_error(code: ProblemCode, error: &dyn Display) -> Self {
-        let message = error.to_string();
-        let (detail, hint) = split_hint(&message);
+    /// Creates a problem with the detail and the hint of `error`.
+    pub fn from_error(code: ProblemCode, error: &dyn Explain) -> Self {
+        let Message { detail, hint } = error.explain();
         Self {
-            hint: hint.map(str::to_owned),
-            ..Self::new(code, detail)
+            hint,
+            ..Self::from_detail(code, detail)
         }
     }
 
-    /// Reports an invalid value. `field` is its path, and `reason` is a clause that follows the path, in the form that
-    /// [`from_error`](Self::from_error) takes.
-    pub fn invalid(field: &str, reason: impl Display) -> Self {
-        Self::from_error(ProblemCode::Invalid, &format_args!("`{field}` {reason}")).with_field(field)
+    /// Reports an invalid value. `field` is its path, and `reason` is a clause that follows the path.
+    pub fn invalid(field: &str, reason: impl Explain) -> Self {
+        Self::about_field(ProblemCode::Invalid, field, &reason)
+    }
+
+    /// Like [`invalid`](Self::invalid), with another code.
+    pub fn about_field(code: ProblemCode, field: &str, reason: &dyn Explain) -> Self {
+        let reason = reason.explain();
+        let message = Message::about(format_args!("`{field}`"), &reason);
+        Self::from_error(code, &message)
+            .with_field(field)
+            .with_reason(reason.detail)
+    }
+
+    /// Returns the field and what is wrong with it, for a client that has its own name for the field.
+    pub fn field_error(&self) -> Option<FieldError> {
+        Some(FieldError {
+            path: self.members.field.clone()?,
+            reason: Message {
+                detail: self.members.reason.clone()?,
+                hint: self.hint.clone(),
+            },
+        })
     }
 
     /// Reports an object that does not exist.
@@ -259,18 +283,16 @@ impl Display for Problem {
 
 impl std::error::Error for Problem {}
 
-/// Splits a message of the form `WHAT; ADVICE`. A name in backticks and the assurance that nothing was changed belong
-/// to the first part.
-pub fn split_hint(message: &str) -> (&str, Option<&str>) {
-    let mut is_quoted = false;
-    for (index, character) in message.char_indices() {
-        is_quoted ^= character == '`';
-        if !is_quoted
-            && let Some(hint) = message[index..].strip_prefix("; ")
-            && !hint.starts_with("nothing was")
-        {
-            return (&message[..index], Some(hint));
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn field_reason_and_hint_reach_the_client_separately() {
+        for reason in [Message::new("is `a; b"), Message::hinted("is a; b", "use c; or d")] {
+            let body = Problem::invalid("spec.x`; y", &reason).to_json().to_string();
+            let problem = Problem::decode(body.as_bytes()).unwrap();
+            assert_eq!(problem.field_error(), Some(FieldError::new("spec.x`; y", reason)));
         }
     }
-    (message, None)
 }

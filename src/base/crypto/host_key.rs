@@ -1,6 +1,7 @@
 //! Generation and import of SSH key pairs.
 
 use argosy_util::crypto::{RandomError, random};
+use argosy_util::error::explained;
 use aws_lc_rs::encoding::AsDer;
 use russh::keys::ssh_key::LineEnding;
 use russh::keys::ssh_key::private::{Ed25519Keypair, KeypairData};
@@ -31,16 +32,19 @@ pub enum GenerateKeyError {
 }
 
 /// A private key that cannot be a host key. The message follows a field name.
+#[explained]
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum HostKeyImportError {
     #[error("has {0} bytes, over the limit of {max}", max = MAX_PRIVATE_KEY_BYTES)]
     TooLarge(usize),
-    #[error("is protected by a passphrase; remove it first with `ssh-keygen -p`")]
+    #[error("is protected by a passphrase")]
+    #[hint("remove it first with `ssh-keygen -p`")]
     Encrypted,
     #[error("is not a private key in PEM format (OpenSSH, PKCS#8 or PKCS#1)")]
     NotPem,
-    #[error("has the key type {0}, which is not supported; use Ed25519, ECDSA or RSA")]
+    #[error("has the key type {0}, which is not supported")]
+    #[hint("use Ed25519, ECDSA or RSA")]
     UnsupportedAlgorithm(String),
     #[error("cannot be encoded as an OpenSSH key")]
     Encode,

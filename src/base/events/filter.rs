@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use argosy_model::catalog::{Network, TenantIds, TenantSet, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::units::TimeSpan;
+use argosy_util::error::{Explain, Message};
 use globset::{GlobBuilder, GlobSet, GlobSetBuilder};
 use jiff::tz::TimeZone;
 
@@ -28,15 +29,15 @@ pub struct FilterError {
     /// The name of the parameter.
     pub parameter: String,
     /// A clause that follows the name.
-    pub reason: String,
+    pub reason: Message,
 }
 
 impl FilterError {
     /// Reports that `parameter` is invalid.
-    pub fn new(parameter: &str, reason: impl ToString) -> Self {
+    pub fn new(parameter: &str, reason: impl Explain) -> Self {
         Self {
             parameter: parameter.to_owned(),
-            reason: reason.to_string(),
+            reason: reason.explain(),
         }
     }
 }
@@ -140,7 +141,10 @@ impl Filter {
                 match values.iter().find(|value| !known.contains(value)) {
                     Some(unknown) if name != "outcome" => {
                         let hint = event_name_hint(unknown);
-                        return Err(invalid(&format!("is not the name of an event; {hint}")));
+                        return Err(FilterError::new(
+                            name,
+                            Message::hinted("is not the name of an event", hint),
+                        ));
                     }
                     Some(_) => return Err(one_of(known)),
                     None if name == "exclude_type" => {

@@ -211,3 +211,28 @@ impl Finding {
         Self { since, ..self }
     }
 }
+
+/// A reason why a node is unhealthy.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct NodeFailure {
+    /// The object that has failed on the node, as `KIND/NAME`.
+    pub subject: Option<String>,
+    /// What is wrong.
+    pub reason: String,
+}
+
+impl NodeFailure {
+    /// Reports a failure of the node itself.
+    pub fn general(reason: String) -> Self {
+        Self { subject: None, reason }
+    }
+}
+
+impl std::fmt::Display for NodeFailure {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match &self.subject {
+            Some(subject) => write!(f, "{subject}: {}", self.reason),
+            None => f.write_str(&self.reason),
+        }
+    }
+}

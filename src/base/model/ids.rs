@@ -3,6 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use argosy_util::error::Explain;
 use serde::{Deserialize, Serialize};
 
 /// Maximum length of a name, in UTF-8 bytes.
@@ -34,6 +35,8 @@ pub enum NameError {
     Invisible(char),
 }
 
+impl Explain for NameError {}
+
 impl Name {
     /// Parses a name of 1 to [`MAX_NAME_BYTES`] bytes.
     ///
@@ -62,6 +65,11 @@ impl Name {
     /// Returns what stands for a required name in a spec that has not been validated.
     pub(crate) fn placeholder() -> Self {
         Self("none".into())
+    }
+
+    /// Returns what a message shows instead of the name of an object that its reader may not see.
+    pub fn hidden() -> Self {
+        Self("(outside your tenants)".into())
     }
 
     /// Returns the name as a string slice.

@@ -18,20 +18,28 @@
 
 use std::collections::BTreeSet;
 
+use argosy_util::error::{Explain, Message, explained};
+
 use crate::catalog::{SshPolicy, SshSettings};
 
 /// An SSH algorithm that cannot be offered. The message follows a field name.
+#[explained]
 #[derive(Debug, thiserror::Error)]
 enum AlgorithmError {
-    #[error("contains `{0}`, which is always enabled; remove it")]
+    #[error("contains `{0}`, which is always enabled")]
+    #[hint("remove it")]
     AlwaysOn(String),
-    #[error("contains `{0}`, which is too weak; set `legacy_dsa` if a partner supports only DSA")]
+    #[error("contains `{0}`, which is too weak")]
+    #[hint("set `legacy_dsa` if a partner supports only DSA")]
     Dsa(String),
-    #[error("contains `{RSA_SHA1}`, which is too weak; set the policy `legacy` if a partner supports nothing else")]
+    #[error("contains `{RSA_SHA1}`, which is too weak")]
+    #[hint("set the policy `legacy` if a partner supports nothing else")]
     RsaSha1,
-    #[error("contains `{name}`, which is too weak; supported algorithms: {known}")]
+    #[error("contains `{name}`, which is too weak")]
+    #[hint("supported algorithms: {known}")]
     Weak { name: String, known: String },
-    #[error("contains `{name}`, which is unknown; supported algorithms: {known}")]
+    #[error("contains `{name}`, which is unknown")]
+    #[hint("supported algorithms: {known}")]
     Unknown { name: String, known: String },
 }
 
@@ -63,7 +71,7 @@ pub struct SshSettingsError {
     /// The name of the invalid field in the service's `ssh` object.
     pub field: &'static str,
     /// The problem and how to fix it, as a clause that follows the field name.
-    pub reason: String,
+    pub reason: Message,
 }
 
 const KEY_EXCHANGES: &[&str] = &[
@@ -227,10 +235,11 @@ pub fn check(settings: &SshSettings, host_keys: &[&str]) -> Result<(), SshSettin
         };
         let mut seen = BTreeSet::new();
         for name in list.configured(settings) {
-            check_algorithm(list, name, settings).map_err(|error| invalid(error.to_string()))?;
+            check_algorithm(list, name, settings).map_err(|error| invalid(error.explain()))?;
             if !seen.insert(name) {
-                return Err(invalid(format!(
-                    "contains `{name}` twice; list each algorithm once, in order of preference"
+                return Err(invalid(Message::hinted(
+                    format!("contains `{name}` twice"),
+                    "list each algorithm once, in order of preference",
                 )));
             }
         }
@@ -244,12 +253,14 @@ pub fn check(settings: &SshSettings, host_keys: &[&str]) -> Result<(), SshSettin
         };
         return Err(SshSettingsError {
             field: AlgorithmList::HostKeys.field(),
-            reason: format!(
-                "matches no host key: {source} {}, but the service's host keys are {}; create a suitable key with `argosy \
-                 service host-key create NAME --algorithm ecdsa-nistp256` (or `ed25519`, `rsa-3072`) and add it to \
-                 `host_keys`",
-                offered.join(", "),
-                host_keys.join(", ")
+            reason: Message::hinted(
+                format!(
+                    "matches no host key: {source} {}, but the service's host keys are {}",
+                    offered.join(", "),
+                    host_keys.join(", ")
+                ),
+                "create a suitable key with `argosy service host-key create NAME --algorithm ecdsa-nistp256` (or \
+                 `ed25519`, `rsa-3072`) and add it to `host_keys`",
             ),
         });
     }
@@ -271,10 +282,13 @@ fn check_rsa_overlap(settings: &SshSettings, host_keys: &[&str]) -> Result<(), S
     if offers_rsa_host_key && !users.is_empty() && !users.iter().any(|name| hosts.contains(name)) {
         return Err(SshSettingsError {
             field: AlgorithmList::Signatures.field(),
-            reason: format!(
-                "allows {} for RSA, but host keys sign with {}; the two lists must share one algorithm",
-                users.join(", "),
-                hosts.join(", ")
+            reason: Message::hinted(
+                format!(
+                    "allows {} for RSA, but host keys sign with {}",
+                    users.join(", "),
+                    hosts.join(", ")
+                ),
+                "the two lists must share one algorithm",
             ),
         });
     }
@@ -443,7 +457,11 @@ mod tests {
         ] {
             let error = check(&settings_with(list, names), &["ssh-ed25519"]).unwrap_err();
             assert_eq!(error.field, list.field());
-            assert!(error.reason.contains(expected), "{names:?}: {}", error.reason);
+            assert!(
+                error.reason.to_string().contains(expected),
+                "{names:?}: {}",
+                error.reason
+            );
         }
         let mut legacy = settings_with(AlgorithmList::Signatures, &["ssh-dss", "rsa-sha2-512"]);
         legacy.legacy_dsa = true;
@@ -457,11 +475,11 @@ mod tests {
     fn rejects_settings_without_usable_host_key() {
         let error = check(&policy(SshPolicy::FipsNames), &["ssh-ed25519"]).unwrap_err();
         assert!(
-            error.reason.contains("`fips-names` allows rsa-sha2-512"),
+            error.reason.to_string().contains("`fips-names` allows rsa-sha2-512"),
             "{}",
             error.reason
         );
-        assert!(error.reason.contains("ecdsa-nistp256"));
+        assert!(error.reason.to_string().contains("ecdsa-nistp256"));
         for suitable in ["ecdsa-sha2-nistp256", "rsa-sha2-512"] {
             assert_eq!(check(&policy(SshPolicy::FipsNames), &["ssh-ed25519", suitable]), Ok(()));
         }
@@ -478,6 +496,7 @@ mod tests {
             check(&settings, &["rsa-sha2-512"])
                 .unwrap_err()
                 .reason
+                .to_string()
                 .contains("share one")
         );
         settings.signature_algorithms.push("rsa-sha2-512".to_owned());

@@ -8,6 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
+use argosy_util::connection;
 use argosy_util::span;
 use futures_util::FutureExt;
 use ipnet::IpNet;
@@ -315,7 +316,7 @@ impl Admission {
             Err(failure) => {
                 if !is_untrusted_proxy_header(&failure.error) && !state.is_recorded_by_listener() {
                     self.recorder
-                        .record_rejected(peer, &RejectReason::Tls(failure.error.to_string()));
+                        .record_rejected(peer, &RejectReason::Tls(connection::describe(&failure.error)));
                 }
                 // Release the permit now, so that it is not held while the client reads the TLS alert.
                 drop(permit);

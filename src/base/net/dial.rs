@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use argosy_model::catalog::ProxyProtocol;
 use argosy_model::ids::Name;
+use argosy_util::connection;
 use argosy_util::text::excerpt;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -43,7 +44,7 @@ pub enum DialError {
     Gateway { server: String, reasons: String },
     #[error("timed out after {0:?} waiting for {1}")]
     Timeout(Duration, &'static str),
-    #[error("the connection to the proxy failed: {0}")]
+    #[error("the connection to the proxy failed: {}", connection::describe(.0))]
     ProxyConnection(#[from] io::Error),
     #[error("the proxy does not speak {0}; check its type and port")]
     ProxyProtocol(&'static str),
@@ -282,7 +283,7 @@ async fn connect_any(
 pub async fn start_tls<S: Stream>(tls: &TlsConnector, host: &str, stream: S) -> io::Result<TlsStream<S>> {
     let invalid = |_| io::Error::new(io::ErrorKind::InvalidInput, format!("{host} is not a valid host name"));
     let name = ServerName::try_from(host.to_owned()).map_err(invalid)?;
-    tls.connect(name, stream).await
+    tls.connect(name, stream).await.map_err(connection::described)
 }
 
 /// Returns `HOST:PORT`, with an IPv6 address in brackets.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_model::catalog::ObjectKey;
-use argosy_model::health::{GatewayReport, NodeResources, StorageReport};
+use argosy_model::health::{GatewayReport, NodeFailure, NodeResources, StorageReport};
 use argosy_model::ids::Name;
 use serde::{Deserialize, Serialize};
 
@@ -45,7 +45,7 @@ pub struct EnforcementReport {
     pub gateways: BTreeMap<Name, GatewayReport>,
     /// Other problems that need an operator's attention, such as clock skew or a failing worker.
     #[serde(default)]
-    pub advice: Vec<String>,
+    pub advice: Vec<NodeFailure>,
     /// Problems of other systems, which do not degrade the cluster.
     #[serde(default)]
     pub warnings: Vec<String>,

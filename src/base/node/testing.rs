@@ -352,11 +352,11 @@ impl ClusterHandle for FakeCluster {
         Box::pin(async move {
             if self.interrupt_removal.load(Ordering::SeqCst) {
                 self.members.lock().remove(&node);
-                return Err(NodeError("the connection to the leader was lost".to_owned()));
+                return Err(NodeError::new("the connection to the leader was lost"));
             }
             // Node 7 represents a node whose removal was interrupted.
             if self.members.lock().remove(&node).is_none() && node != NodeId(7) {
-                return Err(NodeError(format!("node {node} is not a member")));
+                return Err(NodeError::new(format!("node {node} is not a member")));
             }
             if self.lose_quorum_on_removal.load(Ordering::SeqCst) {
                 self.quorum.store(false, Ordering::SeqCst);
@@ -368,7 +368,7 @@ impl ClusterHandle for FakeCluster {
     }
 
     fn transfer_leadership(&self, _node: Option<NodeId>) -> BoxFuture<'_, Result<(), NodeError>> {
-        Box::pin(async move { Err(NodeError("node-2 is not up to date".to_owned())) })
+        Box::pin(async move { Err(NodeError::new("node-2 is not up to date")) })
     }
 
     fn set_voter(&self, node: NodeId, voter: bool) -> BoxFuture<'_, Result<(), NodeError>> {
@@ -395,11 +395,11 @@ impl ClusterHandle for FakeCluster {
     ) -> BoxFuture<'a, Result<Zeroizing<Vec<u8>>, NodeError>> {
         Box::pin(async move {
             if sealed[..4] < self.oldest_data_key.load(Ordering::SeqCst).to_be_bytes()[..] {
-                return Err(NodeError("the data key is no longer available".to_owned()));
+                return Err(NodeError::new("the data key is no longer available"));
             }
             let secret = sealed[4..]
                 .strip_prefix(context)
-                .ok_or(NodeError("context mismatch".to_owned()))?;
+                .ok_or(NodeError::new("context mismatch"))?;
             Ok(Zeroizing::new(secret[1..].iter().map(|byte| byte ^ 0x55).collect()))
         })
     }

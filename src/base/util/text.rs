@@ -119,6 +119,27 @@ pub fn parse_decimal<T: std::str::FromStr>(digits: &[u8]) -> Option<T> {
     text.parse().ok()
 }
 
+/// Starts `text` with a capital letter, unless it starts with a URL.
+pub fn capitalize(text: impl std::fmt::Display) -> String {
+    let mut text = text.to_string();
+    if !text.split(' ').next().is_some_and(|word| word.contains("://"))
+        && let Some(first) = text.get_mut(..1)
+    {
+        first.make_ascii_uppercase();
+    }
+    text
+}
+
+/// Replaces each span between backticks, with the backticks, by what `render` returns for its content.
+///
+/// This is only for presentation. A name can contain a backtick, so no decision may depend on the spans.
+pub fn render_code_spans(text: &str, render: &dyn Fn(&str) -> String) -> String {
+    let parts = text.split('`').enumerate();
+    parts
+        .map(|(index, part)| if index % 2 == 1 { render(part) } else { part.to_owned() })
+        .collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

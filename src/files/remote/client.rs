@@ -6,6 +6,7 @@
 use argosy_model::clock::UnixMillis;
 use argosy_net::dial::DialStep;
 use argosy_storage::{FileType, StorageError};
+use argosy_util::connection;
 use argosy_util::text::excerpt;
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -59,7 +60,10 @@ pub enum RemoteError {
 
 impl From<std::io::Error> for RemoteError {
     fn from(error: std::io::Error) -> Self {
-        Self::Unreachable(format!("the connection to the remote server failed: {error}"))
+        Self::Unreachable(format!(
+            "the connection to the remote server failed: {}",
+            connection::describe(&error)
+        ))
     }
 }
 

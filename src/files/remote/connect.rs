@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_net::dial::{self, DialError, Dialer, Stream};
+use argosy_util::connection;
 use argosy_util::crypto::sha256;
 use rustls::ClientConfig;
 use tokio_rustls::client::TlsStream;
@@ -45,7 +46,7 @@ pub(crate) fn report_handshake(session: &rustls::ClientConnection, observer: &Ob
 
 pub(crate) fn tls_error(error: std::io::Error) -> RemoteError {
     let message = printable(error.to_string().as_bytes());
-    match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+    match connection::tls_cause(&error) {
         Some(rustls::Error::InvalidCertificate(_)) => RemoteError::Untrusted(format!(
             "{message}; check the host name, and set `tls.ca_certificates` if the server has a private CA"
         )),

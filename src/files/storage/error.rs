@@ -2,8 +2,10 @@
 
 use argosy_model::catalog::Operation;
 use argosy_model::close_reason::CloseReason;
+use argosy_util::error::explained;
 
 /// Error returned by a backend, or by the policy that it consults.
+#[explained]
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StorageError {
     /// The path does not exist.
@@ -16,7 +18,8 @@ pub enum StorageError {
     #[error("the account lacks the `{}` permission here", .0.as_str())]
     Denied(Operation),
     /// The operation is outside the token's scope, regardless of the account's permissions.
-    #[error("the token's scope does not allow `{}` here; use a token with a wider scope", .0.as_str())]
+    #[error("the token's scope does not allow `{}` here", .0.as_str())]
+    #[hint("use a token with a wider scope")]
     OutOfTokenScope(Operation),
     /// The grants allow the operation, but it could be used to get around them. The message says why.
     #[error("{0}")]
@@ -77,10 +80,8 @@ pub enum StorageError {
     TakenOver,
     /// The account's last upload to this path was interrupted after this many bytes, so the file is still the previous
     /// version.
-    #[error(
-        "the last upload to this name was interrupted after {0} bytes and the file is still the previous \
-             version; upload the complete file again"
-    )]
+    #[error("the last upload to this name was interrupted after {0} bytes and the file is still the previous version")]
+    #[hint("upload the complete file again")]
     Interrupted(u64),
     /// The storage's file system denies access to the user that runs the node. The storage itself works.
     #[error("the file system of the storage denies access")]

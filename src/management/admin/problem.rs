@@ -17,7 +17,9 @@ pub fn reason_code(problem: &Problem) -> ReasonCode {
         NotFound | Gone => ReasonCode::NotFound,
         InUse | PreconditionFailed | RequestReused => ReasonCode::Conflict,
         TooLarge | TooManyFailures | TooManyWatchers | TooManySearches | TooManyConnections => ReasonCode::Limit,
-        Malformed | MethodNotAllowed | UnsupportedMediaType | Invalid | MissingReference => ReasonCode::Invalid,
+        Malformed | MethodNotAllowed | UnsupportedMediaType | Invalid | MissingReference | NestedHomes => {
+            ReasonCode::Invalid
+        }
         BodyTimeout => ReasonCode::Interrupted,
         Internal => ReasonCode::Internal,
         Unavailable | NotConfirmed | NodeOperationFailed => ReasonCode::Unavailable,
@@ -28,13 +30,15 @@ pub fn reason_code(problem: &Problem) -> ReasonCode {
 
 /// Converts a rejection by the catalog.
 pub fn from_rejection(rejection: &Rejection) -> Problem {
+    let objects = rejection.objects();
     let problem = |code| Problem::from_error(code, rejection);
-    match rejection.clone() {
+    let mut problem = match rejection.clone() {
         Rejection::PreconditionFailed { key, current } => match current {
             None => problem(ProblemCode::NotFound).with_object(key),
             Some(revision) => problem(ProblemCode::PreconditionFailed)
                 .with_object(key)
-                .with_revision(revision),
+                .with_revision(revision)
+                .with_hint("reload it and retry"),
         },
         Rejection::MissingReference { from, to } => problem(ProblemCode::MissingReference)
             .with_object(from)
@@ -42,15 +46,23 @@ pub fn from_rejection(rejection: &Rejection) -> Problem {
         Rejection::InUse { key, by } => problem(ProblemCode::InUse).with_object(key).with_used_by(by),
         Rejection::Locked { .. } | Rejection::LeaseLost { .. } => problem(ProblemCode::InUse),
         Rejection::Forbidden(Denial::RoleTooLow { needed, .. }) => {
-            Problem::new(ProblemCode::Forbidden, rejection).with_role_needed(needed)
+            problem(ProblemCode::Forbidden).with_role_needed(needed)
         }
         Rejection::Forbidden(Denial::ReasonRequired) => problem(ProblemCode::ReasonRequired),
         Rejection::Forbidden(Denial::NameTaken { .. }) => problem(ProblemCode::InUse).with_field("name"),
         Rejection::Invalid(Violation::UnknownChangeRequest { .. }) => problem(ProblemCode::NotFound),
         Rejection::Invalid(Violation::ChangeRequestClosed { .. }) => problem(ProblemCode::PreconditionFailed),
         Rejection::Forbidden(_) => problem(ProblemCode::Forbidden),
+        Rejection::Invalid(Violation::NestedHomes { .. }) => problem(ProblemCode::NestedHomes),
         Rejection::Invalid(_) => problem(ProblemCode::Invalid),
+    };
+    let members = &mut *problem.members;
+    // A client must not offer a link or a command for a hidden object.
+    for related in [&mut members.object, &mut members.refers_to, &mut members.used_by] {
+        related.take_if(|key| !objects.contains(key));
     }
+    members.objects = (!objects.is_empty()).then_some(objects);
+    problem
 }
 
 /// Converts the error of a failed proposal.
@@ -120,6 +132,20 @@ mod tests {
         assert_eq!(response.headers()["content-type"], "application/problem+json");
         assert_eq!(response.headers().contains_key("retry-after"), status == 503);
         assert_eq!(response.headers().contains_key("www-authenticate"), status == 401);
+    }
+
+    #[test]
+    fn problem_lists_only_visible_objects() {
+        let group = key(Kind::Group, "own");
+        let rejection = Rejection::InUse {
+            key: group.clone(),
+            by: key(Kind::Account, "secret"),
+        };
+        let problem = from_rejection(&rejection.redacted(&|key| *key == group));
+        assert!(!problem.to_json().to_string().contains("secret"));
+        assert_eq!(problem.hint.as_deref(), Some("remove that reference first"));
+        assert_eq!(problem.members.used_by, None);
+        assert_eq!(problem.members.objects, Some(vec![group]));
     }
 
     #[test]

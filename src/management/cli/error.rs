@@ -6,10 +6,10 @@ use std::fmt::{self, Display};
 use crate::resource::command_of;
 
 use argosy_api::options::UnreachableNode;
-use argosy_api::problem::split_hint;
 use argosy_api::status::GetReadiness;
 use argosy_api::{Operation, Problem, ProblemCode};
-use argosy_model::catalog::Kind;
+use argosy_model::catalog::{FieldError, Kind};
+use argosy_util::error::Explain;
 
 /// The list of exit codes in `--help`.
 pub const EXIT_CODES: &str = "\
@@ -63,6 +63,8 @@ pub struct CliError {
     pub code: Option<ProblemCode>,
     /// The response to a change that waits for approval, which may have secrets to print.
     pub pending: Option<Box<Problem>>,
+    /// The field that a node has rejected, under its name in the API.
+    pub field: Option<Box<FieldError>>,
 }
 
 impl CliError {
@@ -75,18 +77,22 @@ impl CliError {
             hint: None,
             code: None,
             pending: None,
+            field: None,
         }
     }
 
-    /// Converts an error of another crate, whose first line has the form `WHAT` or `WHAT; ADVICE`.
-    pub fn from_error(exit: Exit, error: &dyn Display) -> Self {
-        let text = error.to_string();
-        let (line, details) = text.split_at(text.find('\n').unwrap_or(text.len()));
-        let (what, hint) = split_hint(line);
+    /// Creates an error with the detail and the hint of `error`.
+    pub fn from_error(exit: Exit, error: &dyn Explain) -> Self {
+        let message = error.explain();
         Self {
-            hint: hint.map(str::to_owned),
-            ..Self::new(exit, format!("{what}{details}"))
+            hint: message.hint,
+            ..Self::new(exit, message.detail)
         }
+    }
+
+    /// Creates an [`Exit::Failed`] error with the detail and the hint of `error`.
+    pub fn explained(error: impl Explain) -> Self {
+        Self::from_error(Exit::Failed, &error)
     }
 
     /// Creates an [`Exit::Failed`] error.
@@ -94,9 +100,9 @@ impl CliError {
         Self::new(Exit::Failed, message)
     }
 
-    /// Creates an [`Exit::Failed`] error with the message of another error.
+    /// Creates an [`Exit::Failed`] error with the message of an error that has no hint.
     pub fn other(error: impl Display) -> Self {
-        Self::from_error(Exit::Failed, &error)
+        Self::failed(error.to_string())
     }
 
     /// Creates an [`Exit::Usage`] error.
@@ -123,11 +129,12 @@ impl CliError {
         self
     }
 
-    /// Replaces a term of the API in the message with the command line's term.
+    /// Names `flag` in the message if a node has rejected the field at `path`.
     #[must_use]
-    pub fn rename(mut self, api_term: &str, term: &str) -> Self {
-        self.message = self.message.replace(api_term, term);
-        self.hint = self.hint.map(|hint| hint.replace(api_term, term));
+    pub fn with_flag(mut self, path: &str, flag: &str) -> Self {
+        if let Some(field) = self.field.take_if(|field| field.path == path) {
+            self.message = format!("{flag} {}", field.reason.detail);
+        }
         self
     }
 
@@ -201,6 +208,7 @@ impl CliError {
         }
         Self {
             code: Some(problem.code),
+            field: problem.field_error().map(Box::new),
             pending: (exit == Exit::Pending).then(|| Box::new(problem.clone())),
             hint: Some(hint).filter(|hint| !hint.is_empty()),
             ..Self::new(exit, message)
@@ -216,16 +224,13 @@ impl Display for CliError {
 }
 
 /// Formats an error, its causes and its hint, one per line, without control characters that could affect the terminal.
-pub fn format_chain(error: &(dyn Error + 'static)) -> String {
-    let converted = CliError::other(error);
+pub fn format_chain(error: &CliError) -> String {
     let CliError {
         exit, message, hint, ..
-    } = error.downcast_ref().unwrap_or(&converted);
+    } = error;
     let mut text = format!("{}: {message}", if *exit == Exit::Pending { "note" } else { "error" });
     for cause in argosy_util::error::chain(error).skip(1) {
-        if !error.to_string().contains(&cause.to_string()) {
-            text += &format!("\n  caused by: {cause}");
-        }
+        text += &format!("\n  caused by: {cause}");
     }
     text.extend(hint.iter().map(|hint| format!("\n  hint: {hint}")));
     super::output::sanitize(&text)

@@ -3,6 +3,7 @@
 use std::io::{BufRead, Read};
 use std::path::Path;
 
+use argosy_util::error::Message;
 use argosy_util::text::decode_text;
 use clap::Args;
 use zeroize::Zeroizing;
@@ -198,7 +199,8 @@ pub fn read_certificates(path: &Path) -> Result<String, CliError> {
 /// Reads a file of SSH public keys, and returns the text of each key. A private key is never sent to the server.
 pub fn read_public_keys(path: &Path) -> Result<Vec<String>, CliError> {
     let keys = argosy_crypto::keys::split_public_keys(&Zeroizing::new(read_text(path)?));
-    let keys = keys.map_err(|error| CliError::other(format!("cannot use {}: {error}", path.display())))?;
+    let keys = keys
+        .map_err(|error| CliError::explained(Message::caused(format_args!("cannot use {}", path.display()), &error)))?;
     if keys.is_empty() {
         return Err(CliError::failed(format!("{} contains no public key", path.display())));
     }

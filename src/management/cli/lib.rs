@@ -34,7 +34,6 @@ mod status;
 pub mod sys;
 mod tree;
 
-use std::error::Error;
 use std::ffi::OsString;
 use std::path::Path;
 
@@ -196,10 +195,7 @@ trait Run {
 }
 
 /// Parses the arguments, runs the command with `dispatch`, prints any error and returns the exit code.
-pub fn execute<C: Subcommand>(
-    arguments: &[OsString],
-    dispatch: impl FnOnce(Cli<C>) -> Result<(), Box<dyn Error>>,
-) -> u8 {
+pub fn execute<C: Subcommand>(arguments: &[OsString], dispatch: impl FnOnce(Cli<C>) -> Result<(), CliError>) -> u8 {
     let screen = || help::screen(Cli::<C>::command(), arguments);
     let cli = match Cli::try_parse_from(arguments) {
         Ok(cli) => cli,
@@ -228,8 +224,8 @@ pub fn execute<C: Subcommand>(
     match dispatch(cli) {
         Ok(()) => 0,
         Err(error) => {
-            eprintln!("{}", error::format_chain(&*error));
-            error.downcast_ref::<CliError>().map_or(1, |error| error.exit as u8)
+            eprintln!("{}", error::format_chain(&error));
+            error.exit as u8
         }
     }
 }

@@ -1,6 +1,5 @@
 //! The `argosy` program on Windows and macOS, which has no server code.
 
-use std::error::Error;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
@@ -94,21 +93,17 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     ExitCode::from(running.ok().and_then(|thread| thread.join().ok()).unwrap_or(1))
 }
 
-fn dispatch(Cli { global, command }: Cli) -> Result<(), Box<dyn Error>> {
+fn dispatch(Cli { global, command }: Cli) -> Result<(), CliError> {
     match command {
         AnyCommand::Local(Command::Backup(BackupCommand::Create(args))) => {
             let client = global.client()?;
             args.download(&client, &args.backup.passphrase_text(true)?)?.commit()?;
             let file = args.backup.file.display();
             let message = format!("Created {file}. `argosy backup verify` on Linux can check it.");
-            Ok(output::print_message(
-                global.output,
-                &message,
-                &json!({ "file": file.to_string() }),
-            )?)
+            output::print_message(global.output, &message, &json!({ "file": file.to_string() }))
         }
-        AnyCommand::Local(_) => Err(needs_linux().into()),
-        AnyCommand::Remote(command) => Ok(command.run(&global, &PROGRAM)?),
+        AnyCommand::Local(_) => Err(needs_linux()),
+        AnyCommand::Remote(command) => command.run(&global, &PROGRAM),
     }
 }
 

@@ -7,6 +7,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use argosy_util::crypto::{RandomError, random};
+use argosy_util::error::Explain;
 use zeroize::Zeroizing;
 
 use crate::error::CliError;
@@ -27,6 +28,8 @@ pub enum SysError {
     #[error(transparent)]
     Random(#[from] RandomError),
 }
+
+impl Explain for SysError {}
 
 impl From<SysError> for CliError {
     fn from(error: SysError) -> Self {

@@ -3,6 +3,7 @@
 use argosy_api::problem::Members;
 use argosy_api::{Problem, ProblemCode};
 use argosy_model::ids::NameError;
+use argosy_util::error::Message;
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 
@@ -17,8 +18,8 @@ pub struct Error {
     pub status: StatusCode,
     /// The code of a problem of the API.
     pub code: Option<ProblemCode>,
-    /// What failed, followed by the hint.
-    pub message: String,
+    /// What failed, and what to do about it.
+    pub message: Message,
     /// The field or object that the problem is about.
     pub members: Box<Members>,
 }
@@ -29,7 +30,7 @@ impl Error {
         Self {
             status,
             code: None,
-            message: detail.to_string(),
+            message: Message::new(detail.to_string()),
             members: Box::default(),
         }
     }
@@ -61,6 +62,15 @@ impl Error {
         self
     }
 
+    /// Returns the message, in which `subject` stands for the rejected field, if there is one.
+    pub fn with_subject(&self, subject: &str) -> Message {
+        let mut message = self.message.clone();
+        if let Some(reason) = &self.members.reason {
+            message.detail = format!("{subject} {reason}");
+        }
+        message
+    }
+
     /// Returns the heading of the error page.
     pub fn title(&self) -> &'static str {
         self.code
@@ -88,7 +98,10 @@ impl From<Problem> for Error {
         Self {
             status: StatusCode::from_u16(problem.code.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR),
             code: Some(problem.code),
-            message: problem.to_string(),
+            message: Message {
+                detail: problem.detail,
+                hint: problem.hint,
+            },
             members: problem.members,
         }
     }

@@ -5,6 +5,7 @@
 use std::fmt::Display;
 
 use argosy_model::catalog::AllowList;
+pub use argosy_util::text::capitalize;
 use argosy_util::text::{format_size, plural};
 use askama::Template;
 use axum::response::{Html, IntoResponse};
@@ -67,17 +68,6 @@ impl ValueExt for Value {
             _ => &value[key],
         })
     }
-}
-
-/// Starts `text` with a capital letter, unless it starts with a URL.
-pub fn capitalize(text: impl Display) -> String {
-    let mut text = text.to_string();
-    if !text.split(' ').next().is_some_and(|word| word.contains("://"))
-        && let Some(first) = text.get_mut(..1)
-    {
-        first.make_ascii_uppercase();
-    }
-    text
 }
 
 /// Turns an identifier such as `smtp-servers` or `max_sessions` into a label.

@@ -15,6 +15,7 @@ use argosy_model::catalog::ObjectKey;
 use argosy_model::ids::Name;
 use argosy_model::schema::variant;
 use argosy_util::crypto::sha256;
+use argosy_util::error::Message;
 use argosy_util::text::plural;
 
 use crate::api::write_options;
@@ -273,17 +274,17 @@ pub fn reject(error: Error, inputs: &[(&str, &str)]) -> Result {
 
 /// Shows `error` at the input with the ID `input`.
 pub fn reject_input(error: &Error, input: &str) -> Result {
-    let reason = crate::html::sentence(error.message.replace(&format!("`{}`", error.field()), "this"));
+    let reason = crate::html::sentence(error.with_subject("this"));
     render(&InvalidInput { input, reason })
 }
 
 /// Rewords an objection to a transaction as one to the form of an object.
 fn relative_to_object(mut error: Error) -> Error {
     if let (Some(true), Some(object)) = (error.members.exists, &error.members.object) {
-        error.message = format!("{} `{}` already exists; choose another name", object.kind, object.name);
+        error.message = Message::hinted(format!("{object} already exists"), "choose another name");
         error.members.field = Some("name".to_owned());
-    } else if let Some(field) = &error.members.field {
-        error.message = error.message.replace(field, &error.field());
+    } else {
+        error.message = error.with_subject(&format!("`{}`", error.field()));
     }
     error
 }

@@ -10,6 +10,7 @@ use argosy_cli::error::CliError;
 use argosy_cli::output::{self, Format};
 use argosy_cluster::{Backup, BackupError, BackupSummary, Passphrase};
 use argosy_model::clock::UnixMillis;
+use argosy_util::error::Message;
 use clap::Subcommand;
 use serde_json::{Value, json};
 
@@ -41,7 +42,10 @@ pub fn open(args: &BackupFileArgs) -> Result<(File, Passphrase), CliError> {
 
 /// Converts a failure to read the backup.
 pub fn read_error(args: &BackupFileArgs, error: &BackupError) -> CliError {
-    CliError::other(format!("cannot use {}: {error}", args.file.display()))
+    CliError::explained(Message::caused(
+        format_args!("cannot use {}", args.file.display()),
+        error,
+    ))
 }
 
 /// Runs the command.

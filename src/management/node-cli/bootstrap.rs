@@ -143,7 +143,7 @@ impl Mode {
         };
         loop {
             let decision = discover(options, |reason| eprintln!("Waiting: {reason}"));
-            match sys::runtime()?.block_on(decision).map_err(CliError::other)? {
+            match sys::runtime()?.block_on(decision).map_err(CliError::explained)? {
                 Decision::Init => return init(),
                 Decision::Join(token) => match join(&token, false) {
                     Err(error) if !config::is_unfinished(data) => eprintln!("Waiting: {}", error::format_chain(&error)),

@@ -240,7 +240,7 @@ fn create_node(config: &NodeConfig, sftp_port: u16, passphrase: Option<Passphras
         peer_address: config.peer_address.clone(),
         passphrase: passphrase.clone(),
     };
-    Cluster::<Catalog>::init(&options).map_err(CliError::other)?;
+    Cluster::<Catalog>::init(&options).map_err(CliError::explained)?;
     let runtime = sys::runtime()?;
     let credentials = runtime.block_on(bootstrap_catalog(config, sftp_port, passphrase))?;
     write_config(config)?;
@@ -259,7 +259,7 @@ async fn bootstrap_catalog(
     };
     let cluster = Cluster::<Catalog>::start(options, Arc::new(PeerRouter::default()))
         .await
-        .map_err(CliError::other)?;
+        .map_err(CliError::explained)?;
     let result = propose_initial_objects(&cluster, config, sftp_port).await;
     cluster.stop().await;
     result

@@ -49,7 +49,7 @@ pub fn create(
         Ok(id) => id,
         Err(error) => {
             let _ = std::fs::remove_dir_all(config.cluster_dir());
-            return Err(CliError::other(error));
+            return Err(CliError::explained(error));
         }
     };
     write_config(&config)?;

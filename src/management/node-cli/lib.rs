@@ -17,7 +17,6 @@ mod recover;
 mod serve;
 mod unlock;
 
-use std::error::Error;
 use std::ffi::OsString;
 use std::net::IpAddr;
 use std::path::Path;
@@ -101,10 +100,10 @@ fn execute(arguments: Vec<OsString>) -> u8 {
     argosy_cli::execute(&arguments, dispatch)
 }
 
-fn dispatch(Cli { global, command }: Cli) -> Result<(), Box<dyn Error>> {
+fn dispatch(Cli { global, command }: Cli) -> Result<(), CliError> {
     let command = match command {
         AnyCommand::Local(command) => command,
-        AnyCommand::Remote(command) => return Ok(command.run(&global, &PROGRAM)?),
+        AnyCommand::Remote(command) => return command.run(&global, &PROGRAM),
     };
     let data_dir = global.data_dir();
     let format = global.output;
@@ -120,7 +119,7 @@ fn dispatch(Cli { global, command }: Cli) -> Result<(), Box<dyn Error>> {
         Command::Node(NodeCommand::Recover(args)) => recover::recover(&data_dir, &args, format)?,
         Command::Storage(StorageCommand::Decrypt(args)) => decrypt::run(&args, format)?,
         Command::Import(command) => import::run(&command, format)?,
-        Command::Demo(args) => demo::run(&args)?,
+        Command::Demo(args) => demo::run(&args).map_err(CliError::explained)?,
         Command::Gateway(command) => gateway::run(&global, command)?,
     }
     Ok(())
@@ -128,7 +127,7 @@ fn dispatch(Cli { global, command }: Cli) -> Result<(), Box<dyn Error>> {
 
 /// Loads the configuration of the node in `data`, with the overrides from the environment.
 fn load_config(data: &Path) -> Result<NodeConfig, CliError> {
-    NodeConfig::load(data, &|key| std::env::var(key).ok()).map_err(CliError::other)
+    NodeConfig::load(data, &|key| std::env::var(key).ok()).map_err(CliError::explained)
 }
 
 /// Returns the `host:port` at which a browser reaches the admin port of a node.

@@ -64,7 +64,7 @@ pub fn run(data: &Path, command: &NodeKeyCommand, format: Format) -> Result<(), 
         current_passphrase.as_ref(),
         new_passphrase.as_ref(),
     )
-    .map_err(CliError::other)?;
+    .map_err(CliError::explained)?;
     let name = &config.name;
     let message = match new_passphrase {
         Some(_) => format!(

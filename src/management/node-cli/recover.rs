@@ -77,7 +77,7 @@ pub fn recover(data: &Path, args: &RecoverArgs, format: Format) -> Result<(), Cl
     let config = crate::load_config(data)?;
     let passphrase = args.unlock.current_passphrase(config.passphrase_file.as_deref())?;
     super::owner::switch_to_owner(data)?;
-    let node = StoppedNode::<Catalog>::open(&config.cluster_dir(), passphrase.as_ref()).map_err(CliError::other)?;
+    let node = StoppedNode::<Catalog>::open(&config.cluster_dir(), passphrase.as_ref()).map_err(CliError::explained)?;
     if node.is_only_member() {
         let message = format!(
             "Node `{}` is already the only member of its cluster, so nothing was changed. To start it, run:\n  {}",
@@ -90,7 +90,7 @@ pub fn recover(data: &Path, args: &RecoverArgs, format: Format) -> Result<(), Cl
     let running = runtime
         .block_on(node.check_recoverable())
         .map_err(|error| match error {
-            RecoverError::Node(_) | RecoverError::Unsynchronized => CliError::other(error),
+            RecoverError::Node(_) | RecoverError::Unsynchronized => CliError::explained(error),
             _ => CliError::from_error(Exit::Precondition, &error),
         })?;
     for name in running {
@@ -216,7 +216,7 @@ async fn start_epoch(
     if let Outcome::Rejected(rejection) = node.apply(&command.encode()).map_err(CliError::other)? {
         return Err(CliError::failed(format!("failed to pause the jobs: {rejection}")));
     }
-    node.start_epoch().await.map_err(CliError::other)
+    node.start_epoch().await.map_err(CliError::explained)
 }
 
 /// Records the event and prints the result, which starts with the operation's own headline and fields.

@@ -6,7 +6,7 @@ use std::path::Path;
 use argosy_cli::error::{CliError, Exit};
 use argosy_cli::sys;
 use argosy_server::Node;
-use argosy_server::config::{LogFormat, NodeConfig};
+use argosy_server::config::LogFormat;
 use sd_notify::NotifyState;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::EnvFilter;
@@ -17,7 +17,7 @@ use super::{apply_file, bootstrap};
 /// Errors of `argosy serve`, other than those from starting the node.
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
-    #[error("failed to install a signal handler")]
+    #[error("failed to install a signal handler: {0}")]
     Signal(#[source] std::io::Error),
     #[error("invalid log_filter `{0}`: {1}")]
     LogFilter(String, tracing_subscriber::filter::ParseError),
@@ -25,23 +25,31 @@ pub enum ServeError {
     Logging(Box<dyn Error + Send + Sync>),
 }
 
+impl From<ServeError> for CliError {
+    fn from(error: ServeError) -> Self {
+        Self::other(error)
+    }
+}
+
 /// Runs the node in `data`, logging to standard error.
 ///
 /// SIGTERM or SIGINT starts a graceful shutdown. A second signal skips the rest of the shutdown delay, which gives load
 /// balancers time to notice.
-pub fn run(data: &Path, unlock: &UnlockArgs) -> Result<(), Box<dyn Error>> {
+pub fn run(data: &Path, unlock: &UnlockArgs) -> Result<(), CliError> {
     let exit_on_signal = bootstrap::create_node_if_missing(data, unlock)?;
     let admission = bootstrap::admission(data)?;
-    let config = NodeConfig::load(data, &|key| std::env::var(key).ok())?;
+    let config = super::load_config(data)?;
     log_to_stderr(&config.log_filter, config.log_format)?;
     let passphrase = unlock.current_passphrase(config.passphrase_file.as_deref())?;
     super::owner::switch_to_owner(data)?;
     let runtime = sys::runtime()?;
-    let result: Result<(), Box<dyn Error>> = runtime.block_on(async {
+    let result: Result<(), CliError> = runtime.block_on(async {
         let mut terminate = signal(SignalKind::terminate()).map_err(ServeError::Signal)?;
         let mut interrupt = signal(SignalKind::interrupt()).map_err(ServeError::Signal)?;
         drop(exit_on_signal);
-        let node = Node::start(config, passphrase, admission).await?;
+        let node = Node::start(config, passphrase, admission)
+            .await
+            .map_err(CliError::explained)?;
         // Readiness for clients is not awaited: a drained node, or the first node after an outage, must start too.
         notify_systemd(NotifyState::Ready);
         apply_file::follow(data, &node);
@@ -73,7 +81,7 @@ pub fn run(data: &Path, unlock: &UnlockArgs) -> Result<(), Box<dyn Error>> {
                     Exit::Failed
                 };
                 node.stop_after_failure(&failure).await;
-                Err(CliError::from_error(exit, &format!("the node stopped: {failure}")).into())
+                Err(CliError::new(exit, format!("the node stopped: {failure}")))
             }
         }
     });

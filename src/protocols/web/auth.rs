@@ -16,6 +16,7 @@ use argosy_model::ids::Name;
 use argosy_protocol_core::context::{FailedLogin, LoginRequest, SessionStartError};
 use argosy_session::{Credential, Principal};
 use argosy_util::crypto::sha256;
+use argosy_util::error::Message;
 use argosy_util::span;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -77,7 +78,10 @@ impl RequestAuthError {
                 return response;
             }
             Self::CrossSite => {
-                let detail = "cross-site request rejected; changes must be made from a page of this server";
+                let detail = Message::hinted(
+                    "cross-site request rejected",
+                    "changes must be made from a page of this server",
+                );
                 return response::problem(StatusCode::FORBIDDEN, "cross-site", detail);
             }
             Self::OtherAccount(current) => {
@@ -85,14 +89,17 @@ impl RequestAuthError {
                 return response::problem(
                     StatusCode::UNAUTHORIZED,
                     "other-account",
-                    &other_account_message(current),
+                    other_account_message(current),
                 );
             }
-            Self::SessionExpired => "the web session has expired; sign in again",
-            Self::NoCredentials => "authentication required; use a user name and password (Basic) or a token (Bearer)",
-            Self::InvalidCredentials => {
-                "the credentials are invalid or expired, or the account is not allowed to use this service"
-            }
+            Self::SessionExpired => Message::hinted("the web session has expired", "sign in again"),
+            Self::NoCredentials => Message::hinted(
+                "authentication required",
+                "use a user name and password (Basic) or a token (Bearer)",
+            ),
+            Self::InvalidCredentials => Message::new(
+                "the credentials are invalid or expired, or the account is not allowed to use this service",
+            ),
         };
         let mut response = response::problem(StatusCode::UNAUTHORIZED, "unauthorized", detail);
         let challenge = HeaderValue::from_static("Basic realm=\"argosy\", charset=\"UTF-8\"");

@@ -1,5 +1,6 @@
 //! Reads request bodies that are small enough to keep in memory.
 
+use argosy_util::error::Message;
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use serde::de::DeserializeOwned;
@@ -26,8 +27,9 @@ pub async fn read_json<T: DeserializeOwned>(body: &mut Incoming) -> Result<T, Er
     serde_json::from_slice(&bytes).map_err(|error| {
         let line = error.line();
         let column = error.column();
-        bad_request(&format!(
-            "invalid request body at line {line}, column {column}; see openapi.json for the expected fields"
+        bad_request(Message::hinted(
+            format!("invalid request body at line {line}, column {column}"),
+            "see openapi.json for the expected fields",
         ))
     })
 }

@@ -4,7 +4,7 @@
 
 use std::io;
 
-use argosy_api::problem::split_hint;
+use argosy_util::error::{Explain, Message};
 use bytes::Bytes;
 use http::{HeaderName, HeaderValue, StatusCode, header};
 use http_body_util::combinators::UnsyncBoxBody;
@@ -79,33 +79,36 @@ pub struct Problem<'a> {
     hint: Option<&'a str>,
 }
 
-/// Builds a [`Problem`] response. `message` has the form `DETAIL` or `DETAIL; HINT`, like the errors of lower layers.
-pub fn problem(status: StatusCode, code: &str, message: &str) -> Response {
-    let (detail, hint) = split_hint(message);
+/// Builds a [`Problem`] response with the detail and the hint of `message`.
+pub fn problem(status: StatusCode, code: &str, message: impl Explain) -> Response {
+    problem_response(status, code, &message.explain())
+}
+
+fn problem_response(status: StatusCode, code: &str, message: &Message) -> Response {
     let problem = Problem {
         r#type: format!("urn:argosy:problem:{code}"),
         title: status.canonical_reason().unwrap_or("Error"),
         status: status.as_u16(),
         code,
-        detail,
-        hint,
+        detail: &message.detail,
+        hint: message.hint.as_deref(),
     };
     uncached(status, "application/problem+json", full_body(to_json(&problem)))
 }
 
 /// Builds a [`problem`] to return as an error.
-pub fn error(status: StatusCode, code: &str, message: &str) -> ErrorResponse {
+pub fn error(status: StatusCode, code: &str, message: impl Explain) -> ErrorResponse {
     Box::new(problem(status, code, message))
 }
 
 /// Reports a request whose syntax is wrong.
-pub fn bad_request(message: &str) -> ErrorResponse {
+pub fn bad_request(message: impl Explain) -> ErrorResponse {
     error(StatusCode::BAD_REQUEST, "malformed", message)
 }
 
 /// Builds a 405 response that lists the allowed methods.
 pub fn method_not_allowed(allowed: &str) -> Response {
-    let detail = format!("method not allowed; allowed methods: {allowed}");
+    let detail = Message::hinted("method not allowed", format!("allowed methods: {allowed}"));
     let mut response = problem(StatusCode::METHOD_NOT_ALLOWED, "method-not-allowed", &detail);
     set_header(&mut response, header::ALLOW, allowed);
     response
@@ -120,21 +123,5 @@ pub fn set_static_header(response: &mut Response, name: HeaderName, value: &'sta
 pub fn set_header(response: &mut Response, name: HeaderName, value: &str) {
     if let Ok(value) = HeaderValue::from_str(value) {
         response.headers_mut().insert(name, value);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn hint_starts_at_first_semicolon_outside_a_name() {
-        for (message, detail, hint) in [
-            ("not found", "not found", None),
-            ("expired; sign in; retry", "expired", Some("sign in; retry")),
-            ("`é; b` is missing; create it", "`é; b` is missing", Some("create it")),
-        ] {
-            assert_eq!(split_hint(message), (detail, hint));
-        }
     }
 }

@@ -5,6 +5,7 @@
 use argosy_model::path::VirtualPath;
 use argosy_protocol_core::error_log;
 use argosy_session::Session;
+use argosy_util::error::{Explain, Message};
 use argosy_vfs::VfsError;
 use http::StatusCode;
 
@@ -43,25 +44,29 @@ pub fn for_error(error: &VfsError) -> (StatusCode, &'static str) {
 /// Builds the response for a VFS error. The details of an I/O error are logged and not sent to the client.
 pub fn error_response(error: &VfsError, session: &Session) -> Response {
     let (status, code) = for_error(error);
-    response::problem(status, code, &detail(error, session))
+    response::problem(status, code, detail(error, session))
 }
 
 /// Like [`error_response`], but names the failed path. Used for requests that involve several paths.
 pub fn error_response_for_path(path: &VirtualPath, error: &VfsError, session: &Session) -> Response {
     let (status, code) = for_error(error);
     let path = String::from_utf8_lossy(path.as_bytes());
-    response::problem(status, code, &format!("`{path}`: {}", detail(error, session)))
+    response::problem(
+        status,
+        code,
+        Message::caused(format_args!("`{path}`"), &detail(error, session)),
+    )
 }
 
-fn detail(error: &VfsError, session: &Session) -> String {
+fn detail(error: &VfsError, session: &Session) -> Message {
     match error {
         VfsError::Io(_) => {
             error_log::log_storage_error(error, session);
-            "storage error; the details are in the server log".to_owned()
+            Message::hinted("storage error", "the details are in the server log")
         }
-        VfsError::Revoked(_) => "the session has ended; sign in again".to_owned(),
-        VfsError::Denied(operation) => format!("you cannot {} here", operation.verb()),
-        other => other.to_string(),
+        VfsError::Revoked(_) => Message::hinted("the session has ended", "sign in again"),
+        VfsError::Denied(operation) => Message::new(format!("you cannot {} here", operation.verb())),
+        other => other.explain(),
     }
 }
 

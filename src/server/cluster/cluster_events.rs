@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use argosy_cluster::{ClusterStatus, Member, NodeHealth, NodeId};
 use argosy_events::Event;
+use argosy_model::health::NodeFailure;
 use tokio::time::Instant;
 
 use crate::components::Components;
@@ -33,7 +34,10 @@ pub async fn record(mut cx: Components) {
             if spec.is_some_and(|spec| spec.required || !spec.is_remote()) && view.uses_storage(&storage) {
                 let cause = probes.problem(&storage);
                 let cause = cause.as_deref().unwrap_or("the node's log has the cause");
-                current.push(format!("storage/{storage}: unhealthy: {cause}"));
+                current.push(NodeFailure {
+                    subject: Some(format!("storage/{storage}")),
+                    reason: format!("unhealthy: {cause}"),
+                });
             }
         }
         cx.replica_problems.send_replace(current);
@@ -44,14 +48,19 @@ pub async fn record(mut cx: Components) {
     }
 }
 
-fn replica_problems(health: &NodeHealth) -> Vec<String> {
+fn replica_problems(health: &NodeHealth) -> Vec<NodeFailure> {
     let diverged = "node states have diverged and none has a majority; changes are blocked";
     let problems = [
         health.not_ready.as_deref(),
         health.no_majority.then_some(diverged),
         health.low_space.then_some("the data directory is low on space"),
     ];
-    problems.into_iter().flatten().map(str::to_owned).collect()
+    problems
+        .into_iter()
+        .flatten()
+        .map(str::to_owned)
+        .map(NodeFailure::general)
+        .collect()
 }
 
 /// The cluster state as last recorded in the journal.

@@ -15,9 +15,12 @@ async fn permanent_learner_holds_keys_and_votes_only_on_request() {
     let token = first.create_join_token(Duration::from_secs(60)).await.unwrap();
     let id = cluster.join_as(&token.text, true).await.unwrap();
     let error = first.set_voter(id, true).await.unwrap_err();
-    assert!(error.0.contains("unreachable or has not caught up"), "{error}");
+    assert!(
+        error.to_string().contains("unreachable or has not caught up"),
+        "{error}"
+    );
     let error = first.set_voter(NodeId(1), false).await.unwrap_err();
-    assert!(error.0.contains("only voter"), "{error}");
+    assert!(error.to_string().contains("only voter"), "{error}");
 
     let learner = cluster.machines[1].start().await;
     let is_learner = |status: &ClusterStatus| status.members.get(&id).is_some_and(|member| member.permanent_learner);
@@ -49,7 +52,7 @@ async fn demotion_keeps_the_quorum_and_moves_leadership() {
     let alive: Vec<_> = cluster.running().cloned().collect();
     for node in &alive {
         let error = alive[0].set_voter(node.id(), false).await.unwrap_err();
-        assert!(error.0.contains("1 of 2 voters are reachable"), "{error}");
+        assert!(error.to_string().contains("1 of 2 voters are reachable"), "{error}");
         assert_eq!(voters(&node.status()), [1, 2, 3]);
         assert!(!node.node().core.cluster_rows().is_permanent_learner(node.id()));
     }

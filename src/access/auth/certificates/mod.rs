@@ -15,6 +15,7 @@ use argosy_model::catalog::{Account, Authority, AuthorityKind, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_session::CertifiedKey;
+use argosy_util::error::explained;
 use ipnet::IpNet;
 use russh::keys::ssh_key::certificate::CertType;
 use russh::keys::{Algorithm, Certificate, HashAlg, PublicKey};
@@ -23,10 +24,12 @@ use super::AuthError;
 use super::limits::{MAX_CERTIFICATE_PRINCIPALS, MAX_CERTIFICATE_TEXT_BYTES, MAX_LOGGED_PRINCIPALS};
 
 /// An unacceptable signature on an OpenSSH certificate. The message follows a field name.
+#[explained]
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum SshSignatureError {
-    #[error("is signed with {0}, which is too weak; use Ed25519, ECDSA, or RSA with SHA-2")]
+    #[error("is signed with {0}, which is too weak")]
+    #[hint("use Ed25519, ECDSA, or RSA with SHA-2")]
     WeakAlgorithm(Algorithm),
     #[error("is signed by a weak CA key: {0}")]
     WeakAuthority(#[source] SshKeyError),

@@ -4,6 +4,7 @@ use argosy_model::catalog::tables::totp_usage::RecoveryCodeHash;
 use argosy_model::catalog::{TotpAlgorithm, TotpId, TotpOwner};
 use argosy_model::clock::UnixMillis;
 use argosy_util::crypto::{RandomError, random, sha256};
+use argosy_util::error::Explain;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
@@ -18,6 +19,8 @@ const RECOVERY_CODE_CHARS: usize = 19;
 #[derive(Debug, thiserror::Error)]
 #[error("must be 16 to 205 base32 characters (A to Z and 2 to 7)")]
 pub struct InvalidSecret;
+
+impl Explain for InvalidSecret {}
 
 /// The secret that an authenticator app shares with the server. It is serialized in the clear.
 #[derive(Clone, Serialize, Deserialize)]

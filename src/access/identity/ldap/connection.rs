@@ -66,7 +66,7 @@ pub(super) enum LdapError {
     Handshake(#[source] io::Error),
     #[error("the server refused StartTLS ({0}); enable TLS on the server or use ldaps://")]
     StartTls(Outcome),
-    #[error("the connection was lost: {0}")]
+    #[error("the connection was lost: {}", argosy_util::connection::describe(.0))]
     Disconnected(#[from] io::Error),
     #[error("the server did not respond in time")]
     Timeout,

@@ -19,6 +19,7 @@ use std::time::Instant;
 use argosy_events::filter::Filter;
 use argosy_events::metrics::{Counter, Metrics};
 use argosy_events::{JournalExtent, JournalStore};
+use argosy_util::error::explained;
 use argosy_util::task::blocking;
 use parking_lot::Mutex;
 use rusqlite::{Connection, OpenFlags};
@@ -37,21 +38,24 @@ const FILE_NAME: &str = "index.sqlite";
 type Query = Box<dyn FnOnce(&Connection) -> Result<(), IndexError> + Send>;
 
 /// A failure to search or follow the audit log.
+#[explained]
 #[derive(Debug, thiserror::Error)]
 pub enum SearchError {
     /// The node is already serving this many searches, or this many followers.
-    #[error(
-        "this node has reached its limit of {0} concurrent requests of this kind; retry later, or use another node"
-    )]
+    #[error("this node has reached its limit of {0} concurrent requests of this kind")]
+    #[hint("retry later, or use another node")]
     Busy(usize),
     /// The search found no position to continue from in time.
-    #[error("the search took longer than {:?}; choose a shorter period", limits::SEARCH_TIMEOUT)]
+    #[error("the search took longer than {:?}", limits::SEARCH_TIMEOUT)]
+    #[hint("choose a shorter period")]
     TimedOut,
     /// The index has not been opened yet, or is about to be rebuilt.
-    #[error("the audit index of this node is not available yet; retry later, or use another node")]
+    #[error("the audit index of this node is not available yet")]
+    #[hint("retry later, or use another node")]
     NotReady,
     /// The index or a journal could not be read.
-    #[error("{0}; use another node")]
+    #[error("{0}")]
+    #[hint("use another node")]
     Index(#[from] IndexError),
 }
 

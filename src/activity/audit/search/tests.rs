@@ -172,7 +172,7 @@ async fn filters_select_the_same_events_with_and_without_the_index() {
 #[tokio::test]
 async fn misspelled_type_or_node_is_pointed_out() {
     let error = filter("type=renamed,file_uploded").unwrap_err();
-    assert!(error.reason.ends_with("did you mean file-uploaded?"), "{error}");
+    assert_eq!(error.reason.hint.as_deref(), Some("did you mean file-uploaded?"));
     let node = Fixture::new();
     node.update().await;
     let page = node.index.search(search("node=local&node=node-9")).await.unwrap();

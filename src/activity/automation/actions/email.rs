@@ -64,7 +64,7 @@ fn failure(server: &Name, error: &MailError) -> DeliveryError {
         MailError::MessageRejected { .. } => DeliveryError::rejected(message),
         MailError::MessageDeferred { code, .. } => DeliveryError::failed(*code, message),
         MailError::Partial(_) => DeliveryError::Partial { message },
-        _ => DeliveryError::temporary(message),
+        _ => DeliveryError::connection(message, error),
     }
 }
 

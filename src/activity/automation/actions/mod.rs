@@ -22,28 +22,14 @@ use argosy_model::clock::Clock;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_node::NodeHandle;
+use argosy_util::connection;
+use argosy_util::error::Message;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use zeroize::Zeroizing;
 
 pub use self::output::DEFAULT_OUTPUT_DIR;
 use crate::script::ScriptPolicy;
-
-/// Advice for TLS errors, by a part of their message. The clients of the actions wrap them in different types.
-const TLS_HINTS: [(&str, &str); 3] = [
-    (
-        "UnknownIssuer",
-        "to trust the server's CA, set `tls.ca_certificates` (--ca-file)",
-    ),
-    (
-        "InvalidContentType",
-        "the server does not start with TLS on this port, so check the port, and for SMTP `security`",
-    ),
-    (
-        "server does not support TLS",
-        "enable TLS on the server, or set `tls_mode` to `disabled`",
-    ),
-];
 
 /// Sends events to a target. Each node has one for each handler, which a single task uses.
 pub trait Action: Send {
@@ -146,14 +132,22 @@ pub enum DeliveryError {
 impl DeliveryError {
     /// Creates an error after which the delivery is retried.
     pub fn temporary(message: impl Display) -> Self {
-        let mut message = message.to_string();
-        if let Some((_, hint)) = TLS_HINTS.iter().find(|(symptom, _)| message.contains(symptom)) {
-            message = format!("{message}; {hint}");
-        }
         Self::Temporary {
-            message,
+            message: message.to_string(),
             retry_after: None,
         }
+    }
+
+    /// Like [`temporary`](Self::temporary), with advice if `cause` is a TLS error that a setting can resolve.
+    pub fn connection(message: impl Display, cause: &(dyn std::error::Error + 'static)) -> Self {
+        let hint = if connection::tls_cause(cause) == Some(&rustls::CertificateError::UnknownIssuer.into()) {
+            "to trust the server's CA, set `tls.ca_certificates` (--ca-file)"
+        } else if connection::is_not_tls(cause) {
+            "the server does not start with TLS on this port, so check the port, and for SMTP `security`"
+        } else {
+            return Self::temporary(message);
+        };
+        Self::temporary(Message::hinted(message.to_string(), hint))
     }
 
     /// Creates an error for a failure that the target has reported.
@@ -283,7 +277,7 @@ mod tests {
     #[test]
     fn tls_errors_name_the_setting_to_change() {
         use rustls::{CertificateError, Error, InvalidMessage};
-        let message = |error: Error| DeliveryError::temporary(error).to_string();
+        let message = |error: Error| DeliveryError::connection("failed", &std::io::Error::other(error)).to_string();
         assert!(message(CertificateError::UnknownIssuer.into()).contains("--ca-file"));
         assert!(message(InvalidMessage::InvalidContentType.into()).contains("`security`"));
     }

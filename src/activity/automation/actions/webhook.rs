@@ -147,7 +147,7 @@ impl Action for Webhook {
             *request.uri_mut() = self.url.clone();
             *request.headers_mut() = headers;
             let response = self.client.send_ignoring_body(request).await;
-            let (status, headers) = response.map_err(DeliveryError::temporary)?;
+            let (status, headers) = response.map_err(|error| DeliveryError::connection(&error, &error))?;
             interpret(&self.server, status, &headers, self.clock.now())
         })
     }
@@ -387,7 +387,10 @@ mod tests {
                 spec.url = "https://erp.example.org/".to_owned();
             }
             let error = validate(&spec).unwrap_err();
-            assert!(error.path == path && !error.reason.contains("hunter2"), "{error}");
+            assert!(
+                error.path == path && !error.reason.to_string().contains("hunter2"),
+                "{error}"
+            );
         }
         for (field, value) in [
             ("signing_secret", "whsec_hunter2"),
@@ -397,7 +400,10 @@ mod tests {
             ("secret_path", "/hunter2 x"),
         ] {
             let error = validate_secrets(&json!({ field: value })).unwrap_err();
-            assert!(error.path == field && !error.reason.contains("hunter2"), "{error}");
+            assert!(
+                error.path == field && !error.reason.to_string().contains("hunter2"),
+                "{error}"
+            );
         }
     }
 }

@@ -186,7 +186,7 @@ pub enum MailError {
     Address(#[from] lettre::address::AddressError),
     #[error("cannot format the message: {0}")]
     Format(#[from] lettre::error::Error),
-    #[error("{0}")]
+    #[error("{}", argosy_util::connection::describe(.0))]
     Io(#[from] io::Error),
     #[error("TLS handshake failed: {0}")]
     Tls(#[source] io::Error),

@@ -30,7 +30,7 @@ pub(super) async fn scan(spec: &IcapScanner, file: ScanFile<'_>) -> Result<Verdi
     let connector = TlsConnector::from(Arc::new(config.map_err(DeliveryError::temporary)?));
     let stream = connect(server.authority, dial::start_tls(&connector, server.host, stream)).await;
     // The conversion adds advice to TLS errors.
-    let stream = stream.map_err(DeliveryError::temporary)?;
+    let stream = stream.map_err(|error| DeliveryError::connection(&error, &error))?;
     exchange(stream, |writer| send(writer, head, file), receive).await
 }
 

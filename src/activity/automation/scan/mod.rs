@@ -73,7 +73,7 @@ pub enum ScanError {
     Timeout(TimeSpan),
     #[error("cannot connect to {server}: {source}")]
     Connect { server: String, source: io::Error },
-    #[error("the connection to the scanner failed: {0}")]
+    #[error("the connection to the scanner failed: {}", argosy_util::connection::describe(.0))]
     Io(#[from] io::Error),
     #[error("failed to read the file: {0}")]
     Content(#[source] io::Error),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use argosy_model::health::{NodeResources, ObjectStoreReport};
+use argosy_model::health::{NodeFailure, NodeResources, ObjectStoreReport};
 use argosy_model::ids::Name;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -281,7 +281,7 @@ pub struct NodeReport {
     /// The offset of its clock from cluster time, positive if it is ahead. Offsets up to 1.5 seconds are ignored.
     pub clock_offset_seconds: i64,
     /// Why it is unhealthy.
-    pub failures: Vec<String>,
+    pub failures: Vec<NodeFailure>,
     /// Its uptime, memory and disk.
     #[serde(default)]
     pub resources: NodeResources,

@@ -5,6 +5,7 @@ use std::time::Duration;
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
+use argosy_util::error::explained;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -197,20 +198,24 @@ pub enum TransferReply {
 }
 
 /// The reason why a [`TransferCommand`] failed.
+#[explained]
 #[derive(Debug, Clone, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "kebab-case")]
 pub enum TransferError {
     /// This node does not run the transfer, or is still loading it. The API tries again.
-    #[error("no node runs the transfer at the moment; retry, or see `argosy node job list`")]
+    #[error("no node runs the transfer at the moment")]
+    #[hint("retry, or see `argosy node job list`")]
     NotRunning,
     /// The action does not apply to this file, and no file was changed.
-    #[error("the transfer has no {files} file `{0}`, so nothing was changed; use the full path that `argosy transfer status` shows", files = .1.describe_files())]
+    #[error("the transfer has no {files} file `{0}`, so nothing was changed", files = .1.describe_files())]
+    #[hint("use the full path that `argosy transfer status` shows")]
     UnknownFile(VirtualPath, FileAction),
     /// The file cannot be sent again, for this reason.
     #[error("{0}")]
     CannotResend(String),
     /// There was no result within [`COMMAND_TIMEOUT`].
-    #[error("the request did not finish within {COMMAND_TIMEOUT:?}; see `argosy transfer status` for its effect")]
+    #[error("the request did not finish within {COMMAND_TIMEOUT:?}")]
+    #[hint("see `argosy transfer status` for its effect")]
     TimedOut,
     /// A storage or the cluster failed, for this reason.
     #[error("{0}")]

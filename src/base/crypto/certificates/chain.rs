@@ -5,10 +5,12 @@ use argosy_model::x509::limits::MAX_CHAIN_LENGTH;
 use argosy_model::x509::{
     Certificate, CertificateMetadata, KeyKind, SignatureError, check_signature_algorithm, verify_signature,
 };
+use argosy_util::error::explained;
 
 use super::{TlsKeyError, check_key_strength, limits};
 
 /// An unusable certificate chain. The message follows a field name.
+#[explained]
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum ChainError {
@@ -48,9 +50,8 @@ pub enum ChainError {
         #[source]
         reason: SignatureError,
     },
-    #[error(
-        "is not one chain: {entry} was signed by {issuer}, not by {next}; add missing issuers and remove unrelated certificates"
-    )]
+    #[error("is not one chain: {entry} was signed by {issuer}, not by {next}")]
+    #[hint("add missing issuers and remove unrelated certificates")]
     WrongIssuer {
         entry: ChainEntry,
         issuer: String,
@@ -83,12 +84,14 @@ impl std::fmt::Display for ChainEntry {
 }
 
 /// A certificate outside its validity period. The message follows a field name.
+#[explained]
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum ValidityError {
     #[error("has expired at {}", .0.to_rfc3339())]
     Expired(UnixMillis),
-    #[error("is not valid before {}; import it after that time", .0.to_rfc3339())]
+    #[error("is not valid before {}", .0.to_rfc3339())]
+    #[hint("import it after that time")]
     NotYetValid(UnixMillis),
 }
 

@@ -6,6 +6,7 @@ pub use argosy_model::catalog::CertificateSubject;
 use argosy_model::clock::UnixMillis;
 use argosy_model::x509::Certificate;
 use argosy_util::crypto::{RandomError, random};
+use argosy_util::error::explained;
 use rcgen::{
     CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, KeyPair, KeyUsagePurpose, RsaKeySize,
     SanType,
@@ -15,6 +16,7 @@ use zeroize::Zeroizing;
 use super::{TlsKeyError, TlsKeyPair};
 
 /// A failure to generate a key, certificate or signing request. The message follows a field name.
+#[explained]
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum IssueError {
@@ -26,7 +28,8 @@ pub enum IssueError {
     UnreadableKey,
     #[error("could not get a serial number: {0}")]
     Random(#[from] RandomError),
-    #[error("contains `{0}`, which is not a valid DNS name; use its ASCII form")]
+    #[error("contains `{0}`, which is not a valid DNS name")]
+    #[hint("use its ASCII form")]
     InvalidDnsName(String),
     #[error("could not be signed: {0}")]
     Sign(#[from] rcgen::Error),

@@ -11,6 +11,7 @@ pub mod pkcs12;
 
 use argosy_model::x509::KeyKind;
 use argosy_model::x509::limits::RSA_BITS;
+use argosy_util::error::explained;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use rustls::crypto::aws_lc_rs::sign::any_supported_type;
@@ -19,26 +20,31 @@ use rustls_pki_types::pem::PemObject;
 use zeroize::Zeroizing;
 
 /// An unacceptable TLS key. The message follows a field name and never contains key material.
+#[explained]
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum TlsKeyError {
     #[error("has {0} bytes, over the limit of {max}", max = limits::MAX_CHAIN_PEM_BYTES)]
     TooLarge(usize),
-    #[error("is protected by a passphrase; remove it first with `openssl pkey -in FILE`")]
+    #[error("is protected by a passphrase")]
+    #[hint("remove it first with `openssl pkey -in FILE`")]
     Encrypted,
-    #[error("is an SSH key; a TLS key in PEM format is required (PKCS#8, PKCS#1 or SEC1)")]
+    #[error("is an SSH key")]
+    #[hint("a TLS key in PEM format is required (PKCS#8, PKCS#1 or SEC1)")]
     SshKey,
     #[error("is not a private key in PEM format (PKCS#8, PKCS#1 or SEC1)")]
     NotPem,
     #[error("is a private key in an unsupported format")]
     UnknownFormat,
-    #[error("is not usable for TLS; use RSA with at least 2048 bits, ECDSA on P-256 or P-384, or Ed25519")]
+    #[error("is not usable for TLS")]
+    #[hint("use RSA with at least 2048 bits, ECDSA on P-256 or P-384, or Ed25519")]
     Unusable,
     #[error("has no derivable public key")]
     NoPublicKey,
     #[error("is an RSA key of {0} bits; the size must be from {min} to {max} bits", min = RSA_BITS.start(), max = RSA_BITS.end())]
     RsaSize(usize),
-    #[error("uses an unsupported algorithm; use RSA, ECDSA on P-256 or P-384, or Ed25519")]
+    #[error("uses an unsupported algorithm")]
+    #[hint("use RSA, ECDSA on P-256 or P-384, or Ed25519")]
     UnsupportedAlgorithm,
 }
 

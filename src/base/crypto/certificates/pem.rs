@@ -2,6 +2,7 @@
 
 use argosy_model::x509::limits::MAX_CHAIN_LENGTH;
 use argosy_model::x509::{Certificate, RevocationList, X509ParseError, bundle};
+use argosy_util::error::explained;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use rustls_pki_types::pem::{PemObject, SectionKind};
@@ -10,6 +11,7 @@ use zeroize::Zeroizing;
 use super::limits::{MAX_CHAIN_PEM_BYTES, MAX_CRL_PEM_BYTES};
 
 /// Invalid PEM input. The message follows a field name.
+#[explained]
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum PemError {
@@ -29,11 +31,13 @@ pub enum PemError {
     NotBase64,
     #[error("contains no revocation list in PEM format (`-----BEGIN X509 CRL-----`)")]
     NoCrl,
-    #[error("contains more than one revocation list; provide each one separately")]
+    #[error("contains more than one revocation list")]
+    #[hint("provide each one separately")]
     MultipleCrls,
     #[error("is not well-formed PEM")]
     Malformed,
-    #[error("contains a private key, which is not needed here; keep it secret and remove it")]
+    #[error("contains a private key, which is not needed here")]
+    #[hint("keep it secret and remove it")]
     PrivateKey,
     #[error(transparent)]
     InvalidCrl(#[from] X509ParseError),

@@ -4,6 +4,7 @@
 //! pkcs12 -legacy` write.
 
 use argosy_model::x509::{Certificate, X509ParseError, der};
+use argosy_util::error::explained;
 use cbc::cipher::block_padding::Pkcs7;
 use cbc::cipher::{BlockCipherDecrypt, BlockModeDecrypt, KeyInit, KeyIvInit};
 use p12_keystore::Pkcs12Archive;
@@ -26,6 +27,7 @@ const LEGACY_3DES: &[u8] = b"\x06\x0a\x2a\x86\x48\x86\xf7\x0d\x01\x0c\x01\x03";
 const LEGACY_RC2: &[u8] = b"\x06\x0a\x2a\x86\x48\x86\xf7\x0d\x01\x0c\x01\x06";
 
 /// An unusable PKCS#12 file. The message follows a field name and never contains key material.
+#[explained]
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum Pkcs12Error {
@@ -33,9 +35,11 @@ pub enum Pkcs12Error {
     Malformed(#[source] KeystoreError),
     #[error("cannot be opened: the password is wrong, or the file is damaged")]
     WrongPassword,
-    #[error("has a password with an emoji or another character above U+FFFF; export it again with another password")]
+    #[error("has a password with an emoji or another character above U+FFFF")]
+    #[hint("export it again with another password")]
     UnsupportedPassword,
-    #[error("uses an unsupported encryption or MAC algorithm; export it again with AES or 3DES")]
+    #[error("uses an unsupported encryption or MAC algorithm")]
+    #[hint("export it again with AES or 3DES")]
     UnsupportedAlgorithm,
     #[error("is protected by a certificate instead of a password, which is not supported")]
     PublicKeyMode,

@@ -5,6 +5,7 @@
 mod formats;
 
 use argosy_model::catalog::limits::{MAX_KEY_BYTES, MAX_TEXT_BYTES};
+use argosy_util::error::explained;
 use russh::keys::{Algorithm, HashAlg, PublicKey};
 
 pub use self::formats::{split_options, split_public_keys};
@@ -15,32 +16,36 @@ const MIN_RSA_BITS: u32 = 2048;
 const MAX_RSA_BITS: u32 = 16_384;
 
 /// An unacceptable SSH public key.
+#[explained]
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum SshKeyError {
     #[error("the key must not exceed {MAX_KEY_BYTES} bytes (got {0})")]
     TooLarge(usize),
-    #[error("this is a private key; keep it secret and provide the public key (`.pub`) instead")]
+    #[error("this is a private key")]
+    #[hint("keep it secret and provide the public key (`.pub`) instead")]
     PrivateKey,
     #[error("the key contains a control character")]
     ControlCharacter,
-    #[error("expected one key but found {0}; add each key separately")]
+    #[error("expected one key but found {0}")]
+    #[hint("add each key separately")]
     NotOneKey(usize),
-    #[error(
-        "DSA keys are too weak; use ssh-ed25519, or set `ssh.legacy_dsa` on a service if a partner supports \
-             only DSA"
-    )]
+    #[error("DSA keys are too weak")]
+    #[hint("use ssh-ed25519, or set `ssh.legacy_dsa` on a service if a partner supports only DSA")]
     Dsa,
-    #[error(
-        "the format is not recognized; provide a line that begins with the key's algorithm, such as `ssh-ed25519`, or a \
-         public key in RFC 4716 or PEM format"
+    #[error("the format is not recognized")]
+    #[hint(
+        "provide a line that begins with the key's algorithm, such as `ssh-ed25519`, or a public key in RFC 4716 or \
+         PEM format"
     )]
     UnknownFormat,
-    #[error("the RFC 4716 or PEM key is incomplete or damaged; copy it again with its BEGIN and END lines")]
+    #[error("the RFC 4716 or PEM key is incomplete or damaged")]
+    #[hint("copy it again with its BEGIN and END lines")]
     MalformedBlock,
     #[error("the PEM key is damaged, or is not an Ed25519, RSA or uncompressed ECDSA key on P-256, P-384 or P-521")]
     UnsupportedPem,
-    #[error("the option `{option}` is not supported, and ignoring it could grant more access; {advice}")]
+    #[error("the option `{option}` is not supported, and ignoring it could grant more access")]
+    #[hint("{advice}")]
     UnsupportedOption { option: String, advice: &'static str },
     #[error("failed to parse the key: {0}")]
     Decode(#[source] russh::keys::ssh_key::Error),
@@ -48,7 +53,8 @@ pub enum SshKeyError {
     CommentTooLong,
     #[error("the RSA key has {0} bits; it must have between {MIN_RSA_BITS} and {MAX_RSA_BITS}")]
     RsaSize(u32),
-    #[error("key algorithm {0} is not supported; use ssh-ed25519")]
+    #[error("key algorithm {0} is not supported")]
+    #[hint("use ssh-ed25519")]
     UnsupportedAlgorithm(Algorithm),
     #[error("failed to encode the key: {0}")]
     Encode(#[source] russh::keys::ssh_key::Error),

@@ -6,6 +6,7 @@ use std::io::{self, BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 
 use argosy_model::clock::UnixMillis;
+use argosy_util::error::explained;
 use serde::{Deserialize, Serialize};
 
 use super::{JournalCopy, Report};
@@ -100,6 +101,7 @@ impl<R: Read + 'static, I: Iterator<Item = io::Result<R>>> Read for ChunkReader<
 }
 
 /// A folder that cannot be verified.
+#[explained]
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum FolderError {
@@ -107,9 +109,11 @@ pub enum FolderError {
     Read(PathBuf, #[source] io::Error),
     #[error("{} is not a valid manifest: {}", .0.display(), .1)]
     Manifest(PathBuf, #[source] serde_json::Error),
-    #[error("{} has no journals; pass an export, a data directory or a folder of journal files", .0.display())]
+    #[error("{} has no journals", .0.display())]
+    #[hint("pass an export, a data directory or a folder of journal files")]
     Empty(PathBuf),
-    #[error("{} is a file; pass the export, data directory or folder that contains it", .0.display())]
+    #[error("{} is a file", .0.display())]
+    #[hint("pass the export, data directory or folder that contains it")]
     File(PathBuf),
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt::{Debug, Display};
 use std::sync::LazyLock;
 
+use argosy_util::error::{Explain, Message};
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -119,15 +120,15 @@ pub struct FieldError {
     /// Path of the field within the spec: `mounts[0].path`.
     pub path: String,
     /// A clause that follows the path: `must not be empty`.
-    pub reason: String,
+    pub reason: Message,
 }
 
 impl FieldError {
     /// Creates an error for the field at `path`.
-    pub fn new(path: impl Display, reason: impl Display) -> Self {
+    pub fn new(path: impl Display, reason: impl Explain) -> Self {
         Self {
             path: path.to_string(),
-            reason: reason.to_string(),
+            reason: reason.explain(),
         }
     }
 

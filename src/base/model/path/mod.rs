@@ -7,6 +7,7 @@ pub mod windows;
 
 use std::fmt;
 
+use argosy_util::error::Explain;
 use bytes::Bytes;
 pub use case::{fold_case, fold_case_fragment};
 
@@ -35,6 +36,8 @@ pub enum PathError {
     #[error("a path component is longer than {MAX_COMPONENT_BYTES} bytes")]
     ComponentTooLong,
 }
+
+impl Explain for PathError {}
 
 impl Default for VirtualPath {
     fn default() -> Self {

@@ -3,6 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use argosy_util::crypto::sha256;
+use argosy_util::error::Explain;
 use x509_parser::extensions::ParsedExtension;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
@@ -29,6 +30,8 @@ pub enum X509ParseError {
     #[error("has trailing data after the CRL")]
     DataAfterCrl,
 }
+
+impl Explain for X509ParseError {}
 
 /// A DER-encoded certificate. Certificates are equal if their bytes are equal.
 #[derive(Clone)]

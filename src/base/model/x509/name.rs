@@ -1,5 +1,6 @@
 //! Text forms of X.509 names: distinguished names as in RFC 4514, and subject alternative names as `KIND:VALUE`.
 
+use argosy_util::error::Explain;
 use x509_parser::extensions::GeneralName;
 use x509_parser::x509::X509Name;
 
@@ -20,6 +21,8 @@ pub enum X509NameError {
     #[error("is not a valid IP address")]
     InvalidIpAddress,
 }
+
+impl Explain for X509NameError {}
 
 /// OIDs and short names of attribute types: those in RFC 4514, section 3, and others that are common in certificates.
 const ATTRIBUTE_NAMES: [(&str, &str); 12] = [

@@ -1,17 +1,20 @@
 //! Verifies signatures on certificates and CRLs, using the algorithms that rustls supports.
 
+use argosy_util::error::explained;
 use rustls::crypto::aws_lc_rs;
 use rustls_pki_types::SignatureVerificationAlgorithm;
 
 use super::der::{self, SEQUENCE};
 
 /// An unacceptable signature on a certificate or CRL. The message follows a field name.
+#[explained]
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum SignatureError {
     #[error("is truncated or malformed")]
     Malformed,
-    #[error("has a weak or unknown signature algorithm; use SHA-256 or better with RSA, ECDSA or Ed25519")]
+    #[error("has a weak or unknown signature algorithm")]
+    #[hint("use SHA-256 or better with RSA, ECDSA or Ed25519")]
     WeakAlgorithm,
     #[error("is not signed by that key")]
     WrongKey,

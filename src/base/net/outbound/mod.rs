@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use argosy_model::catalog::{ClientTls, FieldError, TlsTrust};
 use argosy_model::x509::Certificate;
+use argosy_util::connection;
 use argosy_util::error::root_cause;
 use argosy_util::percent;
 use bytes::{Bytes, BytesMut};
@@ -41,15 +42,15 @@ pub enum RequestError {
     TooManyRedirects,
     #[error("cannot connect to {server}: {source}")]
     Resolve { server: String, source: ResolveError },
-    #[error("cannot connect to {server}: {}", root_cause(.source))]
+    #[error("cannot connect to {server}: {}", connection::describe(.source))]
     Connect { server: String, source: reqwest::Error },
-    #[error("cannot connect to {server} with TLS: {}", root_cause(.source))]
+    #[error("cannot connect to {server} with TLS: {}", connection::describe(.source))]
     ConnectTls { server: String, source: reqwest::Error },
-    #[error("invalid HTTP response from {server}: {}", root_cause(.source))]
+    #[error("invalid HTTP response from {server}: {}", connection::describe(.source))]
     Http { server: String, source: reqwest::Error },
     #[error("{server} returned {status}")]
     Status { server: String, status: StatusCode },
-    #[error("the response from {server} is incomplete: {}", root_cause(.source))]
+    #[error("the response from {server} is incomplete: {}", connection::describe(.source))]
     Body { server: String, source: reqwest::Error },
     #[error("the response from {server} exceeds the limit of {limit} bytes")]
     TooLarge { server: String, limit: usize },

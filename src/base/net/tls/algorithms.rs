@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use argosy_model::catalog::{TlsSettings, TlsVersion};
 use argosy_model::x509::KeyKind;
+use argosy_util::error::{Explain, Message};
 use argosy_util::text::truncate;
 use rustls::crypto::{CryptoProvider, SupportedKxGroup, aws_lc_rs};
 use rustls::{SupportedCipherSuite, SupportedProtocolVersion};
@@ -14,11 +15,11 @@ pub struct TlsSettingError {
     /// The name of the invalid field.
     pub field: &'static str,
     /// A description of the problem, worded to follow the field name.
-    pub reason: String,
+    pub reason: Message,
 }
 
-fn invalid(field: &'static str, reason: impl Into<String>) -> TlsSettingError {
-    let reason = reason.into();
+fn invalid(field: &'static str, reason: impl Explain) -> TlsSettingError {
+    let reason = reason.explain();
     TlsSettingError { field, reason }
 }
 
@@ -97,7 +98,10 @@ pub fn provider(settings: &TlsSettings, keys: &[KeyKind]) -> Result<Arc<CryptoPr
             };
             return Err(invalid(
                 "cipher_suites",
-                format!("contains no cipher suite for TLS {version_name}; add one or disable that version"),
+                Message::hinted(
+                    format!("contains no cipher suite for TLS {version_name}"),
+                    "add one or disable that version",
+                ),
             ));
         }
     }
@@ -111,8 +115,10 @@ pub fn provider(settings: &TlsSettings, keys: &[KeyKind]) -> Result<Arc<CryptoPr
     if settings.min_version == TlsVersion::V12 && !provider.kx_groups.iter().any(supports_tls12) {
         return Err(invalid(
             "key_exchanges",
-            "contains no group for TLS 1.2, which does not support post-quantum groups; add `X25519` or set \
-                 `min_version` to 1.3",
+            Message::hinted(
+                "contains no group for TLS 1.2, which does not support post-quantum groups",
+                "add `X25519` or set `min_version` to 1.3",
+            ),
         ));
     }
     if versions
@@ -165,10 +171,9 @@ fn select_by_name<T: Copy>(
         selected.push(*item.ok_or_else(|| {
             invalid(
                 field,
-                format!(
-                    "contains `{truncated}`, which is not offered (legacy algorithms are not supported); use \
-                         one of {}",
-                    supported_names()
+                Message::hinted(
+                    format!("contains `{truncated}`, which is not offered (legacy algorithms are not supported)"),
+                    format!("use one of {}", supported_names()),
                 ),
             )
         })?);

@@ -3,8 +3,10 @@
 use argosy_model::catalog::Authority;
 use argosy_model::clock::UnixMillis;
 use argosy_model::x509::{Certificate, RevocationList, verify_signature};
+use argosy_util::error::explained;
 
 /// Why a CRL is rejected. The message is a clause that follows the name of the CRL.
+#[explained]
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum CrlError {
@@ -20,10 +22,11 @@ pub enum CrlError {
         current.to_rfc3339()
     )]
     Older { issued: UnixMillis, current: UnixMillis },
-    #[error("is stale: a newer one was due at {}; fetch that, or set `allow_stale_crl`", due.to_rfc3339())]
+    #[error("is stale: a newer one was due at {}", due.to_rfc3339())]
+    #[hint("fetch that, or set `allow_stale_crl`")]
     Stale { due: UnixMillis },
-    #[error(transparent)]
-    Unusable(Box<dyn std::error::Error + Send + Sync>),
+    #[error("{0}")]
+    Unusable(#[source] Box<dyn std::error::Error + Send + Sync>),
 }
 
 /// Checks that a CRL is signed by one of `certificates`, is no older than the issuer's CRL in `current`, and is not

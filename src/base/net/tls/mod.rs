@@ -14,6 +14,7 @@ mod tickets;
 use std::sync::Arc;
 
 use argosy_model::x509::{Certificate, RevocationList};
+use argosy_util::error::{Explain, Message};
 
 #[cfg(test)]
 mod tests;
@@ -37,7 +38,7 @@ pub enum TlsConfigError {
     #[error("the service has no usable certificate; create one with `argosy certificate create`")]
     NoUsableCertificate,
     #[error("invalid TLS settings: `tls.{field}` {reason}")]
-    Setting { field: String, reason: String },
+    Setting { field: String, reason: Message },
     #[error("invalid TLS settings: {0}")]
     Versions(#[source] rustls::Error),
 }
@@ -46,12 +47,21 @@ pub enum TlsConfigError {
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum TrustMaterialError {
-    #[error("has an unsupported format: {0}")]
+    #[error("has an unsupported format: {}", describe_crl_error(.0))]
     UnsupportedCrl(#[source] rustls::server::VerifierBuilderError),
-    #[error("has an unsupported format: {0}")]
+    #[error("has an unsupported format: {}", argosy_util::connection::describe(.0))]
     UnsupportedCertificate(#[source] rustls::Error),
-    #[error("cannot be used with one of the authority's certificates: {0}")]
+    #[error("cannot be used with one of the authority's certificates: {}", argosy_util::connection::describe(.0))]
     UnsupportedIssuer(#[source] rustls::Error),
+}
+
+impl Explain for TrustMaterialError {}
+
+fn describe_crl_error(error: &rustls::server::VerifierBuilderError) -> String {
+    match error {
+        rustls::server::VerifierBuilderError::InvalidCrl(reason) => argosy_util::connection::words(reason),
+        other => other.to_string(),
+    }
 }
 
 /// A callback that returns the current TLS configuration of a service. Called for every handshake.

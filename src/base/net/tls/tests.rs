@@ -223,7 +223,10 @@ fn rejects_unusable_settings_with_field_and_hint() {
         ),
     ] {
         let error = provider(&settings, keys).unwrap_err();
-        assert!(error.field == field && error.reason.contains(expected), "{error:?}");
+        assert!(
+            error.field == field && error.reason.to_string().contains(expected),
+            "{error:?}"
+        );
     }
     for (settings, keys) in [
         (settings(BOTH, &[], &[]), &rsa),

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use argosy_net::http_client::{self, Body, Connection, OpenError, Tls};
 use argosy_net::limits::MAX_REDIRECTS;
 use argosy_net::outbound::check_url;
-use argosy_util::error::root_cause;
+use argosy_util::connection;
 use bytes::Bytes;
 use http::header::{ACCEPT_ENCODING, AUTHORIZATION, LOCATION};
 use http::{HeaderMap, HeaderName, Method, StatusCode};
@@ -240,12 +240,8 @@ fn check_public(url: &str) -> Result<(), RemoteError> {
 }
 
 fn transport_error(error: hyper::Error) -> RemoteError {
-    let cause = root_cause(&error);
-    let message = printable(cause.to_string().as_bytes());
-    let tls = cause
-        .downcast_ref::<std::io::Error>()
-        .and_then(|error| error.get_ref()?.downcast_ref());
-    match tls {
+    let message = printable(connection::describe(&error).as_bytes());
+    match connection::tls_cause(&error) {
         // With TLS 1.3, the server's verdict on the client certificate arrives after the handshake.
         Some(rustls::Error::AlertReceived(alert)) if is_about_certificate(*alert) => {
             RemoteError::LoginRefused(format!("{message}; check the client certificate in `tls`"))

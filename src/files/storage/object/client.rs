@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use argosy_model::clock::UnixMillis;
 use argosy_model::health::Coordination;
+use argosy_util::connection;
 use argosy_util::crypto::short_hash;
 use argosy_util::error::root_cause;
 use bytes::Bytes;
@@ -50,6 +51,8 @@ pub enum ObjectError {
     Status { status: StatusCode, code: String },
     #[error("a request to the object store failed: {0}")]
     Request(String),
+    #[error("a request to the object store failed: the port does not use TLS")]
+    NotTls,
     #[error("{0}")]
     Configuration(String),
     #[error(transparent)]
@@ -62,12 +65,23 @@ pub enum ObjectError {
     NotShared,
 }
 
+impl ObjectError {
+    /// Converts the error of a request that got no response.
+    pub(super) fn connection(error: &(dyn std::error::Error + 'static)) -> Self {
+        if connection::is_not_tls(error) {
+            Self::NotTls
+        } else {
+            Self::Request(connection::describe(error))
+        }
+    }
+}
+
 impl From<object_store::Error> for ObjectError {
     fn from(error: object_store::Error) -> Self {
         use object_store::Error::{PermissionDenied, Unauthenticated};
         match error {
             PermissionDenied { .. } | Unauthenticated { .. } => Self::Denied(root_cause(&error).to_string()),
-            _ => Self::Request(root_cause(&error).to_string()),
+            _ => Self::connection(&error),
         }
     }
 }

@@ -174,10 +174,7 @@ fn not_listed(client: &Client, error: ObjectError) -> ProbeError {
         ObjectError::NotFound => {
             return unreachable("no bucket was found; `endpoint` must be the URL of the service, without the bucket");
         }
-        // This is how rustls describes a response in plain text.
-        ObjectError::Request(cause) if cause.contains("InvalidContentType") => {
-            "; the port does not use TLS, so correct it or use `http://` in `endpoint`"
-        }
+        ObjectError::NotTls => ", so correct it or use `http://` in `endpoint`",
         ObjectError::Request(_) | ObjectError::Status { .. } => "",
         _ => return unreachable(error),
     };

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use argosy_model::clock::UnixMillis;
 use argosy_util::backoff;
-use argosy_util::error::root_cause;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use http::{Method, StatusCode};
@@ -46,7 +45,7 @@ impl Failure {
         self.is_temporary
             || matches!(
                 self.error,
-                ObjectError::Request(_) | ObjectError::Denied(_) | ObjectError::Configuration(_)
+                ObjectError::Request(_) | ObjectError::NotTls | ObjectError::Denied(_) | ObjectError::Configuration(_)
             )
     }
 }
@@ -191,7 +190,7 @@ impl Client {
             Err(error) => {
                 endpoint.pool.discard_connections();
                 Err(Failure {
-                    error: ObjectError::Request(root_cause(&error).to_string()),
+                    error: ObjectError::connection(&error),
                     is_temporary: !matches!(error.kind(), HttpErrorKind::Decode | HttpErrorKind::Unknown),
                     is_pending: error.kind() != HttpErrorKind::Connect,
                 })

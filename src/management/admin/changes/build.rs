@@ -6,6 +6,7 @@ use argosy_api::{Problem, ProblemCode, field, objects};
 use argosy_model::catalog::{
     Account, AdminRole, Kind, MountFields, ObjectKey, Precondition, Service, SshSettings, Transaction, View,
 };
+use argosy_util::error::Message;
 use serde_json::{Map, Value, json};
 
 use crate::changes::merge;
@@ -99,8 +100,10 @@ fn check_home_patch(current: &Value, patch: &Value) -> Result<(), Problem> {
     let changes_storage = patch[field!(MountFields, storage)].is_string()
         && patch[field!(MountFields, storage)] != current[field!(MountFields, storage)];
     if changes_storage && current[field!(MountFields, folder)] == "/" && patch.get("folder").is_none() {
-        let reason =
-            "is needed, because the home would otherwise be the entire new storage; give `/` if that is intended";
+        let reason = Message::hinted(
+            "is needed, because the home would otherwise be the entire new storage",
+            "give `/` if that is intended",
+        );
         return Err(Problem::invalid("spec.home.folder", reason));
     }
     Ok(())

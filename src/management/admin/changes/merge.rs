@@ -3,6 +3,7 @@
 use argosy_api::Problem;
 use argosy_api::kinds::schema::restore_nulls;
 use argosy_model::schema::{properties, tag, variant};
+use argosy_util::error::Message;
 use argosy_util::text::truncate;
 use serde_json::{Map, Value};
 
@@ -30,14 +31,17 @@ pub fn extract_patch(body: Value, schema: &Value) -> Result<Map<String, Value>, 
     if let Some(name) = body.keys().next() {
         let truncated: String = truncate(name, 64);
         let reason = if ENVELOPE.contains(&name.as_str()) {
-            "is read-only because the cluster sets it; omit it, and put the fields to change in `spec`"
+            Message::hinted(
+                "is read-only because the cluster sets it",
+                "omit it, and put the fields to change in `spec`",
+            )
         } else {
-            "is not a known field; a patch has only `spec`"
+            Message::hinted("is not a known field", "a patch has only `spec`")
         };
         return Err(Problem::invalid(&truncated, reason));
     }
     if let Some(name) = patch.keys().find(|name| schema["properties"][name]["readOnly"] == true) {
-        let reason = "is read-only because it is derived from other fields; omit it";
+        let reason = Message::hinted("is read-only because it is derived from other fields", "omit it");
         return Err(Problem::invalid(&format!("spec.{name}"), reason));
     }
     Ok(patch)

@@ -337,7 +337,7 @@ pub fn rejection_to_problem(
     rejection: &Rejection,
     transaction: &Transaction,
 ) -> Problem {
-    let mut problem = tenants::redact(api, caller, transaction, problem::from_rejection(rejection));
+    let mut problem = problem::from_rejection(&tenants::redact(api, caller, transaction, rejection));
     if let Rejection::PreconditionFailed {
         key,
         current: Some(revision),

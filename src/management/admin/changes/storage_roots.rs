@@ -9,6 +9,7 @@ use argosy_api::{Problem, ProblemCode};
 use argosy_model::catalog::{Kind, ObjectKey, Spec, Transaction};
 use argosy_model::ids::Name;
 use argosy_node::peers::MemberResponse;
+use argosy_util::error::Message;
 
 use crate::{AdminApi, limits};
 
@@ -35,7 +36,7 @@ pub(super) async fn check(api: &AdminApi, transaction: &Transaction) -> Result<(
     for (name, root) in new_roots {
         let resolved = resolve(root).await;
         let roots = || resolved.as_deref().into_iter().chain([Path::new(root)]);
-        let reject = |detail: String| {
+        let reject = |detail: Message| {
             let object = ObjectKey {
                 kind: Kind::Storage,
                 name: Name::clone(name),
@@ -43,17 +44,21 @@ pub(super) async fn check(api: &AdminApi, transaction: &Transaction) -> Result<(
             Problem::from_error(ProblemCode::Invalid, &detail).with_object(object)
         };
         if roots().any(|root| root.starts_with("/proc")) {
-            return Err(reject(format!(
-                "the root of storage `{name}` is in /proc and would expose the node's memory; choose another folder"
+            return Err(reject(Message::hinted(
+                format!("the root of storage `{name}` is in /proc and would expose the node's memory"),
+                "choose another folder",
             )));
         }
         let overlaps = |dir: &&String| roots().any(|root| root.starts_with(dir) || Path::new(dir).starts_with(root));
         for MemberResponse { member, result, .. } in &responses {
             if let Some(dir) = result.iter().flat_map(|report| &report.data_dirs).find(overlaps) {
-                let detail = format!(
-                    "the root of storage `{name}` overlaps `{dir}`, the data directory of {}, and would expose that \
-                     node's keys; choose a folder that neither contains a data directory nor is inside one",
-                    member.name
+                let detail = Message::hinted(
+                    format!(
+                        "the root of storage `{name}` overlaps `{dir}`, the data directory of {}, and would expose \
+                         that node's keys",
+                        member.name
+                    ),
+                    "choose a folder that neither contains a data directory nor is inside one",
                 );
                 return Err(reject(detail));
             }

@@ -5,6 +5,7 @@ use argosy_api::{Problem, ProblemCode};
 use argosy_auth::password::digest;
 use argosy_auth::password_formats::imported_algorithm;
 use argosy_model::catalog::PasswordHash;
+use argosy_util::error::Message;
 use zeroize::Zeroizing;
 
 use super::{Export, Request};
@@ -36,7 +37,10 @@ impl Request<'_> {
         if let Some(Plaintext(hash)) = hash {
             self.require_owner("password_hash", "a password hash")?;
             if matches!(password, Update::Set(_)) {
-                return Err(self.invalid("password_hash", "conflicts with `password`; give one of the two"));
+                return Err(self.invalid(
+                    "password_hash",
+                    Message::hinted("conflicts with `password`", "give one of the two"),
+                ));
             }
             let hash = argosy_auth::import_hash(&hash).map_err(|error| self.invalid("password_hash", error))?;
             return Ok(Password::Replace(Some(hash)));

@@ -20,6 +20,7 @@ use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::schema::{for_each_node, omit_defaults, properties, retain};
 use argosy_node::NodeHandle;
+use argosy_util::error::{Explain, Message};
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
@@ -114,7 +115,7 @@ struct Request<'a> {
 
 impl Request<'_> {
     /// Reports an invalid field. `reason` is a clause that follows the field's path.
-    fn invalid(&self, field: &str, reason: impl std::fmt::Display) -> Problem {
+    fn invalid(&self, field: &str, reason: impl Explain) -> Problem {
         Problem::invalid(&join(self.path, field), reason)
     }
 
@@ -360,9 +361,9 @@ pub fn build(key: &ObjectKey, mut spec: Value, path: &str, context: &ParseContex
         Kind::Account | Kind::IdentityProvider | Kind::Service | Kind::Tenant
     );
     if is_listed_by_flags && key.name.as_str() == ANY {
-        let reason = format!(
-            "must not be `{ANY}`, which stands for every {}; choose another name",
-            key.kind
+        let reason = Message::hinted(
+            format!("must not be `{ANY}`, which stands for every {}", key.kind),
+            "choose another name",
         );
         return Err(Problem::invalid("name", reason));
     }

@@ -14,6 +14,7 @@ use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_model::schema::{is_allow_list, is_required, member, properties, tag, type_name, variant};
 use argosy_model::units::{ByteSize, TimeSpan};
+use argosy_util::error::Message;
 use argosy_util::text::truncate;
 use serde::Deserialize;
 use serde_json::{Map, Value};
@@ -64,7 +65,7 @@ fn check_value(declared: &Value, value: &mut Value, path: &str, verbatim: bool) 
         Value::Array(items) if items.is_empty() && is_allow_list(schema) && schema["minItems"] == 1 => {
             Err(Problem::invalid(
                 path,
-                "is empty; list at least one entry, or write `any` for no restriction",
+                Message::hinted("is empty", "list at least one entry, or write `any` for no restriction"),
             ))
         }
         Value::Array(items) => {
@@ -97,14 +98,14 @@ fn check_object(schema: &Value, fields: &mut Map<String, Value>, path: &str, ver
     }
     if let Some(unknown) = fields.keys().find(|name| member(schema, name).is_none()) {
         let known = quoted(properties(schema).map(|(name, _)| name.as_str()));
-        let reason = format!("is not a known field; expected one of {known}");
+        let reason = Message::hinted("is not a known field", format!("expected one of {known}"));
         return Err(Problem::invalid(&field_path(unknown), reason));
     }
     for (name, field) in properties(schema).filter(|(_, field)| rejects_null(field)) {
         if fields.get(name).is_some_and(Value::is_null) {
-            let reason = format!(
-                "must be {}, not null; an empty list is written `[]`",
-                describe_type(field)
+            let reason = Message::hinted(
+                format!("must be {}, not null", describe_type(field)),
+                "an empty list is written `[]`",
             );
             return Err(Problem::invalid(&field_path(name), reason));
         }
@@ -208,7 +209,8 @@ fn check_string(schema: &Value, text: &str, path: &str, verbatim: bool) -> Resul
             .map_err(|error| not_acceptable(path, error)),
         "network" => match Network::from_str(text).map_err(|error| Problem::invalid(path, error))? {
             Network(network) if network != network.trunc() => {
-                invalid(&format!("has host bits set; did you mean {}?", network.trunc()))
+                let hint = format!("did you mean {}?", network.trunc());
+                Err(Problem::invalid(path, Message::hinted("has host bits set", hint)))
             }
             _ => Ok(()),
         },

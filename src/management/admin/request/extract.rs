@@ -89,6 +89,7 @@ pub(super) fn unknown_parameter(name: &str, known: &[&str]) -> Problem {
             _ => format!("expected one of {}", known.join(", ")),
         })
         .with_field(name)
+        .with_reason("is unknown")
 }
 
 /// Moves the parameters that `schema` describes from `query` into an object.

@@ -20,6 +20,7 @@ use argosy_model::catalog::{
 };
 use argosy_model::identity::NoAccount;
 use argosy_model::ids::Name;
+use argosy_util::error::Message;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use serde_json::Value;
@@ -159,7 +160,7 @@ fn take_credentials(login: &mut TestLogin) -> Result<Vec<LoginCredential>, Probl
     let mut credentials = Vec::from_iter(password.map(LoginCredential::Password));
     if let Some(text) = &login.key {
         let parsed = keys::parse_user_key(text, true);
-        let (key, _) = parsed.map_err(|error| Problem::invalid("key", format_args!("is invalid: {error}")))?;
+        let (key, _) = parsed.map_err(|error| Problem::invalid("key", Message::caused("is invalid", &error)))?;
         let fingerprint = argosy_crypto::keys::line_fingerprint(&key);
         credentials.push(LoginCredential::SshKey { key, fingerprint });
     }

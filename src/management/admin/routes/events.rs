@@ -30,7 +30,7 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 pub(super) fn invalid_filter(error: FilterError) -> Problem {
-    Problem::from_error(ProblemCode::Malformed, &error).with_field(error.parameter)
+    Problem::about_field(ProblemCode::Malformed, &error.parameter, &error.reason)
 }
 
 pub(super) fn search_failed(error: SearchError) -> Problem {

@@ -8,7 +8,7 @@ use argosy_api::status::{
 use argosy_audit::tracking::Topic;
 use argosy_cluster::ClusterStatus;
 use argosy_model::catalog::{Object, Service, View};
-use argosy_model::health::Finding;
+use argosy_model::health::{Finding, NodeFailure};
 use argosy_node::enforcement::EnforcementReport;
 use argosy_node::peers::MemberResponse;
 use argosy_node::supervisor::{WorkerKind, WorkerStatus};
@@ -80,7 +80,7 @@ async fn of_cluster(call: &Call) -> Status {
         problems.extend(failures.map(|failure| {
             finding(
                 format!("{name}: {failure}"),
-                failure.split(": ").next().unwrap_or_default(),
+                failure.subject.as_deref().unwrap_or_default(),
             )
         }));
         problems.extend(
@@ -200,12 +200,15 @@ fn node_status(
         )
     });
     let failures = report.map_or_else(Vec::new, |report| {
-        let failures = report
-            .failures
-            .iter()
-            .map(|(object, reason)| format!("{object}: {reason}"));
+        let failures = report.failures.iter().map(|(object, reason)| NodeFailure {
+            subject: Some(object.clone()),
+            reason: reason.clone(),
+        });
         let starting = (report.revision == 0).then(|| "waiting for the initial configuration".to_owned());
-        failures.chain(report.advice.clone()).chain(starting).collect()
+        failures
+            .chain(report.advice.clone())
+            .chain(starting.map(NodeFailure::general))
+            .collect()
     });
     NodeStatus {
         state: match report {

@@ -16,6 +16,7 @@ use argosy_model::catalog::{
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_util::crypto::{random, sha256};
+use argosy_util::error::Message;
 
 use crate::changes::propose::RequestFingerprint;
 use crate::changes::retry::Retries;
@@ -99,7 +100,7 @@ fn generate(options: CredentialOptions, now: UnixMillis) -> Result<(TemporaryCre
         (_, Some(text)) => {
             let parsed = argosy_crypto::keys::parse_user_key(&text, false);
             let (key, _) =
-                parsed.map_err(|error| Problem::invalid("public_key", format!("is not acceptable: {error}")))?;
+                parsed.map_err(|error| Problem::invalid("public_key", Message::caused("is not acceptable", &error)))?;
             (Some(key), None)
         }
         (_, None) => {

@@ -6,7 +6,7 @@
 use argosy_api::operation::{Declaration, Requirement};
 use argosy_api::{Problem, ProblemCode};
 use argosy_events::tracking::{TrackedFile, TrackingState};
-use argosy_model::catalog::{Kind, ObjectKey, Transaction, View};
+use argosy_model::catalog::{Kind, ObjectKey, Rejection, Transaction, View};
 use argosy_model::ids::Name;
 
 use super::authn::Caller;
@@ -63,40 +63,33 @@ pub async fn check_subject(
 
 /// Removes the names of the objects that `caller` cannot see from the rejection of `transaction`.
 ///
-/// Names that the caller has given stay, because hiding one would show that it exists.
-pub fn redact(api: &AdminApi, caller: &Caller, transaction: &Transaction, mut problem: Problem) -> Problem {
+/// Names that the caller has given stay. The result does not depend on whether a hidden object exists.
+pub fn redact(api: &AdminApi, caller: &Caller, transaction: &Transaction, rejection: &Rejection) -> Rejection {
     if caller.tenants().is_none() {
-        return problem;
+        return rejection.clone();
     }
-    let all = api.node.view();
-    let visible = caller.visible(api.node.view());
-    let specs = || transaction.puts.iter().map(|(_, spec)| spec);
-    let keys = transaction
-        .keys()
-        .chain(transaction.expected.iter().map(|(key, _)| key.clone()));
-    let mut given = Vec::from_iter(
-        keys.chain(specs().flat_map(|spec| spec.references()))
-            .map(|key| key.name),
-    );
-    given.extend(specs().flat_map(|spec| spec.gateways()).cloned());
-    let has = |view: &View, name: &Name| Kind::ALL.into_iter().any(|kind| view.contains(kind, name));
-    let is_hidden = |name: &Name| has(&all, name) && !has(&visible, name) && !given.contains(name);
-    for text in [&mut problem.detail].into_iter().chain(&mut problem.hint) {
-        let parts = text
-            .split('`')
-            .enumerate()
-            .map(|(index, part)| match Name::parse(part) {
-                Ok(name) if index % 2 == 1 && is_hidden(&name) => "(outside your tenants)".to_owned(),
-                _ if index % 2 == 1 => format!("`{part}`"),
-                _ => part.to_owned(),
-            });
-        *text = parts.collect();
+    let view = api.node.view();
+    let mut given = named_objects(transaction);
+    if let Some(decision) = &transaction.decision
+        && let Some(request) = view.change_requests.all.get(&decision.request)
+        && request.is_visible_to(&caller.rights)
+        && let Some(requested) = request.command()
+    {
+        given.extend(named_objects(&requested.transaction));
     }
-    problem
-        .members
-        .used_by
-        .take_if(|key| !visible.contains(key.kind, &key.name));
-    problem
+    let visible = caller.visible(view);
+    rejection.redacted(&|key| visible.contains(key.kind, &key.name) || given.contains(key))
+}
+
+/// Returns the objects that `transaction` changes, expects or refers to.
+fn named_objects(transaction: &Transaction) -> Vec<ObjectKey> {
+    let mut keys = Vec::from_iter(transaction.keys());
+    keys.extend(transaction.expected.iter().map(|(key, _)| key.clone()));
+    for (_, spec) in &transaction.puts {
+        keys.extend(spec.references());
+        keys.extend(spec.gateways().iter().map(|name| ObjectKey::new(Kind::Gateway, name)));
+    }
+    keys
 }
 
 /// Returns whether `view` has the local account that an event or a list names as `NAME` or `PROVIDER/NAME`.

@@ -2,6 +2,7 @@
 
 use argosy_cluster::NodeId;
 use argosy_events::Journal;
+use argosy_model::health::NodeFailure;
 use argosy_model::ids::SessionId;
 use argosy_node::enforcement::EnforcementReport;
 use argosy_session::{RegisteredSession, testing};
@@ -115,7 +116,7 @@ async fn wait_reports_enforcement_per_member() {
     *node.enforced.lock() = EnforcementReport {
         revision: 100,
         failures: [("service/sftp".to_owned(), "port 22 is in use".to_owned())].into(),
-        advice: vec!["clock: ahead of the other nodes".to_owned()],
+        advice: vec![NodeFailure::general("clock: ahead of the other nodes".to_owned())],
         ..EnforcementReport::default()
     };
     node.put("host-keys/main", json!({})).await;

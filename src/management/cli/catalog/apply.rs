@@ -222,11 +222,12 @@ fn split_into_batches(objects: Vec<Value>) -> Vec<Vec<Value>> {
 /// Replaces the position of an invalid object in the request `body` with its kind and name, which the file shows.
 fn name_object(error: CliError, body: &Value) -> CliError {
     let rewrite = || {
-        let (index, rest) = error.message.strip_prefix("`objects[")?.split_once("].")?;
+        let field = error.field.as_ref()?;
+        let (index, rest) = field.path.strip_prefix("objects[")?.split_once("].")?;
         let object = &body["objects"][index.parse::<usize>().ok()?];
         let kind = object["kind"].as_str()?;
         let name = object["name"].as_str()?;
-        Some(format!("{kind} `{name}`: `{rest}"))
+        Some(format!("{kind} `{name}`: `{rest}` {}", field.reason.detail))
     };
     match rewrite() {
         Some(message) => CliError { message, ..error },
@@ -371,9 +372,12 @@ mod tests {
     #[test]
     fn error_names_invalid_object() {
         let body = json!({ "objects": [{}, { "kind": "account", "name": "bob" }] });
-        let message = |text: &str| name_object(CliError::failed(text), &body).message;
-        assert_eq!(message("`objects[1].spec.x` is bad"), "account `bob`: `spec.x` is bad");
-        assert_eq!(message("`objects[0].kind` is missing"), "`objects[0].kind` is missing");
+        let message = |path: &str| {
+            let response = argosy_api::Problem::invalid(path, "is bad").to_json().to_string();
+            name_object(CliError::from_response(422, response.as_bytes()), &body).message
+        };
+        assert_eq!(message("objects[1].spec.x"), "account `bob`: `spec.x` is bad");
+        assert_eq!(message("objects[0].kind"), "`objects[0].kind` is bad");
     }
 
     #[track_caller]

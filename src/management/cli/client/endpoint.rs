@@ -204,7 +204,7 @@ impl Endpoint {
     }
 
     fn connect_error(&self, error: std::io::Error) -> CliError {
-        let tls_error = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
+        let tls_error = argosy_util::connection::tls_cause(&error);
         let hint = match (self, tls_error) {
             (Self::Socket(_), _) if error.kind() == std::io::ErrorKind::PermissionDenied => {
                 "run the command as root or as the user who runs the node, or use --profile or --server"
@@ -221,11 +221,12 @@ impl Endpoint {
         };
         CliError::unavailable(format!("cannot connect to {self}"))
             .with_hint(hint)
-            .with_source(error)
+            .with_source(argosy_util::connection::describe(&error))
     }
 
     fn no_response_error(&self, error: BoxError) -> RequestError {
-        RequestError::NoResponse(CliError::unavailable(format!("no valid response from {self}")).with_source(error))
+        let cause = argosy_util::connection::describe(&*error);
+        RequestError::NoResponse(CliError::unavailable(format!("no valid response from {self}")).with_source(cause))
     }
 }
 

@@ -6,6 +6,7 @@ mod print;
 use argosy_api::audit::{EventFilter, EventOrder, EventPage, MissingEvents, Order, SearchEvents};
 use argosy_api::options::Paging;
 use argosy_model::clock::Clock;
+use argosy_util::error::Message;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
@@ -168,8 +169,10 @@ impl FilterArgs {
                 &argosy_model::catalog::Settings::default().zone(),
             )
             .map_err(|error| {
-                let message = format!("--{} {}", error.parameter, error.reason);
-                CliError::from_error(Exit::Usage, &message).rename("`until`", "--until")
+                let mut message = Message::about(format_args!("--{}", error.parameter), &error.reason);
+                // A reason quotes only other parameters.
+                message.detail = argosy_util::text::render_code_spans(&message.detail, &|name| format!("--{name}"));
+                CliError::from_error(Exit::Usage, &message)
             })?;
         for (text, time) in [(&mut filter.since, parsed.since), (&mut filter.until, parsed.until)] {
             // Only the cluster knows when a day starts.

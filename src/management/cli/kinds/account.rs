@@ -114,7 +114,7 @@ impl Run for InviteArgs {
             message: self.message,
         };
         let changed = context.call(CreateInvitation { name, write, options }).await;
-        let changed = changed.map_err(|error| error.rename("`lifetime`", "--lifetime"))?;
+        let changed = changed.map_err(|error| error.with_flag("lifetime", "--lifetime"))?;
         let invitation = &changed.details;
         let expires_at = format_time(changed.details.expires_at);
         let url = match invitation.url.as_ref() {

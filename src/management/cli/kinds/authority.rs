@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use argosy_crypto::certificates::pem;
 use argosy_model::catalog::{Authority, AuthorityKind, Kind};
+use argosy_util::error::{Explain, Message};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
@@ -96,7 +97,7 @@ const CRL_PEM_LABEL: &str = "X509 CRL";
 /// Adds the CRL `new` to `crls`, replacing any CRL from the same issuer.
 fn upsert_crl(crls: &mut Vec<Value>, new: &str) -> Result<(), CliError> {
     let issuer = |text: &str| {
-        let invalid = |reason: &dyn std::fmt::Display| CliError::other(format!("the CRL {reason}"));
+        let invalid = |reason: &dyn Explain| CliError::explained(Message::about("the CRL", reason));
         let list = pem::parse_crl(text).map_err(|error| invalid(&error))?;
         let issuer = list.metadata().map(|metadata| metadata.issuer_der.clone());
         issuer.ok_or_else(|| invalid(&"cannot be parsed"))

@@ -32,7 +32,7 @@ impl Run for JoinTokenCommand {
             Self::Create { ttl } => {
                 let options = JoinTokenOptions { ttl: Some(ttl) };
                 let created = context.call(CreateJoinToken { options }).await;
-                let created = created.map_err(|error| error.rename("`ttl`", "--ttl"))?;
+                let created = created.map_err(|error| error.with_flag("ttl", "--ttl"))?;
                 context.print(&created.token, &created.json)
             }
             Self::Revoke(target) => target.delete(context, Kind::JoinToken, "revoked").await,

@@ -123,8 +123,8 @@ async fn create(context: &Context, args: CreateArgs) -> Result<(), CliError> {
     let sent = context.call(CreateTemporaryCredential { name, write, options }).await;
     let response = sent.map_err(|error| {
         error
-            .rename("`expires_at`", "--expires-at")
-            .rename("`public_key`", "--key-file")
+            .with_flag("expires_at", "--expires-at")
+            .with_flag("public_key", "--key-file")
     })?;
     if context.format != Format::Table {
         return edit::print_result(context, "", &response);

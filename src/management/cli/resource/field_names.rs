@@ -1,27 +1,16 @@
 //! Rewrites the field paths in the API's validation errors as the flags that set the fields.
 
+use argosy_util::text::render_code_spans;
 use clap::{Arg, ArgMatches, Command};
 
 use super::flags::{ID_PREFIX, singular};
 use crate::error::CliError;
 
-/// Applies [`to_flags`] to the message and the hint of `error`.
+/// Names the flag of `command` that sets the rejected field of `error`, such as `spec.home.folder`.
 pub fn rewrite(error: &mut CliError, command: &Command, matches: &ArgMatches) {
-    // The fields in the hint are relative to the subject of the message.
-    let hint = error
-        .hint
-        .as_ref()
-        .map(|hint| to_flags(&format!("{}{hint}", error.message), command, matches));
-    error.message = to_flags(&error.message, command, matches);
-    if let Some(hint) = hint.as_ref().and_then(|both| both.strip_prefix(&error.message)) {
-        error.hint = Some(hint.to_owned());
-    }
-}
-
-/// Replaces each quoted field in `message`, such as `` `spec.home.folder` ``, with the flag of `command` that sets it.
-fn to_flags(message: &str, command: &Command, matches: &ArgMatches) -> String {
-    let Some((subject, reason)) = message.strip_prefix("`spec.").and_then(|rest| rest.split_once('`')) else {
-        return message.to_owned();
+    let Some(field) = &error.field else { return };
+    let Some(subject) = field.path.strip_prefix("spec.") else {
+        return;
     };
     let flags = || command.get_arguments().filter(|arg| arg.get_long().is_some());
     let name = |arg: &Arg| format!("--{}", arg.get_long().unwrap_or_default());
@@ -48,18 +37,17 @@ fn to_flags(message: &str, command: &Command, matches: &ArgMatches) -> String {
     });
     // Otherwise the value came from the command's input file, if it has one.
     let flag = flag.or_else(|| flags().find(|arg| arg.get_id() == "file"));
-    let mut text = flag.map_or_else(|| format!("`{subject}`"), name);
+    let flag = flag.map_or_else(|| format!("`{subject}`"), name);
     // The reason can quote other fields, by their full path or as siblings of the subject.
     let parent = subject.rfind('.').map_or("", |dot| &subject[..=dot]);
-    for (index, part) in reason.split('`').enumerate() {
-        if index % 2 == 0 {
-            text += part;
-        } else {
-            let other = derived(&format!("{parent}{part}")).or_else(|| derived(part.trim_start_matches(ID_PREFIX)));
-            text += &other.map_or_else(|| format!("`{part}`"), name);
-        }
-    }
-    text
+    let render = |text: &str| {
+        render_code_spans(text, &|code| {
+            let other = derived(&format!("{parent}{code}")).or_else(|| derived(code.trim_start_matches(ID_PREFIX)));
+            other.map_or_else(|| format!("`{code}`"), name)
+        })
+    };
+    error.message = format!("{flag} {}", render(&field.reason.detail));
+    error.hint = error.hint.as_deref().map(render);
 }
 
 #[cfg(test)]
@@ -72,18 +60,22 @@ mod tests {
         let command = group.find_subcommand_mut("create").unwrap();
         let matches = command.try_get_matches_from_mut("create a --key-file k --password-stdin".split(' '));
         let matches = matches.unwrap();
-        for (message, expected) in [
+        for (path, reason, expected) in [
             (
-                "`spec.home.folder` needs `storage`",
+                "spec.home.folder",
+                "needs `storage`",
                 "--home-folder needs --home-storage",
             ),
-            ("`spec.allowed_networks[1]` is `x`", "--allowed-network is `x`"),
-            ("`spec.keys[0].key` is invalid", "--key-file is invalid"),
-            ("`spec.password` is short", "--password-stdin is short"),
-            ("`spec.mounts[0].path` is taken", "`mounts[0].path` is taken"),
-            ("account `enabled` does not exist", "account `enabled` does not exist"),
+            ("spec.allowed_networks[1]", "is `x`", "--allowed-network is `x`"),
+            ("spec.keys[0].key", "is invalid", "--key-file is invalid"),
+            ("spec.password", "is short", "--password-stdin is short"),
+            ("spec.mounts[0].path", "is taken", "`mounts[0].path` is taken"),
+            ("name", "is `enabled`", "`name` is `enabled`"),
         ] {
-            assert_eq!(to_flags(message, command, &matches), expected);
+            let response = argosy_api::Problem::invalid(path, reason).to_json().to_string();
+            let mut error = CliError::from_response(422, response.as_bytes());
+            rewrite(&mut error, command, &matches);
+            assert_eq!(error.message, expected);
         }
     }
 }

@@ -379,7 +379,12 @@ async fn set_enabled(
 pub async fn list(context: &Context, kind: Kind, filter: &ListArgs) -> Result<(), CliError> {
     let extension = kinds::extension(kind);
     let objects = read::list_all(context, kind, filter).await;
-    let objects = objects.map_err(|error| error.rename("invalid query: unknown field", "--where: unknown filter"))?;
+    let objects = objects.map_err(|mut error| {
+        if let Some(filter) = error.field.take() {
+            error.message = format!("--where: the filter `{}` {}", filter.path, filter.reason.detail);
+        }
+        error
+    })?;
     let mut objects: Vec<_> = objects.iter().map(|object| json!(object)).collect();
     (extension.add_status)(context, &mut objects).await?;
     let rows: Vec<_> = objects.iter().cloned().flat_map(extension.rows).collect();

@@ -102,9 +102,9 @@ impl TestServer {
 fn execute_line(line: &str, expected_code: u8) {
     let arguments: Vec<OsString> = line.split(' ').map(OsString::from).collect();
     // The command starts its own runtime, so it needs a separate thread.
-    let dispatch = |cli: Cli| -> Result<(), Box<dyn Error>> {
+    let dispatch = |cli: Cli| -> Result<(), CliError> {
         match cli.command {
-            AnyCommand::Remote(command) => Ok(command.run(&cli.global, &PROGRAM)?),
+            AnyCommand::Remote(command) => command.run(&cli.global, &PROGRAM),
             AnyCommand::Local(command) => panic!("{command:?} does not use the admin API"),
         }
     };

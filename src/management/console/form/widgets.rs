@@ -203,12 +203,12 @@ impl<'a> Builder<'a> {
         widget.can_create = widget.picker.is_some_and(|kind| self.ctx.can_write(kind));
         // Nested widgets come first, so the most specific one takes the error.
         if let Some(error) = self.error.take_if(|error| concerns(error, &widget)) {
-            let detail = crate::html::prose(&error);
-            let field = format!("`{}` ", error.field());
-            widget.error = match detail.strip_prefix(&field) {
-                Some(reason) if field == format!("`{path}` ") && path != "spec" => format!("{} {reason}", widget.label),
-                _ => capitalize(detail.replace("`spec.", "`").replace("`spec`", "The form")),
+            let subject = match error.field().as_str() {
+                "spec" => "The form".to_owned(),
+                field if field == path => widget.label.clone(),
+                field => format!("`{}`", field.strip_prefix("spec.").unwrap_or(field)),
             };
+            widget.error = capitalize(crate::html::prose(error.with_subject(&subject)));
         }
 
         // The entries of a list have no defaults of their own.

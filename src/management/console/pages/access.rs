@@ -57,7 +57,7 @@ fn rule(decision: &AccessDecision) -> String {
 /// Separates an error in the form's input, which is shown next to the form, from other failures.
 fn input_error(error: Error) -> Result<String> {
     match error.status.as_u16() {
-        400 | 404 | 422 => Ok(error.message),
+        400 | 404 | 422 => Ok(error.to_string()),
         _ => Err(error),
     }
 }

@@ -1,5 +1,6 @@
 //! The new-partner wizard, and the connection sheet that it ends with.
 
+use argosy_api::ProblemCode;
 use argosy_api::accounts::{
     CreateFolders, CreateInvitation, EndpointQuery, Endpoints, Folders, InvitationOptions, ListEndpoints, NewInvitation,
 };
@@ -180,14 +181,10 @@ async fn create(ctx: Context) -> Result {
     let reply = match review::submit(&ctx, &change).await {
         Ok(Step::Dialog(response)) => return Ok(response),
         Ok(Step::Applied(reply)) => reply,
-        Err(error) if error.message.contains("allow_nested_homes") => {
-            return review::reject_input(
-                &Error::invalid(format!(
-                    "{}; choose another folder",
-                    error.message.split("; ").next().unwrap_or_default()
-                )),
-                "folder",
-            );
+        Err(mut error) if error.code == Some(ProblemCode::NestedHomes) => {
+            // This form cannot allow nested homes.
+            error.message.hint = Some("choose another folder".to_owned());
+            return review::reject_input(&error, "folder");
         }
         Err(error) => return review::reject(error.with_password(name, handover.password.as_deref()), INPUTS),
     };

@@ -52,15 +52,8 @@ async fn change_password(ctx: Context) -> Result {
 
 /// Replaces the API's field names with words.
 fn reword(error: Error) -> Error {
-    let words = [
-        ("`new_password`", "the new password"),
-        ("`password`", "the password"),
-        ("`code`", "the code"),
-    ];
-    let detail = words
-        .iter()
-        .fold(error.to_string(), |detail, (field, word)| detail.replace(field, word));
-    Error::new(error.status, detail)
+    let subject = format!("the {}", error.field().replace('_', " "));
+    Error::new(error.status, error.with_subject(&subject))
 }
 
 enum Enrollment {

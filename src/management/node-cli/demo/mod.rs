@@ -22,6 +22,7 @@ use argosy_api::objects::Object;
 use argosy_cli::sys::{self, SysError};
 use argosy_model::catalog::{Certificate, Kind, Service};
 use argosy_server::config::{ConfigError, NodeConfig};
+use argosy_util::error::explained;
 use serde::Deserialize;
 use serde_json::Value;
 use tokio::runtime::Runtime;
@@ -66,6 +67,7 @@ const CLIENT_FILES: &[(&str, &str)] = &[
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Why the demo failed.
+#[explained]
 #[derive(Debug, thiserror::Error)]
 pub enum DemoError {
     #[error(transparent)]
@@ -75,21 +77,14 @@ pub enum DemoError {
     /// An I/O error, with the operation or file that it concerns.
     #[error("{0}: {1}")]
     Io(String, std::io::Error),
-    #[error(
-        "the cluster in {} uses port offset {offset}\n  hint: omit --port-offset, or choose another directory",
-        .dir.display()
-    )]
+    #[error("the cluster in {} uses port offset {offset}", .dir.display())]
+    #[hint("omit --port-offset, or choose another directory")]
     PortOffsetChanged { dir: PathBuf, offset: u16 },
-    #[error(
-        "cannot listen on {address}: {error}\n  hint: stop the program that uses the port (see `ss -ltnp`), or \
-         create a new demo with `--port-offset 100`"
-    )]
+    #[error("cannot listen on {address}: {error}")]
+    #[hint("stop the program that uses the port (see `ss -ltnp`), or create a new demo with `--port-offset 100`")]
     PortUnavailable { address: SocketAddr, error: std::io::Error },
-    #[error(
-        "another user can write to {}\n  hint: choose a directory that does not exist yet, or one that only you can \
-         write to",
-        .0.display()
-    )]
+    #[error("another user can write to {}", .0.display())]
+    #[hint("choose a directory that does not exist yet, or one that only you can write to")]
     UntrustedDir(PathBuf),
     #[error("the demo was interrupted")]
     Interrupted,
@@ -108,13 +103,13 @@ pub enum DemoError {
     ServiceFailed(String),
     #[error("the node has not opened its ports yet")]
     ServicePending,
-    #[error("cannot generate the demo account's key")]
+    #[error("cannot generate the demo account's key: {0}")]
     Key(#[source] Box<dyn std::error::Error + Send + Sync>),
-    #[error("cannot write the sample history")]
+    #[error("cannot write the sample history: {0}")]
     History(#[source] Box<dyn std::error::Error + Send + Sync>),
     #[error("the cluster did not return the new token")]
     MissingToken,
-    #[error("cannot read the output of a command")]
+    #[error("cannot read the output of a command: {0}")]
     Output(#[from] serde_json::Error),
 }
 

@@ -200,9 +200,9 @@ async fn terminate(pidfd: OwnedFd) -> Option<()> {
 fn check_enforced(services: &[Object], report: Option<NodeReport>) -> Result<(), DemoError> {
     let report = report.ok_or(DemoError::ServicePending)?;
     for (name, _) in PORTS {
-        let prefix = format!("service/{name}: ");
-        if let Some(failure) = report.failures.iter().find(|failure| failure.starts_with(&prefix)) {
-            return Err(DemoError::ServiceFailed(failure.clone()));
+        let subject = Some(format!("service/{name}"));
+        if let Some(failure) = report.failures.iter().find(|failure| failure.subject == subject) {
+            return Err(DemoError::ServiceFailed(failure.to_string()));
         }
         let service = services.iter().find(|service| service.name.as_str() == *name);
         if report.enforced < service.map_or(1, |service| service.revision) {
@@ -236,12 +236,12 @@ mod tests {
         };
         check(json!({ "enforced": 12, "failures": [] }), Ok(()));
         check(
-            json!({ "enforced": 12, "failures": ["certificate/main: expired", "service/other: failed"] }),
+            json!({ "enforced": 12, "failures": [{ "subject": "service/other", "reason": "failed" }] }),
             Ok(()),
         );
         check(json!({ "enforced": 11, "failures": [] }), Err("not opened its ports"));
         check(json!({ "unreachable": "starting" }), Err("not opened its ports"));
-        let bind_failure = "service/sftp: failed to bind 127.0.0.2:22: address in use";
+        let bind_failure = json!({ "subject": "service/sftp", "reason": "failed to bind: address in use" });
         check(
             json!({ "enforced": 12, "failures": [bind_failure] }),
             Err("address in use"),

@@ -13,6 +13,7 @@ use argosy_model::clock::UnixMillis;
 use argosy_model::ids::SessionId;
 use argosy_model::openapi::OperationDoc;
 use argosy_session::Session;
+use argosy_util::error::Message;
 use futures_util::future::BoxFuture;
 use http::request::Parts;
 use http::{StatusCode, header};
@@ -129,7 +130,7 @@ async fn route(connection: &Connection, head: &Parts, body: &mut Incoming) -> Re
     // The body of a password change may come from a client that has not been authenticated yet.
     let _buffer_limit = changes_password.then(|| connection.limit_buffering());
     let _busy = (!changes_password).then(|| connection.mark_busy());
-    let item = decode(item.unwrap_or_default()).map_err(|error| bad_request(&error.to_string()))?;
+    let item = decode(item.unwrap_or_default()).map_err(|error| bad_request(error.to_string()))?;
     let call = Call {
         connection,
         head,
@@ -152,7 +153,10 @@ fn find_operation(method: &str, resource: &str, item: Option<&str>) -> Result<&'
         }
     }
     if allowed.is_empty() {
-        let message = "no such resource; the account API provides tokens, keys, sessions and password";
+        let message = Message::hinted(
+            "no such resource",
+            "the account API provides tokens, keys, sessions and password",
+        );
         return Err(response::error(StatusCode::NOT_FOUND, "not-found", message));
     }
     Err(Box::new(response::method_not_allowed(&allowed.join(", "))))
@@ -163,7 +167,10 @@ async fn authenticate(connection: &Connection, head: &Parts) -> Result<Arc<Sessi
     let guard = guard.map_err(|error| Box::new(error.to_response_for(head)))?;
     let credential = &guard.session().principal.credential;
     if credential.token_hash().is_some() || credential.temporary().is_some() {
-        let detail = "a token or temporary credential cannot be used to view or change credentials; use the account's own password";
+        let detail = Message::hinted(
+            "a token or temporary credential cannot be used to view or change credentials",
+            "use the account's own password",
+        );
         return Err(response::error(StatusCode::FORBIDDEN, "out-of-token-scope", detail));
     }
     Ok(guard)
@@ -285,7 +292,7 @@ async fn list_sessions(call: &Call<'_>) -> Result<SessionList, ErrorResponse> {
 }
 
 async fn delete_session(call: &Call<'_>) -> Result<(), ErrorResponse> {
-    let id: SessionId = call.item.parse().map_err(|error| bad_request(&format!("{error}")))?;
+    let id: SessionId = call.item.parse().map_err(|error| bad_request(format!("{error}")))?;
     match end_session(call.connection, call.session()?.account_id(), id).await {
         Ok(true) => Ok(()),
         Ok(false) => Err(error_response(SelfServiceError::NotFound(
@@ -344,7 +351,7 @@ fn parse_expiry(text: Option<&str>) -> Result<Option<UnixMillis>, ErrorResponse>
 /// Converts a self-service error into a problem response.
 pub fn error_response(error: SelfServiceError) -> ErrorResponse {
     let (status_code, code) = error_status(&error);
-    let mut response = response::problem(status_code, code, &error.to_string());
+    let mut response = response::problem(status_code, code, error.to_string());
     if status_code == StatusCode::SERVICE_UNAVAILABLE {
         response::set_header(&mut response, header::RETRY_AFTER, "5");
     }

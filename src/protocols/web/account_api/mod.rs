@@ -13,6 +13,7 @@ use argosy_model::ids::{Name, SessionId};
 use argosy_model::path::VirtualPath;
 use argosy_protocol_core::locks::LockError;
 use argosy_session::Session;
+use argosy_util::text::capitalize;
 use http::StatusCode;
 use zeroize::Zeroizing;
 
@@ -64,8 +65,7 @@ pub fn parse_new_token(
     folder: &str,
     expires_at: Option<UnixMillis>,
 ) -> Result<NewToken, SelfServiceError> {
-    let name = Name::parse(name.trim())
-        .map_err(|error| SelfServiceError::Invalid(error.to_string().replacen("the", "The", 1)))?;
+    let name = Name::parse(name.trim()).map_err(|error| SelfServiceError::Invalid(capitalize(error)))?;
     let folder = match folder {
         "" => "/",
         folder => folder,

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use argosy_as2::{Answer, As2, Incoming as Request, Opened, Spooled};
 use argosy_session::{Credential, Principal};
+use argosy_util::error::Message;
 use argosy_util::task::spawn;
 use futures_util::{StreamExt, TryStreamExt};
 use http::request::Parts;
@@ -108,7 +109,7 @@ async fn receive(connection: &Arc<Connection>, as2: &Arc<As2>, head: &Parts, bod
         head.extensions.clone(),
     ));
     let Ok((answer, delay)) = task.await else {
-        let detail = "the message cannot be processed now; send it again later";
+        let detail = Message::hinted("the message cannot be processed now", "send it again later");
         return response::problem(StatusCode::SERVICE_UNAVAILABLE, "unavailable", detail);
     };
     if !delay.is_zero() {

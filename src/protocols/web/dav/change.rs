@@ -6,6 +6,7 @@ use argosy_model::catalog::{Operation, StoragePath};
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::VirtualPath;
 use argosy_util::crypto::random;
+use argosy_util::error::Message;
 use argosy_util::task::spawn;
 use argosy_vfs::tree::{CopyOver, EntryFailure, TreeOps};
 use argosy_vfs::{AttributeChange, Attributes, FileType, OpenFile, OpenOptions, VfsError};
@@ -35,9 +36,10 @@ fn method_not_allowed() -> ErrorResponse {
 pub async fn put(ctx: &RequestContext<'_>, body: &mut Incoming) -> Result<Response, ErrorResponse> {
     let headers = &ctx.head.headers;
     if headers.contains_key(header::CONTENT_RANGE) {
-        return Err(bad_request(
-            "PUT with `Content-Range` is not supported; send the entire file",
-        ));
+        return Err(bad_request(Message::hinted(
+            "PUT with `Content-Range` is not supported",
+            "send the entire file",
+        )));
     }
     let path = ctx.path();
     let existing = ctx.lookup_complete(path).await?;
@@ -73,7 +75,10 @@ pub async fn put(ctx: &RequestContext<'_>, body: &mut Incoming) -> Result<Respon
         VfsError::Exists if conditions::is_conditional(headers) => response::error(
             StatusCode::PRECONDITION_FAILED,
             "precondition-failed",
-            "precondition failed; fetch the current state of the resource and try again",
+            Message::hinted(
+                "precondition failed",
+                "fetch the current state of the resource and try again",
+            ),
         ),
         error => ctx.error_response(&error),
     };
@@ -218,7 +223,10 @@ pub async fn delete(ctx: &RequestContext<'_>) -> Result<Response, ErrorResponse>
     let path = ctx.path();
     if path.is_root() {
         // An accidentally truncated path must not delete all of an account's files.
-        let detail = "the root folder cannot be deleted; specify a file or folder inside it";
+        let detail = Message::hinted(
+            "the root folder cannot be deleted",
+            "specify a file or folder inside it",
+        );
         return Err(response::error(StatusCode::FORBIDDEN, "denied", detail));
     }
     let attributes = ctx.vfs.attributes(ctx.session(), path, false).await;
@@ -255,7 +263,7 @@ fn destination(ctx: &RequestContext<'_>) -> Result<VirtualPath, ErrorResponse> {
             let detail = "`Destination` is not a WebDAV path on this server";
             Err(response::error(StatusCode::BAD_GATEWAY, "external-destination", detail))
         }
-        Err(ResourceUrlError::Malformed(reason)) => Err(bad_request(&format!("invalid `Destination`: {reason}"))),
+        Err(ResourceUrlError::Malformed(reason)) => Err(bad_request(format!("invalid `Destination`: {reason}"))),
     }
 }
 
@@ -483,12 +491,12 @@ async fn move_over(
 /// Returns a random hidden path in the same folder as `path`, with `purpose` in its name.
 fn temp_sibling(path: &VirtualPath, purpose: &str) -> Result<VirtualPath, ErrorResponse> {
     let random =
-        random().map_err(|error| response::error(StatusCode::INTERNAL_SERVER_ERROR, "internal", &error.to_string()))?;
+        random().map_err(|error| response::error(StatusCode::INTERNAL_SERVER_ERROR, "internal", error.to_string()))?;
     let name = format!(".{purpose}-{:016x}", u64::from_le_bytes(random));
     let folder = path.parent().unwrap_or_else(VirtualPath::root);
     folder
         .join(name.as_bytes())
-        .map_err(|error| bad_request(&error.to_string()))
+        .map_err(|error| bad_request(error.to_string()))
 }
 
 /// Copies `from` onto an existing destination, which is preserved if the storage fills up or the client disconnects.

@@ -77,7 +77,7 @@ fn parse_lock_request(body: &Element) -> Result<LockRequest, ErrorResponse> {
         element.write(&mut owner);
     }
     if owner.len() > MAX_LOCK_OWNER_BYTES {
-        return Err(bad_request(&format!(
+        return Err(bad_request(format!(
             "the lock owner must not exceed {MAX_LOCK_OWNER_BYTES} bytes"
         )));
     }

@@ -25,6 +25,7 @@ use argosy_model::path::VirtualPath;
 use argosy_protocol_core::ServiceContext;
 use argosy_protocol_core::locks::Locks;
 use argosy_session::Session;
+use argosy_util::error::Message;
 use argosy_util::percent::encode_path;
 use argosy_vfs::{Attributes, FileType, OpenOptions, Vfs, VfsError};
 use futures_util::FutureExt;
@@ -105,7 +106,7 @@ impl RequestContext<'_> {
             Ok(attributes) if attributes.file_type == FileType::Folder => Ok(()),
             Ok(attributes) if !attributes.partial => Err(self.error_response(&VfsError::NotFolder)),
             Ok(_) | Err(VfsError::NotFound | VfsError::NotFolder) => {
-                let detail = format!("the folder `{parent}` does not exist; create it first");
+                let detail = Message::hinted(format!("the folder `{parent}` does not exist"), "create it first");
                 Err(response::error(StatusCode::CONFLICT, "parent-not-found", &detail))
             }
             Err(error) => Err(self.error_response(&error)),
@@ -172,7 +173,7 @@ pub async fn handle(connection: &Arc<Connection>, head: &Parts, body: &mut Incom
     let rest = head.uri.path().strip_prefix(PREFIX).unwrap_or_default();
     let target = match Target::parse(rest) {
         Ok(target) => target,
-        Err(error) => return *bad_request(&error.to_string()),
+        Err(error) => return *bad_request(error.to_string()),
     };
     let ctx = RequestContext {
         connection,
@@ -228,7 +229,7 @@ async fn read_xml(body: &mut Incoming, max: usize) -> Result<Option<xml::Element
     let bytes = match Limited::new(body, max).collect().await {
         Ok(bytes) => bytes.to_bytes(),
         Err(error) if error.is::<http_body_util::LengthLimitError>() => return Err(body_too_large(max)),
-        Err(error) => return Err(bad_request(&format!("failed to read the request body: {error}"))),
+        Err(error) => return Err(bad_request(format!("failed to read the request body: {error}"))),
     };
     if bytes.is_empty() {
         return Ok(None);

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use argosy_model::catalog::{Lock, StoragePath};
 use argosy_model::path::VirtualPath;
 use argosy_protocol_core::locks::Locks;
+use argosy_util::error::Message;
 use argosy_vfs::{Attributes, FileType, VfsError};
 use http::StatusCode;
 
@@ -205,8 +206,10 @@ pub async fn check(ctx: &RequestContext<'_>, changes: &[Change<'_>]) -> Result<(
         check_locks(ctx, change, &if_header).await?;
     }
     if !if_header.evaluate(ctx).await? {
-        let detail =
-            "the conditions in the `If` header are not met; fetch the current state of the resource and try again";
+        let detail = Message::hinted(
+            "the conditions in the `If` header are not met",
+            "fetch the current state of the resource and try again",
+        );
         return Err(response::error(
             StatusCode::PRECONDITION_FAILED,
             "precondition-failed",
@@ -233,7 +236,10 @@ async fn check_http_preconditions(ctx: &RequestContext<'_>) -> Result<(), ErrorR
     if conditions::are_met(&ctx.head.method, headers, existing.as_ref()) {
         return Ok(());
     }
-    let detail = "precondition failed; fetch the current state of the resource and try again";
+    let detail = Message::hinted(
+        "precondition failed",
+        "fetch the current state of the resource and try again",
+    );
     Err(response::error(
         StatusCode::PRECONDITION_FAILED,
         "precondition-failed",

@@ -54,7 +54,7 @@ fn parse_instructions(body: &Element) -> Result<Vec<Instruction>, ErrorResponse>
         }
     }
     if instructions.is_empty() || instructions.len() > MAX_PROPERTIES {
-        return Err(bad_request(&format!(
+        return Err(bad_request(format!(
             "the body must set or remove between 1 and {MAX_PROPERTIES} properties"
         )));
     }

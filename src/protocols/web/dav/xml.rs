@@ -330,7 +330,7 @@ fn to_qname(resolved: (ResolveResult<'_>, &str)) -> Result<QName, XmlError> {
         ResolveResult::Bound(namespace) => parse_namespace(namespace.0)?,
         ResolveResult::Unbound => String::new(),
         ResolveResult::Unknown(prefix) => {
-            return Err(XmlError(format!("the XML uses the undeclared prefix `{prefix:?}`")));
+            return Err(XmlError(format!("the XML uses the undeclared prefix `{prefix}`")));
         }
     };
     Ok(QName {

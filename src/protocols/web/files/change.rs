@@ -2,6 +2,7 @@
 
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::VirtualPath;
+use argosy_util::error::Message;
 use argosy_vfs::tree::{EntryFailure, TreeOps};
 use argosy_vfs::{AttributeChange, FileType, VfsError};
 use http::{StatusCode, header};
@@ -47,9 +48,9 @@ impl<'a> RequestContext<'a> {
 /// Returns a 412 response. `exists` indicates whether the resource exists.
 pub(super) fn precondition_failed(exists: bool) -> Response {
     let detail = if exists {
-        "the resource does not match the precondition; fetch it again"
+        Message::hinted("the resource does not match the precondition", "fetch it again")
     } else {
-        "the precondition requires a resource that does not exist"
+        Message::new("the precondition requires a resource that does not exist")
     };
     response::problem(StatusCode::PRECONDITION_FAILED, "precondition-failed", detail)
 }
@@ -62,7 +63,7 @@ pub(super) async fn delete(
     let query: DeleteQuery = parameters(&context.query)?;
     if context.path().is_root() {
         // A path that was truncated by mistake must not delete all of the account's files.
-        let detail = "the root folder cannot be deleted; specify a file or folder";
+        let detail = Message::hinted("the root folder cannot be deleted", "specify a file or folder");
         return Err(response::error(StatusCode::FORBIDDEN, "denied", detail));
     }
     context.check_preconditions(head, false).await?;
@@ -161,7 +162,7 @@ pub(super) async fn patch(context: &RequestContext<'_>, body: &mut Incoming) -> 
 fn parse_attribute_change(request: SetAttributes) -> Result<AttributeChange, ErrorResponse> {
     let mut change = AttributeChange::default();
     if let Some(text) = request.modified {
-        let time = UnixMillis::from_rfc3339(&text).map_err(|error| bad_request(&format!("`modified`: {error}")))?;
+        let time = UnixMillis::from_rfc3339(&text).map_err(|error| bad_request(format!("`modified`: {error}")))?;
         change.times = Some((time, time));
     }
     if let Some(text) = request.mode {

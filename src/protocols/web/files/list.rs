@@ -53,7 +53,7 @@ pub(super) async fn get_folder(
 fn page_limit(query: &ReadQuery<'_>) -> Result<usize, ErrorResponse> {
     let limit = query.limit.or(Some(DEFAULT_PAGE_ENTRIES));
     let limit = limit.filter(|limit| (1..=MAX_PAGE_ENTRIES).contains(limit));
-    limit.ok_or_else(|| bad_request(&format!("`limit` must be a number from 1 to {MAX_PAGE_ENTRIES}")))
+    limit.ok_or_else(|| bad_request(format!("`limit` must be a number from 1 to {MAX_PAGE_ENTRIES}")))
 }
 
 /// One page of entries, sorted by name.

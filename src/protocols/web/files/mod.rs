@@ -32,6 +32,7 @@ use std::sync::Arc;
 
 use argosy_model::path::{PathError, VirtualPath};
 use argosy_session::Session;
+use argosy_util::error::Message;
 use argosy_util::percent::encode_path;
 use argosy_vfs::{Attributes, Vfs, VfsError};
 use futures_util::FutureExt;
@@ -133,7 +134,7 @@ impl RequestContext<'_> {
 fn parameters<'a, T: Deserialize<'a>>(query: &'a Query) -> Result<T, ErrorResponse> {
     query
         .deserialize()
-        .map_err(|error| bad_request(&format!("invalid parameter: {error}")))
+        .map_err(|error| bad_request(format!("invalid parameter: {error}")))
 }
 
 /// Converts an invalid request target into a response. An overlong path or name is reported as an invalid name, not as
@@ -142,9 +143,9 @@ fn invalid_target(error: &UriError) -> ErrorResponse {
     match error {
         UriError::Path(PathError::TooLong | PathError::ComponentTooLong) => {
             let (status, code) = status::for_error(&VfsError::InvalidName(String::new()));
-            response::error(status, code, &error.to_string())
+            response::error(status, code, error.to_string())
         }
-        _ => bad_request(&error.to_string()),
+        _ => bad_request(error.to_string()),
     }
 }
 
@@ -155,7 +156,7 @@ pub async fn handle(connection: &Arc<Connection>, head: &http::request::Parts, b
         return response::problem(
             StatusCode::NOT_FOUND,
             "not-found",
-            "no such endpoint; files are under /api/files/v1/tree",
+            Message::hinted("no such endpoint", "files are under /api/files/v1/tree"),
         );
     };
     if endpoint == Endpoint::Uploads {

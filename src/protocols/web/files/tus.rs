@@ -17,6 +17,7 @@ use std::sync::Arc;
 
 use argosy_model::path::VirtualPath;
 use argosy_session::Session;
+use argosy_util::error::Message;
 use argosy_vfs::{HashAlgorithm, IncrementalHash, NewUpload, ResumableUpload, UploadState, Vfs, VfsError};
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use base64::Engine;
@@ -71,7 +72,7 @@ impl RequestContext<'_> {
             .filter(|text| text.bytes().all(|byte| byte.is_ascii_digit()));
         match digits.and_then(|text| text.parse().ok()) {
             Some(number) => Ok(Some(number)),
-            None => Err(bad_request(&format!("`{name}` must be a number of bytes"))),
+            None => Err(bad_request(format!("`{name}` must be a number of bytes"))),
         }
     }
 }
@@ -183,11 +184,9 @@ fn parse_metadata(headers: &HeaderMap) -> Result<UploadMetadata, ErrorResponse> 
     let mut overwrite = false;
     for pair in raw.split(',') {
         let (key, value) = pair.trim().split_once(' ').unwrap_or((pair.trim(), ""));
-        let value = STANDARD.decode(value.trim()).map_err(|_| {
-            bad_request(&format!(
-                "the value of `{key}` in `Upload-Metadata` is not valid base64"
-            ))
-        })?;
+        let value = STANDARD
+            .decode(value.trim())
+            .map_err(|_| bad_request(format!("the value of `{key}` in `Upload-Metadata` is not valid base64")))?;
         match key {
             "path" => {
                 let has_dot_segment = value
@@ -285,7 +284,7 @@ fn too_large(detail: &str) -> ErrorResponse {
 }
 
 fn locked() -> ErrorResponse {
-    let detail = "the upload is in use by another request; try again later";
+    let detail = Message::hinted("the upload is in use by another request", "try again later");
     let mut response = response::problem(StatusCode::LOCKED, "locked", detail);
     response::set_header(&mut response, header::RETRY_AFTER, "1");
     Box::new(response)
@@ -399,7 +398,10 @@ async fn append(
     let mut upload = upload.map_err(to_response)?.ok_or_else(locked)?;
     let start = upload.state().offset;
     if offset.is_some_and(|offset| offset != start) {
-        let detail = format!("`Upload-Offset` does not match; resume the upload at offset {start}");
+        let detail = Message::hinted(
+            "`Upload-Offset` does not match",
+            format!("resume the upload at offset {start}"),
+        );
         let mut response = response::problem(StatusCode::CONFLICT, "offset", &detail);
         set_header(&mut response, "upload-offset", &start.to_string());
         upload.release().await.map_err(to_response)?;
@@ -506,7 +508,7 @@ async fn receive(
                 Ok(data) => data,
                 Err(_) => continue,
             },
-            Some(Err(error)) => break Some(bad_request(&format!("the request body was interrupted: {error}"))),
+            Some(Err(error)) => break Some(bad_request(format!("the request body was interrupted: {error}"))),
         };
         if data.len() as u64 > remaining {
             break Some(too_large("the request body exceeds the remaining size of the upload"));

@@ -4,6 +4,7 @@ use std::pin::Pin;
 
 use argosy_net::BulkTransfer;
 use argosy_session::Session;
+use argosy_util::error::Message;
 use argosy_vfs::{AttributeChange, HashAlgorithm, IncrementalHash, OpenFile, OpenOptions, VfsError};
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use base64::Engine;
@@ -56,16 +57,18 @@ pub(super) async fn put(
 ) -> Result<Response, ErrorResponse> {
     parameters::<EmptyQuery>(&context.query)?;
     if context.target.trailing_slash {
-        return Err(bad_request(
-            "the path refers to a folder; use POST with `?mkdir` to create one",
-        ));
+        return Err(bad_request(Message::hinted(
+            "the path refers to a folder",
+            "use POST with `?mkdir` to create one",
+        )));
     }
     if head.headers.contains_key(header::CONTENT_RANGE) {
         // RFC 9110, section 14.5: a server that does not support partial PUT must not treat the part as the entire
         // content.
-        return Err(bad_request(
-            "partial PUT is not supported; send the entire file or use a resumable upload",
-        ));
+        return Err(bad_request(Message::hinted(
+            "partial PUT is not supported",
+            "send the entire file or use a resumable upload",
+        )));
     }
     context.check_preconditions(head, true).await?;
     let existed = context.attributes().await.is_ok_and(|attributes| !attributes.partial);

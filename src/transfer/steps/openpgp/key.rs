@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use argosy_util::error::explained;
 use jiff::Timestamp;
 use pgp::composed::{
     ArmorOptions, Deserializable, EncryptionCaps, KeyType, SecretKeyParamsBuilder, SignedPublicKey, SignedPublicSubKey,
@@ -55,24 +56,30 @@ fn algorithm_name(algorithm: PublicKeyAlgorithm) -> String {
 }
 
 /// Why a key cannot be imported or used. A message follows the name of the key.
+#[explained]
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum KeyError {
-    #[error("is not a supported OpenPGP key of this type in ASCII armor: {0}")]
-    Invalid(String),
-    #[error("must contain exactly one key; name the key in `gpg --armor --export`")]
+    #[error("is not a supported OpenPGP key of this type in ASCII armor")]
+    #[hint("export it with `gpg --armor --export`, or `--export-secret-keys` for a private key")]
+    Invalid,
+    #[error("must contain exactly one key")]
+    #[hint("name the key in `gpg --armor --export`")]
     NotOneKey,
     #[error("has no valid self-signature")]
     NoSelfSignature,
     #[error("is protected by a passphrase, which is missing or wrong")]
     WrongPassphrase,
-    #[error("expired at {0}; import a renewed key with `argosy pgp-key set`")]
+    #[error("expired at {0}")]
+    #[hint("import a renewed key with `argosy pgp-key set`")]
     Expired(Timestamp),
-    #[error("has been revoked; import a new key with `argosy pgp-key set`")]
+    #[error("has been revoked")]
+    #[hint("import a new key with `argosy pgp-key set`")]
     Revoked,
     #[error("has no subkey for this purpose that uses elliptic curves, or RSA with at least 2048 bits")]
     NoSuitableSubkey,
-    #[error("has no private key for this purpose; import it with `argosy pgp-key set --private-key-file`")]
+    #[error("has no private key for this purpose")]
+    #[hint("import it with `argosy pgp-key set --private-key-file`")]
     NoPrivateKey,
 }
 
@@ -82,8 +89,9 @@ impl From<pgp::errors::Error> for KeyError {
     }
 }
 
-fn invalid(error: impl ToString) -> KeyError {
-    KeyError::Invalid(quote(error))
+/// Discards an error of the library, whose message can be a dump of its input, and so of a private key.
+fn invalid<E>(_: E) -> KeyError {
+    KeyError::Invalid
 }
 
 /// The type of a generated key.

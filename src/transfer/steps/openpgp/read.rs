@@ -67,7 +67,9 @@ pub fn read_message<'a>(
         return reader.read_layer(&mut input, Layer::File, output);
     }
     let mut armor = Dearmor::new(input);
-    armor.read_header().map_err(invalid)?;
+    armor
+        .read_header()
+        .map_err(|_| invalid("it is neither binary OpenPGP nor ASCII armor"))?;
     if armor.typ != Some(BlockType::Message) {
         return Err(invalid("keys, detached signatures and cleartext signatures are not supported").into());
     }
@@ -80,8 +82,13 @@ pub fn read_message<'a>(
     Ok(signer)
 }
 
-fn invalid(error: impl ToString) -> Rejection {
-    Rejection::InvalidMessage(quote(error))
+fn invalid(reason: impl ToString) -> Rejection {
+    Rejection::InvalidMessage(reason.to_string())
+}
+
+/// Discards an error of the library, whose message can be a dump of its parser's state and of the file's content.
+fn unreadable<E>(_: E) -> Rejection {
+    invalid("a packet is incomplete, unsupported, too large or fails its integrity check")
 }
 
 /// Where a sequence of packets comes from. Layers can be nested only in this order.
@@ -114,12 +121,12 @@ impl<'a> MessageReader<'a> {
             has_failed: false,
         };
         allowance.store(MAX_HEADER_BYTES, Relaxed);
-        let message = Message::from_bytes(&mut input).map_err(invalid)?;
+        let message = Message::from_bytes(&mut input).map_err(unreadable)?;
         allowance.store(MAX_UNPRODUCTIVE_BYTES, Relaxed);
         let signer = self.read_packets(message, layer, output)?;
         let is_padding = |packet| matches!(packet, Ok(Packet::Padding(_) | Packet::Marker(_)));
         // The parser treats some errors as the end of its input, so the reader is checked again.
-        if !PacketParser::new(&mut input).all(is_padding) || !input.fill_buf().map_err(invalid)?.is_empty() {
+        if !PacketParser::new(&mut input).all(is_padding) || !input.fill_buf().map_err(unreadable)?.is_empty() {
             return Err(invalid("the integrity check failed, or more data follows the message").into());
         }
         Ok(signer)
@@ -136,18 +143,20 @@ impl<'a> MessageReader<'a> {
             Message::Encrypted { esk, mut edata, .. } if needs_decryption => {
                 let options = DecryptionOptions::new().enable_gnupg_aead();
                 let options = options.set_seipdv1_read_mode(Seipdv1ReadMode::Streaming);
-                (edata.decrypt_with_options(&self.session_key(&esk)?, options)).map_err(invalid)?;
+                (edata.decrypt_with_options(&self.session_key(&esk)?, options)).map_err(unreadable)?;
                 self.read_layer(&mut edata, Layer::Decrypted, output)
             }
             _ if needs_decryption => Err(Rejection::NotEncrypted.into()),
             Message::Encrypted { .. } if self.keys.is_empty() => Err(Rejection::Encrypted.into()),
             Message::Compressed { reader, .. } if layer != Layer::Decompressed => {
-                let mut reader = reader.decompress().map_err(invalid)?;
+                let mut reader = reader.decompress().map_err(unreadable)?;
                 let signer = self.read_layer(&mut reader, Layer::Decompressed, output)?;
-                io::copy(reader.get_mut().map_err(invalid)?, &mut io::sink()).map_err(invalid)?;
+                io::copy(reader.get_mut().map_err(unreadable)?, &mut io::sink()).map_err(unreadable)?;
                 Ok(signer)
             }
-            message if message.literal_data_header().map_err(invalid)?.is_some() => self.read_content(message, output),
+            message if message.literal_data_header().map_err(unreadable)?.is_some() => {
+                self.read_content(message, output)
+            }
             _ => Err(invalid("its layers are not in the order encrypted, compressed, signed").into()),
         }
     }
@@ -174,7 +183,7 @@ impl<'a> MessageReader<'a> {
         output: &mut dyn Write,
     ) -> Result<Option<&'a Key>, TransformError> {
         let signatures = match &message {
-            Message::Signed { reader, .. } => reader.num_signatures().map_err(invalid)?,
+            Message::Signed { reader, .. } => reader.num_signatures().map_err(unreadable)?,
             _ => 0,
         };
         if signatures > MAX_SIGNATURES {
@@ -185,7 +194,7 @@ impl<'a> MessageReader<'a> {
         }
         let mut size = 0;
         let max_size = self.options.max_size;
-        copy_checked(&mut message, output, invalid, |length| {
+        copy_checked(&mut message, output, unreadable, |length| {
             for allowance in &self.allowances {
                 allowance.store(MAX_UNPRODUCTIVE_BYTES, Relaxed);
             }

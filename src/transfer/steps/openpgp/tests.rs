@@ -292,7 +292,7 @@ fn protected_private_keys_are_imported() {
                 Some(KeyError::WrongPassphrase)
             );
         }
-        assert!(matches!(Key::from_public(&armored), Err(KeyError::Invalid(_))));
+        assert!(matches!(Key::from_public(&armored), Err(KeyError::Invalid)));
         let stored = Key::from_private(&armored, "secret").unwrap().armored_private();
         let keys = [Key::from_private(&stored.unwrap().unwrap(), "").unwrap()];
         assert_eq!(
@@ -413,4 +413,18 @@ fn fuzz_openpgp() {
             }
         }
     });
+}
+
+#[test]
+fn errors_do_not_show_the_state_of_the_parser() {
+    let options = ReadOptions {
+        keys: &[],
+        signers: &[],
+        max_size: MAX_SIZE,
+        now: Timestamp::now(),
+    };
+    let text = "  this is not armor\n";
+    assert_eq!(Key::from_public(text).err(), Some(KeyError::Invalid));
+    let error = read_message(text.as_bytes(), &mut Vec::new(), options).err().unwrap();
+    assert!(error.to_string().ends_with("nor ASCII armor"), "{error}");
 }

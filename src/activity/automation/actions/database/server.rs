@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use argosy_events::Record;
 use argosy_model::catalog::actions::{DatabaseAction, DatabaseDriver, DatabaseTlsMode};
+use argosy_util::connection;
+use argosy_util::error::Message;
 use futures_util::future::BoxFuture;
 use sqlx::mysql::{MySqlConnectOptions, MySqlSslMode};
 use sqlx::postgres::{PgConnectOptions, PgSslMode};
@@ -158,12 +160,19 @@ impl Action for Server {
             let result = tokio::time::timeout(TIMEOUT, self.store(events)).await;
             let timed_out = Err(sqlx::Error::Io(std::io::ErrorKind::TimedOut.into()));
             result.unwrap_or(timed_out).map_err(|error| {
-                let message = format!("cannot insert into {} on {}: {error}", self.table.name, self.host);
+                let cause = match &error {
+                    sqlx::Error::Io(error) => connection::describe(error),
+                    other => other.to_string(),
+                };
+                let message = format!("cannot insert into {} on {}: {cause}", self.table.name, self.host);
                 // Class 22 is a value that the database cannot store, such as a character outside its encoding.
                 if has_state(&error, &["22"]) {
                     DeliveryError::rejected(message)
+                } else if matches!(error, sqlx::Error::Tls(_)) && connection::tls_cause(&error).is_none() {
+                    let hint = "enable TLS on the server, or set `tls_mode` to `disabled`";
+                    DeliveryError::temporary(Message::hinted(message, hint))
                 } else {
-                    DeliveryError::temporary(message)
+                    DeliveryError::connection(message, &error)
                 }
             })
         })

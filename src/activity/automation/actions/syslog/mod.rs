@@ -79,7 +79,13 @@ impl Action for Syslog {
             result.unwrap_or(Err(ErrorKind::TimedOut.into())).map_err(|error| {
                 let host = &self.spec.host;
                 let port = self.spec.port();
-                DeliveryError::temporary(format_args!("cannot send to {host} port {port}: {error}"))
+                DeliveryError::connection(
+                    format_args!(
+                        "cannot send to {host} port {port}: {}",
+                        argosy_util::connection::describe(&error)
+                    ),
+                    &error,
+                )
             })
         })
     }

@@ -1,5 +1,6 @@
 //! The `database` action.
 
+use argosy_util::error::Message;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
@@ -82,7 +83,7 @@ impl DatabaseAction {
             ("tls", self.tls != ClientTls::default(), false),
         ] {
             if is_sqlite && is_set {
-                let reason = "does not apply to SQLite; set `driver` to mysql or postgresql";
+                let reason = Message::hinted("does not apply to SQLite", "set `driver` to mysql or postgresql");
                 return Err(FieldError::new(field, reason));
             } else if !is_sqlite && is_required && !is_set {
                 return Err(FieldError::new(field, "is required for MySQL and PostgreSQL"));

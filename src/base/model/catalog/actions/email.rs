@@ -1,5 +1,6 @@
 //! The `email` action.
 
+use argosy_util::error::Message;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -50,14 +51,20 @@ fn default_rate() -> u32 {
 impl EmailAction {
     pub(super) fn validate(&self) -> Result<(), FieldError> {
         if self.to.is_empty() && !self.to_account {
-            return Err(FieldError::new("to", "is empty; add a recipient, or set `to_account`"));
+            return Err(FieldError::new(
+                "to",
+                Message::hinted("is empty", "add a recipient, or set `to_account`"),
+            ));
         }
         if let Some(index) = self.to.iter().position(|address| !address.is_ascii()) {
-            let reason = "must be in ASCII; write an international domain as Punycode";
+            let reason = Message::hinted("must be in ASCII", "write an international domain as Punycode");
             return Err(FieldError::new(format!("to[{index}]"), reason));
         }
         if self.html && self.body.is_none() {
-            return Err(FieldError::new("body", "is missing; `html` needs a template"));
+            return Err(FieldError::new(
+                "body",
+                Message::hinted("is missing", "`html` needs a template"),
+            ));
         }
         Ok(())
     }

@@ -1,5 +1,6 @@
 //! The `webhook` action.
 
+use argosy_util::error::Message;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
@@ -75,7 +76,7 @@ impl WebhookAction {
         if self.template.is_none() && format != WebhookFormat::Json {
             return Err(FieldError::new(
                 "template",
-                "is missing; only the format `json` has a default body",
+                Message::hinted("is missing", "only the format `json` has a default body"),
             ));
         }
         if self.batch_size > 1 && matches!(format, WebhookFormat::Form | WebhookFormat::Xml) {

@@ -1,5 +1,6 @@
 //! What happens to a file once it has been downloaded.
 
+use argosy_util::error::Message;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -53,13 +54,16 @@ impl Mount {
         let path = path.as_ref().unwrap_or(&self.path);
         let outside = format!("is outside its mount at {}", self.path);
         let (field, reason) = match (action, archive) {
-            _ if !path.is_within(&self.path) => ("path", outside.as_str()),
-            (DownloadAction::Archive, None) => ("archive", "is required to archive files"),
-            (DownloadAction::Delete, Some(_)) => ("archive", "cannot be combined with the action `delete`"),
-            (_, Some(archive)) if !archive.is_within(&self.path) => ("archive", outside.as_str()),
-            (_, Some(archive)) if path.is_within(archive) => {
-                ("archive", "contains the files to archive; choose another folder")
+            _ if !path.is_within(&self.path) => ("path", Message::new(outside.as_str())),
+            (DownloadAction::Archive, None) => ("archive", Message::new("is required to archive files")),
+            (DownloadAction::Delete, Some(_)) => {
+                ("archive", Message::new("cannot be combined with the action `delete`"))
             }
+            (_, Some(archive)) if !archive.is_within(&self.path) => ("archive", Message::new(outside.as_str())),
+            (_, Some(archive)) if path.is_within(archive) => (
+                "archive",
+                Message::hinted("contains the files to archive", "choose another folder"),
+            ),
             _ => return Ok(()),
         };
         Err(FieldError::new(field, reason).within("after_download"))

@@ -1,5 +1,6 @@
 //! TLS settings for connections to other servers.
 
+use argosy_util::error::Message;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -28,11 +29,11 @@ impl ClientTls {
         match (self.client_chain()?.is_empty(), &self.client_key) {
             (false, None) => Err(FieldError::new(
                 "client_key",
-                "is missing; the client certificate needs its key",
+                Message::hinted("is missing", "the client certificate needs its key"),
             )),
             (true, Some(_)) => Err(FieldError::new(
                 "client_certificate",
-                "is missing; the key needs its certificate",
+                Message::hinted("is missing", "the key needs its certificate"),
             )),
             _ => Ok(()),
         }
@@ -74,8 +75,10 @@ impl TlsTrust {
 pub(crate) fn parse_pem(field: &str, text: Option<&str>) -> Result<Vec<Certificate>, FieldError> {
     let Some(text) = text else { return Ok(Vec::new()) };
     if text.contains("PRIVATE KEY-----") {
-        let reason = "contains a private key, which every viewer could read; remove it, and give the key of a client \
-                      certificate as `client_key`";
+        let reason = Message::hinted(
+            "contains a private key, which every viewer could read",
+            "remove it, and give the key of a client certificate as `client_key`",
+        );
         return Err(FieldError::new(field, reason));
     }
     let parsed = bundle::from_text(text)

@@ -1,5 +1,6 @@
 //! Cron expressions in a time zone.
 
+use argosy_util::error::explained;
 use croner::Cron;
 use croner::parser::{CronParser, FixedTimeRule, Year};
 use jiff::tz::TimeZone;
@@ -11,12 +12,14 @@ use crate::clock::UnixMillis;
 const MAX_SKIPPED_DAYS: usize = 1100;
 
 /// An invalid schedule. The message follows a field name.
+#[explained]
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum CronError {
     #[error("is not a cron expression such as `0 6 * * MON-FRI`: {0}")]
     Syntax(String),
-    #[error("never matches; check the day and the month")]
+    #[error("never matches")]
+    #[hint("check the day and the month")]
     NeverMatches,
     #[error("uses `{0}`, which is not a time zone such as Europe/Berlin")]
     TimeZone(String),

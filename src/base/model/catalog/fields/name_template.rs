@@ -2,20 +2,25 @@
 //!
 //! Names are bytes and need not be UTF-8. They are inserted once and never interpreted.
 
+use argosy_util::error::explained;
 use jiff::{Span, ZonedDateTime};
 
 use super::Pattern;
 use crate::clock::UnixMillis;
 
 /// An invalid template. The message follows a field name.
+#[explained]
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum NameTemplateError {
-    #[error("has an unmatched brace; use placeholders such as `{{name}}`")]
+    #[error("has an unmatched brace")]
+    #[hint("use placeholders such as `{{name}}`")]
     Brace,
-    #[error("has the invalid date `{{{0}}}`; use one such as `{{date:%Y%m%d}}` or `{{date-1d:%Y%m%d}}`")]
+    #[error("has the invalid date `{{{0}}}`")]
+    #[hint("use one such as `{{date:%Y%m%d}}` or `{{date-1d:%Y%m%d}}`")]
     Date(String),
-    #[error("uses `{{{0}}}`; use name, stem, ext, date, mtime, seq, uuid, sender or a group of the source's regex")]
+    #[error("uses `{{{0}}}`")]
+    #[hint("use name, stem, ext, date, mtime, seq, uuid, sender or a group of the source's regex")]
     UnknownPlaceholder(String),
     #[error("must be a relative path without empty, `.` or `..` components")]
     NotRelative,

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::ops::Deref;
 use std::str::FromStr;
 
+use argosy_util::error::Explain;
 use ipnet::IpNet;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
@@ -21,6 +22,8 @@ pub struct Network(pub IpNet);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("must be an IP address or a network such as 10.0.0.0/8")]
 pub struct NetworkError;
+
+impl Explain for NetworkError {}
 
 impl Network {
     /// Converts a list of networks to [`IpNet`] values.

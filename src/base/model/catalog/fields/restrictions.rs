@@ -2,6 +2,7 @@
 
 use std::sync::LazyLock;
 
+use argosy_util::error::Message;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use smart_default::SmartDefault;
@@ -67,7 +68,10 @@ pub(crate) fn validate_patterns(field: &str, patterns: &[Pattern]) -> Result<(),
     for (index, pattern) in patterns.iter().enumerate() {
         let path = format!("{field}[{index}]");
         if pattern.source().contains('/') {
-            let reason = "contains `/`; it matches file names, not paths, and is either a glob or `/^REGEX$/`";
+            let reason = Message::hinted(
+                "contains `/`",
+                "it matches file names, not paths, and is either a glob or `/^REGEX$/`",
+            );
             return Err(FieldError::new(path, reason));
         }
         // Other tools search for `/REGEX/` within a name. With both anchors, the two readings agree.
@@ -81,19 +85,21 @@ pub(crate) fn validate_patterns(field: &str, patterns: &[Pattern]) -> Result<(),
 }
 
 /// Explains how to write a regular expression that lacks an anchor.
-fn anchoring_advice(source: &str) -> String {
+fn anchoring_advice(source: &str) -> Message {
     let after_start = source.strip_prefix('^');
     let rest = after_start.unwrap_or(source);
     let before_end = rest.strip_suffix('$').filter(|text| !text.ends_with('\\'));
     let core = before_end.unwrap_or(rest);
     if core.contains('|') {
-        return "must match the entire name, so each alternative needs `^` and `$`, as in `/^(a.*|.*b)$/`".to_owned();
+        return Message::new(
+            "must match the entire name, so each alternative needs `^` and `$`, as in `/^(a.*|.*b)$/`",
+        );
     }
     let head = if after_start.is_some() { "" } else { ".*" };
     let tail = if before_end.is_some() { "" } else { ".*" };
-    format!(
-        "must begin with `^` and end with `$`; write `/^{head}{core}{tail}$/` to match a part of the name, or \
-         `/^{core}$/` to match all of it"
+    Message::hinted(
+        "must begin with `^` and end with `$`",
+        format!("write `/^{head}{core}{tail}$/` to match a part of the name, or `/^{core}$/` to match all of it"),
     )
 }
 

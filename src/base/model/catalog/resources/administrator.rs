@@ -1,5 +1,6 @@
 //! The `administrator` resource.
 
+use argosy_util::error::Message;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -90,7 +91,10 @@ pub(super) fn validate_tenants(
     if tenants.is_any() || role.is_some_and(|role| role < AdminRole::Owner) {
         return Ok(());
     }
-    let reason = "needs the role `viewer`, `auditor` or `operator`; an operator manages everything of these tenants";
+    let reason = Message::hinted(
+        "needs the role `viewer`, `auditor` or `operator`",
+        "an operator manages everything of these tenants",
+    );
     Err(FieldError::new(field, reason))
 }
 

@@ -1,5 +1,6 @@
 //! The `as2-partner` resource (RFC 4130).
 
+use argosy_util::error::Message;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
@@ -284,7 +285,10 @@ impl As2Partner {
         if let [first, second] = &own[..]
             && (may_be_authority(first, second, &all) || may_be_authority(second, first, &all))
         {
-            let reason = "has a certificate that may be that of a CA; remove it, or add all CAs of the other one";
+            let reason = Message::hinted(
+                "has a certificate that may be that of a CA",
+                "remove it, or add all CAs of the other one",
+            );
             return Err(FieldError::new(field, reason));
         }
         for certificate in &own {
@@ -322,23 +326,29 @@ impl As2Partner {
         {
             (
                 "certificates",
-                "is needed to sign and decrypt; create one with `argosy as2-partner certificate`",
+                Message::hinted(
+                    "is needed to sign and decrypt",
+                    "create one with `argosy as2-partner certificate`",
+                ),
             )
         } else if verifies && self.partner_certificates.is_none() {
             (
                 "partner_certificates",
-                "is needed to verify signatures; ask the partner for its certificate",
+                Message::hinted("is needed to verify signatures", "ask the partner for its certificate"),
             )
         } else if sends(|send| send.encrypt) && self.encrypting_certificates().is_empty() {
             (
                 "partner_certificates",
-                "needs a certificate with an RSA key, to encrypt to",
+                Message::new("needs a certificate with an RSA key, to encrypt to"),
             )
         } else if self.switch_certificate_at.is_some() && self.encrypting_certificates().len() < 2 {
             // It would otherwise apply to the next rollover.
             (
                 "switch_certificate_at",
-                "needs two certificates of the partner; set it to none when you remove the old one",
+                Message::hinted(
+                    "needs two certificates of the partner",
+                    "set it to none when you remove the old one",
+                ),
             )
         } else if let [_, newer] = &self.encrypting_certificates()[..]
             && self.switch_certificate_at.is_some()
@@ -346,19 +356,25 @@ impl As2Partner {
         {
             (
                 "switch_certificate_at",
-                "is before the newer certificate is valid; give the date of this rollover, or none",
+                Message::hinted(
+                    "is before the newer certificate is valid",
+                    "give the date of this rollover, or none",
+                ),
             )
         } else if is_weak && !self.allow_weak_algorithms {
-            ("allow_weak_algorithms", "must be true to send with SHA-1 or 3DES")
+            (
+                "allow_weak_algorithms",
+                Message::new("must be true to send with SHA-1 or 3DES"),
+            )
         } else if self.send.receipt_url.is_some() && self.send.receipt == As2Receipt::None {
-            ("send.receipt_url", "has no effect with `receipt: none`")
+            ("send.receipt_url", Message::new("has no effect with `receipt: none`"))
         } else if !is_media_type(&self.send.content_type) {
             (
                 "send.content_type",
-                "must be a media type such as `application/edi-x12`",
+                Message::new("must be a media type such as `application/edi-x12`"),
             )
         } else if self.username.is_some() != self.password.is_some() {
-            ("username", "and `password` must be given together")
+            ("username", Message::new("and `password` must be given together"))
         } else {
             return Ok(());
         };

@@ -1,5 +1,6 @@
 //! The `certificate` resource.
 
+use argosy_util::error::Message;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
@@ -226,18 +227,21 @@ Examples:
             name.len() <= 253 && name.split('.').all(is_label) && name.parse::<std::net::IpAddr>().is_err()
         };
         if let Some(index) = acme.names.iter().position(|name| !is_name(name)) {
-            let reason = "must be a DNS name in ASCII; wildcards and IP addresses are not supported with ACME";
+            let reason = Message::hinted(
+                "must be a DNS name in ASCII",
+                "wildcards and IP addresses are not supported with ACME",
+            );
             return Err(FieldError::new(format!("acme.names[{index}]"), reason));
         }
         let (field, reason) = if !acme.agree_to_terms {
             (
                 "acme.agree_to_terms",
-                "must be true; read the CA's terms of service first",
+                Message::hinted("must be true", "read the CA's terms of service first"),
             )
         } else if !acme.directory.starts_with("https://") {
-            ("acme.directory", "must be an `https://` URL")
+            ("acme.directory", Message::new("must be an `https://` URL"))
         } else if acme.eab_key_id.is_some() != acme.eab_key.is_some() {
-            ("acme.eab_key_id", "and `eab_key` must be given together")
+            ("acme.eab_key_id", Message::new("and `eab_key` must be given together"))
         } else {
             return Ok(());
         };

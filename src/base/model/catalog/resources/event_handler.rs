@@ -2,6 +2,7 @@
 
 use std::sync::LazyLock;
 
+use argosy_util::error::Message;
 use regex::Regex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -127,7 +128,10 @@ Example:
     fn validate(&mut self) -> Result<(), FieldError> {
         let glob = self.filter.path.as_deref().filter(|glob| glob.contains('/'));
         if let Some(glob) = glob.filter(|glob| !glob.starts_with(['/', '{']) && !glob.starts_with("**")) {
-            let reason = format!("never matches, because paths begin with a slash; for any folder, use **/{glob}");
+            let reason = Message::hinted(
+                "never matches, because paths begin with a slash",
+                format!("for any folder, use **/{glob}"),
+            );
             return Err(FieldError::new("filter.path", reason));
         }
         let templates = match &self.action {

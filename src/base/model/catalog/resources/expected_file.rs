@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use argosy_util::error::Message;
 use jiff::tz::TimeZone;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -135,7 +136,10 @@ Examples:
         if self.account.is_some() == self.transfer.is_some() {
             return Err(FieldError::new("account", "or `transfer` is required, but not both"));
         }
-        let reason = "requires `account`; the source of the transfer decides which folders count";
+        let reason = Message::hinted(
+            "requires `account`",
+            "the source of the transfer decides which folders count",
+        );
         if self.transfer.is_some() && !self.folder.is_root() {
             return Err(FieldError::new("folder", reason));
         }

@@ -1,5 +1,6 @@
 //! The `report-schedule` resource.
 
+use argosy_util::error::Message;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -114,7 +115,10 @@ Examples:
 
     fn validate(&mut self) -> Result<(), FieldError> {
         if self.to.is_empty() && self.storage.is_none() {
-            return Err(FieldError::new("to", "is empty; add a recipient, or set `storage`"));
+            return Err(FieldError::new(
+                "to",
+                Message::hinted("is empty", "add a recipient, or set `storage`"),
+            ));
         }
         crate::catalog::folders::check_not_reserved("folder", &self.folder)?;
         validate_cron(&self.cron)

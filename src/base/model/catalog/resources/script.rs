@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use argosy_util::error::Message;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
@@ -80,11 +81,14 @@ impl Resource for Script {
             let is_identifier = name.starts_with(|first: char| !first.is_ascii_digit())
                 && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
             let reason = if !is_identifier {
-                format!("{name:?} is not a variable name; use letters, digits and underscores")
+                Message::hinted(
+                    format!("{name:?} is not a variable name"),
+                    "use letters, digits and underscores",
+                )
             } else if name.starts_with("ARGOSY_") {
-                format!("{name} starts with ARGOSY_, which is reserved")
+                Message::new(format!("{name} starts with ARGOSY_, which is reserved"))
             } else if name.len() + value.len() > MAX_VARIABLE_BYTES {
-                format!("{name} is longer than {MAX_VARIABLE_BYTES} bytes")
+                Message::new(format!("{name} is longer than {MAX_VARIABLE_BYTES} bytes"))
             } else {
                 continue;
             };

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
+use argosy_util::error::Message;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use schemars::JsonSchema;
@@ -163,28 +164,46 @@ Examples:
             return Err(FieldError::new("nodes", format!("has an invalid node name: {error}")));
         }
         let (field, reason) = if self.http.redirect_port.is_some() && self.kind != ServiceKind::Http {
-            ("http.redirect_port", "only applies to services of the type `http`")
+            (
+                "http.redirect_port",
+                Message::new("only applies to services of the type `http`"),
+            )
         } else if self.http.brand_logo.is_some() && self.http.logo().is_none() {
-            let reason = "must be an SVG document, or a PNG or JPEG image as a `data:image/png;base64,...` URL";
+            let reason =
+                Message::new("must be an SVG document, or a PNG or JPEG image as a `data:image/png;base64,...` URL");
             ("http.brand_logo", reason)
         } else if self.http.brand_color.is_some() && self.http.color().is_none() {
-            ("http.brand_color", "must be a color such as #0b6e4f")
+            ("http.brand_color", Message::new("must be a color such as #0b6e4f"))
         } else if self.tls.client_certificates != ClientCertificates::Off && self.tls.authorities.is_empty() {
-            let reason = "is empty, but client certificates are enabled; add the CA that signs them";
+            let reason = Message::hinted(
+                "is empty, but client certificates are enabled",
+                "add the CA that signs them",
+            );
             ("tls.authorities", reason)
         } else if self.accounts.is_any() && !self.groups.is_empty() {
-            let reason = "has no effect while `accounts` is `any`; to admit only the members of these groups, make \
-                          `accounts` empty (`[]` in a file, `none` on the command line)";
+            let reason = Message::hinted(
+                "has no effect while `accounts` is `any`",
+                "to admit only the members of these groups, make `accounts` empty (`[]` in a file, `none` on the \
+                 command line)",
+            );
             ("groups", reason)
         } else if self.kind.is_ssh() && self.host_keys.is_empty() {
-            let reason = "is empty, but SSH needs a host key; create one with `argosy service host-key create NAME`";
+            let reason = Message::hinted(
+                "is empty, but SSH needs a host key",
+                "create one with `argosy service host-key create NAME`",
+            );
             ("host_keys", reason)
         } else if self.kind.is_tls() && self.tls.certificates.is_empty() {
-            let reason = "is empty, but TLS needs a certificate; create one with `argosy certificate create NAME`";
+            let reason = Message::hinted(
+                "is empty, but TLS needs a certificate",
+                "create one with `argosy certificate create NAME`",
+            );
             ("tls.certificates", reason)
         } else if !self.gateways.is_empty() && self.accepts_unencrypted() && !self.publish_unencrypted {
-            let reason = "must be true to publish a service that accepts connections without TLS, because a gateway can \
-                          read their passwords and files";
+            let reason = Message::new(
+                "must be true to publish a service that accepts connections without TLS, because a gateway can \
+                 read their passwords and files",
+            );
             ("publish_unencrypted", reason)
         } else {
             return Ok(());

@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use argosy_util::error::Message;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
@@ -89,8 +90,11 @@ impl SmtpServer {
         let has_key = self.oauth_service_account_key.is_some();
         let Some(url) = &self.oauth_token_url else {
             if has_secret || has_key || self.oauth_client_id.is_some() || self.oauth_scope.is_some() {
-                let reason = "is required for OAuth; to do without, also set `oauth_client_id`, `oauth_client_secret`, \
-                              `oauth_service_account_key` and `oauth_scope` to none";
+                let reason = Message::hinted(
+                    "is required for OAuth",
+                    "to do without, also set `oauth_client_id`, `oauth_client_secret`, `oauth_service_account_key` \
+                     and `oauth_scope` to none",
+                );
                 return Err(FieldError::new("oauth_token_url", reason));
             }
             if self.username.is_some() != self.password.is_some() {
@@ -103,32 +107,35 @@ impl SmtpServer {
             (
                 !url.starts_with("https://"),
                 "oauth_token_url",
-                "must start with `https://`",
+                Message::new("must start with `https://`"),
             ),
             (
                 self.security == SmtpSecurity::None,
                 "security",
-                "must be `starttls` or `tls` with OAuth",
+                Message::new("must be `starttls` or `tls` with OAuth"),
             ),
             (
                 self.username.is_none(),
                 "username",
-                "is required with OAuth; it is the mailbox that sends",
+                Message::hinted("is required with OAuth", "it is the mailbox that sends"),
             ),
             (
                 self.password.is_some(),
                 "password",
-                "and OAuth cannot both be used; set `password` or `oauth_token_url` to none",
+                Message::hinted(
+                    "and OAuth cannot both be used",
+                    "set `password` or `oauth_token_url` to none",
+                ),
             ),
             (
                 has_id != has_secret,
                 "oauth_client_id",
-                "and `oauth_client_secret` must be given together",
+                Message::new("and `oauth_client_secret` must be given together"),
             ),
             (
                 has_secret == has_key,
                 "oauth_client_secret",
-                "or `oauth_service_account_key` is required, but not both",
+                Message::new("or `oauth_service_account_key` is required, but not both"),
             ),
         ];
         let broken = rules.into_iter().find(|(is_broken, ..)| *is_broken);
@@ -167,7 +174,7 @@ Example:
         if !self.from.is_ascii() {
             return Err(FieldError::new(
                 "from",
-                "must be in ASCII; write an international domain as Punycode",
+                Message::hinted("must be in ASCII", "write an international domain as Punycode"),
             ));
         }
         self.validate_login()?;

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use argosy_util::error::explained;
+
 use crate::catalog::{
     Ban, BanTarget, HostKey, ObjectMap, ProviderSource, Registered, Service, ServiceKind, Totp, TotpOwner, Transaction,
     View,
@@ -12,19 +14,23 @@ use crate::ids::Name;
 use crate::ssh_algorithms::{self, SshSettingsError};
 
 /// The reason why a change is not proposed.
+#[explained]
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum ProposalError {
     #[error("service `{service}` would reject every client: its `ssh.{}` {}", error.field, error.reason)]
     UnusableSshService { service: Name, error: SshSettingsError },
-    #[error("`name` must have the name of an LDAP or RADIUS user in lower case; use `{canonical}`")]
+    #[error("`name` must have the name of an LDAP or RADIUS user in lower case")]
+    #[hint("use `{canonical}`")]
     TotpOwnerCase { canonical: TotpOwner },
-    #[error(
-        "ban `{ban}` would lock out your own address {address}, and you could not lift it; choose a network that \
-         excludes the address, have an owner add it to `throttle.exempt_networks` in the settings, or run the command on a node"
+    #[error("ban `{ban}` would lock out your own address {address}, and you could not lift it")]
+    #[hint(
+        "choose a network that excludes the address, have an owner add it to `throttle.exempt_networks` in the \
+         settings, or run the command on a node"
     )]
     SelfBan { ban: Name, address: IpAddr },
-    #[error("gateway `{gateway}` does not exist; create it with `argosy gateway create`, or leave it out")]
+    #[error("gateway `{gateway}` does not exist")]
+    #[hint("create it with `argosy gateway create`, or leave it out")]
     UnknownGateway { gateway: Name },
     #[error(
         "a rule in `mfa.required_for` names the identity provider `{provider}`, which must therefore have the type \

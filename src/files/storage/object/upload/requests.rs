@@ -119,7 +119,7 @@ impl Client {
         let copy = self.part_copy(upload, index, &staged, 0..staged.size);
         let part = match self.send(copy.clone().retry_for(Duration::ZERO)).await {
             // Tells lost content from a failure that a repetition gets past.
-            Err(ObjectError::Status { .. } | ObjectError::Request(_)) => {
+            Err(ObjectError::Status { .. } | ObjectError::Request(_) | ObjectError::NotTls) => {
                 match self.read_back(&staged.key, 0..staged.size).await {
                     Ok(()) => self.send(copy).await,
                     Err(error) => Err(error),

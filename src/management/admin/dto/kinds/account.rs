@@ -10,6 +10,7 @@ use argosy_auth::password_policy;
 use argosy_crypto::keys::{SshKeyError, line_fingerprint, parse_user_key};
 use argosy_model::catalog::limits::MAX_TEXT_BYTES;
 use argosy_model::catalog::{Account, AccountToken, AuthorizedKey, MountFields, PasswordState, TokenScope, inherit};
+use argosy_util::error::Message;
 use serde_json::json;
 
 use crate::dto::credentials::Password;
@@ -173,7 +174,10 @@ fn check_default_folder(account: &Account, current: Option<&Account>, request: &
     if let Some(reason) = argosy_model::path::windows::ambiguity(request.key.name.as_str().as_bytes())
         && current.is_none()
     {
-        let reason = format!("is missing, and the account's name {reason}, which is unsafe on Windows; name a folder");
+        let reason = Message::hinted(
+            format!("is missing, and the account's name {reason}, which is unsafe on Windows"),
+            "name a folder",
+        );
         return Err(request.invalid("home.folder", reason));
     }
     if current.and_then(location) == own {
@@ -187,9 +191,9 @@ fn check_default_folder(account: &Account, current: Option<&Account>, request: &
     let Some(other) = others.find(|other| location(&other.spec) == own) else {
         return Ok(());
     };
-    let reason = format!(
-        "is missing, and its default is the home of account `{}`; name a folder",
-        other.name
+    let reason = Message::hinted(
+        format!("is missing, and its default is the home of account `{}`", other.name),
+        "name a folder",
     );
     Err(request.invalid("home.folder", reason))
 }
@@ -237,7 +241,12 @@ fn parse_keys(
             Err(SshKeyError::Dsa) if accepts_dsa(&line, current, request) => parse_user_key(&line, true),
             parsed => parsed,
         };
-        let (key, comment_in_line) = parsed.map_err(|error| invalid(".key", &format!("is not acceptable: {error}")))?;
+        let (key, comment_in_line) = parsed.map_err(|error| {
+            request.invalid(
+                &format!("keys[{index}].key"),
+                Message::caused("is not acceptable", &error),
+            )
+        })?;
         let comment = comment.unwrap_or(comment_in_line);
         if comment.len() > MAX_TEXT_BYTES {
             let reason = format!("has {} bytes, over the limit of {MAX_TEXT_BYTES}", comment.len());
@@ -291,7 +300,10 @@ fn parse_tokens(
     for (index, item) in input.into_iter().enumerate() {
         let field = format!("tokens[{index}]");
         let existing = |name: &str| {
-            let reason = "is not a token of this account; only the account itself can create tokens";
+            let reason = Message::hinted(
+                "is not a token of this account",
+                "only the account itself can create tokens",
+            );
             let found = current.iter().find(|token| token.name.as_str() == name);
             found.cloned().ok_or_else(|| request.invalid(&field, reason))
         };

@@ -10,6 +10,7 @@ use argosy_model::catalog::{Authority, AuthorityKind};
 use argosy_model::x509::{Certificate, CertificateMetadata, CrlMetadata, KeyKind, RevocationList};
 use argosy_net::tls;
 use argosy_net::tls::crl::check_crl;
+use argosy_util::error::Message;
 
 use crate::dto::{Extension, Request};
 
@@ -31,11 +32,12 @@ impl Extension for Authority {
         if authority.keys.is_empty() {
             return Err(request.invalid(
                 "keys",
-                "is empty; give the CA's public key, one line as in a `.pub` file",
+                Message::hinted("is empty", "give the CA's public key, one line as in a `.pub` file"),
             ));
         }
         for (index, key) in authority.keys.iter_mut().enumerate() {
-            let invalid = |error| request.invalid(&format!("keys[{index}]"), format!("is not acceptable: {error}"));
+            let invalid =
+                |error| request.invalid(&format!("keys[{index}]"), Message::caused("is not acceptable", &error));
             *key = parse_public_key(key).map_err(invalid)?.0;
         }
         Ok(authority)
@@ -91,9 +93,11 @@ fn parse_certificates(
         }
     }
     let reason = match certificates.len() {
-        0 => "is empty; provide the CA certificate in PEM format".to_owned(),
+        0 => Message::hinted("is empty", "provide the CA certificate in PEM format"),
         1..=MAX_AUTHORITY_KEYS => return Ok(certificates),
-        count => format!("has {count} certificates, over the limit of {MAX_AUTHORITY_KEYS}"),
+        count => Message::new(format!(
+            "has {count} certificates, over the limit of {MAX_AUTHORITY_KEYS}"
+        )),
     };
     Err(request.invalid("certificates", reason))
 }
@@ -115,7 +119,8 @@ fn check_ca(certificate: &Certificate, field: &str, request: &Request<'_>) -> Re
             .map_err(|error| invalid(format!("cannot be trusted: {subject} {error}")))?;
     }
     if let kind @ KeyKind::Rsa(_) = KeyKind::from_spki(&metadata.spki) {
-        check_key_strength(kind).map_err(|error| invalid(format!("cannot be trusted: its key {error}")))?;
+        check_key_strength(kind)
+            .map_err(|error| request.invalid(field, Message::about("cannot be trusted: its key", &error)))?;
     }
     // A certificate that rustls rejects would break every handshake of the service.
     tls::check_ca_certificate(certificate).map_err(|error| request.invalid(field, error))
@@ -142,10 +147,9 @@ fn parse_crls(
             .metadata()
             .filter(|metadata| earlier.any(|other| other.issuer_der == metadata.issuer_der))
         {
-            let reason = format!(
-                "has two CRLs from {}; provide only the newest, or use one authority per key if each key has \
-                     its own CRL",
-                metadata.issuer
+            let reason = Message::hinted(
+                format!("has two CRLs from {}", metadata.issuer),
+                "provide only the newest, or use one authority per key if each key has its own CRL",
             );
             return Err(request.invalid("crls", reason));
         }

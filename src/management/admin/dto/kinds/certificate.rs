@@ -25,6 +25,7 @@ use argosy_crypto::certificates::{TlsKeyPair, chain, issue, pem, pkcs12};
 use argosy_model::catalog::{Acme, Certificate, CertificateKey, IssuedCertificate, SelfSigned, SigningRequest};
 use argosy_model::x509;
 use argosy_model::x509::KeyKind;
+use argosy_util::error::{Explain, Message};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use zeroize::Zeroizing;
@@ -105,7 +106,10 @@ impl Extension for Certificate {
             [] | [("self_signed" | "acme", _)] => {}
             [_] => context.count_expensive()?,
             [_, (second, _), ..] => {
-                let reason = "conflicts with another way to provide a certificate; give one of them, and in a patch set the other to null";
+                let reason = Message::hinted(
+                    "conflicts with another way to provide a certificate",
+                    "give one of them, and in a patch set the other to null",
+                );
                 return Err(request.invalid(second, reason));
             }
         }
@@ -149,7 +153,10 @@ impl Extension for Certificate {
             (Some(chain), None) => with_stored_key(chain, current, request),
             (None, Some(pair)) => match issued {
                 Some(issued) => with_new_key(issued.chain.clone(), &pair, "private_key", request),
-                None => Err(request.invalid("private_key", "requires a certificate chain; provide it as `chain`")),
+                None => Err(request.invalid(
+                    "private_key",
+                    Message::hinted("requires a certificate chain", "provide it as `chain`"),
+                )),
             },
             (None, None) => current.cloned().ok_or_else(|| {
                 let reason = "is empty: give `chain` and `private_key`, `pkcs12`, `self_signed` or `acme`";
@@ -290,7 +297,7 @@ fn acme(
     request: &Request<'_>,
 ) -> Result<Certificate, Problem> {
     if let Some(text) = &settings.ca_certificates {
-        let invalid = |error: &dyn std::fmt::Display| request.invalid("acme.ca_certificates", error);
+        let invalid = |error: &dyn Explain| request.invalid("acme.ca_certificates", error);
         for certificate in pem::parse_certificates(text).map_err(|error| invalid(&error))? {
             argosy_net::tls::check_ca_certificate(&certificate).map_err(|error| invalid(&error))?;
         }
@@ -391,10 +398,13 @@ fn with_stored_key(
     request: &Request<'_>,
 ) -> Result<Certificate, Problem> {
     let no_key = || {
-        let reason = format!(
-            "has no key on this cluster, and an export never contains one; provide the key as `private_key`, or \
-                 import both first (argosy certificate import {} --chain FILE --private-key-file FILE)",
-            request.key.name
+        let reason = Message::hinted(
+            "has no key on this cluster, and an export never contains one",
+            format!(
+                "provide the key as `private_key`, or import both first (argosy certificate import {} --chain FILE \
+                 --private-key-file FILE)",
+                request.key.name
+            ),
         );
         request.invalid("chain", reason)
     };
@@ -407,13 +417,23 @@ fn with_stored_key(
     let fulfilled = certificate
         .requested
         .take_if(|requested| is_first || certifies(&requested.key));
-    let (key, hint) = match (fulfilled, certificate.issued.take()) {
-        (Some(requested), _) => (requested.key, " (the key is that of the request)"),
-        (None, Some(issued)) => (issued.key, "; to keep the existing certificate, omit this one"),
+    let is_requested = fulfilled.is_some();
+    let key = match (fulfilled, certificate.issued.take()) {
+        (Some(requested), _) => requested.key,
+        (None, Some(issued)) => issued.key,
         (None, None) => return Err(no_key()),
     };
-    let chain = chain::arrange(chain, &key.public, request.context.now)
-        .map_err(|error| request.invalid("chain", format!("{error}{hint}")))?;
+    let chain = chain::arrange(chain, &key.public, request.context.now).map_err(|error| {
+        let mut reason = error.explain();
+        if is_requested {
+            reason.detail += " (the key is that of the request)";
+        } else {
+            reason
+                .hint
+                .get_or_insert_with(|| "to keep the existing certificate, omit this one".to_owned());
+        }
+        request.invalid("chain", reason)
+    })?;
     certificate.issued = Some(IssuedCertificate { chain, key });
     Ok(certificate)
 }

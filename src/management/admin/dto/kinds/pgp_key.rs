@@ -8,12 +8,12 @@ use argosy_api::kinds::pgp_key::{Algorithm, Input};
 use argosy_model::catalog::PgpKey;
 use argosy_model::clock::UnixMillis;
 use argosy_steps::openpgp::{Key, KeyAlgorithm};
+use argosy_util::error::Message;
 
 use crate::dto::{Credential, Export, Extension, Request};
 
 /// Maximum length of an armored key, in bytes.
 const MAX_KEY_BYTES: usize = 65_536;
-const TOO_LARGE: &str = "is larger than 64KiB; export the key with `gpg --export-options export-minimal`";
 
 impl Extension for PgpKey {
     fn build(input: Input, request: &mut Request<'_>) -> Result<Self, Problem> {
@@ -21,13 +21,13 @@ impl Extension for PgpKey {
         let current = context.view.pgp_keys.get(&request.key.name).map(|object| &object.spec);
         request.uses_current = true;
         let tenant = request.fields.get("tenant").cloned().unwrap_or_default();
-        let tenant = serde_json::from_value(tenant).map_err(|error| request.invalid("tenant", error))?;
+        let tenant = serde_json::from_value(tenant).map_err(|error| request.invalid("tenant", error.to_string()))?;
         // A patch repeats the current public key.
         let public =
             (input.public_key.as_ref()).filter(|public| current.is_none_or(|current| current.public_key != **public));
         if let (Some(current), None, None) = (current, public, &input.private_key) {
             if input.public_key.is_none() && input.user_id.is_some_and(|user_id| user_id != current.user_id) {
-                let reason = "cannot be changed; create a new key under another name";
+                let reason = Message::hinted("cannot be changed", "create a new key under another name");
                 return Err(request.invalid("user_id", reason));
             }
             return Ok(Self {
@@ -37,13 +37,13 @@ impl Extension for PgpKey {
         }
         context.count_expensive()?;
         let public = match public {
-            Some(armored) if armored.len() > MAX_KEY_BYTES => return Err(request.invalid("public_key", TOO_LARGE)),
+            Some(armored) if armored.len() > MAX_KEY_BYTES => return Err(request.invalid("public_key", too_large())),
             Some(armored) => Some(Key::from_public(armored).map_err(|error| request.invalid("public_key", error))?),
             None => None,
         };
         let mut key = match (&input.private_key, public) {
             (Some(private), _) if private.0.len() > MAX_KEY_BYTES => {
-                return Err(request.invalid("private_key", TOO_LARGE));
+                return Err(request.invalid("private_key", too_large()));
             }
             (Some(private), public) => {
                 let key = Key::from_private(&private.0, &input.passphrase.unwrap_or_default().0);
@@ -64,14 +64,17 @@ impl Extension for PgpKey {
         ) {
             (Some(armored), _) => Some(context.seal(request.key, armored.as_bytes())?),
             (None, Some(_)) if !is_same_key => {
-                let reason = "is a different key, and the current private key would be lost; use another name";
+                let reason = Message::hinted(
+                    "is a different key, and the current private key would be lost",
+                    "use another name",
+                );
                 return Err(request.invalid("public_key", reason));
             }
             (None, kept) => kept,
         };
         let public = key.armored_public().map_err(Problem::internal)?;
         if public.len() > MAX_KEY_BYTES {
-            return Err(request.invalid("public_key", TOO_LARGE));
+            return Err(request.invalid("public_key", too_large()));
         }
         Ok(Self {
             tenant,
@@ -105,9 +108,19 @@ impl Extension for PgpKey {
     }
 }
 
+fn too_large() -> Message {
+    Message::hinted(
+        "is larger than 64KiB",
+        "export the key with `gpg --export-options export-minimal`",
+    )
+}
+
 fn generate(input: &Input, request: &Request<'_>) -> Result<Key, Problem> {
     let Some(user_id) = input.user_id.as_ref().filter(|user_id| !user_id.is_empty()) else {
-        let reason = "is required to generate a key; to import one, give `public_key` or `private_key`";
+        let reason = Message::hinted(
+            "is required to generate a key",
+            "to import one, give `public_key` or `private_key`",
+        );
         return Err(request.invalid("user_id", reason));
     };
     let algorithm = match input.algorithm {

@@ -10,6 +10,7 @@ use argosy_auth::password_policy;
 use argosy_auth::totp::{TotpError, TotpSecret, TotpUser};
 use argosy_model::catalog::{Actor, AdminSession, AdminUser, Administrator, Transaction};
 use argosy_net::sealed;
+use argosy_util::error::Message;
 use zeroize::Zeroizing;
 
 use super::{admit, no_session, require, start};
@@ -180,7 +181,10 @@ async fn enroll(
 
 fn to_problem(error: TotpError) -> Problem {
     match error {
-        TotpError::WrongCode => Problem::invalid("code", "is wrong; check the key and the clock of the app"),
+        TotpError::WrongCode => Problem::invalid(
+            "code",
+            Message::hinted("is wrong", "check the key and the clock of the app"),
+        ),
         TotpError::NoQuorum | TotpError::Unavailable(_) => Problem::new(ProblemCode::Unavailable, error),
         _ => Problem::new(ProblemCode::Invalid, error),
     }

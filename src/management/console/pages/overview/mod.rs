@@ -225,9 +225,9 @@ fn storage_warnings(nodes: &[NodeStatus]) -> Vec<Attention> {
     for node in nodes {
         for (name, storage) in &node.storages {
             let state = &storage.state;
-            let prefix = format!("storage/{name}: ");
+            let subject = Some(format!("storage/{name}"));
             let mut failures = node.report.iter().flat_map(|report| &report.failures);
-            let is_problem = failures.any(|failure| failure.starts_with(&prefix));
+            let is_problem = failures.any(|failure| failure.subject == subject);
             if !is_problem && !matches!(state.as_str(), "healthy" | "pending" | "unknown") {
                 affected
                     .entry((name, state))
@@ -270,7 +270,7 @@ mod tests {
                 "id": 1, "name": name, "peer_address": "", "fingerprint": "", "voter": true, "permanent_learner": false,
                 "leader": false, "state": "unhealthy", "role": "voter", "services": {}, "storages": storages,
                 "version": "", "sessions": 0, "enforced": 0, "lag": 0, "clock_offset_seconds": 0,
-                "failures": ["storage/b: unhealthy"],
+                "failures": [{ "subject": "storage/b", "reason": "unhealthy" }],
             });
             serde_json::from_value(node).unwrap()
         };

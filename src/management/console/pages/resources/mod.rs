@@ -378,7 +378,7 @@ impl FormState {
             .unwrap_or_default();
         let name_error = builder
             .error
-            .map(|error| capitalize(error.to_string().replace('`', "")))
+            .map(|error| crate::html::sentence(error))
             .unwrap_or_default();
         let cancel_url = if self.back.is_empty() {
             self.list_url()
@@ -633,7 +633,7 @@ async fn save(ctx: &Context, state: &FormState, spec: Value) -> Result {
                     },
                 })
                 .await;
-            reply.warnings.extend(created.err().map(|error| error.message));
+            reply.warnings.extend(created.err().map(|error| error.to_string()));
         }
     }
     review::applied(&change, &reply)

@@ -136,7 +136,7 @@ impl ControlStream {
             }
             Err(failed_handshake) => {
                 self.rejection_recorded = is_untrusted_proxy_header(&failed_handshake.error);
-                let error = ControlError::Handshake(failed_handshake.error.to_string());
+                let error = ControlError::Handshake(argosy_util::connection::describe(&failed_handshake.error));
                 self.failed_handshake = Some(failed_handshake);
                 Err(error)
             }

@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 use argosy_model::catalog::Operation;
 use argosy_model::path::VirtualPath;
+use argosy_util::error::Message;
 use argosy_util::percent::encode_path;
 use argosy_util::task::blocking;
 use argosy_vfs::{FileType, OpenOptions, Vfs, VfsError};
@@ -57,8 +58,10 @@ pub(super) async fn handle(
     }
     // Acquire the permit first, because the entire form is buffered in memory.
     let Some(permit) = guard.try_acquire_archive_permit() else {
-        let detail =
-            format!("{MAX_CONCURRENT_ARCHIVES} archive downloads are already in progress; wait for one to finish");
+        let detail = Message::hinted(
+            format!("{MAX_CONCURRENT_ARCHIVES} archive downloads are already in progress"),
+            "wait for one to finish",
+        );
         let mut response = response::problem(StatusCode::TOO_MANY_REQUESTS, "too-many-archives", &detail);
         response::set_header(&mut response, header::RETRY_AFTER, "5");
         return Err(Box::new(response));
@@ -109,9 +112,9 @@ pub fn respond(
 
 async fn read_form(body: &mut Incoming) -> Result<String, ErrorResponse> {
     let mut body = read_body(body, MAX_ARCHIVE_FORM_BYTES).await.ok_or_else(|| {
-        bad_request(&format!(
-            "the form is larger than {MAX_ARCHIVE_FORM_BYTES} bytes or could not be read; download the parent \
-                 folder instead"
+        bad_request(Message::hinted(
+            format!("the form is larger than {MAX_ARCHIVE_FORM_BYTES} bytes or could not be read"),
+            "download the parent folder instead",
         ))
     })?;
     String::from_utf8(std::mem::take(&mut *body)).map_err(|_| bad_request("the form is not valid UTF-8"))
@@ -121,7 +124,10 @@ async fn read_form(body: &mut Incoming) -> Result<String, ErrorResponse> {
 /// use many times its size in memory.
 fn parse_roots(form: &str) -> Result<Vec<VirtualPath>, ErrorResponse> {
     if form.split('&').filter(|pair| !pair.is_empty()).count() > MAX_ARCHIVE_PATHS {
-        let detail = format!("more than {MAX_ARCHIVE_PATHS} paths were selected; download the parent folder instead");
+        let detail = Message::hinted(
+            format!("more than {MAX_ARCHIVE_PATHS} paths were selected"),
+            "download the parent folder instead",
+        );
         return Err(bad_request(&detail));
     }
     let query = Query::parse(Some(form)).map_err(|error| invalid_target(&error))?;

@@ -6,6 +6,7 @@ mod case;
 
 use std::sync::OnceLock;
 
+use argosy_util::error::explained;
 use regex::bytes::{Regex, RegexBuilder};
 use regex_automata::hybrid::LazyStateID;
 use regex_automata::hybrid::dfa::{Cache, DFA};
@@ -49,6 +50,7 @@ pub enum Scope {
 }
 
 /// An invalid pattern. The message follows a field name.
+#[explained]
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum PatternError {
@@ -56,7 +58,8 @@ pub enum PatternError {
     Empty,
     #[error("is {0} bytes long; the limit is {MAX_PATTERN_BYTES}")]
     TooLong(usize),
-    #[error("exceeds the limit of {0} bytes when compiled; use smaller repetition counts")]
+    #[error("exceeds the limit of {0} bytes when compiled")]
+    #[hint("use smaller repetition counts")]
     TooComplex(usize),
     #[error("is not a valid glob: {0}")]
     Glob(String),

@@ -1,5 +1,6 @@
 //! The identity provider of the type `http`.
 
+use argosy_util::error::Message;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
@@ -88,8 +89,11 @@ impl HttpProvider {
     /// Checks the rules that the schema cannot express.
     pub(super) fn validate(&mut self) -> Result<(), FieldError> {
         if !self.is_https() && !self.allow_private_network {
-            let reason = "would carry passwords unencrypted; use `https://`, or set `allow_private_network` to true for \
-                          a service on this machine or a private network";
+            let reason = Message::hinted(
+                "would carry passwords unencrypted",
+                "use `https://`, or set `allow_private_network` to true for a service on this machine or a private \
+                 network",
+            );
             return Err(FieldError::new("url", reason));
         }
         if !self.is_https() && self.tls != ClientTls::default() {

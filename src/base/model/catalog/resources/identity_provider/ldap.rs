@@ -3,6 +3,7 @@
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};
 
+use argosy_util::error::Message;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -152,7 +153,7 @@ impl LdapProvider {
             (
                 self.addresses()?.is_empty(),
                 "servers",
-                "must list a server, such as `ldaps://ldap.example.com`",
+                Message::new("must list a server, such as `ldaps://ldap.example.com`"),
             ),
             (!self.base_dn.contains('=') || lacks_domain, "base_dn", NOT_A_DN),
             (
@@ -163,50 +164,56 @@ impl LdapProvider {
             (
                 !has_account && !has_template,
                 "bind_dn",
-                "is missing; name a service account, or set `bind_template` and do without SSH keys and rechecks of \
-                 running sessions",
+                Message::hinted(
+                    "is missing",
+                    "name a service account, or set `bind_template` and do without SSH keys and rechecks of running \
+                     sessions",
+                ),
             ),
             (
                 has_account && has_template,
                 "bind_template",
-                "is not used with a service account; remove it or `bind_dn`",
+                Message::hinted("is not used with a service account", "remove it or `bind_dn`"),
             ),
             (
                 has_account != self.bind_password.is_some(),
                 "bind_password",
-                "must be set together with `bind_dn`",
+                Message::new("must be set together with `bind_dn`"),
             ),
             (
                 violates(&self.bind_template, |template| template.contains(USERNAME_PLACEHOLDER)),
                 "bind_template",
-                "must contain `{username}`",
+                Message::new("must contain `{username}`"),
             ),
             (
                 has_template && self.ssh_key_attribute.is_some(),
                 "ssh_key_attribute",
-                "needs a service account; set `bind_dn` and `bind_password` instead of `bind_template`",
+                Message::hinted(
+                    "needs a service account",
+                    "set `bind_dn` and `bind_password` instead of `bind_template`",
+                ),
             ),
             (
                 violates(&self.user_filter, is_filter),
                 "user_filter",
-                "must be one LDAP filter in parentheses, such as `(employeeType=partner)`",
+                Message::new("must be one LDAP filter in parentheses, such as `(employeeType=partner)`"),
             ),
             (
                 violates(&self.user_filter, |filter| {
                     !filter.contains(USERNAME_PLACEHOLDER) && !filter.contains("%s")
                 }),
                 "user_filter",
-                "must not contain the user name, which is matched against `username_attribute`",
+                Message::new("must not contain the user name, which is matched against `username_attribute`"),
             ),
             (
                 violates(&self.username_attribute, is_attribute),
                 "username_attribute",
-                NOT_AN_ATTRIBUTE,
+                Message::new(NOT_AN_ATTRIBUTE),
             ),
             (
                 violates(&self.ssh_key_attribute, is_attribute),
                 "ssh_key_attribute",
-                NOT_AN_ATTRIBUTE,
+                Message::new(NOT_AN_ATTRIBUTE),
             ),
         ];
         match rules.into_iter().find(|(is_violated, ..)| *is_violated) {

@@ -8,6 +8,7 @@ mod radius;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use argosy_util::error::Message;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
@@ -159,9 +160,9 @@ Example:
 
     fn validate(&mut self) -> Result<(), FieldError> {
         if self.home.as_ref().is_some_and(|home| !home.is_template()) {
-            let reason = format!(
-                "must contain `{USERNAME_PLACEHOLDER}`, or all users would have the same home; mount a \
-                 shared folder in one of the `groups`"
+            let reason = Message::hinted(
+                format!("must contain `{USERNAME_PLACEHOLDER}`, or all users would have the same home"),
+                "mount a shared folder in one of the `groups`",
             );
             return Err(FieldError::new("home.folder", reason));
         }
@@ -172,7 +173,10 @@ Example:
         let is_empty = |mapping: &GroupMapping| mapping.groups.is_empty() && mapping.admin_role.is_none();
         if let Some(index) = self.group_mappings.iter().position(is_empty) {
             let path = format!("group_mappings[{index}]");
-            return Err(FieldError::new(path, "has no effect; add `groups` or `admin_role`"));
+            return Err(FieldError::new(
+                path,
+                Message::hinted("has no effect", "add `groups` or `admin_role`"),
+            ));
         }
         for (index, mapping) in self.group_mappings.iter().enumerate() {
             let field = format!("group_mappings[{index}].tenants");

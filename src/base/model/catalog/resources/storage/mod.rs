@@ -6,6 +6,7 @@ mod remote;
 
 use std::fmt;
 
+use argosy_util::error::Message;
 use schemars::{JsonSchema, Schema};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value, json};
@@ -214,7 +215,10 @@ impl PosixStorage {
         if parts.is_empty() {
             return Err(FieldError::new(
                 "root",
-                "must not be `/`, which would expose the entire file system; specify a folder",
+                Message::hinted(
+                    "must not be `/`, which would expose the entire file system",
+                    "specify a folder",
+                ),
             ));
         }
         self.root = format!("/{}", parts.join("/"));

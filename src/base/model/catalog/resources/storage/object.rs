@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use argosy_util::error::Message;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
@@ -87,11 +88,14 @@ impl GarageAdmin {
         match (self.admin_endpoints.first(), &self.admin_token) {
             (Some(_), None) => Err(FieldError::new(
                 "admin_token",
-                "is missing; create one with `garage admin-token create --scope GetClusterStatus argosy`",
+                Message::hinted(
+                    "is missing",
+                    "create one with `garage admin-token create --scope GetClusterStatus argosy`",
+                ),
             )),
             (None, Some(_)) => Err(FieldError::new(
                 "admin_endpoints",
-                "is missing; give the URL of Garage's admin API, or remove the token",
+                Message::hinted("is missing", "give the URL of Garage's admin API, or remove the token"),
             )),
             _ => Ok(()),
         }
@@ -218,16 +222,21 @@ fn check_name(field: &str, name: &str) -> Result<(), FieldError> {
     if name.bytes().all(is_valid) && !name.starts_with('.') {
         return Ok(());
     }
-    let reason = "must be a plain name of letters, digits, `-`, `_` and `.`; a folder goes in `prefix`, and a URL in \
-                  `endpoint`";
+    let reason = Message::hinted(
+        "must be a plain name of letters, digits, `-`, `_` and `.`",
+        "a folder goes in `prefix`, and a URL in `endpoint`",
+    );
     Err(FieldError::new(field, reason))
 }
 
 /// A node's own credentials are never used merely because a key was forgotten.
 fn check_credential(field: &str, is_set: bool, ambient: bool) -> Result<(), FieldError> {
     let reason = match (is_set, ambient) {
-        (false, false) => "is missing; set it, or set `ambient_credentials` to true to use each node's own credentials",
-        (true, true) => "cannot be combined with `ambient_credentials`; remove one of them",
+        (false, false) => Message::hinted(
+            "is missing",
+            "set it, or set `ambient_credentials` to true to use each node's own credentials",
+        ),
+        (true, true) => Message::hinted("cannot be combined with `ambient_credentials`", "remove one of them"),
         _ => return Ok(()),
     };
     Err(FieldError::new(field, reason))

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use argosy_util::crypto::sha256;
+use argosy_util::error::Message;
 use aws_lc_rs::digest::SHA256;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
@@ -204,8 +205,10 @@ impl RemoteSettings {
                 port,
             })
         }
-        let reason =
-            "must be `socks5://[USER@]HOST:PORT` or `http://[USER@]HOST:PORT`; a password goes in `proxy_password`";
+        let reason = Message::hinted(
+            "must be `socks5://[USER@]HOST:PORT` or `http://[USER@]HOST:PORT`",
+            "a password goes in `proxy_password`",
+        );
         let address = self.proxy.as_deref().map(parse);
         address
             .map(|address| address.ok_or_else(|| FieldError::new("proxy", reason)))
@@ -249,8 +252,10 @@ impl SftpStorage {
             return Err(FieldError::new("username", "is missing"));
         }
         if let Some(index) = self.host_keys.iter().position(|pin| pin_fingerprint(pin).is_none()) {
-            let reason = "must be a fingerprint (`SHA256:...`) or a public key (`ssh-ed25519 AAAA...`); `argosy storage \
-                          test` shows the server's fingerprint";
+            let reason = Message::hinted(
+                "must be a fingerprint (`SHA256:...`) or a public key (`ssh-ed25519 AAAA...`)",
+                "`argosy storage test` shows the server's fingerprint",
+            );
             return Err(FieldError::new(format_args!("host_keys[{index}]"), reason));
         }
         self.remote.validate()
@@ -302,7 +307,7 @@ impl HttpStorage {
             return Err(FieldError::new("tls", "requires an `https://` URL"));
         }
         if self.bearer_token.is_some() && self.remote.username.is_some() {
-            let reason = "cannot be combined with `username`; remove one of them";
+            let reason = Message::hinted("cannot be combined with `username`", "remove one of them");
             return Err(FieldError::new("bearer_token", reason));
         }
         self.tls.validate().map_err(|error| error.within("tls"))?;

@@ -1,5 +1,6 @@
 //! The files that a transfer takes together.
 
+use argosy_util::error::Message;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -40,8 +41,10 @@ impl TransferBatch {
             .contains(['/', '{', '}'])
             || zip.starts_with('.')
         {
-            let reason =
-                "must be a file name whose only placeholders are dates; the `name` of a destination allows others";
+            let reason = Message::hinted(
+                "must be a file name whose only placeholders are dates",
+                "the `name` of a destination allows others",
+            );
             return Err(FieldError::new("zip", reason));
         }
         Ok(())

@@ -1,5 +1,6 @@
 //! The dates in the folders and globs of a transfer.
 
+use argosy_util::error::Message;
 use jiff::ZonedDateTime;
 use jiff::tz::TimeZone;
 
@@ -15,8 +16,10 @@ const NAME_PLACEHOLDERS: [&str; 7] = ["{name}", "{stem}", "{ext}", "{mtime", "{s
 
 fn expand(field: &str, text: &str, time: &ZonedDateTime) -> Result<String, FieldError> {
     if NAME_PLACEHOLDERS.iter().any(|placeholder| text.contains(placeholder)) {
-        let reason =
-            "can contain only dates, such as `{date:%Y%m%d}`; other placeholders work in the `name` of a destination";
+        let reason = Message::hinted(
+            "can contain only dates, such as `{date:%Y%m%d}`",
+            "other placeholders work in the `name` of a destination",
+        );
         return Err(FieldError::new(field, reason));
     }
     NameTemplate::expand_dates(text, time).map_err(|error| FieldError::new(field, error))
@@ -111,7 +114,10 @@ impl Transfer {
         let time = UnixMillis(946_728_000_000);
         let later = UnixMillis(946_728_061_000);
         if self.at(time)? != self.at(later)? {
-            let reason = "selects files by the minute or the second; use dates that last for at least an hour";
+            let reason = Message::hinted(
+                "selects files by the minute or the second",
+                "use dates that last for at least an hour",
+            );
             return Err(FieldError::new("source", reason));
         }
         let destinations = self.destinations.iter().enumerate();

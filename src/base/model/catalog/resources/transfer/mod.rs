@@ -12,6 +12,7 @@ mod tests;
 
 use std::time::Duration;
 
+use argosy_util::error::Message;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
@@ -305,23 +306,29 @@ impl Transfer {
         let is_retention = self.mode == TransferMode::Retention;
         let has_min_age = self.source.min_age.is_some_and(|age| age.non_zero().is_some());
         let (field, reason) = if !is_retention && self.destinations.is_empty() {
-            let reason = "is empty; add a destination, or use `mode: retention` to delete or archive old files";
+            let reason = Message::hinted(
+                "is empty",
+                "add a destination, or use `mode: retention` to delete or archive old files",
+            );
             ("destinations", reason)
         } else if is_retention && !self.destinations.is_empty() {
-            ("destinations", "must be empty with `mode: retention`")
+            ("destinations", Message::new("must be empty with `mode: retention`"))
         } else if is_retention && !self.steps.is_empty() {
-            ("steps", "must be empty with `mode: retention`")
+            ("steps", Message::new("must be empty with `mode: retention`"))
         } else if is_retention && self.has_batches() {
-            ("batch", "must be empty with `mode: retention`")
+            ("batch", Message::new("must be empty with `mode: retention`"))
         } else if self.source.strict_order && self.has_batches() {
             (
                 "source.strict_order",
-                "cannot be combined with batches, which are delivered one after the other",
+                Message::new("cannot be combined with batches, which are delivered one after the other"),
             )
         } else if self.batch.zip.is_some() && self.error_folder.is_some() {
             (
                 "error_folder",
-                "cannot be combined with `batch.zip`; a failed batch stays in the source",
+                Message::hinted(
+                    "cannot be combined with `batch.zip`",
+                    "a failed batch stays in the source",
+                ),
             )
         } else if self.batch.zip.is_some()
             && self
@@ -331,20 +338,35 @@ impl Transfer {
         {
             (
                 "batch.zip",
-                "gives every destination the same files; remove their filters, or use one transfer for each",
+                Message::hinted(
+                    "gives every destination the same files",
+                    "remove their filters, or use one transfer for each",
+                ),
             )
         } else if is_retention && !has_min_age {
-            ("source.min_age", "is required with `mode: retention`, such as 30d")
+            (
+                "source.min_age",
+                Message::new("is required with `mode: retention`, such as 30d"),
+            )
         } else if is_retention && self.after == AfterDelivery::Keep {
-            ("after", "must be `delete` or `archive` with `mode: retention`")
+            (
+                "after",
+                Message::new("must be `delete` or `archive` with `mode: retention`"),
+            )
         } else if is_retention && self.uses_default_archive() {
-            ("archive", "is required with `after: archive` and `mode: retention`")
+            (
+                "archive",
+                Message::new("is required with `after: archive` and `mode: retention`"),
+            )
         } else if self.after != AfterDelivery::Archive && self.archive.is_some() {
-            ("archive", "requires `after: archive`")
+            ("archive", Message::new("requires `after: archive`"))
         } else if self.after == AfterDelivery::Rename && self.rename.is_none() {
-            ("rename", "is required with `after: rename`, such as `{name}.sent`")
+            (
+                "rename",
+                Message::new("is required with `after: rename`, such as `{name}.sent`"),
+            )
         } else if self.after != AfterDelivery::Rename && self.rename.is_some() {
-            ("rename", "requires `after: rename`")
+            ("rename", Message::new("requires `after: rename`"))
         } else {
             return Ok(());
         };
@@ -388,8 +410,10 @@ Examples:
         if let Some(rename) = &self.rename {
             let template = NameTemplate::parse(rename, None).map_err(|error| FieldError::new("rename", error))?;
             if !template.uses_name() || !template.needs_no_delivery() || !is_recognizable(rename) {
-                let reason = "must have the file's name and fixed text at its start or end, such as `{name}.sent`; \
-                              use `archive` for another folder";
+                let reason = Message::hinted(
+                    "must have the file's name and fixed text at its start or end, such as `{name}.sent`",
+                    "use `archive` for another folder",
+                );
                 return Err(FieldError::new("rename", reason));
             }
         }

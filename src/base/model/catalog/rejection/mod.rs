@@ -3,6 +3,9 @@
 //! A rejection is stored with its request and is part of the state hash. The stored form is the variant's name (the
 //! code) with its fields, so messages can be reworded freely, but variants and fields cannot be renamed after a release.
 
+mod objects;
+
+use argosy_util::error::explained;
 use serde::{Deserialize, Serialize};
 
 use super::limits::{
@@ -15,12 +18,13 @@ use super::{AdminRole, AuthorityKind, CredentialKind, JobId, Kind, ObjectKey, St
 use crate::ids::Name;
 
 /// The reason why a command was rejected.
+#[explained]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "kebab-case")]
 pub enum Rejection {
     /// A precondition failed (HTTP 412 or 404).
     #[error("{key} {}", match current {
-        Some(revision) => format!("was modified concurrently and is now at revision {revision}; reload it and retry"),
+        Some(revision) => format!("was modified concurrently and is now at revision {revision}"),
         None => "does not exist".to_owned(),
     })]
     PreconditionFailed {
@@ -30,7 +34,8 @@ pub enum Rejection {
         current: Option<u64>,
     },
     /// An object refers to one that does not exist (HTTP 422).
-    #[error("{from} refers to {to}, which does not exist; create it first")]
+    #[error("{from} refers to {to}, which does not exist")]
+    #[hint("create it first")]
     MissingReference {
         /// The object with the reference.
         from: ObjectKey,
@@ -38,7 +43,8 @@ pub enum Rejection {
         to: ObjectKey,
     },
     /// An object cannot be deleted because another refers to it (HTTP 409).
-    #[error("{key} is in use by {by}; remove that reference first")]
+    #[error("{key} is in use by {by}")]
+    #[hint("remove that reference first")]
     InUse {
         /// The object to delete.
         key: ObjectKey,
@@ -46,7 +52,8 @@ pub enum Rejection {
         by: ObjectKey,
     },
     /// A conflicting WebDAV lock exists (HTTP 423).
-    #[error("a conflicting lock exists; wait until it is released or expires")]
+    #[error("a conflicting lock exists")]
+    #[hint("wait until it is released or expires")]
     Locked {
         /// The token of that lock.
         token: u128,
@@ -66,6 +73,7 @@ pub enum Rejection {
 }
 
 /// The reason why an actor is not authorized.
+#[explained]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "kebab-case")]
 #[expect(missing_docs, reason = "the messages describe the variants")]
@@ -109,24 +117,28 @@ pub enum Denial {
     Restricted { key: ObjectKey, target: ObjectKey },
     #[error("ban `{ban}` also applies to the admin API, so only an owner may set or change it")]
     AdministratorBan { ban: Name },
-    #[error(
-        "a session cannot change its own second factor this way; use your profile in the console, or `argosy login --enroll-totp`"
-    )]
+    #[error("a session cannot change its own second factor this way")]
+    #[hint("use your profile in the console, or `argosy login --enroll-totp`")]
     OwnSecondFactor,
     #[error("`{kind}` objects belong to the whole cluster, so an administrator of tenants cannot change them")]
     ClosedToTenants { kind: Kind },
-    #[error("{key} must belong to one of your tenants; set its `tenant`")]
+    #[error("{key} must belong to one of your tenants")]
+    #[hint("set its `tenant`")]
     OtherTenant { key: ObjectKey },
-    #[error("the name of {key} is taken; choose another one")]
+    #[error("the name of {key} is taken")]
+    #[hint("choose another one")]
     NameTaken { key: ObjectKey },
-    #[error("this change needs the approval of a second administrator; give a reason to request it")]
+    #[error("this change needs the approval of a second administrator")]
+    #[hint("give a reason to request it")]
     ReasonRequired,
-    #[error("you cannot approve your own request; ask another administrator")]
+    #[error("you cannot approve your own request")]
+    #[hint("ask another administrator")]
     OwnRequest,
     #[error(
         "you cannot approve a request of {requester}, because one of you has issued the other's credential, or one \
-         person has issued both; ask another administrator"
+         person has issued both"
     )]
+    #[hint("ask another administrator")]
     RelatedApprover { requester: String },
     #[error("only nodes may report account usage")]
     UsageReportByNonNode,
@@ -145,6 +157,7 @@ pub enum Denial {
 }
 
 /// A catalog-wide rule or limit that a command would violate.
+#[explained]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "kebab-case")]
 #[expect(missing_docs, reason = "the messages describe the variants")]
@@ -161,77 +174,77 @@ pub enum Violation {
     DuplicateKey { key: ObjectKey },
     #[error("only one {kind} object can exist, and it must be named `{}`", kind.metadata().singleton.unwrap_or_default())]
     SingletonName { kind: Kind },
-    #[error("{key} would inherit from more than {MAX_INHERITED} groups; remove some of them")]
+    #[error("{key} would inherit from more than {MAX_INHERITED} groups")]
+    #[hint("remove some of them")]
     InheritsTooMany { key: ObjectKey },
-    #[error(
-        "account `{account}` would inherit from more than {MAX_INHERITED} groups and be denied all \
-             access; remove some from the account or from this object"
-    )]
+    #[error("account `{account}` would inherit from more than {MAX_INHERITED} groups and be denied all access")]
+    #[hint("remove some from the account or from this object")]
     MemberInheritsTooMany { account: Name },
-    #[error("{key} would inherit from itself through `{through}`; break the cycle")]
+    #[error("{key} would inherit from itself through `{through}`")]
+    #[hint("break the cycle")]
     InheritanceCycle { key: ObjectKey, through: Name },
     #[error("services `{first}` and `{second}` both use port {port}")]
     PortConflict { first: Name, second: Name, port: u16 },
-    #[error("storage `{inner}` is inside storage `{outer}`; choose prefixes of which neither contains the other")]
+    #[error("storage `{inner}` is inside storage `{outer}`")]
+    #[hint("choose prefixes of which neither contains the other")]
     NestedStorages { outer: Name, inner: Name },
-    #[error("files may need storage key `{key}`, so it cannot be deleted; use `argosy storage key destroy`")]
+    #[error("files may need storage key `{key}`, so it cannot be deleted")]
+    #[hint("use `argosy storage key destroy`")]
     KeyNotDestroyed { key: Name },
-    #[error(
-        "the encryption of storage `{storage}` cannot be turned off; keep `encryption.enabled`, or move the files to another storage with a transfer"
-    )]
+    #[error("the encryption of storage `{storage}` cannot be turned off")]
+    #[hint("keep `encryption.enabled`, or move the files to another storage with a transfer")]
     EncryptionDisabled { storage: Name },
-    #[error(
-        "storage `{storage}` may hold files that are encrypted with storage key `{key}`; set `encryption.enabled`, or destroy that key first"
-    )]
+    #[error("storage `{storage}` may hold files that are encrypted with storage key `{key}`")]
+    #[hint("set `encryption.enabled`, or destroy that key first")]
     EncryptedLocation { storage: Name, key: Name },
-    #[error(
-        "storages `{storage}` and `{other}` have files in common, which an encrypted storage must not; mount folders of one storage instead"
-    )]
+    #[error("storages `{storage}` and `{other}` have files in common, which an encrypted storage must not")]
+    #[hint("mount folders of one storage instead")]
     EncryptedOverlap { storage: Name, other: Name },
-    #[error(
-        "the files of remote storage `{storage}` cannot be rewritten safely; create a new encrypted storage, and move them there with a transfer"
-    )]
+    #[error("the files of remote storage `{storage}` cannot be rewritten safely")]
+    #[hint("create a new encrypted storage, and move them there with a transfer")]
     RemoteMigration { storage: Name },
     #[error(
-        "backup schedule `{schedule}` would write to the encrypted storage `{storage}`, which cannot be read without a backup; give the schedule a storage without encryption (backups have their own)"
+        "backup schedule `{schedule}` would write to the encrypted storage `{storage}`, which cannot be read \
+         without a backup"
     )]
+    #[hint("give the schedule a storage without encryption (backups have their own)")]
     BackupsEncrypted { schedule: Name, storage: Name },
-    #[error("service `{service}` has no certificate; add one to `tls.certificates`, or disable the service")]
+    #[error("service `{service}` has no certificate")]
+    #[hint("add one to `tls.certificates`, or disable the service")]
     NoCertificate { service: Name },
-    #[error("service `{service}` would use certificate `{certificate}`, which is not signed yet; add its chain first")]
+    #[error("service `{service}` would use certificate `{certificate}`, which is not signed yet")]
+    #[hint("add its chain first")]
     UnsignedCertificate { service: Name, certificate: Name },
-    #[error("service `{service}` cannot trust authority `{authority}` here; an authority of type `{}` is required", needed.as_str())]
+    #[error("service `{service}` cannot trust authority `{authority}` here")]
+    #[hint("an authority of type `{}` is required", needed.as_str())]
     WrongAuthorityKind {
         service: Name,
         authority: Name,
         needed: AuthorityKind,
     },
-    #[error(
-        "users of the identity providers `{first}` and `{second}` could get the same folder through `{folder}`; give \
-             each provider its own folders, such as `/{second}/{{username}}`"
-    )]
+    #[error("users of the identity providers `{first}` and `{second}` could get the same folder through `{folder}`")]
+    #[hint("give each provider its own folders, such as `/{second}/{{username}}`")]
     SharedFolderTemplate { first: Name, second: Name, folder: String },
-    #[error(
-        "{key} would have access to the quarantine of scanner `{scanner}`; use a quarantine folder outside all \
-             mounts, ideally on its own storage"
-    )]
+    #[error("{key} would have access to the quarantine of scanner `{scanner}`")]
+    #[hint("use a quarantine folder outside all mounts, ideally on its own storage")]
     QuarantineMounted { scanner: Name, key: ObjectKey },
-    #[error("{key} would have access to the backups of schedule `{schedule}`; use a folder outside all mounts")]
+    #[error("{key} would have access to the backups of schedule `{schedule}`")]
+    #[hint("use a folder outside all mounts")]
     BackupsMounted { schedule: Name, key: ObjectKey },
-    #[error(
-        "the home of account `{outer}` would contain the home of {inner}; choose another folder, or set \
-         `allow_nested_homes` on account `{outer}`"
-    )]
+    #[error("the home of account `{outer}` would contain the home of {inner}")]
+    #[hint("choose another folder, or set `allow_nested_homes` on account `{outer}`")]
     NestedHomes { outer: Name, inner: ObjectKey },
-    #[error("the name of {key} can be mistaken for `{other}`; choose another name")]
+    #[error("the name of {key} can be mistaken for `{other}`")]
+    #[hint("choose another name")]
     ConfusableName { key: ObjectKey, other: Name },
     #[error("scanner `{scanner}` cannot keep its quarantine on storage `{storage}`, which is read-only")]
     QuarantineReadOnly { scanner: Name, storage: Name },
-    #[error("transfer `{transfer}` would {}; use folders that do not overlap", if transfer == through {
+    #[error("transfer `{transfer}` would {}", if transfer == through {
          format!("take its own files again from `{folder}`")
     } else {
          format!("get its own files back, because transfer `{through}` writes them to `{folder}`")
     })]
+    #[hint("use folders that do not overlap")]
     TransferLoop {
         transfer: Name,
         through: Name,
@@ -240,14 +253,16 @@ pub enum Violation {
     #[error("transfer `{transfer}` would write or delete files on storage `{storage}`, which is read-only")]
     TransferReadOnly { transfer: Name, storage: Name },
     #[error(
-        "transfer `{transfer}` has no place for its default archive, which needs a source or a destination that is not on a \
-         remote server, is encrypted if one of them is, and is not on a storage whose root another tenant has; \
-         name a folder in `archive`, or choose another `after`"
+        "transfer `{transfer}` has no place for its default archive, which needs a source or a destination that is \
+         not on a remote server, is encrypted if one of them is, and is not on a storage whose root another tenant \
+         has"
     )]
+    #[hint("name a folder in `archive`, or choose another `after`")]
     NoDefaultArchive { transfer: Name },
     #[error("transfer `{transfer}` signs or decrypts with pgp-key `{key}`, which has no private key")]
     NoPrivatePgpKey { transfer: Name, key: Name },
-    #[error("{key} would use {folder}, which is outside tenant `{tenant}`; {}", match &allowed[..] {
+    #[error("{key} would use {folder}, which is outside tenant `{tenant}`")]
+    #[hint("{}", match &allowed[..] {
         [] => "an owner must give the tenant a folder".to_owned(),
         _ => format!("use a folder within {}", Vec::from_iter(allowed.iter().map(ToString::to_string)).join(" or ")),
     })]
@@ -257,78 +272,80 @@ pub enum Violation {
         tenant: Name,
         allowed: Vec<StoragePath>,
     },
-    #[error(
-        "{from} refers to {to}, which tenant `{tenant}` does not have; create it in the tenant, or have an owner add it \
-         to the tenant's `shared` objects"
-    )]
+    #[error("{from} refers to {to}, which tenant `{tenant}` does not have")]
+    #[hint("create it in the tenant, or have an owner add it to the tenant's `shared` objects")]
     NotShared {
         from: ObjectKey,
         to: ObjectKey,
         tenant: Name,
     },
-    #[error(
-        "{from} would refer to {to}, which belongs to tenant `{tenant}`; remove the reference, or give both the same \
-         tenant in one `apply`"
-    )]
+    #[error("{from} would refer to {to}, which belongs to tenant `{tenant}`")]
+    #[hint("remove the reference, or give both the same tenant in one `apply`")]
     RefersIntoTenant {
         from: ObjectKey,
         to: ObjectKey,
         tenant: Name,
     },
-    #[error(
-        "a folder of tenant `{second}` overlaps the folder {folder} of tenant `{first}`; choose folders of which neither contains the other"
-    )]
+    #[error("a folder of tenant `{second}` overlaps the folder {folder} of tenant `{first}`")]
+    #[hint("choose folders of which neither contains the other")]
     TenantsOverlap {
         first: Name,
         second: Name,
         folder: StoragePath,
     },
-    #[error("the files of {key} would be within reach of tenant `{tenant}`; keep them in a folder outside all tenants")]
+    #[error("the files of {key} would be within reach of tenant `{tenant}`")]
+    #[hint("keep them in a folder outside all tenants")]
     InTenantFolder { key: ObjectKey, tenant: Name },
     #[error(
         "storage `{storage}` belongs to a tenant, so it must be an SFTP, FTP, WebDAV or HTTP server, and neither \
-         `required` nor `restricted`; an owner can give the tenant a folder of any storage"
+         `required` nor `restricted`"
     )]
+    #[hint("an owner can give the tenant a folder of any storage")]
     TenantStorage { storage: Name },
     #[error("event handler `{handler}` belongs to a tenant, so its action must be `email` or `webhook`")]
     TenantAction { handler: Name },
-    #[error(
-        "{key} allows private addresses, but tenant `{tenant}` may not reach them; an owner can set `allow_private_network` on the tenant"
-    )]
+    #[error("{key} allows private addresses, but tenant `{tenant}` may not reach them")]
+    #[hint("an owner can set `allow_private_network` on the tenant")]
     TenantPrivateNetwork { key: ObjectKey, tenant: Name },
-    #[error(
-        "tenant `{tenant}` has reached its limit of {max} accounts; delete some, or have an owner raise `max_accounts`"
-    )]
+    #[error("tenant `{tenant}` has reached its limit of {max} accounts")]
+    #[hint("delete some, or have an owner raise `max_accounts`")]
     TooManyTenantAccounts { tenant: Name, max: u32 },
-    #[error("tenant `{tenant}` has reached its limit of {MAX_TENANT_OBJECTS} objects besides accounts; delete some")]
+    #[error("tenant `{tenant}` has reached its limit of {MAX_TENANT_OBJECTS} objects besides accounts")]
+    #[hint("delete some")]
     TooManyTenantObjects { tenant: Name },
-    #[error("another AS2 partner has the same `local_name` and `partner_name`; change one of them")]
+    #[error("another AS2 partner has the same `local_name` and `partner_name`")]
+    #[hint("change one of them")]
     As2NamesTaken,
     #[error(
-        "AS2 partner `{partner}` cannot use certificate `{certificate}`, because it needs an RSA key and must not be renewed \
-         automatically; create one with `argosy as2-partner certificate`"
+        "AS2 partner `{partner}` cannot use certificate `{certificate}`, because it needs an RSA key and must not \
+         be renewed automatically"
     )]
+    #[hint("create one with `argosy as2-partner certificate`")]
     As2Certificate { certificate: Name, partner: Name },
     #[error(
-        "an AS2 partner with `allow_weak_algorithms` or without `require_signature` cannot share a certificate of ours with \
-         another; create a new one with `argosy as2-partner certificate`"
+        "an AS2 partner with `allow_weak_algorithms` or without `require_signature` cannot share a certificate of \
+         ours with another"
     )]
+    #[hint("create a new one with `argosy as2-partner certificate`")]
     As2SharedKey,
     #[error("the state of the AS2 message has changed in the meantime")]
     As2MessageChanged,
-    #[error("you have too many pending change requests; withdraw some, or wait for their approval")]
+    #[error("you have too many pending change requests")]
+    #[hint("withdraw some, or wait for their approval")]
     TooManyChangeRequests,
     #[error("change request {id} does not exist")]
     UnknownChangeRequest { id: u64 },
-    #[error(
-        "change request {id} is {state}, so nothing was changed; `argosy change-request show {id}` has the details"
-    )]
+    #[error("change request {id} is {state}, so nothing was changed")]
+    #[hint("`argosy change-request show {id}` has the details")]
     ChangeRequestClosed { id: u64, state: RequestState },
-    #[error("the limit of {MAX_BANS} bans has been reached; remove some, or ban whole networks")]
+    #[error("the limit of {MAX_BANS} bans has been reached")]
+    #[hint("remove some, or ban whole networks")]
     TooManyBans,
-    #[error("the limit of {MAX_JOIN_TOKENS} unused join tokens has been reached; revoke some")]
+    #[error("the limit of {MAX_JOIN_TOKENS} unused join tokens has been reached")]
+    #[hint("revoke some")]
     TooManyJoinTokens,
-    #[error("no enabled administrator with the role `owner` would remain; create another owner first")]
+    #[error("no enabled administrator with the role `owner` would remain")]
+    #[hint("create another owner first")]
     LastOwner,
     #[error("the lock owner must not exceed {MAX_LOCK_OWNER_BYTES} bytes")]
     LockOwnerTooLong,
@@ -336,9 +353,11 @@ pub enum Violation {
     TotpReplaced,
     #[error("the code has already been used")]
     TotpCodeUsed,
-    #[error("the account has reached its limit of {MAX_SHARES_PER_ACCOUNT} share links; revoke some first")]
+    #[error("the account has reached its limit of {MAX_SHARES_PER_ACCOUNT} share links")]
+    #[hint("revoke some first")]
     TooManyAccountShares,
-    #[error("the cluster has too many share links; try again when some have expired or been revoked")]
+    #[error("the cluster has too many share links")]
+    #[hint("try again when some have expired or been revoked")]
     TooManyShares,
     #[error("the share link does not exist or has been revoked")]
     ShareRevoked,
@@ -348,18 +367,18 @@ pub enum Violation {
     DuplicateLock,
     #[error(
         "too many locks (the limit is {MAX_LOCKS_PER_ACCOUNT} per account, fewer with long paths, and {MAX_LOCKS} \
-         in total); release some or wait until they expire"
+         in total)"
     )]
+    #[hint("release some or wait until they expire")]
     TooManyLocks,
     #[error("the lock has expired")]
     LockExpired,
-    #[error("too many web sessions have been signed out; change the password to revoke this one")]
+    #[error("too many web sessions have been signed out")]
+    #[hint("change the password to revoke this one")]
     TooManySignOuts,
     #[error("the link has already been used")]
     LinkUsed,
-    #[error(
-        "{MAX_REVOKED_SESSIONS_PER_ACCOUNT} web sessions of this account have already been signed out; change \
-             the password to revoke this one"
-    )]
+    #[error("{MAX_REVOKED_SESSIONS_PER_ACCOUNT} web sessions of this account have already been signed out")]
+    #[hint("change the password to revoke this one")]
     TooManyAccountSignOuts,
 }
