@@ -86,7 +86,12 @@ const FORBIDDEN: &[(&[&str], &[&str], &str)] = &[
         "permission checks perform no I/O",
     ),
     (
-        &["src/protocols/core", "src/protocols/ssh-ftp", "src/protocols/web"],
+        &[
+            "src/protocols/core",
+            "src/protocols/ssh",
+            "src/protocols/ftp",
+            "src/protocols/web",
+        ],
         &[
             "std::fs",
             "tokio::fs",
@@ -97,23 +102,13 @@ const FORBIDDEN: &[(&[&str], &[&str], &str)] = &[
         "protocols reach files only through the VFS and do not change the catalog",
     ),
     (
-        &["src/protocols/ssh-ftp/ftp"],
-        &["crate::ssh", "crate::sftp", "crate::scp"],
+        &["src/protocols/ssh/sftp"],
+        &["crate::server", "crate::scp"],
         "protocols are independent",
     ),
     (
-        &["src/protocols/ssh-ftp/sftp"],
-        &["crate::ssh", "crate::ftp", "crate::scp"],
-        "protocols are independent",
-    ),
-    (
-        &["src/protocols/ssh-ftp/scp"],
-        &["crate::ssh", "crate::ftp", "crate::sftp"],
-        "protocols are independent",
-    ),
-    (
-        &["src/protocols/ssh-ftp/ssh"],
-        &["crate::ftp"],
+        &["src/protocols/ssh/scp"],
+        &["crate::server", "crate::sftp"],
         "protocols are independent",
     ),
 ];

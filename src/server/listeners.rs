@@ -3,14 +3,15 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use argosy_ftp as ftp;
 use argosy_gateway::Links;
 use argosy_model::catalog::ServiceKind;
 use argosy_model::ids::Name;
 use argosy_net::acme::ChallengeSource;
 use argosy_net::{BanCheck, Listener, ListenerContext, RemainingConnections, Serve};
 use argosy_protocol_core::ServiceContext;
-use argosy_ssh_ftp::sftp::flow::NodeFlowControl;
-use argosy_ssh_ftp::{ftp, ssh};
+use argosy_ssh::server as ssh;
+use argosy_ssh::sftp::flow::NodeFlowControl;
 use futures_util::future::BoxFuture;
 
 use crate::components::Components;

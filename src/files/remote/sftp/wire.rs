@@ -1,6 +1,6 @@
 //! The client's side of the SFTP version 3 wire format (draft-ietf-secsh-filexfer-02 and OpenSSH's PROTOCOL file).
 //!
-//! The server's side is in `argosy-ssh-ftp`. Each side encodes what the other parses, so they share no code.
+//! The server's side is in `argosy-ssh`. Each side encodes what the other parses, so they share no code.
 
 use argosy_model::clock::UnixMillis;
 use argosy_storage::FileType;
