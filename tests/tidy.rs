@@ -102,6 +102,11 @@ const FORBIDDEN: &[(&[&str], &[&str], &str)] = &[
         "protocols reach files only through the VFS and do not change the catalog",
     ),
     (
+        &["src/transfer", "src/files/encryption"],
+        &["posix()", "remote()", "sftp()", "StorageBackend"],
+        "code above the backends asks for capabilities",
+    ),
+    (
         &["src/protocols/ssh/sftp"],
         &["crate::server", "crate::scp"],
         "protocols are independent",
@@ -291,6 +296,58 @@ fn each_step_has_its_own_statement() {
     assert_none(&violations, "packed statements");
 }
 
+fn cargo_metadata() -> serde_json::Value {
+    let mut cargo = std::process::Command::new(env!("CARGO"));
+    cargo.args(["metadata", "--format-version=1", "--no-deps", "--offline"]);
+    let output = cargo.current_dir(repository_root()).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    serde_json::from_slice(&output.stdout).unwrap()
+}
+
+#[test]
+fn crates_follow_the_table_of_layers() {
+    let page = std::fs::read_to_string(repository_root().join("docs/architecture.md")).unwrap();
+    let rows = page.lines().skip_while(|line| !line.starts_with("| Layer |")).skip(2);
+    let mut layer = "";
+    let mut folders = Vec::new();
+    for row in rows.take_while(|line| line.starts_with('|')) {
+        let cells: Vec<_> = row.split('|').map(|cell| cell.split('`').nth(1)).collect();
+        layer = cells[1].unwrap_or(layer);
+        let name = cells[2].unwrap();
+        let folder = repository_root().join(layer);
+        folders.push(if folder.ends_with(name) {
+            folder
+        } else {
+            folder.join(name)
+        });
+    }
+    let row_of = |path: &std::path::Path| folders.iter().position(|folder| folder == path);
+    let servers = ["argosy-ssh", "argosy-ftp", "argosy-web"];
+    let mut violations = Vec::new();
+    let mut listed = 0;
+    for package in cargo_metadata()["packages"].as_array().unwrap() {
+        let name = package["name"].as_str().unwrap();
+        let manifest = PathBuf::from(package["manifest_path"].as_str().unwrap());
+        let Some(row) = row_of(manifest.parent().unwrap()) else {
+            if manifest.starts_with(repository_root().join("src")) {
+                violations.push(format!("{name} has no row"));
+            }
+            continue;
+        };
+        listed += 1;
+        for dependency in package["dependencies"].as_array().unwrap() {
+            let used = dependency["name"].as_str().unwrap();
+            let is_later = dependency["path"].as_str().and_then(|path| row_of(path.as_ref())) > Some(row);
+            let is_closed_to_servers = servers.contains(&used) || ["argosy-cluster", "argosy-node"].contains(&used);
+            if dependency["kind"] != "dev" && (is_later || is_closed_to_servers && servers.contains(&name)) {
+                violations.push(format!("{name} depends on {used}"));
+            }
+        }
+    }
+    assert_none(&violations, "crates that contradict docs/architecture.md");
+    assert_eq!(listed, folders.len(), "a row names no crate");
+}
+
 #[test]
 fn remote_commands_depend_on_no_server_code() {
     const ALLOWED: &[&str] = &[
@@ -304,11 +361,7 @@ fn remote_commands_depend_on_no_server_code() {
         "state-machine",
         "util",
     ];
-    let mut cargo = std::process::Command::new(env!("CARGO"));
-    cargo.args(["metadata", "--format-version=1", "--no-deps", "--offline"]);
-    let output = cargo.current_dir(repository_root()).output().unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    let metadata: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    let metadata = cargo_metadata();
     let is_allowed =
         |package: &&serde_json::Value| ALLOWED.iter().any(|name| package["name"] == format!("argosy-{name}"));
     // If the allowed crates depend only on each other, `argosy-cli` reaches no other crate.

@@ -21,6 +21,7 @@ pub mod rejection;
 pub mod resource;
 mod resources;
 pub mod rules;
+mod storage_path;
 pub mod tables;
 mod tenancy;
 #[cfg(any(test, feature = "testing"))]
@@ -41,7 +42,8 @@ pub use object_map::ObjectMap;
 pub use rejection::{Denial, Rejection, Violation};
 pub use resource::{FieldError, KindMetadata, Registered, Resource, SpecError};
 pub use resources::*;
-pub use tables::ephemeral::{EphemeralOp, EphemeralState, Lock, RevokedSession, StoragePath};
+pub use storage_path::StoragePath;
+pub use tables::ephemeral::{EphemeralOp, EphemeralState, Lock, RevokedSession};
 pub use tables::operational::{JobId, LeaseRecord, OperationalOp, OperationalState};
 pub use tenancy::{Rights, TenantIds, TenantSet};
 pub use tombstones::Tombstones;

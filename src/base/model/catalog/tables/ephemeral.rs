@@ -14,41 +14,11 @@ use crate::catalog::limits::{
     MAX_LOCK_BYTES_PER_ACCOUNT, MAX_LOCK_OWNER_BYTES, MAX_LOCKS, MAX_LOCKS_PER_ACCOUNT, MAX_REVOKED_SESSIONS,
     MAX_REVOKED_SESSIONS_PER_ACCOUNT,
 };
-use crate::catalog::{Rejection, Violation};
+use crate::catalog::{Rejection, StoragePath, Violation};
 use crate::clock::UnixMillis;
 use crate::identity::AccountId;
 use crate::ids::Name;
 use crate::path::VirtualPath;
-
-/// A path within a storage. It identifies the same file for accounts that reach it through different mounts.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, schemars::JsonSchema)]
-pub struct StoragePath {
-    /// The name of the storage.
-    pub storage: Name,
-    /// The path relative to the storage root.
-    pub path: VirtualPath,
-}
-
-impl StoragePath {
-    /// Returns `path` in `storage`.
-    pub fn new(storage: &Name, path: &VirtualPath) -> Self {
-        Self {
-            storage: storage.clone(),
-            path: path.clone(),
-        }
-    }
-
-    /// Returns whether this is `folder` or below it.
-    pub fn is_within(&self, folder: &Self) -> bool {
-        self.storage == folder.storage && self.path.is_within(&folder.path)
-    }
-}
-
-impl std::fmt::Display for StoragePath {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}:{}", self.storage, self.path)
-    }
-}
 
 /// A WebDAV lock (RFC 4918, section 6).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -7,7 +7,6 @@ mod bootstrap;
 mod decrypt;
 mod demo;
 mod gateway;
-mod import;
 mod init;
 mod join;
 mod limits;
@@ -57,7 +56,7 @@ enum Command {
     /// This needs no running server. Settings that cannot be converted are listed; where they could restrict access, the
     /// account gets less access or is imported disabled.
     #[command(subcommand)]
-    Import(import::ImportCommand),
+    Import(argosy_import::ImportCommand),
     // These are merged into the groups of `argosy_cli`, which have the help texts.
     #[command(subcommand)]
     Gateway(gateway::GatewayCommand),
@@ -118,7 +117,7 @@ fn dispatch(Cli { global, command }: Cli) -> Result<(), CliError> {
         Command::Backup(command) => backup::run(&global, &command)?,
         Command::Node(NodeCommand::Recover(args)) => recover::recover(&data_dir, &args, format)?,
         Command::Storage(StorageCommand::Decrypt(args)) => decrypt::run(&args, format)?,
-        Command::Import(command) => import::run(&command, format)?,
+        Command::Import(command) => argosy_import::run(&command, format)?,
         Command::Demo(args) => demo::run(&args).map_err(CliError::explained)?,
         Command::Gateway(command) => gateway::run(&global, command)?,
     }

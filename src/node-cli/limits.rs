@@ -13,11 +13,3 @@ pub const APPLY_COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 pub const BOOTSTRAP_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Lifetime of a join token for a node that has the bootstrap secret.
 pub const BOOTSTRAP_TOKEN_TTL: TimeSpan = TimeSpan::mins(5);
-/// Maximum number of key files that an import reads for one account.
-pub const MAX_IMPORTED_KEY_FILES: usize = 1_000;
-/// Maximum nesting of `Include` in an imported `sshd_config`.
-pub const MAX_INCLUDE_DEPTH: usize = 16;
-/// Maximum number of files and directories whose modes an import checks for one account.
-pub const MAX_SCANNED_ENTRIES: usize = 1_000_000;
-/// Maximum depth of the directories whose modes an import checks.
-pub const MAX_SCANNED_DEPTH: usize = 100;

@@ -4,6 +4,7 @@
 //! source did: a restriction that cannot be expressed narrows access or disables the account, and is reported.
 
 mod csv_file;
+mod limits;
 mod model;
 mod openssh;
 mod rules;
@@ -26,6 +27,7 @@ use self::writer::{Converted, StorageRoot};
 
 /// The subcommands of `argosy import`.
 #[derive(Debug, Subcommand)]
+#[expect(missing_docs, reason = "clap would take a comment on `options` as help")]
 pub enum ImportCommand {
     /// Import the accounts, groups and host keys of SFTPPlus
     Sftpplus {

@@ -11,7 +11,7 @@ use argosy_cli::help;
 const UPDATE_COMMAND: &str = "ARGOSY_UPDATE_DOCS=1 cargo test --workspace -- reference_is_current";
 
 fn repository_path(path: &str) -> PathBuf {
-    Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../..")).join(path)
+    Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../..")).join(path)
 }
 
 /// Formats a Markdown table.

@@ -13,7 +13,7 @@ const SHELLS: [&str; 5] = ["", "sh", "bash", "shell", "console"];
 
 /// Returns the files with one of `extensions` below the `paths` of the repository.
 fn find_files(paths: &[&str], extensions: &[&str]) -> Vec<PathBuf> {
-    let root = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../.."));
+    let root = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."));
     let mut pending = Vec::from_iter(paths.iter().map(|path| root.join(path)));
     let mut files = Vec::new();
     while let Some(path) = pending.pop() {

@@ -66,7 +66,7 @@ fn every_leaf_command_has_an_example() {
 #[test]
 fn every_written_example_is_shown() {
     let shown = help_texts().join("\n");
-    for line in include_str!("../../cli/help/examples.txt").lines() {
+    for line in include_str!("../../management/cli/help/examples.txt").lines() {
         assert!(shown.contains(line), "no command shows `{line}`");
     }
 }
