@@ -6,7 +6,7 @@ use std::sync::Arc;
 use argosy_crypto::gateway::{PrivateKey, Token};
 use argosy_gateway::wire::{self, Destination, FromGateway, FromNode, Hello, Offer, Request};
 use argosy_gateway::{Identity, tls};
-use argosy_model::health::GatewayClaims;
+use argosy_model::health::GatewayStatement;
 use argosy_net::Tunnel;
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -63,7 +63,7 @@ impl Attacker {
         tunnel
     }
 
-    async fn control(&self, claims: GatewayClaims) -> Control {
+    async fn control(&self, statement: GatewayStatement) -> Control {
         let mut tunnel = self.greet(&self.proof).await;
         let (sender, mut outgoing) = mpsc::channel(16);
         let (incoming, messages) = mpsc::unbounded_channel();
@@ -81,9 +81,9 @@ impl Attacker {
                         let _ = incoming.send(message);
                         continue;
                     };
-                    let mut claims = claims.clone();
-                    claims.revision = heartbeat.revision;
-                    let _ = reports.send(FromGateway::Report(claims)).await;
+                    let mut statement = statement.clone();
+                    statement.revision = heartbeat.revision;
+                    let _ = reports.send(FromGateway::Report(statement)).await;
                 }
             };
             tokio::select! { () = write => {}, () = read => {} }
@@ -160,7 +160,7 @@ fn gateway_reaches_only_published_services_and_earns_no_trust() {
     run(async {
         let attacker = Attacker::new(&gateway).await;
         let _enrollment = attacker.greet(&attacker.proof).await;
-        let mut control = attacker.control(GatewayClaims::default()).await;
+        let mut control = attacker.control(GatewayStatement::default()).await;
         let config = serde_json::to_value(control.messages.recv().await).unwrap();
         let port = json!({"number": 7021, "max_connections": 20_000, "max_connections_per_address": 1_000});
         let expected = json!({"address": gateway.address, "services": {"ftp": port}, "bans": []});
@@ -253,7 +253,7 @@ fn node_bounds_what_a_gateway_sends() {
         }
 
         let text = format!("\x1b[2Jforged\n{}", "x".repeat(20_000));
-        let claims = GatewayClaims {
+        let statement = GatewayStatement {
             version: text.clone(),
             failures: ["sftp", "invented"]
                 .map(|name| (name.parse().unwrap(), text.clone()))
@@ -261,7 +261,7 @@ fn node_bounds_what_a_gateway_sends() {
             connections: u64::MAX,
             revision: 0,
         };
-        let control = attacker.control(claims).await;
+        let control = attacker.control(statement).await;
         await_output(&cluster, "status", "forged");
         for command in ["status", "gateway show dmz-1", "gateway list"] {
             let output = cli(&cluster, command).combined();

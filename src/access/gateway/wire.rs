@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
-use argosy_model::health::GatewayClaims;
+use argosy_model::health::GatewayStatement;
 use argosy_model::ids::Name;
 use argosy_net::gateway::{PassiveRequest, Target};
 use ipnet::IpNet;
@@ -56,7 +56,7 @@ pub enum FromNode {
 #[serde(rename_all = "kebab-case")]
 pub enum FromGateway {
     /// Answers a heartbeat.
-    Report(GatewayClaims),
+    Report(GatewayStatement),
     /// A client has connected.
     Offer(Offer),
     /// Answers a reservation with its ID, and the address or why there is none.

@@ -8,7 +8,7 @@ pub mod scan;
 pub mod script;
 pub mod template;
 
-pub use actions::{Action, ActionContext, BatchPolicy, DeliveryError, LocalPolicy};
+pub use actions::{Action, ActionContext, ActionError, BatchPolicy, LocalPolicy};
 use argosy_model::catalog::{EventHandler, FieldError};
 
 /// Makes the checks before saving a handler that `argosy_model` cannot make.

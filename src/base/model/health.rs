@@ -83,12 +83,12 @@ pub struct GatewayReport {
     /// Why the node is not connected.
     pub error: Option<String>,
     /// What the gateway has last said about itself.
-    pub claims: GatewayClaims,
+    pub statement: GatewayStatement,
 }
 
 /// What a gateway says about itself. A compromised one can lie.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct GatewayClaims {
+pub struct GatewayStatement {
     /// The version of Argosy.
     pub version: String,
     /// The latest revision whose ports and bans it has applied.

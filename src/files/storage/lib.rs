@@ -39,7 +39,7 @@ pub use reorder::{ReorderBuffer, ReorderLimits};
 pub use request::{Caller, ClientId, Granted, Location, MountedPath, Policy, Request};
 pub use rewrite::Rewrite;
 pub use transfer::{
-    ByteStream, CLAIM_PREFIX, FileVersion, FileWriter, MAX_LISTED_TEMPORARIES, Move, TemporaryState, TransferBackend,
+    ASIDE_PREFIX, ByteStream, FileVersion, FileWriter, MAX_LISTED_TEMPORARIES, Move, TemporaryState, TransferBackend,
     stream_file,
 };
 pub use trusted::TrustedPolicy;

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::{Attributes, File, MountedPath, Request, StorageError};
 
 /// How the name starts under which a transfer removes a source file.
-pub const CLAIM_PREFIX: &str = ".argosy-claim-";
+pub const ASIDE_PREFIX: &str = ".argosy-aside-";
 /// Maximum number of names that [`TransferBackend::list_temporaries`] returns.
 pub const MAX_LISTED_TEMPORARIES: usize = 10_000;
 /// The folder in the staging folder that holds temporary objects. The cleanup of a POSIX storage removes empty folders

@@ -22,11 +22,11 @@ use super::{Attributes, FileVersion, Move, VfsError};
 const GRACE_PERIOD: Duration = Duration::from_secs(5);
 
 /// The downloads that are in their grace period.
-pub(super) type ConfirmedDownloads = Mutex<BTreeMap<StoragePath, Receipt>>;
+pub(super) type ConfirmedDownloads = Mutex<BTreeMap<StoragePath, PendingDownload>>;
 
 /// A download to which `after_download` applies. Dropping it leaves the file where it is. Clones are cheap.
 #[derive(Clone)]
-pub struct Receipt(Arc<Download>);
+pub struct PendingDownload(Arc<Download>);
 
 struct Download {
     context: OpContext,
@@ -48,7 +48,7 @@ fn rule(context: &OpContext, location: &Location) -> Option<AfterDownload> {
     rule.applies_to(&location.path).then(|| rule.clone())
 }
 
-impl Receipt {
+impl PendingDownload {
     pub(super) fn new(context: &OpContext, location: &Location, attributes: &Attributes) -> Option<Self> {
         Some(Self(Arc::new(Download {
             rule: rule(context, location)?,

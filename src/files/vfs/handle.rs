@@ -238,8 +238,8 @@ impl OpenFile {
     }
 
     /// Returns what the protocol must confirm once the client has the data, if `after_download` applies to the file.
-    pub fn receipt(&self) -> Option<super::Receipt> {
-        self.inner().receipt.clone()
+    pub fn pending_download(&self) -> Option<super::PendingDownload> {
+        self.inner().pending_download.clone()
     }
 
     /// Suppresses the download event, for a file that was opened only to be inspected.

@@ -55,7 +55,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-pub use after_download::Receipt;
+pub use after_download::PendingDownload;
 use argosy_events::{ArrivalRoute, FileVerb, Journal};
 use argosy_model::catalog::{AgeSource, Operation, View, ViewSource};
 use argosy_model::clock::Clock;
@@ -64,7 +64,7 @@ use argosy_session::Session;
 pub use argosy_storage::object::MemoryBudget;
 use argosy_storage::posix::{Faults, Posix};
 pub use argosy_storage::{
-    AttributeChange, Attributes, BufferPool, ByteStream, CLAIM_PREFIX, Chunk, CleanupStats, Entry, FileType,
+    ASIDE_PREFIX, AttributeChange, Attributes, BufferPool, ByteStream, Chunk, CleanupStats, Entry, FileType,
     FileVersion, FileWriter, FsStats, Move, NewUpload, OpenOptions, Precondition, ProbeError, ProbeTarget,
     StorageError as VfsError, TemporaryState, UploadState,
 };

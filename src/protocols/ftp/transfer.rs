@@ -181,9 +181,9 @@ async fn retrieve(task: TransferContext, endpoint: DataEndpoint, path: &VirtualP
     };
     match sent {
         Ok(sent) => {
-            let receipt = file.receipt();
+            let pending_download = file.pending_download();
             file.commit().await.map_err(|error| task.vfs_error_reply(&error))?;
-            linger(stream, &task.linger_slots, receipt).await;
+            linger(stream, &task.linger_slots, pending_download).await;
             Ok(Reply::new(226, format!("Transfer complete: {sent} bytes sent.")))
         }
         Err(error) => Err(task.error_reply(&error)),
@@ -386,16 +386,20 @@ async fn close(stream: &mut DataStream) -> std::io::Result<()> {
 /// client has not read yet. Waits for a free slot if too many connections are lingering.
 ///
 /// How the client closes the connection is also the only evidence for a `receipt`.
-async fn linger(mut stream: DataStream, linger_slots: &Arc<Semaphore>, receipt: Option<argosy_vfs::Receipt>) {
-    if stream.tls().is_none() && receipt.is_none() {
+async fn linger(
+    mut stream: DataStream,
+    linger_slots: &Arc<Semaphore>,
+    pending_download: Option<argosy_vfs::PendingDownload>,
+) {
+    if stream.tls().is_none() && pending_download.is_none() {
         return;
     }
     let permit = linger_slots.clone().acquire_owned().await;
     spawn(async move {
         let _permit = permit;
-        if let Some(receipt) = receipt {
+        if let Some(pending_download) = pending_download {
             if stream.wait_for_orderly_close().await {
-                receipt.confirm();
+                pending_download.confirm();
             }
             return;
         }

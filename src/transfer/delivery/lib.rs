@@ -3,7 +3,7 @@
 //! A lease cannot stop the request of a paused node from arriving late, and a lost reply looks like a lost request. So
 //! content may be sent twice. What happens once is its publication under the final name:
 //!
-//! 1. Commit [`Step::Claimed`] with the handle of a new temporary object.
+//! 1. Commit [`Step::Reserved`] with the handle of a new temporary object.
 //! 2. Write and verify the temporary object.
 //! 3. Commit [`Step::Prepared`]. From here on the object is not written, and no other object takes its place.
 //! 4. Publish the object. That consumes it, so it succeeds at most once, whichever node sends the request.
@@ -27,7 +27,7 @@
 mod protocol;
 mod record;
 
-pub use self::protocol::{Delivery, Outcome};
+pub use self::protocol::{Outcome, Protocol};
 pub use self::record::{Hold, Outputs, Progress, Record, Stage, Step};
 
 /// A commit was rejected or its outcome is unknown. The run must end, so that a new fencing token rules the commit out.

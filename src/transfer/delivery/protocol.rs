@@ -68,7 +68,7 @@ enum Location {
 ///
 /// A run must make one call at a time for a path, pass the record as it was last saved, and end after [`Fenced`]. Every
 /// call may be cancelled at any point if the run ends with it.
-pub struct Delivery<'a, R, S, D> {
+pub struct Protocol<'a, R, S, D> {
     /// The record of the path.
     pub records: &'a R,
     /// The path.
@@ -83,7 +83,7 @@ pub struct Delivery<'a, R, S, D> {
     pub max_attempts: u32,
 }
 
-impl<R: Records<D::Handle>, S: Source, D: Destinations> Delivery<'_, R, S, D> {
+impl<R: Records<D::Handle>, S: Source, D: Destinations> Protocol<'_, R, S, D> {
     /// Delivers `version` of a path that has no record. The version may come from an outdated listing.
     pub async fn start(&self, version: &str) -> Result<Outcome, Fenced> {
         self.attempt(Record::new(version)).await
@@ -163,7 +163,7 @@ impl<R: Records<D::Handle>, S: Source, D: Destinations> Delivery<'_, R, S, D> {
             // After a request with an unknown outcome, a prepared object may still be published.
             if !self.has_error_folder || !record.is_undelivered() || fault.kind == FaultKind::Unknown {
                 record.hold = Some(Hold::Failed);
-                record.abandon(|_, step| matches!(step, Step::Claimed(_)));
+                record.abandon(|_, step| matches!(step, Step::Reserved(_)));
                 self.hold(&mut record).await?;
                 return Ok(Outcome::Held(Hold::Failed));
             }
@@ -286,7 +286,7 @@ impl<R: Records<D::Handle>, S: Source, D: Destinations> Delivery<'_, R, S, D> {
                 let probe = self.destinations.probe(key, &handle).await?;
                 self.settle(record, key, &handle, probe).await?;
             }
-            Some(Step::Claimed(_)) | None => {}
+            Some(Step::Reserved(_)) | None => {}
         }
         if record
             .destinations
@@ -336,7 +336,7 @@ impl<R: Records<D::Handle>, S: Source, D: Destinations> Delivery<'_, R, S, D> {
         if self.destinations.is_direct(&handle) {
             return self.send_direct(record, key, index, content, handle).await;
         }
-        record.set_step(key, Some(Step::Claimed(handle.clone())));
+        record.set_step(key, Some(Step::Reserved(handle.clone())));
         self.save(record).await?;
         let handle = match self.destinations.write(key, index, content, &handle).await {
             Err(fault) if fault.kind == FaultKind::Vanished => {

@@ -47,7 +47,7 @@ pub struct Outputs {
 #[serde(rename_all = "kebab-case")]
 pub enum Step<H> {
     /// The temporary object may be incomplete. Nobody will publish it.
-    Claimed(H),
+    Reserved(H),
     /// The temporary object is complete and may have been published.
     Prepared(H),
     /// The file is being written under its final name.
@@ -59,12 +59,12 @@ pub enum Step<H> {
 impl<H> Step<H> {
     /// Returns the handle of the output.
     pub fn handle(&self) -> &H {
-        let (Self::Claimed(handle) | Self::Prepared(handle) | Self::Direct(handle) | Self::InDoubt(handle)) = self;
+        let (Self::Reserved(handle) | Self::Prepared(handle) | Self::Direct(handle) | Self::InDoubt(handle)) = self;
         handle
     }
 
     fn may_be_published(&self) -> bool {
-        !matches!(self, Self::Claimed(_))
+        !matches!(self, Self::Reserved(_))
     }
 }
 
@@ -75,7 +75,7 @@ pub struct Progress<H> {
     pub outputs: Outputs,
     /// The number of outputs that are complete.
     pub done: u32,
-    /// The state of the next output, once it has been claimed.
+    /// The state of the next output, once it has been reserved.
     pub step: Option<Step<H>>,
 }
 

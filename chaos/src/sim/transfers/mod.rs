@@ -38,7 +38,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Action {
     Read,
-    CommitClaimed,
+    CommitReserved,
     Write,
     CommitPrepared,
     Publish,
@@ -54,7 +54,7 @@ enum Action {
 impl Action {
     const ALL: [Self; 12] = [
         Self::Read,
-        Self::CommitClaimed,
+        Self::CommitReserved,
         Self::Write,
         Self::CommitPrepared,
         Self::Publish,

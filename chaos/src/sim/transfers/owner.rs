@@ -11,7 +11,7 @@ use std::time::Duration;
 use argosy_cluster::RequestId;
 use argosy_cluster::sim::{self, sleep};
 use argosy_delivery::{
-    Completion, Content, Delivery, Destinations, Fault, FaultKind, Fenced, Hold, InDoubt, Outputs, Probe, Record,
+    Completion, Content, Destinations, Fault, FaultKind, Fenced, Hold, InDoubt, Outputs, Probe, Protocol, Record,
     Records, SetAside, Source, Stage, Step,
 };
 use parking_lot::Mutex;
@@ -192,7 +192,7 @@ impl PathWorker {
     async fn scan(&self) -> Result<(), Fenced> {
         let simulation = &self.run.simulation;
         let path = self.path;
-        let delivery = Delivery {
+        let delivery = Protocol {
             records: self,
             source: self,
             destinations: self,
@@ -302,7 +302,7 @@ fn commit_action(record: Option<&Record<Handle>>) -> Action {
     } else if progress.any(|at| matches!(at.step, Some(Step::Prepared(_)))) {
         Action::CommitPrepared
     } else {
-        Action::CommitClaimed
+        Action::CommitReserved
     }
 }
 

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use argosy_events::Event;
 use argosy_model::catalog::{BanTarget, Gateway, Object, View};
 use argosy_model::clock::UnixMillis;
-use argosy_model::health::GatewayClaims;
+use argosy_model::health::GatewayStatement;
 use argosy_net::gateway::{PassivePort, PassiveRequest};
 use argosy_net::{Relayed, Socket};
 use argosy_util::text::excerpt;
@@ -60,7 +60,7 @@ impl Outage {
         let gateway = link.gateway.name.clone();
         let mut report = link.report.lock();
         report.error = Some(reason.clone());
-        report.claims = GatewayClaims::default();
+        report.statement = GatewayStatement::default();
         let is_long = self.0.get_or_insert_with(Instant::now).elapsed() >= OUTAGE;
         if is_long && link.gateway.spec.is_in_service() && links.down.lock().insert(gateway.clone()) {
             tracing::warn!(%gateway, reason, "gateway unreachable");
@@ -115,11 +115,11 @@ async fn serve(
     let read = async {
         loop {
             match timeout(CONTROL_TIMEOUT, wire::receive(&mut reader, MAX_GATEWAY_MESSAGE_BYTES)).await?? {
-                FromGateway::Report(claims) => {
+                FromGateway::Report(statement) => {
                     outage.ends(links, link);
                     let mut report = link.report.lock();
                     report.error = None;
-                    report.claims = shortened(claims);
+                    report.statement = shortened(statement);
                 }
                 FromGateway::Offer(offer) => {
                     let id = offer.id;
@@ -139,11 +139,11 @@ async fn serve(
 }
 
 /// Makes the texts of a gateway safe to show.
-fn shortened(mut claims: GatewayClaims) -> GatewayClaims {
-    for text in claims.failures.values_mut().chain([&mut claims.version]) {
+fn shortened(mut statement: GatewayStatement) -> GatewayStatement {
+    for text in statement.failures.values_mut().chain([&mut statement.version]) {
         *text = excerpt(text, MAX_TEXT_CHARS);
     }
-    claims
+    statement
 }
 
 /// Returns what `gateway` needs to know at the time `now`.
@@ -364,8 +364,8 @@ mod tests {
             receive_all::<wire::Connected>(&stream);
             receive_all::<FromNode>(&stream);
             for message in receive_all(&stream) {
-                if let FromGateway::Report(claims) = message {
-                    let GatewayClaims { version, failures, .. } = shortened(claims);
+                if let FromGateway::Report(statement) = message {
+                    let GatewayStatement { version, failures, .. } = shortened(statement);
                     assert!(
                         !failures
                             .values()

@@ -158,7 +158,7 @@ impl Links {
             let mut report = link.report.lock().clone();
             report.services = published.map(|service| service.name.clone()).collect();
             report
-                .claims
+                .statement
                 .failures
                 .retain(|service, _| report.services.contains(service));
             (name.clone(), report)
@@ -186,7 +186,7 @@ impl Links {
                 "argosy_gateway_failed_ports",
                 "Published services whose port the gateway cannot open.",
                 &[("gateway", name.as_str())],
-                report.claims.failures.len() as f64,
+                report.statement.failures.len() as f64,
             );
         }
     }

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use argosy_crypto::gateway::{PrivateKey, PublicKey, Token};
-use argosy_model::health::GatewayClaims;
+use argosy_model::health::GatewayStatement;
 use argosy_net::gateway::Target;
 use argosy_net::limits::ACCEPT_RETRY_DELAY;
 use argosy_net::{LogLimiter, PermitLimits, Tunnel, dial, enable_keepalive};
@@ -236,7 +236,7 @@ impl Server {
             FromNode::Config(config) => self.nodes.set_config(link, config),
             FromNode::Heartbeat(heartbeat) => {
                 self.nodes.set_heartbeat(link, heartbeat);
-                return Some(FromGateway::Report(GatewayClaims {
+                return Some(FromGateway::Report(GatewayStatement {
                     failures: self.update_ports().await,
                     revision: heartbeat.revision,
                     connections: self.metrics.connections(),

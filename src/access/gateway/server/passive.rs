@@ -51,7 +51,7 @@ impl PassivePorts {
     }
 
     /// Returns the reservation for a connection from `client`, and uses it up unless it accepts several.
-    fn claim(&self, address: SocketAddr, client: IpAddr) -> Option<Reservation> {
+    fn take(&self, address: SocketAddr, client: IpAddr) -> Option<Reservation> {
         let mut ports = self.0.lock();
         let reservations = ports.get_mut(&address)?;
         let expects = |reservation: &Reservation| reservation.clients.is_none_or(|clients| clients.contains(&client));
@@ -111,7 +111,7 @@ impl Server {
             };
             let _ = socket.set_zero_linger();
             if !self.ports.is_banned(client.ip())
-                && let Some(Reservation { link, id, .. }) = self.passive_ports.claim(address, client.ip())
+                && let Some(Reservation { link, id, .. }) = self.passive_ports.take(address, client.ip())
             {
                 let this = self.clone();
                 tokio::spawn(async move {

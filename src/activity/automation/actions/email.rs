@@ -13,7 +13,7 @@ use argosy_model::ids::Name;
 use futures_util::future::BoxFuture;
 use serde_json::{Map, Value};
 
-use super::{Action, ActionContext, BatchPolicy, DeliveryError, batch_id};
+use super::{Action, ActionContext, ActionError, BatchPolicy, batch_id};
 use crate::mail::{Mail, MailError, Mailer, SEND_TIMEOUT};
 use crate::template::{Escaping, Template};
 
@@ -30,11 +30,11 @@ pub(super) fn validate(spec: &EmailAction) -> Result<(), FieldError> {
     Content::new(spec).map(drop)
 }
 
-pub(super) async fn build(spec: &EmailAction, context: &ActionContext) -> Result<Box<dyn Action>, DeliveryError> {
+pub(super) async fn build(spec: &EmailAction, context: &ActionContext) -> Result<Box<dyn Action>, ActionError> {
     let name = spec.smtp_server.name();
     let server = context.view.smtp_servers.get(name);
     let server = &server
-        .ok_or_else(|| DeliveryError::temporary(format!("smtp-server {name} does not exist")))?
+        .ok_or_else(|| ActionError::temporary(format!("smtp-server {name} does not exist")))?
         .spec;
     let mut password = None;
     let mut key = None;
@@ -47,7 +47,7 @@ pub(super) async fn build(spec: &EmailAction, context: &ActionContext) -> Result
     let mailer = Mailer::new(server, password, key.as_ref().map(|key| key.as_slice()), SEND_TIMEOUT);
     Ok(Box::new(Email {
         mailer: mailer.map_err(|error| failure(name, &error))?,
-        content: Content::new(spec).map_err(DeliveryError::temporary)?,
+        content: Content::new(spec).map_err(ActionError::temporary)?,
         rate: RateLimit::new(spec.max_messages_per_hour, Instant::now()),
         handler: context.handler.clone(),
         failures: 0,
@@ -58,13 +58,13 @@ pub(super) async fn build(spec: &EmailAction, context: &ActionContext) -> Result
     }))
 }
 
-fn failure(server: &Name, error: &MailError) -> DeliveryError {
+fn failure(server: &Name, error: &MailError) -> ActionError {
     let message = format!("cannot send through smtp-server {server}: {error}");
     match error {
-        MailError::MessageRejected { .. } => DeliveryError::rejected(message),
-        MailError::MessageDeferred { code, .. } => DeliveryError::failed(*code, message),
-        MailError::Partial(_) => DeliveryError::Partial { message },
-        _ => DeliveryError::connection(message, error),
+        MailError::MessageRejected { .. } => ActionError::rejected(message),
+        MailError::MessageDeferred { code, .. } => ActionError::failed(*code, message),
+        MailError::Partial(_) => ActionError::Partial { message },
+        _ => ActionError::connection(message, error),
     }
 }
 
@@ -128,7 +128,7 @@ impl Email {
     }
 
     /// Sends one message, to `to` or else to the addresses in the spec.
-    async fn send(&mut self, to: Option<String>, events: &[Record]) -> Result<(), DeliveryError> {
+    async fn send(&mut self, to: Option<String>, events: &[Record]) -> Result<(), ActionError> {
         let audience = if to.is_some() {
             Audience::Account
         } else {
@@ -169,9 +169,9 @@ impl Email {
                     what,
                     code: code @ ..500,
                     ..
-                } if mail.to.contains(&what) => DeliveryError::failed(code, failure),
-                MailError::Rejected { what, .. } if mail.to.contains(&what) => DeliveryError::rejected(failure),
-                MailError::Address(_) => DeliveryError::rejected(failure),
+                } if mail.to.contains(&what) => ActionError::failed(code, failure),
+                MailError::Rejected { what, .. } if mail.to.contains(&what) => ActionError::rejected(failure),
+                MailError::Address(_) => ActionError::rejected(failure),
                 _ => failure,
             }
         })
@@ -188,7 +188,7 @@ impl Action for Email {
         self.rate.delay(Instant::now())
     }
 
-    fn deliver<'a>(&'a mut self, events: &'a [Record]) -> BoxFuture<'a, Result<(), DeliveryError>> {
+    fn deliver<'a>(&'a mut self, events: &'a [Record]) -> BoxFuture<'a, Result<(), ActionError>> {
         Box::pin(async move {
             let view = (self.views)();
             let mut messages = BTreeMap::<_, Vec<Record>>::new();
@@ -212,12 +212,12 @@ impl Action for Email {
             let mut has_sent = false;
             for ((name, to), events) in messages {
                 let sent = self.send(to, &events).await;
-                has_sent |= matches!(sent, Ok(()) | Err(DeliveryError::Partial { .. }));
+                has_sent |= matches!(sent, Ok(()) | Err(ActionError::Partial { .. }));
                 match sent {
                     Ok(()) => self
                         .sent
                         .extend(events.iter().map(|event| (name.clone(), event.id().to_owned()))),
-                    Err(DeliveryError::Temporary { .. }) => return sent,
+                    Err(ActionError::Temporary { .. }) => return sent,
                     Err(_) => result = sent,
                 }
             }
@@ -255,14 +255,14 @@ impl Content {
         })
     }
 
-    fn subject(&mut self, events: &[Map<String, Value>], audience: Audience) -> Result<String, DeliveryError> {
+    fn subject(&mut self, events: &[Map<String, Value>], audience: Audience) -> Result<String, ActionError> {
         let event = events.first().cloned().unwrap_or_default();
         let first = match (&mut self.subject, audience) {
             (Some(template), _) => template.render(&event),
             (None, Audience::Account) => Ok(prose::headline(&event.into(), audience)),
             (None, Audience::Administrator) => Ok(format!("[Argosy] {}", prose::headline(&event.into(), audience))),
         };
-        let first = first.map_err(|error| DeliveryError::rejected(FieldError::new("subject", error)))?;
+        let first = first.map_err(|error| ActionError::rejected(FieldError::new("subject", error)))?;
         Ok(match events.len() {
             0 | 1 => first,
             count => format!("{first} (and {} more)", count - 1),
@@ -270,17 +270,17 @@ impl Content {
     }
 
     /// Renders each event separately, so that a template for one event omits nothing from a combined message.
-    fn body(&mut self, events: Vec<Map<String, Value>>, audience: Audience) -> Result<String, DeliveryError> {
+    fn body(&mut self, events: Vec<Map<String, Value>>, audience: Audience) -> Result<String, ActionError> {
         let mut body = String::new();
         for event in events {
             let text = match &mut self.body {
                 Some(template) => template.render(&event),
                 None => Ok(prose::message(&event.into(), audience)),
             };
-            body += &text.map_err(|error| DeliveryError::rejected(FieldError::new("body", error)))?;
+            body += &text.map_err(|error| ActionError::rejected(FieldError::new("body", error)))?;
             body.push('\n');
             if body.len() > MAX_BODY_BYTES {
-                return Err(DeliveryError::rejected(format!(
+                return Err(ActionError::rejected(format!(
                     "the message exceeds {MAX_BODY_BYTES} bytes"
                 )));
             }

@@ -44,14 +44,14 @@ pub trait Action: Send {
     /// Sends `events`, of which there is at least one. `Ok` means that the target has all of them.
     ///
     /// The action's own timeout bounds the call. The future may be dropped at any await.
-    fn deliver<'a>(&'a mut self, events: &'a [Record]) -> BoxFuture<'a, Result<(), DeliveryError>>;
+    fn deliver<'a>(&'a mut self, events: &'a [Record]) -> BoxFuture<'a, Result<(), ActionError>>;
 }
 
 /// Creates the action of a handler, without connecting to its target.
 ///
 /// # Errors
 /// Fails if a secret cannot be decrypted, or if this node cannot perform the action.
-pub async fn build(spec: &ActionSpec, context: &ActionContext) -> Result<Box<dyn Action>, DeliveryError> {
+pub async fn build(spec: &ActionSpec, context: &ActionContext) -> Result<Box<dyn Action>, ActionError> {
     match spec {
         ActionSpec::Webhook(spec) => webhook::build(spec, context).await,
         ActionSpec::Email(spec) => email::build(spec, context).await,
@@ -96,7 +96,7 @@ pub struct BatchPolicy {
 
 /// Why a delivery failed. The message is shown to administrators and must not contain a secret.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum DeliveryError {
+pub enum ActionError {
     /// A later attempt may succeed. This includes wrong credentials and configuration, which can be corrected.
     #[error("{message}")]
     Temporary {
@@ -129,7 +129,7 @@ pub enum DeliveryError {
     },
 }
 
-impl DeliveryError {
+impl ActionError {
     /// Creates an error after which the delivery is retried.
     pub fn temporary(message: impl Display) -> Self {
         Self::Temporary {
@@ -194,7 +194,7 @@ pub type FileReader = Arc<
 
 /// Decrypts a ciphertext, given its associated data and the ciphertext.
 pub type Unsealer =
-    Arc<dyn Fn(Vec<u8>, Vec<u8>) -> BoxFuture<'static, Result<Zeroizing<Vec<u8>>, DeliveryError>> + Send + Sync>;
+    Arc<dyn Fn(Vec<u8>, Vec<u8>) -> BoxFuture<'static, Result<Zeroizing<Vec<u8>>, ActionError>> + Send + Sync>;
 
 /// What an action is built from, besides its spec.
 ///
@@ -225,7 +225,7 @@ impl ActionContext {
     ///
     /// # Errors
     /// Fails if this node lacks the data key.
-    pub async fn unseal(&self, secret: &Secret) -> Result<Zeroizing<String>, DeliveryError> {
+    pub async fn unseal(&self, secret: &Secret) -> Result<Zeroizing<String>, ActionError> {
         let plaintext = self.unseal_from(Kind::EventHandler, &self.handler, secret).await?;
         Ok(Zeroizing::new(String::from_utf8_lossy(&plaintext).into_owned()))
     }
@@ -239,7 +239,7 @@ impl ActionContext {
         kind: Kind,
         name: &Name,
         secret: &Secret,
-    ) -> Result<Zeroizing<Vec<u8>>, DeliveryError> {
+    ) -> Result<Zeroizing<Vec<u8>>, ActionError> {
         (self.unsealer)(Secret::context(kind, name), secret.sealed.clone()).await
     }
 
@@ -265,7 +265,7 @@ pub fn unsealer(node: NodeHandle) -> Unsealer {
         let node = node.clone();
         Box::pin(async move {
             let plaintext = node.unseal(&context, &sealed).await;
-            plaintext.map_err(|error| DeliveryError::temporary(format_args!("failed to decrypt a secret: {error}")))
+            plaintext.map_err(|error| ActionError::temporary(format_args!("failed to decrypt a secret: {error}")))
         })
     })
 }
@@ -277,7 +277,7 @@ mod tests {
     #[test]
     fn tls_errors_name_the_setting_to_change() {
         use rustls::{CertificateError, Error, InvalidMessage};
-        let message = |error: Error| DeliveryError::connection("failed", &std::io::Error::other(error)).to_string();
+        let message = |error: Error| ActionError::connection("failed", &std::io::Error::other(error)).to_string();
         assert!(message(CertificateError::UnknownIssuer.into()).contains("--ca-file"));
         assert!(message(InvalidMessage::InvalidContentType.into()).contains("`security`"));
     }

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use rustix::fs::{Mode, OFlags};
 use tokio::sync::{Mutex, oneshot};
 
-use super::{ActionContext, DeliveryError};
+use super::{ActionContext, ActionError};
 
 /// Name of the default output directory in the data directory, and the only place there that handlers may write to.
 pub const DEFAULT_OUTPUT_DIR: &str = "output";
@@ -72,9 +72,9 @@ impl OutputFolder {
     }
 
     /// Describes a failure to write in this folder.
-    pub(super) fn error(&self, error: impl std::fmt::Display) -> DeliveryError {
+    pub(super) fn error(&self, error: impl std::fmt::Display) -> ActionError {
         let path = self.output_dir.join(&self.handler);
-        DeliveryError::temporary(format_args!("cannot write in {}: {error}", path.display()))
+        ActionError::temporary(format_args!("cannot write in {}: {error}", path.display()))
     }
 }
 

@@ -14,7 +14,7 @@ use futures_util::{StreamExt, stream};
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
-use super::{Action, ActionContext, BatchPolicy, DeliveryError};
+use super::{Action, ActionContext, ActionError, BatchPolicy};
 use crate::script::{self, Invocation, ScriptError, storage_root};
 
 /// Longest field that is passed as a variable, in bytes. Linux limits a variable to 128 KiB.
@@ -29,9 +29,9 @@ struct ScriptRunner {
     context: ActionContext,
 }
 
-pub(super) async fn build(spec: &ScriptAction, context: &ActionContext) -> Result<Box<dyn Action>, DeliveryError> {
+pub(super) async fn build(spec: &ScriptAction, context: &ActionContext) -> Result<Box<dyn Action>, ActionError> {
     let name = spec.script.name();
-    let missing = || DeliveryError::temporary(format_args!("script \"{name}\" does not exist"));
+    let missing = || ActionError::temporary(format_args!("script \"{name}\" does not exist"));
     let script = context.view.scripts.get(name).ok_or_else(missing)?;
     let mut secret = None;
     if let Some(sealed) = &script.spec.secret {
@@ -53,16 +53,12 @@ impl Action for ScriptRunner {
         }
     }
 
-    fn deliver<'a>(&'a mut self, events: &'a [Record]) -> BoxFuture<'a, Result<(), DeliveryError>> {
+    fn deliver<'a>(&'a mut self, events: &'a [Record]) -> BoxFuture<'a, Result<(), ActionError>> {
         Box::pin(async move {
             for event in events {
                 let mut invocation = self.invocation(event);
                 let mut input = stream::iter([Ok(Bytes::from(format!("{}\n", event.line())))]).boxed();
-                if let Some(file) = self
-                    .decrypt(event)
-                    .await
-                    .transpose()
-                    .map_err(DeliveryError::temporary)?
+                if let Some(file) = self.decrypt(event).await.transpose().map_err(ActionError::temporary)?
                     && file.size <= self.script.max_memory.0
                 {
                     invocation.memory_file = Some(file.size);
@@ -70,14 +66,14 @@ impl Action for ScriptRunner {
                 }
                 let result = script::run(&self.script, &self.context.local.scripts, invocation, input).await;
                 result.map_err(|error| match &error {
-                    _ if error.is_rejection() => DeliveryError::rejected(error),
+                    _ if error.is_rejection() => ActionError::rejected(error),
                     ScriptError::Failed { status, .. } if status.code() != Some(TEMPORARY_EXIT_CODE) => {
-                        DeliveryError::failed(status.code().unwrap_or(0), error)
+                        ActionError::failed(status.code().unwrap_or(0), error)
                     }
                     ScriptError::Timeout { .. } | ScriptError::Input(_) | ScriptError::TooManyProcesses => {
-                        DeliveryError::failed(0, error)
+                        ActionError::failed(0, error)
                     }
-                    _ => DeliveryError::temporary(error),
+                    _ => ActionError::temporary(error),
                 })?;
             }
             Ok(())

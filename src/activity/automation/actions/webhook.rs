@@ -14,7 +14,7 @@ use futures_util::future::BoxFuture;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header};
 use zeroize::Zeroizing;
 
-use super::{Action, ActionContext, BatchPolicy, DeliveryError, batch_id};
+use super::{Action, ActionContext, ActionError, BatchPolicy, batch_id};
 use crate::template::{Escaping, Template};
 
 /// Maximum size of a request body. A larger batch is sent event by event.
@@ -60,7 +60,7 @@ pub(super) fn validate_secrets(action: &serde_json::Value) -> Result<(), FieldEr
     Ok(())
 }
 
-pub(super) async fn build(spec: &WebhookAction, context: &ActionContext) -> Result<Box<dyn Action>, DeliveryError> {
+pub(super) async fn build(spec: &WebhookAction, context: &ActionContext) -> Result<Box<dyn Action>, ActionError> {
     let mut secrets: [Option<Zeroizing<String>>; 4] = Default::default();
     let sealed = [
         &spec.secret_path,
@@ -86,12 +86,12 @@ pub(super) async fn build(spec: &WebhookAction, context: &ActionContext) -> Resu
     let client = tls.and_then(|tls| PooledClient::new(tls, limits, spec.allow_private_network));
     let keys = signing_secret.map(signing_keys).transpose();
     Ok(Box::new(Webhook {
-        client: client.map_err(DeliveryError::temporary)?,
-        server: check_url(&spec.url, spec.allow_private_network).map_err(DeliveryError::temporary)?,
-        url: full_url(&spec.url, path.unwrap_or_default()).map_err(DeliveryError::temporary)?,
-        secret_headers: secret_headers(headers.unwrap_or_default()).map_err(DeliveryError::temporary)?,
-        keys: keys.map_err(DeliveryError::temporary)?.unwrap_or_default(),
-        content: Content::new(spec).map_err(DeliveryError::temporary)?,
+        client: client.map_err(ActionError::temporary)?,
+        server: check_url(&spec.url, spec.allow_private_network).map_err(ActionError::temporary)?,
+        url: full_url(&spec.url, path.unwrap_or_default()).map_err(ActionError::temporary)?,
+        secret_headers: secret_headers(headers.unwrap_or_default()).map_err(ActionError::temporary)?,
+        keys: keys.map_err(ActionError::temporary)?.unwrap_or_default(),
+        content: Content::new(spec).map_err(ActionError::temporary)?,
         policy: BatchPolicy {
             max_events: spec.batch_size as usize,
             max_wait: if spec.batch_size > 1 {
@@ -121,10 +121,10 @@ impl Action for Webhook {
         self.policy
     }
 
-    fn deliver<'a>(&'a mut self, events: &'a [Record]) -> BoxFuture<'a, Result<(), DeliveryError>> {
+    fn deliver<'a>(&'a mut self, events: &'a [Record]) -> BoxFuture<'a, Result<(), ActionError>> {
         Box::pin(async move {
-            let body = self.content.body(events).map_err(DeliveryError::rejected)?;
-            let mut headers = self.content.headers(events).map_err(DeliveryError::rejected)?;
+            let body = self.content.body(events).map_err(ActionError::rejected)?;
+            let mut headers = self.content.headers(events).map_err(ActionError::rejected)?;
             headers.extend(self.secret_headers.clone());
             // Dots separate the parts of the signed content, and a node's name may contain one.
             let id = match events {
@@ -139,7 +139,7 @@ impl Action for Webhook {
                 ("webhook-signature", signature),
             ] {
                 if !value.is_empty() {
-                    headers.insert(name, HeaderValue::try_from(value).map_err(DeliveryError::rejected)?);
+                    headers.insert(name, HeaderValue::try_from(value).map_err(ActionError::rejected)?);
                 }
             }
             let mut request = http::Request::new(body.into());
@@ -147,7 +147,7 @@ impl Action for Webhook {
             *request.uri_mut() = self.url.clone();
             *request.headers_mut() = headers;
             let response = self.client.send_ignoring_body(request).await;
-            let (status, headers) = response.map_err(|error| DeliveryError::connection(&error, &error))?;
+            let (status, headers) = response.map_err(|error| ActionError::connection(&error, &error))?;
             interpret(&self.server, status, &headers, self.clock.now())
         })
     }
@@ -165,14 +165,14 @@ fn sign(keys: &[hmac::Key], id: &str, timestamp: &str, body: &str) -> String {
 }
 
 /// Maps a response to the result of a delivery. The body is not quoted, because it often repeats the URL.
-fn interpret(server: &str, status: StatusCode, headers: &HeaderMap, now: UnixMillis) -> Result<(), DeliveryError> {
+fn interpret(server: &str, status: StatusCode, headers: &HeaderMap, now: UnixMillis) -> Result<(), ActionError> {
     let hint = match status.as_u16() {
         200..300 => return Ok(()),
         // Only these are certain to concern the events.
-        400 | 409 | 413 | 422 | 431 => return Err(DeliveryError::rejected(format!("{server} returned {status}"))),
+        400 | 409 | 413 | 422 | 431 => return Err(ActionError::rejected(format!("{server} returned {status}"))),
         401 | 407 | 408 | 429 | 502..=504 => "",
         code @ 400.. if !headers.contains_key(header::RETRY_AFTER) => {
-            return Err(DeliveryError::failed(code, format!("{server} returned {status}")));
+            return Err(ActionError::failed(code, format!("{server} returned {status}")));
         }
         300..400 => "; redirects are not followed, so configure the final URL",
         _ => "",
@@ -184,7 +184,7 @@ fn interpret(server: &str, status: StatusCode, headers: &HeaderMap, now: UnixMil
             date.duration_since(now.to_timestamp()).try_into().ok()
         })
     });
-    Err(DeliveryError::Temporary {
+    Err(ActionError::Temporary {
         message: format!("{server} returned {status}{hint}"),
         retry_after: retry_after.map(|delay| delay.min(MAX_RETRY_AFTER)),
     })
@@ -345,13 +345,13 @@ mod tests {
         assert_eq!((result(200, ""), result(204, "")), (Ok(()), Ok(())));
         for status in [400, 413, 422] {
             assert!(
-                matches!(result(status, ""), Err(DeliveryError::Rejected { .. })),
+                matches!(result(status, ""), Err(ActionError::Rejected { .. })),
                 "{status}"
             );
         }
         for status in [301, 307, 401, 403, 404, 405, 408, 410, 415, 429, 500, 503] {
             assert!(
-                matches!(result(status, ""), Err(DeliveryError::Temporary { .. })),
+                matches!(result(status, ""), Err(ActionError::Temporary { .. })),
                 "{status}"
             );
         }
@@ -362,7 +362,7 @@ mod tests {
             ("Wed, 31 Dec 2025 00:00:00 GMT", None),
             ("soon", None),
         ] {
-            let Err(DeliveryError::Temporary { retry_after, .. }) = result(429, value) else {
+            let Err(ActionError::Temporary { retry_after, .. }) = result(429, value) else {
                 panic!("{value}")
             };
             assert_eq!(retry_after, seconds.map(Duration::from_secs), "{value}");

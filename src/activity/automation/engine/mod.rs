@@ -20,7 +20,7 @@ use std::sync::Arc;
 use argosy_events::{Event, Journal, JournalId, JournalStore, Record};
 use argosy_model::catalog::actions::ActionSpec;
 use argosy_model::catalog::limits::MAX_OPERATIONAL_OPS;
-use argosy_model::catalog::tables::handler_cursors::{Creation, DeliveryOp, Position, Progress};
+use argosy_model::catalog::tables::handler_cursors::{Creation, HandlerOp, Position, Progress};
 use argosy_model::catalog::{EventHandler, Object, OperationalOp, View, ViewSource};
 use argosy_model::clock::Clock;
 use argosy_model::ids::Name;
@@ -36,7 +36,7 @@ use tracing::Instrument;
 pub use self::host::HANDLERS;
 pub use self::status::{Failure, HandlerReport, NodeReport};
 use self::worker::Worker;
-use crate::actions::{self, Action, ActionContext, DeliveryError, LocalPolicy, Unsealer};
+use crate::actions::{self, Action, ActionContext, ActionError, LocalPolicy, Unsealer};
 
 /// What delivery needs from the cluster.
 pub trait Host: Send + Sync + 'static {
@@ -60,7 +60,7 @@ pub trait Host: Send + Sync + 'static {
         &'a self,
         spec: &'a ActionSpec,
         context: &'a ActionContext,
-    ) -> BoxFuture<'a, Result<Box<dyn Action>, DeliveryError>> {
+    ) -> BoxFuture<'a, Result<Box<dyn Action>, ActionError>> {
         Box::pin(actions::build(spec, context))
     }
 }
@@ -218,8 +218,8 @@ impl Engine {
             let mut operations = Vec::new();
             for (name, _, progress) in reports {
                 let handler = Name::clone(name);
-                let change = DeliveryOp::Advance(progress.clone());
-                operations.push(OperationalOp::Delivery { handler, change });
+                let change = HandlerOp::Advance(progress.clone());
+                operations.push(OperationalOp::Handler { handler, change });
             }
             let is_committed = host.commit(operations).await;
             for (_, shared, sent) in reports {
@@ -280,7 +280,7 @@ impl Engine {
         handler: &Object<EventHandler>,
         view: Arc<View>,
         unsealer: Unsealer,
-    ) -> (Record, Result<(), DeliveryError>) {
+    ) -> (Record, Result<(), ActionError>) {
         let sample = Record::sample(&self.deps.node, &sample_event(&handler.name));
         let deliver = async {
             let context = self.context(&handler.name, view.clone(), Arc::new(move || view.clone()), unsealer);
@@ -290,7 +290,7 @@ impl Engine {
         let result = timeout(limits::TEST_TIMEOUT, deliver).await;
         (
             sample,
-            result.unwrap_or_else(|_| Err(DeliveryError::temporary("timed out"))),
+            result.unwrap_or_else(|_| Err(ActionError::temporary("timed out"))),
         )
     }
 

@@ -45,19 +45,19 @@ impl Action for Arc<Target> {
         }
     }
 
-    fn deliver<'a>(&'a mut self, events: &'a [Record]) -> BoxFuture<'a, Result<(), DeliveryError>> {
+    fn deliver<'a>(&'a mut self, events: &'a [Record]) -> BoxFuture<'a, Result<(), ActionError>> {
         self.attempts.fetch_add(1, SeqCst);
         let texts = events
             .iter()
             .map(|event| event.fields().unwrap().reason.unwrap_or_default().into_owned());
         let texts: Vec<_> = texts.collect();
         let result = if self.is_down.load(SeqCst) {
-            Err(DeliveryError::temporary("down"))
+            Err(ActionError::temporary("down"))
         } else if self.fails_all.load(SeqCst) || texts.iter().any(|text| text.starts_with("fail")) {
             let message = "forbidden".to_owned();
-            Err(DeliveryError::Failed { message, code: 403 })
+            Err(ActionError::Failed { message, code: 403 })
         } else if !self.accepts_all.load(SeqCst) && texts.iter().any(|text| text.starts_with("reject")) {
-            Err(DeliveryError::rejected("rejected"))
+            Err(ActionError::rejected("rejected"))
         } else {
             self.received.lock().extend(texts);
             Ok(())
@@ -95,7 +95,7 @@ impl Host for World {
         &'a self,
         _: &'a ActionSpec,
         _: &'a ActionContext,
-    ) -> BoxFuture<'a, Result<Box<dyn Action>, DeliveryError>> {
+    ) -> BoxFuture<'a, Result<Box<dyn Action>, ActionError>> {
         Box::pin(async { Ok(Box::new(self.target.clone()) as Box<dyn Action>) })
     }
 }
@@ -193,10 +193,10 @@ impl Fixture {
             .apply(self.clock.now(), |transaction| transaction.operational.push(operation));
     }
 
-    fn change_letters(&self, change: fn(Vec<String>) -> DeliveryOp, count: usize) {
+    fn change_letters(&self, change: fn(Vec<String>) -> HandlerOp, count: usize) {
         let handler = name();
         let change = change(self.letters().into_keys().take(count).collect());
-        self.operate(OperationalOp::Delivery { handler, change });
+        self.operate(OperationalOp::Handler { handler, change });
     }
 
     fn record(&self, texts: &str) {
@@ -363,11 +363,11 @@ async fn dead_letters_are_retried_and_discarded() {
     node.expect("a b c").await;
     until("dead letters", || node.letters().len() == 2).await;
 
-    node.change_letters(DeliveryOp::Retry, 2);
+    node.change_letters(HandlerOp::Retry, 2);
     until("rejected again", || node.letters().values().all(|letter| !letter.retry)).await;
-    node.change_letters(DeliveryOp::Discard, 1);
+    node.change_letters(HandlerOp::Discard, 1);
     node.world.target.accepts_all.store(true, SeqCst);
-    node.change_letters(DeliveryOp::Retry, 1);
+    node.change_letters(HandlerOp::Retry, 1);
     node.expect("reject-2").await;
     until("list is empty", || node.letters().is_empty()).await;
 
@@ -390,7 +390,7 @@ async fn full_dead_letter_list_blocks_instead_of_dropping() {
     })
     .await;
     assert!(node.world.target.received.lock().is_empty());
-    node.change_letters(DeliveryOp::Discard, 1);
+    node.change_letters(HandlerOp::Discard, 1);
     node.expect("last").await;
 }
 
@@ -445,8 +445,8 @@ fn advance(node: &Fixture, journal: &JournalId, cursor: u64) {
     position.cursors = BTreeMap::from([(journal.to_string(), cursor)]);
     let dead_letters = BTreeMap::new();
     let handler = name();
-    let change = DeliveryOp::Advance(Progress { position, dead_letters });
-    node.operate(OperationalOp::Delivery { handler, change });
+    let change = HandlerOp::Advance(Progress { position, dead_letters });
+    node.operate(OperationalOp::Handler { handler, change });
 }
 
 #[tokio::test]

@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep_until};
 use super::probe::{Candidates, Overtakers, account_of};
 use super::queue::{Entry, Queue};
 use super::{Engine, Failure, HandlerState, Host, limits, parse_id};
-use crate::actions::{Action, BatchPolicy, DeliveryError};
+use crate::actions::{Action, ActionError, BatchPolicy};
 use crate::filter::Filter;
 
 /// Applies while there is no action because it could not be built.
@@ -375,21 +375,18 @@ impl Worker {
                 run.singles = run.singles.saturating_sub(1);
                 self.recover(run);
             }
-            Err(DeliveryError::Rejected { .. }) if batch.len() > 1 => {
+            Err(ActionError::Rejected { .. }) if batch.len() > 1 => {
                 run.attempts = None;
                 run.singles = batch.len();
                 return;
             }
-            Err(DeliveryError::Rejected { message }) if !self.has_room(run, 1) => {
+            Err(ActionError::Rejected { message }) if !self.has_room(run, 1) => {
                 let message = format!("the dead-letter list is full; retry or discard its events: {message}");
-                if !self
-                    .handle_failure(run, &batch, DeliveryError::failed(0, message))
-                    .await
-                {
+                if !self.handle_failure(run, &batch, ActionError::failed(0, message)).await {
                     return;
                 }
             }
-            Err(DeliveryError::Rejected { message } | DeliveryError::Partial { message }) => {
+            Err(ActionError::Rejected { message } | ActionError::Partial { message }) => {
                 self.give_up(run, batch.len(), &message);
                 self.note_error(&message);
                 self.recover(run);
@@ -405,10 +402,10 @@ impl Worker {
     }
 
     /// Decides what follows a failed attempt for `batch`. Returns whether its events have become dead letters.
-    async fn handle_failure(&mut self, run: &mut Run, batch: &[Record], error: DeliveryError) -> bool {
+    async fn handle_failure(&mut self, run: &mut Run, batch: &[Record], error: ActionError) -> bool {
         let (code, retry_after) = match error {
-            DeliveryError::Failed { code, .. } => (Some(code), None),
-            DeliveryError::Temporary { retry_after, .. } => (None, retry_after),
+            ActionError::Failed { code, .. } => (Some(code), None),
+            ActionError::Temporary { retry_after, .. } => (None, retry_after),
             _ => (None, None),
         };
         let mut attempts = run.attempts.take().unwrap_or_else(|| Attempts {
@@ -491,8 +488,8 @@ impl Worker {
             }
             match action.deliver(std::slice::from_ref(&record)).await {
                 Ok(()) => self.state.lock().activity.report.delivered += 1,
-                Err(DeliveryError::Partial { message }) => self.report_dead_letter(&record, &message, has_room),
-                Err(DeliveryError::Temporary { .. }) => break,
+                Err(ActionError::Partial { message }) => self.report_dead_letter(&record, &message, has_room),
+                Err(ActionError::Temporary { .. }) => break,
                 Err(_) => continue,
             }
             self.overtakers.add(&record);

@@ -17,20 +17,20 @@ use tokio::io::{
 use tokio_rustls::TlsConnector;
 
 use super::{MAX_RESPONSE_BYTES, ScanError, ScanFile, Verdict, connect, exchange, found, quote};
-use crate::DeliveryError;
+use crate::ActionError;
 
 pub(super) async fn scan(spec: &IcapScanner, file: ScanFile<'_>) -> Result<Verdict, ScanError> {
-    let server = spec.server().map_err(DeliveryError::temporary)?;
+    let server = spec.server().map_err(ActionError::temporary)?;
     let head = request_head(&spec.url, server.authority, &file);
     let stream = connect(server.authority, dial::connect((server.host, server.port))).await?;
     if !server.is_tls {
         return exchange(stream, |writer| send(writer, head, file), receive).await;
     }
     let config = outbound::trust_config(&spec.tls);
-    let connector = TlsConnector::from(Arc::new(config.map_err(DeliveryError::temporary)?));
+    let connector = TlsConnector::from(Arc::new(config.map_err(ActionError::temporary)?));
     let stream = connect(server.authority, dial::start_tls(&connector, server.host, stream)).await;
     // The conversion adds advice to TLS errors.
-    let stream = stream.map_err(|error| DeliveryError::connection(&error, &error))?;
+    let stream = stream.map_err(|error| ActionError::connection(&error, &error))?;
     exchange(stream, |writer| send(writer, head, file), receive).await
 }
 

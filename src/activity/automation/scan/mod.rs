@@ -23,7 +23,7 @@ use tokio::sync::Semaphore;
 use zeroize::Zeroizing;
 
 pub use self::self_test::TestReport;
-use crate::DeliveryError;
+use crate::ActionError;
 use crate::actions::Unsealer;
 use crate::script::{self, Invocation, ScriptError, ScriptPolicy};
 
@@ -87,7 +87,7 @@ pub enum ScanError {
     #[error(transparent)]
     Script(#[from] ScriptError),
     #[error(transparent)]
-    Setup(#[from] DeliveryError),
+    Setup(#[from] ActionError),
 }
 
 impl ScanError {
@@ -266,7 +266,7 @@ impl Scanners {
         file: ScanFile<'_>,
     ) -> Result<Verdict, ScanError> {
         let name = spec.script.name();
-        let missing = || DeliveryError::temporary(format_args!("script \"{name}\" does not exist"));
+        let missing = || ActionError::temporary(format_args!("script \"{name}\" does not exist"));
         let script = &context.view.scripts.get(name).ok_or_else(missing)?.spec;
         let secret = context.unseal(Kind::Script, name, script.secret.as_ref()).await?;
         let variables = [

@@ -10,7 +10,7 @@ use argosy_model::catalog::RemoteSettings;
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::{MAX_COMPONENT_BYTES, fold_case, windows};
 use argosy_storage::names::{join, random_bits, split};
-use argosy_storage::{Attributes, CLAIM_PREFIX, Environment, FileType, MountedPath, StorageError};
+use argosy_storage::{ASIDE_PREFIX, Attributes, Environment, FileType, MountedPath, StorageError};
 use futures_util::future::BoxFuture;
 
 use super::listing::Entries;
@@ -56,7 +56,7 @@ impl Deref for Connection {
 /// Returns whether `name` may be that of an unfinished upload, also on a server that ignores case.
 pub(super) fn is_temporary(name: &[u8]) -> bool {
     let has = |name: &[u8], part: &str| name.windows(part.len()).any(|window| window == part.as_bytes());
-    name.starts_with(b".") && !name.starts_with(CLAIM_PREFIX.as_bytes()) && {
+    name.starts_with(b".") && !name.starts_with(ASIDE_PREFIX.as_bytes()) && {
         let name = fold_case(name);
         name.starts_with(TEMPORARY_PREFIX.as_bytes()) && has(&name, TEMPORARY_SUFFIX)
     }

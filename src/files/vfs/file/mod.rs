@@ -22,7 +22,7 @@ use super::handle_limits::OpenSlot;
 use super::limits::{MAX_READ_BYTES, MAX_WRITE_BYTES};
 use super::quota::{FileQuota, Growth, TrackedFile};
 use super::scan::ScanLimit;
-use super::{AttributeChange, Receipt, VfsError};
+use super::{AttributeChange, PendingDownload, VfsError};
 
 /// The files that need special treatment at a sync or commit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -89,7 +89,7 @@ pub(super) struct OpenFileInner {
     pub(super) download_hash: Option<Box<DownloadHash>>,
     pub(super) quota: Option<Box<FileQuota>>,
     scan_limit: Option<ScanLimit>,
-    pub(super) receipt: Option<Receipt>,
+    pub(super) pending_download: Option<PendingDownload>,
     _hold: Option<Arc<()>>,
     _counted: Option<Arc<()>>,
     _tracked: Option<Arc<TrackedFile>>,
@@ -130,10 +130,10 @@ impl OpenFileInner {
         let info = file.open_result();
         slot.add_descriptors(info.extra_descriptors);
         let is_download = info.granted.write().is_none() && info.attributes.is_some();
-        let receipt = if is_download {
+        let pending_download = if is_download {
             info.attributes
                 .as_ref()
-                .and_then(|file| Receipt::new(context, &info.location, file))
+                .and_then(|file| PendingDownload::new(context, &info.location, file))
         } else {
             None
         };
@@ -152,8 +152,8 @@ impl OpenFileInner {
                 .granted
                 .write()
                 .map(|_| context.inner.count_upload(&info.location.mounted.storage)),
-            _hold: receipt.as_ref().and_then(Receipt::hold_earlier),
-            receipt,
+            _hold: pending_download.as_ref().and_then(PendingDownload::hold_earlier),
+            pending_download,
             is_reading_partial: false,
             // The data of an interrupted upload is incomplete and has not been scanned.
             read_permission: (info.granted.read() && !info.is_resumed).then(|| CachedPermission::new(Operation::Read)),
@@ -311,8 +311,8 @@ impl OpenFileInner {
 
     /// Counts bytes sent to the client.
     pub(super) fn count_read(&self, offset: u64, bytes: usize) {
-        if let Some(receipt) = &self.receipt {
-            receipt.note_read(offset, bytes);
+        if let Some(pending_download) = &self.pending_download {
+            pending_download.note_read(offset, bytes);
         }
         self.io_state.read.fetch_add(bytes as u64, Ordering::Relaxed);
         self.context

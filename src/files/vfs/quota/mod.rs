@@ -282,7 +282,7 @@ impl OpContext {
         let growth = size.saturating_sub(base);
         let replacing = staged.saturating_sub(growth).min(base);
         let credit = if replacing > 0 {
-            charge.claim_credit(self.credit(charge.targets(), Some(replacing)).bytes)
+            charge.take_credit(self.credit(charge.targets(), Some(replacing)).bytes)
         } else {
             0
         };

@@ -131,13 +131,13 @@ fn evaluate(report: &EnforcementReport, target: &EnforcementTarget) -> Enforceme
                 Some(error) if is_needed && failures.is_empty() => {
                     return Enforcement::Pending(format!("gateway/{name}: {error}"));
                 }
-                None if gateway.claims.revision < target.revision => {
+                None if gateway.statement.revision < target.revision => {
                     return Enforcement::Pending(format!("gateway/{name} has not applied the change yet"));
                 }
                 _ => {}
             }
             let failed = gateway
-                .claims
+                .statement
                 .failures
                 .iter()
                 .filter(|(service, _)| is_changed || is_affected(service));

@@ -7,7 +7,7 @@ use argosy_api::Problem;
 use argosy_cluster::{Committed, ProposeError};
 use argosy_events::{ChangeStep, Event};
 use argosy_model::catalog::history::Record;
-use argosy_model::catalog::tables::handler_cursors::DeliveryOp;
+use argosy_model::catalog::tables::handler_cursors::HandlerOp;
 use argosy_model::catalog::tables::migrations::MigrationOp;
 use argosy_model::catalog::tables::shares::ShareOp;
 use argosy_model::catalog::{Kind, ObjectKey, OperationalOp, Outcome, Spec, Transaction, View};
@@ -137,16 +137,16 @@ fn list_objects(api: &AdminApi, transaction: &Transaction, revision: u64) -> Vec
             change: MigrationOp::Start(mode),
         } => Some(format!("{mode} storage `{storage}`")),
         OperationalOp::Resume => Some("resume jobs".to_owned()),
-        OperationalOp::Delivery { handler, change } => match change {
-            DeliveryOp::Retry(ids) => Some(format!(
+        OperationalOp::Handler { handler, change } => match change {
+            HandlerOp::Retry(ids) => Some(format!(
                 "retry dead letters of event-handler `{handler}`: {}",
                 ids.len()
             )),
-            DeliveryOp::Discard(ids) => Some(format!(
+            HandlerOp::Discard(ids) => Some(format!(
                 "discard dead letters of event-handler `{handler}`: {}",
                 ids.len()
             )),
-            DeliveryOp::Advance(_) => None,
+            HandlerOp::Advance(_) => None,
         },
         _ => None,
     });

@@ -10,7 +10,7 @@ use argosy_api::{Problem, ProblemCode};
 use argosy_automation::actions::unsealer;
 use argosy_automation::engine::{Engine, HANDLERS, NodeReport};
 use argosy_events::Event;
-use argosy_model::catalog::tables::handler_cursors::DeliveryOp;
+use argosy_model::catalog::tables::handler_cursors::HandlerOp;
 use argosy_model::catalog::{EventHandler, Kind, Object, OperationalOp, View};
 use argosy_model::health::Finding;
 use argosy_model::ids::Name;
@@ -29,8 +29,8 @@ pub(super) fn routes() -> Vec<Route> {
         route(status),
         route(test),
         route(list),
-        route(|call, RetryDeadLetters { name, selection }| change(call, name, selection, DeliveryOp::Retry)),
-        route(|call, DiscardDeadLetters { name, selection }| change(call, name, selection, DeliveryOp::Discard)),
+        route(|call, RetryDeadLetters { name, selection }| change(call, name, selection, HandlerOp::Retry)),
+        route(|call, DiscardDeadLetters { name, selection }| change(call, name, selection, HandlerOp::Discard)),
     ]
 }
 
@@ -179,7 +179,7 @@ async fn change(
     call: Call,
     handler: Name,
     selection: LetterSelection,
-    operation: fn(Vec<String>) -> DeliveryOp,
+    operation: fn(Vec<String>) -> HandlerOp,
 ) -> Result<Count, Problem> {
     let LetterSelection { mut ids, all } = selection;
     if all != ids.is_empty() {
@@ -192,7 +192,7 @@ async fn change(
     find(&view.event_handlers, &handler)?;
     let letters = view.operational.handlers.dead_letters(&handler);
     // A full list omits dead letters, so any event that the handler has passed can be retried.
-    let is_retry = matches!(operation(Vec::new()), DeliveryOp::Retry(_));
+    let is_retry = matches!(operation(Vec::new()), HandlerOp::Retry(_));
     let was_passed = |id: &str| {
         let (journal, sequence) = id.rsplit_once('-')?;
         let cursor = view
@@ -222,6 +222,6 @@ async fn change(
     ids.dedup();
     let count = ids.len() as u64;
     let change = operation(ids);
-    propose::commit_operations(&call, &call.caller, vec![OperationalOp::Delivery { handler, change }]).await?;
+    propose::commit_operations(&call, &call.caller, vec![OperationalOp::Handler { handler, change }]).await?;
     Ok(Count { count })
 }

@@ -30,15 +30,15 @@ pub(super) fn describe(
                 nodes.push(member.name.clone());
                 latest = latest
                     .into_iter()
-                    .chain([&report.claims])
-                    .max_by_key(|claims| claims.revision);
+                    .chain([&report.statement])
+                    .max_by_key(|statement| statement.revision);
             }
         }
     }
     let errors = errors
         .into_iter()
         .map(|(error, nodes)| format!("no connection from {}: {error}", enumerate(nodes)));
-    let failures = latest.iter().flat_map(|claims| &claims.failures);
+    let failures = latest.iter().flat_map(|statement| &statement.failures);
     let problems =
         Vec::from_iter(errors.chain(failures.map(|(service, reason)| format!("service {service}: {reason}"))));
     let published = view
@@ -57,8 +57,8 @@ pub(super) fn describe(
             Some(_) => GatewayState::Degraded,
         },
         services: published.map(|service| service.name.clone()).collect(),
-        version: latest.map(|claims| claims.version.clone()),
-        connections: latest.map(|claims| claims.connections),
+        version: latest.map(|statement| statement.version.clone()),
+        connections: latest.map(|statement| statement.connections),
         nodes,
         problems,
     }

@@ -264,7 +264,7 @@ impl<C: Channel> Sender<'_, '_, C> {
             return Ok(());
         }
         let sent = self.send_data(&handle, attributes.size).await?;
-        let receipt = handle.receipt();
+        let pending_download = handle.pending_download();
         let result = match sent {
             Ok(()) => handle.commit().await,
             Err(error) => Err(error),
@@ -274,9 +274,9 @@ impl<C: Channel> Sender<'_, '_, C> {
             Err(error) => self.send_vfs_error(path.as_bytes(), &error).await?,
         }
         if self.await_ack().await?
-            && let Some(receipt) = receipt
+            && let Some(pending_download) = pending_download
         {
-            receipt.confirm();
+            pending_download.confirm();
         }
         Ok(())
     }

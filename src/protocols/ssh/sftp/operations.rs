@@ -179,10 +179,10 @@ async fn close(id: u32, file: Arc<OpenFile>) -> RequestResult {
     let Some(file) = Arc::into_inner(file) else {
         return Err(VfsError::Io("a closed file is still in use".to_owned()));
     };
-    let receipt = file.receipt();
+    let pending_download = file.pending_download();
     file.commit().await?;
-    if let Some(receipt) = receipt {
-        receipt.confirm();
+    if let Some(pending_download) = pending_download {
+        pending_download.confirm();
     }
     Ok(ok(id))
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use argosy_auth::SelfServiceError;
 use argosy_auth::shares::{NewShare, link_owner, owned_by};
 use argosy_model::catalog::Operation;
-use argosy_model::catalog::tables::shares::{FileVersion, ShareSummary, ShareTarget};
+use argosy_model::catalog::tables::shares::{ShareSummary, ShareTarget, SharedVersion};
 use argosy_model::endpoints::web_url;
 use argosy_session::Session;
 use argosy_vfs::{Attributes, FileType, VfsError};
@@ -71,8 +71,8 @@ pub fn list(connection: &Connection, session: &Session) -> Result<Vec<ShareSumma
 }
 
 /// Returns the attributes by which a link recognizes its file.
-pub fn file_version(attributes: &Attributes) -> FileVersion {
-    FileVersion {
+pub fn file_version(attributes: &Attributes) -> SharedVersion {
+    SharedVersion {
         tag: attributes.version_tag,
         size: attributes.size,
         modified: attributes.modified,
@@ -148,7 +148,7 @@ async fn inspect(
             let file = file.ok_or_else(|| failed(VfsError::IsFolder))?;
             file.suppress_event();
             match file_version(&file.attributes_at_open().await.map_err(failed)?) {
-                FileVersion { tag: 0, .. } => Err(invalid(
+                SharedVersion { tag: 0, .. } => Err(invalid(
                     "Files on this storage cannot be shared, because it does not report when one is replaced",
                 )),
                 version => Ok(ShareTarget::Download(version)),

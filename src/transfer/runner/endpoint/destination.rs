@@ -517,7 +517,7 @@ impl<'a> Destination<'a> {
         let target = target.map_err(|error| Fault::new(FaultKind::Permanent, error))?;
         for name in names {
             let is_needed = needed.iter().any(|handle| handle.temporary.as_ref() == Some(&name));
-            if !is_needed && self.run.is_from_earlier_run(&name) && !name.starts_with(argosy_vfs::CLAIM_PREFIX) {
+            if !is_needed && self.run.is_from_earlier_run(&name) && !name.starts_with(argosy_vfs::ASIDE_PREFIX) {
                 endpoint.discard(&target, &name).or_fault(endpoint).await?;
             }
         }

@@ -45,7 +45,7 @@ pub struct EndpointContext {
     tag: String,
     token: u64,
     /// Authenticates the names of files that are set aside.
-    claim_key: OnceLock<hmac::Key>,
+    aside_key: OnceLock<hmac::Key>,
     spool_dir: PathBuf,
     downloads: Downloads,
     pub(crate) throttle: Throttle,
@@ -69,7 +69,7 @@ impl EndpointContext {
         Self {
             tag: short_digest(scope),
             token,
-            claim_key: OnceLock::new(),
+            aside_key: OnceLock::new(),
             outputs: Mutex::default(),
             spool_dir,
             downloads: Downloads::new(undelivered_dir),
@@ -90,7 +90,7 @@ impl EndpointContext {
     /// Sets the transfer's secret, without which a file that is set aside would not be recognized. Only the first call
     /// has an effect.
     pub fn set_secret(&self, secret: &[u8]) {
-        let _ = self.claim_key.set(hmac::Key::new(hmac::HMAC_SHA256, secret));
+        let _ = self.aside_key.set(hmac::Key::new(hmac::HMAC_SHA256, secret));
     }
 
     /// Sets the storage whose keys encrypt the copies on the node's disk.

@@ -8,7 +8,7 @@ use argosy_delivery::{Fault, FaultKind, SetAside, Source};
 use argosy_model::catalog::{OverwriteRule, StoragePath, TransferDestination};
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
-use argosy_vfs::{CLAIM_PREFIX, Endpoint, FileVersion, Move, VfsError};
+use argosy_vfs::{ASIDE_PREFIX, Endpoint, FileVersion, Move, VfsError};
 use aws_lc_rs::hmac;
 
 use super::identity::{Expected, Found, Identity};
@@ -49,21 +49,21 @@ pub(super) struct AsideListing {
 impl EndpointContext {
     /// Completes the ID under which `path` is set aside. A client cannot do that, so it cannot have a file put back under
     /// a name that it may not use.
-    fn sign_claim(&self, start: &str, path: &VirtualPath) -> Option<String> {
+    fn sign_aside(&self, start: &str, path: &VirtualPath) -> Option<String> {
         let message = [start.as_bytes(), path.as_bytes()].concat();
-        let signature = hex::encode(hmac::sign(self.claim_key.get()?, &message));
+        let signature = hex::encode(hmac::sign(self.aside_key.get()?, &message));
         Some(start.to_owned() + &signature[..SIGNATURE_DIGITS])
     }
 
     /// Returns the original path and the ID of a file that this transfer has set aside at `path`.
     pub fn parse_aside(&self, path: &VirtualPath) -> Option<(VirtualPath, String)> {
-        let rest = path.file_name()?.strip_prefix(CLAIM_PREFIX.as_bytes())?;
+        let rest = path.file_name()?.strip_prefix(ASIDE_PREFIX.as_bytes())?;
         let (id, name) = rest.split_at_checked(self.tag.len() + ID_DIGITS)?;
         let id = str::from_utf8(id).ok().filter(|id| id.starts_with(&self.tag))?;
         let folder = path.parent()?;
         let name = name.strip_prefix(b"-")?;
         let original = folder.join(name).ok()?;
-        let signed = self.sign_claim(id.get(..id.len() - SIGNATURE_DIGITS)?, &original)?;
+        let signed = self.sign_aside(id.get(..id.len() - SIGNATURE_DIGITS)?, &original)?;
         aws_lc_rs::constant_time::verify_slices_are_equal(signed.as_bytes(), id.as_bytes()).ok()?;
         Some((original, signed))
     }
@@ -181,7 +181,7 @@ impl SourcePath {
         let Some(id) = aside else {
             return Ok(self.path.clone());
         };
-        let prefix = format!("{CLAIM_PREFIX}{id}-");
+        let prefix = format!("{ASIDE_PREFIX}{id}-");
         let name = [prefix.as_bytes(), self.path.file_name().unwrap_or_default()].concat();
         let path = self.path.parent().unwrap_or_default().join(&name);
         path.map_err(|error| Fault::new(FaultKind::Permanent, error))
@@ -293,7 +293,7 @@ impl SourcePath {
                 return Ok(files);
             }
             for entry in entries {
-                if entry.name.starts_with(CLAIM_PREFIX.as_bytes()) {
+                if entry.name.starts_with(ASIDE_PREFIX.as_bytes()) {
                     files.extend(
                         folder
                             .join(&entry.name)
@@ -303,7 +303,7 @@ impl SourcePath {
                 }
             }
         }
-        let message = format!("{folder} has more than {MAX_ASIDE_FILES} files named {CLAIM_PREFIX}*");
+        let message = format!("{folder} has more than {MAX_ASIDE_FILES} files named {ASIDE_PREFIX}*");
         Err(VfsError::Io(message))
     }
 
@@ -397,7 +397,7 @@ impl Source for SourcePath {
         // The tag is followed by random digits and the signature. The name may leave no room for the prefix.
         let start = [&self.run.tag, &id[id.len() - (ID_DIGITS - SIGNATURE_DIGITS)..]].concat();
         let id = if self.can_set_aside() {
-            self.run.sign_claim(&start, &self.path)
+            self.run.sign_aside(&start, &self.path)
         } else {
             None
         };

@@ -111,15 +111,15 @@ impl TransferRun {
             None => self.note_available(&Dependency::Scan),
         }
         if let Ok(scan) = &mut result {
-            for claim in &scan.claims {
-                let Some((path, id)) = self.endpoints.parse_aside(claim) else {
-                    scan.ignored.add(claim, "was not set aside by this transfer");
+            for aside in &scan.aside_files {
+                let Some((path, id)) = self.endpoints.parse_aside(aside) else {
+                    scan.ignored.add(aside, "was not set aside by this transfer");
                     continue;
                 };
                 let key = FileKey::new(storage, &path);
                 let queue = &self.queue;
                 if !queue.has_record(key) && !queue.is_active(key) {
-                    scan.waiting.add(claim, "gets its name back once that is free");
+                    scan.waiting.add(aside, "gets its name back once that is free");
                 }
                 // Each sweep would postpone the file's next attempt.
                 if queue.retry_at(key).is_none() {

@@ -386,7 +386,7 @@ impl<'a> Task<'a> {
             None => self.begin(SourceFile::with_version(path, NO_VERSION, UnixMillis(0)), 0, None)?,
         };
         let record = attempt.record.committed();
-        attempt.delivery().sweep(id, record.as_ref()).await?;
+        attempt.protocol().sweep(id, record.as_ref()).await?;
         Ok(self.config.spec.retry.delay.0)
     }
 

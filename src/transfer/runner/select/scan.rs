@@ -69,7 +69,7 @@ pub struct Scan {
     /// Why a part of the source was not listed.
     pub problem: Option<String>,
     /// Source files that were set aside for removal, by any transfer.
-    pub claims: Vec<VirtualPath>,
+    pub aside_files: Vec<VirtualPath>,
     /// When the files that have changed recently will be stable.
     pub(crate) stable_at: Option<UnixMillis>,
     /// Whether another scan is needed once `files` are done.
@@ -189,7 +189,7 @@ impl Selector {
             ..
         } = collector;
         scan.problem = findings.problem;
-        scan.claims = findings.claims;
+        scan.aside_files = findings.aside_files;
         scan.is_source_missing = findings.is_source_missing;
         // A file that was not listed may come first.
         if scan.is_complete() || !self.source.strict_order {

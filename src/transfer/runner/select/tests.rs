@@ -190,12 +190,12 @@ async fn filters_and_orders() {
         ] {
             fixture.write(name, size, seconds);
         }
-        for name in ["e.csv.filepart", ".argosy-1", &format!("{}1", argosy_vfs::CLAIM_PREFIX)] {
+        for name in ["e.csv.filepart", ".argosy-1", &format!("{}1", argosy_vfs::ASIDE_PREFIX)] {
             fixture.write(name, 2, -20);
         }
         let scan = fixture.scan().await;
         assert_eq!(names(&scan.files), expected, "{source}");
-        assert_eq!(scan.claims.len(), 1);
+        assert_eq!(scan.aside_files.len(), 1);
     }
 }
 
@@ -451,7 +451,7 @@ fn names_stay_inside_the_destination() {
             Some("/out/x/2026-01-04.pgp"),
         ),
         (json!({"name": "{1}/{name}"}), ".._a", ".._a", None),
-        (json!({"name": ".{1}"}), "argosy-claim-1_a", "a", None),
+        (json!({"name": ".{1}"}), "argosy-aside-1_a", "a", None),
         (json!({}), "x_a.zip", "../b", None),
         (json!({}), "x_a.exe.", "x_a.exe.", Some("/out/x_a.exe%2E")),
         (json!({}), "x_a.exe%2E", "x_a.exe%2E", Some("/out/x_a.exe%252E")),

@@ -7,7 +7,7 @@ use argosy_model::catalog::NameValues;
 use argosy_model::path::VirtualPath;
 use argosy_storage::names::is_staging;
 use argosy_storage::{Attributes, Entry, FileType, Folder, StorageError};
-use argosy_vfs::{CLAIM_PREFIX, SystemCaller};
+use argosy_vfs::{ASIDE_PREFIX, SystemCaller};
 use async_trait::async_trait;
 use bytes::Bytes;
 
@@ -25,7 +25,7 @@ const MAX_QUEUE_BYTES: usize = 16 << 20;
 /// Number of subfolders that may fail through the fault of the storage before the scan ends.
 const MAX_STORAGE_FAILURES: usize = 10;
 /// Maximum number of interrupted removals that one scan reports.
-const MAX_CLAIMS: usize = 1_000;
+const MAX_ASIDE_FILES: usize = 1_000;
 const BATCH_ENTRIES: usize = 1024;
 
 /// The operations on the source storage.
@@ -71,7 +71,7 @@ pub(super) struct Findings {
     /// The first reason for which files may have been missed.
     pub(super) problem: Option<String>,
     pub(super) is_source_missing: bool,
-    pub(super) claims: Vec<VirtualPath>,
+    pub(super) aside_files: Vec<VirtualPath>,
     pub(super) lone_markers: Vec<SourceFile>,
 }
 
@@ -190,11 +190,11 @@ impl Walk<'_> {
         }
         let unusable = self.list(folder, |walk, path, attributes| {
             let name = path.file_name().unwrap_or_default();
-            let reason = if name.starts_with(CLAIM_PREFIX.as_bytes()) {
+            let reason = if name.starts_with(ASIDE_PREFIX.as_bytes()) {
                 // The file may be put back, and then needs its marker.
                 markers.lone.clear();
-                if walk.findings.claims.len() < MAX_CLAIMS {
-                    walk.findings.claims.push(path);
+                if walk.findings.aside_files.len() < MAX_ASIDE_FILES {
+                    walk.findings.aside_files.push(path);
                 }
                 return;
             } else if name.starts_with(RESERVED_PREFIX) {

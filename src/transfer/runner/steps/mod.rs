@@ -56,7 +56,7 @@ pub struct PipelineParts {
 
 /// The file that the steps start from.
 #[derive(Clone, Copy)]
-pub struct SourceFile<'a> {
+pub struct StepInput<'a> {
     /// The view that contains the keys, scanners and scripts.
     pub view: &'a View,
     /// The name of the transfer.
@@ -169,7 +169,7 @@ impl Pipeline {
     /// Applies `steps` to `content`, and records an event for each. Dropping the future stops the work.
     pub async fn run(
         &self,
-        source: &SourceFile<'_>,
+        source: &StepInput<'_>,
         steps: &[Step],
         content: BoxStream<'_, io::Result<Bytes>>,
     ) -> Result<StepOutputs, StepError> {
@@ -184,7 +184,7 @@ impl Pipeline {
     /// Puts `files` into one archive with the name of `source`. Each has its path in the archive and its time.
     pub async fn bundle(
         &self,
-        source: &SourceFile<'_>,
+        source: &StepInput<'_>,
         files: Vec<(Vec<u8>, UnixMillis, StepOutput)>,
     ) -> Result<StepOutputs, StepError> {
         let run = Run::new(self, source, [0; 32]);
@@ -211,7 +211,7 @@ impl Pipeline {
         let file = blocking(write).await??;
         // Passing it through again yields its name and its hash.
         self.run(
-            &SourceFile {
+            &StepInput {
                 size: file.size,
                 ..*source
             },
@@ -224,7 +224,7 @@ impl Pipeline {
     /// Like [`run`](Self::run), for the result of earlier steps.
     pub async fn apply(
         &self,
-        source: &SourceFile<'_>,
+        source: &StepInput<'_>,
         steps: &[Step],
         input: StepOutputs,
     ) -> Result<StepOutputs, StepError> {
@@ -263,7 +263,7 @@ impl Pipeline {
     /// `delivered` lists the storage and the path of each published file. Linux limits it to 128 KiB.
     pub async fn run_script(
         &self,
-        source: &SourceFile<'_>,
+        source: &StepInput<'_>,
         script: &Name,
         delivered: &[(Name, VirtualPath)],
         content: BoxStream<'_, io::Result<Bytes>>,
@@ -290,7 +290,7 @@ enum ScriptRole<'a> {
 /// The steps of one source file.
 struct Run<'a> {
     pipeline: &'a Pipeline,
-    source: SourceFile<'a>,
+    source: StepInput<'a>,
     sha256: [u8; 32],
     spool: Spool,
     /// Blocking work fails once this is dropped.
@@ -298,7 +298,7 @@ struct Run<'a> {
 }
 
 impl<'a> Run<'a> {
-    fn new(pipeline: &'a Pipeline, source: &SourceFile<'a>, sha256: [u8; 32]) -> Self {
+    fn new(pipeline: &'a Pipeline, source: &StepInput<'a>, sha256: [u8; 32]) -> Self {
         let running = Arc::new(());
         let storages = source
             .view
@@ -325,7 +325,7 @@ impl<'a> Run<'a> {
     /// Copies the source file to the spool.
     async fn start(
         pipeline: &'a Pipeline,
-        source: &SourceFile<'a>,
+        source: &StepInput<'a>,
         mut content: BoxStream<'_, io::Result<Bytes>>,
     ) -> Result<(Self, StepOutput), StepError> {
         let mut run = Self::new(pipeline, source, [0; 32]);

@@ -65,7 +65,7 @@ impl Fixture {
     }
 
     async fn run_sized(&self, name: &str, content: &[u8], size: usize, steps: Value) -> Result<StepOutputs, StepError> {
-        let source = SourceFile {
+        let source = StepInput {
             tracking: None,
             view: &self.view,
             transfer: &Name::parse("transfer").unwrap(),
@@ -183,7 +183,7 @@ async fn failures_are_classified() {
         (vec![0; 5000], scan("reject"), "rejected"),
         (vec![0], json!({"type": "script", "script": "check"}), "unavailable"),
         (vec![0], json!({"type": "pgp-decrypt", "keys": ["ours"]}), "rejected"),
-        (archive(".Argosy-claim-x"), json!({"type": "unzip"}), "rejected"),
+        (archive(".Argosy-aside-x"), json!({"type": "unzip"}), "rejected"),
         (archive(&"x".repeat(300)), json!({"type": "unzip"}), "rejected"),
     ] {
         let found = match fixture.run("a", &content, json!([step])).await {

@@ -19,7 +19,7 @@ use tokio::sync::Mutex;
 
 use self::sql::Table;
 use super::output::{OutputFolder, write_blocking};
-use super::{Action, ActionContext, BatchPolicy, DeliveryError};
+use super::{Action, ActionContext, ActionError, BatchPolicy};
 
 const BATCH: BatchPolicy = BatchPolicy {
     max_events: 1_000,
@@ -29,7 +29,7 @@ const BATCH: BatchPolicy = BatchPolicy {
 const TIMEOUT: Duration = Duration::from_secs(30);
 const SQLITE_FILE: &str = "events.sqlite";
 
-pub(super) async fn build(spec: &DatabaseAction, context: &ActionContext) -> Result<Box<dyn Action>, DeliveryError> {
+pub(super) async fn build(spec: &DatabaseAction, context: &ActionContext) -> Result<Box<dyn Action>, ActionError> {
     let table = Table {
         driver: spec.driver,
         name: spec.table.clone(),
@@ -55,7 +55,7 @@ impl Action for Sqlite {
         BATCH
     }
 
-    fn deliver<'a>(&'a mut self, events: &'a [Record]) -> BoxFuture<'a, Result<(), DeliveryError>> {
+    fn deliver<'a>(&'a mut self, events: &'a [Record]) -> BoxFuture<'a, Result<(), ActionError>> {
         let table = self.table.clone();
         let folder = self.folder.clone();
         let events = events.to_vec();

@@ -14,7 +14,7 @@ use sqlx::{AssertSqlSafe, ConnectOptions, Executor, MySqlConnection, PgConnectio
 
 use super::TIMEOUT;
 use super::sql::Table;
-use crate::actions::{Action, ActionContext, BatchPolicy, DeliveryError};
+use crate::actions::{Action, ActionContext, ActionError, BatchPolicy};
 
 /// Limits the size of one statement, which is at most twice that of its events. MySQL 5.7 accepts 4 MiB by default.
 const MAX_STATEMENT_EVENT_BYTES: usize = 1 << 20;
@@ -42,11 +42,7 @@ pub(super) struct Server {
 }
 
 impl Server {
-    pub(super) async fn new(
-        spec: &DatabaseAction,
-        table: Table,
-        context: &ActionContext,
-    ) -> Result<Self, DeliveryError> {
+    pub(super) async fn new(spec: &DatabaseAction, table: Table, context: &ActionContext) -> Result<Self, ActionError> {
         let password = match &spec.password {
             Some(password) => context.unseal(password).await?,
             None => Default::default(),
@@ -86,7 +82,7 @@ impl Server {
                 .iter()
                 .find(|name| std::env::var_os(name).is_some())
             {
-                return Err(DeliveryError::temporary(format_args!(
+                return Err(ActionError::temporary(format_args!(
                     "{name} would override the handler's settings; remove it from the environment of this node"
                 )));
             }
@@ -155,7 +151,7 @@ impl Action for Server {
         super::BATCH
     }
 
-    fn deliver<'a>(&'a mut self, events: &'a [Record]) -> BoxFuture<'a, Result<(), DeliveryError>> {
+    fn deliver<'a>(&'a mut self, events: &'a [Record]) -> BoxFuture<'a, Result<(), ActionError>> {
         Box::pin(async move {
             let result = tokio::time::timeout(TIMEOUT, self.store(events)).await;
             let timed_out = Err(sqlx::Error::Io(std::io::ErrorKind::TimedOut.into()));
@@ -167,12 +163,12 @@ impl Action for Server {
                 let message = format!("cannot insert into {} on {}: {cause}", self.table.name, self.host);
                 // Class 22 is a value that the database cannot store, such as a character outside its encoding.
                 if has_state(&error, &["22"]) {
-                    DeliveryError::rejected(message)
+                    ActionError::rejected(message)
                 } else if matches!(error, sqlx::Error::Tls(_)) && connection::tls_cause(&error).is_none() {
                     let hint = "enable TLS on the server, or set `tls_mode` to `disabled`";
-                    DeliveryError::temporary(Message::hinted(message, hint))
+                    ActionError::temporary(Message::hinted(message, hint))
                 } else {
-                    DeliveryError::connection(message, &error)
+                    ActionError::connection(message, &error)
                 }
             })
         })

@@ -17,7 +17,7 @@ use rustix::io::Errno;
 use tokio::sync::Mutex;
 
 use super::output::{LockedFolder, OutputFolder, write_blocking};
-use super::{Action, ActionContext, BatchPolicy, DeliveryError};
+use super::{Action, ActionContext, ActionError, BatchPolicy};
 
 const BATCH: BatchPolicy = BatchPolicy {
     max_events: 5_000,
@@ -48,16 +48,15 @@ impl Action for FileOutput {
         BATCH
     }
 
-    fn deliver<'a>(&'a mut self, events: &'a [Record]) -> BoxFuture<'a, Result<(), DeliveryError>> {
+    fn deliver<'a>(&'a mut self, events: &'a [Record]) -> BoxFuture<'a, Result<(), ActionError>> {
         let spec = self.spec.clone();
         let folder = self.folder.clone();
         let events = events.to_vec();
         Box::pin(async move {
             if spec.stdout {
                 let result = write_blocking(&STDOUT_WRITER, TIMEOUT, move || print(&events)).await;
-                return result.map_err(|error| {
-                    DeliveryError::temporary(format_args!("cannot write to standard output: {error}"))
-                });
+                return result
+                    .map_err(|error| ActionError::temporary(format_args!("cannot write to standard output: {error}")));
             }
             let result = write_blocking(&self.writer, TIMEOUT, move || append(&spec, &folder.lock()?, &events)).await;
             result.map_err(|error| self.folder.error(error))

@@ -103,7 +103,7 @@ async fn links_lead_neither_out_of_the_output_directory_nor_into_the_data_direct
         let mut action = build(&FileAction::default(), &local_context(data.path()));
         let result = action.deliver(&logins(1)).await;
         assert!(
-            matches!(result, Err(DeliveryError::Temporary { .. })),
+            matches!(result, Err(ActionError::Temporary { .. })),
             "{link:?}: {result:?}"
         );
         assert_eq!(names(data.path()), ["cluster", "output"]);

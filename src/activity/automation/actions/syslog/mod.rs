@@ -22,7 +22,7 @@ use tokio::net::UdpSocket;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;
 
-use super::{Action, ActionContext, BatchPolicy, DeliveryError};
+use super::{Action, ActionContext, ActionError, BatchPolicy};
 
 /// The wait limits a node to about five connections a second, unless it has a backlog.
 const STREAM_BATCH: BatchPolicy = BatchPolicy {
@@ -46,7 +46,7 @@ struct Syslog {
     tls: Option<TlsConnector>,
 }
 
-pub(super) async fn build(spec: &SyslogAction, context: &ActionContext) -> Result<Box<dyn Action>, DeliveryError> {
+pub(super) async fn build(spec: &SyslogAction, context: &ActionContext) -> Result<Box<dyn Action>, ActionError> {
     let mut tls = None;
     if spec.transport == SyslogTransport::Tls {
         let key = match &spec.tls.client_key {
@@ -54,7 +54,7 @@ pub(super) async fn build(spec: &SyslogAction, context: &ActionContext) -> Resul
             None => None,
         };
         let config = outbound::client_config(&spec.tls, key.as_ref().map(|key| key.as_bytes()));
-        tls = Some(Arc::new(config.map_err(DeliveryError::temporary)?).into());
+        tls = Some(Arc::new(config.map_err(ActionError::temporary)?).into());
     }
     let spec = spec.clone();
     Ok(Box::new(Syslog { spec, tls }))
@@ -68,18 +68,18 @@ impl Action for Syslog {
         }
     }
 
-    fn deliver<'a>(&'a mut self, events: &'a [Record]) -> BoxFuture<'a, Result<(), DeliveryError>> {
+    fn deliver<'a>(&'a mut self, events: &'a [Record]) -> BoxFuture<'a, Result<(), ActionError>> {
         Box::pin(async move {
             let mut messages = Vec::with_capacity(events.len());
             for event in events {
-                messages.push(message::format(&self.spec, event).map_err(DeliveryError::rejected)?);
+                messages.push(message::format(&self.spec, event).map_err(ActionError::rejected)?);
                 tokio::task::coop::consume_budget().await;
             }
             let result = timeout(TIMEOUT, self.send(&messages)).await;
             result.unwrap_or(Err(ErrorKind::TimedOut.into())).map_err(|error| {
                 let host = &self.spec.host;
                 let port = self.spec.port();
-                DeliveryError::connection(
+                ActionError::connection(
                     format_args!(
                         "cannot send to {host} port {port}: {}",
                         argosy_util::connection::describe(&error)

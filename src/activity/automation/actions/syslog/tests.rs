@@ -84,7 +84,7 @@ async fn batch_is_delivered_only_if_the_server_reads_it_and_closes() {
     for limit in [0, 10] {
         let (result, _) = tokio::join!(action.deliver(&events), read(limit));
         assert!(
-            matches!(result, Err(DeliveryError::Temporary { .. })),
+            matches!(result, Err(ActionError::Temporary { .. })),
             "{limit}: {result:?}"
         );
     }

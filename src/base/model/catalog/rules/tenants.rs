@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::catalog::actions::ActionSpec;
 use crate::catalog::apply::Touched;
 use crate::catalog::limits::MAX_TENANT_OBJECTS;
-use crate::catalog::tables::handler_cursors::DeliveryOp;
+use crate::catalog::tables::handler_cursors::HandlerOp;
 use crate::catalog::tables::quota_usage::QuotaOp;
 use crate::catalog::tables::shares::ShareOp;
 use crate::catalog::tables::totp_usage::TotpOp;
@@ -46,9 +46,9 @@ pub(in crate::catalog) fn authorize(view: &View, rights: &Rights, transaction: &
         .iter()
         .try_for_each(|key| check(key.clone(), false))?;
     let is_allowed = |operation: &OperationalOp| match operation {
-        OperationalOp::Delivery {
+        OperationalOp::Handler {
             handler,
-            change: DeliveryOp::Retry(_) | DeliveryOp::Discard(_),
+            change: HandlerOp::Retry(_) | HandlerOp::Discard(_),
         } => is_own(&ObjectKey::new(Kind::EventHandler, handler)),
         OperationalOp::Totp {
             name,

@@ -65,7 +65,7 @@ pub struct Progress {
 /// A change to the state of one handler. Unknown handlers and events are ignored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
-pub enum DeliveryOp {
+pub enum HandlerOp {
     /// Records progress. Cursors never move back, so several nodes may report on one journal.
     Advance(Progress),
     /// Requests another attempt for the events with these IDs, and lists those that are not listed.
@@ -106,12 +106,12 @@ impl HandlerCursors {
     }
 
     /// Applies `operation`, and appends the changed rows to `changes`.
-    pub(crate) fn apply(&mut self, handler: &Name, operation: &DeliveryOp, at: UnixMillis, changes: &mut Vec<Change>) {
+    pub(crate) fn apply(&mut self, handler: &Name, operation: &HandlerOp, at: UnixMillis, changes: &mut Vec<Change>) {
         let letters = self.dead_letters(handler);
         match operation {
-            DeliveryOp::Advance(progress) => self.advance(handler, progress, changes),
-            DeliveryOp::Retry(_) if !self.positions.contains_key(handler) => {}
-            DeliveryOp::Retry(ids) => {
+            HandlerOp::Advance(progress) => self.advance(handler, progress, changes),
+            HandlerOp::Retry(_) if !self.positions.contains_key(handler) => {}
+            HandlerOp::Retry(ids) => {
                 for id in ids {
                     let unlisted = DeadLetter {
                         failed_at: at,
@@ -123,7 +123,7 @@ impl HandlerCursors {
                     changes.push(self.set_dead_letter(handler, id, Some(letter)));
                 }
             }
-            DeliveryOp::Discard(ids) => {
+            HandlerOp::Discard(ids) => {
                 for id in ids.iter().filter(|id| letters.contains_key(*id)) {
                     changes.push(self.set_dead_letter(handler, id, None));
                 }

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::as2_messages::{As2Messages, As2Op};
 use super::checkpoints::{CommittedJournals, JournalOp};
 use super::claims::{Claim, ClaimOp};
-use super::handler_cursors::{DeliveryOp, HandlerCursors};
+use super::handler_cursors::{HandlerCursors, HandlerOp};
 use super::migrations::{EncryptedSince, Migration, MigrationOp};
 use super::quota_usage::{QuotaOp, QuotaUsage};
 use super::shares::{ShareOp, Shares};
@@ -182,7 +182,7 @@ pub enum OperationalOp {
     /// Removes the lease of a job that no longer exists, after its state has been removed.
     Remove { job: JobId, token: u64 },
     /// Changes the cursors or dead letters of an event handler.
-    Delivery { handler: Name, change: DeliveryOp },
+    Handler { handler: Name, change: HandlerOp },
     /// Stops all jobs until they are resumed.
     Pause { reason: String },
     /// Lets jobs run again.
@@ -224,7 +224,7 @@ impl OperationalOp {
     /// Returns whether an administrator may request this change. Only nodes may request the others.
     pub(crate) fn is_administrative(&self) -> bool {
         match self {
-            Self::Delivery { change, .. } => !matches!(change, DeliveryOp::Advance(_)),
+            Self::Handler { change, .. } => !matches!(change, HandlerOp::Advance(_)),
             Self::Migration { change, .. } => matches!(change, MigrationOp::Start(_)),
             other => matches!(other, Self::Pause { .. } | Self::Resume),
         }
@@ -281,7 +281,7 @@ impl OperationalState {
                 self.check(job, Some(*token))?;
                 changes.push(self.leases.delete(job));
             }
-            OperationalOp::Delivery { handler, change } => self.handlers.apply(handler, change, at, changes),
+            OperationalOp::Handler { handler, change } => self.handlers.apply(handler, change, at, changes),
             OperationalOp::Pause { reason } => {
                 let pause = self.pause.clone().unwrap_or_else(|| pause(reason));
                 changes.push(self.set_pause(Some(pause)));

@@ -24,7 +24,7 @@ use crate::units::TimeSpan;
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum ShareTarget {
     /// Download one version of a file.
-    Download(FileVersion),
+    Download(SharedVersion),
     /// List and download what a folder holds at the time.
     Folder,
     /// Create new files in a folder.
@@ -55,7 +55,7 @@ impl ShareTarget {
 /// The attributes that distinguish a shared file from whatever has its name later.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct FileVersion {
+pub struct SharedVersion {
     /// The storage's version tag.
     pub tag: u64,
     /// The size in bytes.

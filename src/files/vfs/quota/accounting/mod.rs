@@ -450,7 +450,7 @@ impl Charge {
 
     /// Raises the bytes that the operation expects to free towards `wanted`, and returns them. The open files together
     /// cannot expect to free more than the folder can hold, or any number of uploads could be staged to replace one file.
-    pub fn claim_credit(&self, wanted: i64) -> i64 {
+    pub fn take_credit(&self, wanted: i64) -> i64 {
         let credits = &mut self.accounting.state.lock().credits;
         let mut own = self.credit.lock();
         let unclaimed = self.targets.iter().map(|(folder, label)| {

@@ -12,7 +12,7 @@ mod source;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use argosy_delivery::{Delivery, Fault, FaultKind, Hold, Record};
+use argosy_delivery::{Fault, FaultKind, Hold, Protocol, Record};
 use argosy_events::TransferredFile;
 use argosy_events::tracking::Tracking;
 use argosy_model::catalog::{StoragePath, View};
@@ -157,8 +157,8 @@ impl<'a> Attempt<'a> {
         }
     }
 
-    pub(super) fn delivery(&self) -> Delivery<'_, Self, Self, Self> {
-        Delivery {
+    pub(super) fn protocol(&self) -> Protocol<'_, Self, Self, Self> {
+        Protocol {
             records: self,
             source: self,
             destinations: self,
@@ -219,8 +219,8 @@ impl<'a> Attempt<'a> {
     }
 
     /// Describes the file for the steps. `size` is that of its content.
-    fn step_source<'b>(&'b self, view: &'b View, size: u64) -> steps::SourceFile<'b> {
-        steps::SourceFile {
+    fn step_source<'b>(&'b self, view: &'b View, size: u64) -> steps::StepInput<'b> {
+        steps::StepInput {
             view,
             transfer: &self.run.name,
             storage: self.source_storage(),

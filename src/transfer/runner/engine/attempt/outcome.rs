@@ -36,7 +36,7 @@ impl Attempt<'_> {
         if self.is_file() && self.source.endpoint().is_remote() {
             self.save(Some(&Record::new(&version))).await?;
         }
-        self.delivery().start(&version).await
+        self.protocol().start(&version).await
     }
 
     /// Holds a file that has no record as failed.
@@ -55,7 +55,7 @@ impl Attempt<'_> {
     pub async fn skip(&self, record: Record<Handle>) -> Result<(), Fenced> {
         let _ = self.source.remove_redundant_copy().await;
         let copy = self.source.copies().abandon().await;
-        self.delivery().skip(record).boxed().await?;
+        self.protocol().skip(record).boxed().await?;
         let mut reason = "an administrator skipped the file".to_owned();
         if let Some(copy) = copy {
             reason += &format!("; its download remains in {copy}");
@@ -96,7 +96,7 @@ impl Attempt<'_> {
         if self.run.queue.state(self.key) != Some(FileState::Active) {
             let has_failed = record.hold == Some(Hold::Failed) && record.stage == Stage::Sending;
             let has_progress = record.has_progress();
-            let outcome = self.delivery().resume(record).await?;
+            let outcome = self.protocol().resume(record).await?;
             // Its server may have deleted it after the download, and an earlier run may have had the only copy.
             let is_remote_source = self.source.endpoint().is_remote() && self.is_file();
             if has_failed
@@ -117,12 +117,12 @@ impl Attempt<'_> {
             || self.source.copies().has_only_copy().boxed().await != Ok(false);
         if !record.has_progress() && !is_selected {
             // An edit has deselected the file.
-            self.delivery().skip(record).boxed().await?;
+            self.protocol().skip(record).boxed().await?;
             self.save(None).await?;
             return Ok(Duration::ZERO);
         }
         self.show();
-        let outcome = self.delivery().resume(record).boxed().await?;
+        let outcome = self.protocol().resume(record).boxed().await?;
         self.conclude(outcome).await
     }
 

@@ -26,8 +26,8 @@ use tokio::task::JoinHandle;
 
 use self::server::Server;
 
-use super::*;
 use super::queue::Work;
+use super::*;
 use crate::select::SourceFile;
 use crate::steps::PipelineParts;
 
@@ -340,7 +340,7 @@ impl Fixture {
 #[tokio::test]
 async fn successor_publishes_once_whichever_commit_fails() {
     let destinations = json!([{"storage": "files", "path": "/out"}, {"storage": "files", "path": "/copy"}]);
-    // Each destination commits a claim and a preparation. The delivery and the removal follow.
+    // Each destination commits a reservation and a preparation. The delivery and the removal follow.
     for (failing, failure) in (1..=6).flat_map(|number| [(number, Commit::Fails), (number, Commit::LosesReply)]) {
         let mut fixture =
             Fixture::new(json!({"destinations": destinations, "after": "archive", "archive": {"path": "/old"}}));
@@ -473,10 +473,7 @@ async fn outage_of_one_destination_costs_no_attempt_and_delays_no_other() {
     let (run, _work) = fixture.start();
     eventually("the other destination", || fixture.read("files/out").len() == 2).await;
     fixture.collect("files/out");
-    eventually("more failures than attempts", || {
-        run.queue.longest_outage() > 3
-    })
-    .await;
+    eventually("more failures than attempts", || run.queue.longest_outage() > 3).await;
     assert!(run.report().error.is_some());
     assert_eq!(fixture.read("files/in").len(), 2);
     // Not checked after the recovery: an attempt that fails just before it can find the storage healthy, and then counts.

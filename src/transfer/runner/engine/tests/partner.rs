@@ -355,7 +355,7 @@ async fn file_that_never_matches_its_listing_fails() {
 }
 
 #[tokio::test]
-async fn forged_claim_is_not_given_another_name() {
+async fn forged_aside_file_is_not_given_another_name() {
     let mut fixture = Fixture::new(json!({}));
     let (run, _work) = fixture.start();
     run_once(&run).await;
@@ -370,12 +370,12 @@ async fn forged_claim_is_not_given_another_name() {
         crate::endpoint::Disposal::Delete,
     );
     argosy_delivery::Source::set_aside(&source).await.unwrap();
-    let claim = fixture.collect("files/in").remove(0).replace("allowed=1", "denied");
-    fixture.write(&format!("files/in/{claim}"), "1");
+    let aside = fixture.collect("files/in").remove(0).replace("allowed=1", "denied");
+    fixture.write(&format!("files/in/{aside}"), "1");
     run_once(&run).await;
     assert_eq!(
         (fixture.read("files/in"), run.report().ignored),
-        (vec![format!("{claim}=1")], 1)
+        (vec![format!("{aside}=1")], 1)
     );
 }
 
@@ -512,8 +512,8 @@ impl Order {
         let parse = |(_, row): (_, &String)| serde_json::from_str::<ledger::FileRow>(row).ok();
         let rows: Vec<_> = rows.lock().iter().filter_map(parse).collect();
         let is_allowed = match to {
-            Some(claim) if claim.contains(".argosy-claim-") => {
-                self.unconfirmed.insert(claim.to_owned());
+            Some(aside) if aside.contains(".argosy-aside-") => {
+                self.unconfirmed.insert(aside.to_owned());
                 let row = rows.iter().find(|row| row.file.path == path(&format!("/{from}")));
                 row.is_some_and(|row| row.record.stage != Stage::Sending)
             }
@@ -666,7 +666,7 @@ async fn check(plan: Plan, sender: &Sender, to: &Server, run: &TransferRun) {
     {
         // A delivered file cannot get its name back while a newer one has that.
         let is_blocked =
-            name.starts_with(".argosy-claim-") && source.iter().any(|file| file.starts_with(&name[name.len() - 3..]));
+            name.starts_with(".argosy-aside-") && source.iter().any(|file| file.starts_with(&name[name.len() - 3..]));
         assert!(
             is_blocked || visible.contains(&format!("/in/{name}")),
             "{name} is stranded silently: {context}"

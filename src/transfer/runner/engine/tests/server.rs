@@ -223,7 +223,7 @@ impl Client for Server {
             return Err(RemoteError::Exists);
         }
         self.wait().await;
-        if text(to).contains("refused") && !text(to).contains("claim") {
+        if text(to).contains("refused") && !text(to).contains("aside") {
             return Err(RemoteError::Failed("this name is not allowed".to_owned()));
         }
         self.report_change(from, Some(to));

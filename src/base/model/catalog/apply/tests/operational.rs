@@ -108,7 +108,7 @@ fn an_account_cannot_change_operational_state() {
 
 #[test]
 fn handler_state_is_stored_and_removed_with_the_handler() {
-    use crate::catalog::tables::handler_cursors::{DeadLetter, DeliveryOp, Progress};
+    use crate::catalog::tables::handler_cursors::{DeadLetter, HandlerOp, Progress};
 
     let mut fixture = Fixture::new();
     let kind = Kind::EventHandler;
@@ -124,8 +124,8 @@ fn handler_state_is_stored_and_removed_with_the_handler() {
     };
     let dead_letters = [("j-4".to_owned(), Some(letter))].into();
     let handler = name("erp");
-    let change = DeliveryOp::Advance(Progress { position, dead_letters });
-    let advance = only(OperationalOp::Delivery { handler, change });
+    let change = HandlerOp::Advance(Progress { position, dead_letters });
+    let advance = only(OperationalOp::Handler { handler, change });
     let stored = |fixture: &Fixture| {
         let mut rows = fixture.rows.iter().map(|(key, value)| (&key[..], value));
         let state = Catalog::restore(&mut rows).unwrap().view.operational.handlers;
