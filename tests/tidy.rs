@@ -223,7 +223,7 @@ const MAY_INSPECT: &[(&str, usize)] = &[
     // Typesetting, on which no decision depends.
     ("src/base/util/text.rs", 1),
     ("src/management/console/form/labels.rs", 1),
-    ("src/management/console/html.rs", 3),
+    ("src/management/console/html.rs", 1),
 ];
 
 #[test]

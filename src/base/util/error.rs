@@ -7,7 +7,7 @@ use std::io;
 pub use argosy_macros::explained;
 
 /// What an error tells a person. It is displayed on one line, as `DETAIL; HINT`.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Message {
     /// What failed and why.
     pub detail: String,
@@ -51,6 +51,8 @@ impl Display for Message {
         self.hint.iter().try_for_each(|hint| write!(f, "; {hint}"))
     }
 }
+
+impl Error for Message {}
 
 /// An error or a text that can have a hint. [`macro@explained`] implements it for an enum.
 pub trait Explain: Display {

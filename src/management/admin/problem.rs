@@ -24,7 +24,7 @@ pub fn reason_code(problem: &Problem) -> ReasonCode {
         Internal => ReasonCode::Internal,
         Unavailable | NotConfirmed | NodeOperationFailed => ReasonCode::Unavailable,
         ApprovalPending | ReasonRequired => ReasonCode::Permission,
-        OutcomeUnknown => ReasonCode::OutcomeUnknown,
+        OutcomeUnknown | Unknown => ReasonCode::OutcomeUnknown,
     }
 }
 

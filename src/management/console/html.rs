@@ -90,8 +90,7 @@ pub fn label(identifier: impl Display) -> String {
     capitalize(words.collect::<Vec<_>>().join(" "))
 }
 
-/// Adapts a message of the API to the console: it loses the numbers of system errors and the advice to run a command, and
-/// names options as their forms do. Names stay between backticks.
+/// Returns a message without the numbers that the standard library adds to system errors. Our own words stay as they are.
 pub fn prose(message: impl Display) -> String {
     let mut message = message.to_string();
     while let Some((before, rest)) = message.split_once(" (os error ")
@@ -99,34 +98,7 @@ pub fn prose(message: impl Display) -> String {
     {
         message = format!("{before}{after}");
     }
-    for separator in [", or ", "; "] {
-        let mut clauses = message.split(separator);
-        let first = clauses.next();
-        message = Vec::from_iter(
-            first
-                .into_iter()
-                .chain(clauses.filter(|clause| !clause.contains("`argosy "))),
-        )
-        .join(separator);
-    }
-    let parts = message.split('`').map(
-        |part| match part.strip_prefix("--").and_then(|flag| flag.split_once(' ')) {
-            Some((name, value)) => format!(
-                "{}: {}",
-                label(name),
-                value.replace("true", "on").replace("false", "off")
-            ),
-            None if matches!(
-                part,
-                "security" | "private_key" | "bind_dn" | "bind_password" | "max_size"
-            ) =>
-            {
-                crate::form::labels::field_label(part)
-            }
-            None => part.to_owned(),
-        },
-    );
-    Vec::from_iter(parts).join("`")
+    message
 }
 
 /// Like [`prose`], for places without markup.

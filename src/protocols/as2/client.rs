@@ -8,7 +8,7 @@ use argosy_model::catalog::{As2Partner, Kind, Object};
 use argosy_net::dial::{AddressPolicy, Dialer};
 use argosy_net::http_client::{self, OpenError, Tls};
 use argosy_net::outbound::client_config;
-use argosy_util::error::root_cause;
+use argosy_util::connection::describe;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -177,7 +177,7 @@ impl Connection {
     /// Sends the request, with a `Content-Length` because some partners refuse chunks. After a failure, it may have arrived.
     pub async fn post(mut self, headers: &Headers, body: Blob) -> Result<Reply, Error> {
         let failed = |error: &(dyn std::error::Error + 'static)| {
-            Error::Unavailable(format!("the request failed: {}", root_cause(error)))
+            Error::Unavailable(format!("the request failed: {}", describe(error)))
         };
         let request = headers
             .0

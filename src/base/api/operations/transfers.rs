@@ -5,7 +5,7 @@ use std::time::Duration;
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
-use argosy_util::error::explained;
+use argosy_util::error::{Message, explained};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -211,8 +211,8 @@ pub enum TransferError {
     #[hint("use the full path that `argosy transfer status` shows")]
     UnknownFile(VirtualPath, FileAction),
     /// The file cannot be sent again, for this reason.
-    #[error("{0}")]
-    CannotResend(String),
+    #[error(transparent)]
+    CannotResend(Message),
     /// There was no result within [`COMMAND_TIMEOUT`].
     #[error("the request did not finish within {COMMAND_TIMEOUT:?}")]
     #[hint("see `argosy transfer status` for its effect")]

@@ -110,7 +110,9 @@ pub fn redact_file(caller: &Caller, [all, visible]: [&View; 2], file: &mut Track
         size: _,
         sha256: _,
         arrived_at: _,
-        tenants: file_tenants, sender, sender_id,
+        tenants: file_tenants,
+        sender,
+        sender_id,
         storage,
         state,
         reason,
@@ -120,7 +122,9 @@ pub fn redact_file(caller: &Caller, [all, visible]: [&View; 2], file: &mut Track
     } = file;
     let count = deliveries.len();
     file_tenants.retain(|tenant| tenants.contains(tenant));
-    if sender.take_if(|sender| is_foreign(Kind::Account, sender)).is_some() { *sender_id = None; }
+    if sender.take_if(|sender| is_foreign(Kind::Account, sender)).is_some() {
+        *sender_id = None;
+    }
     storage.take_if(|storage| is_foreign(Kind::Storage, storage.as_str()));
     copies.retain(|copy| visible.is_in_tenant(&copy.location));
     downloads

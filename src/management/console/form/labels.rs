@@ -123,9 +123,21 @@ pub fn hint(description: &str, label: &str) -> String {
         .filter(adds_something)
         .filter(|sentence| !sentence.starts_with("Omit it") && !sentence.starts_with("In Rust"));
     let sentences = sentences
-        .map(|sentence| prose(quote_labels(sentence.trim_end_matches('.'))) + ".")
+        .map(|sentence| prose(quote_labels(&without_commands(sentence.trim_end_matches('.')))) + ".")
         .filter(|sentence| !sentence.contains("`argosy "));
     Vec::from_iter(sentences).join(" ")
+}
+
+/// Removes the later clauses of a description that are about a command.
+fn without_commands(sentence: &str) -> String {
+    let mut sentence = sentence.to_owned();
+    for separator in [", or ", "; "] {
+        let mut clauses = sentence.split(separator);
+        let first = clauses.next();
+        let others = clauses.filter(|clause| !clause.contains("`argosy "));
+        sentence = Vec::from_iter(first.into_iter().chain(others)).join(separator);
+    }
+    sentence
 }
 
 /// Replaces the names of fields and choices, between backticks, with their labels in quotation marks.

@@ -11,6 +11,7 @@ use argosy_events::tracking::{Delivery, FileCopy, LocationRole, TrackedFile, Tra
 use argosy_events::{Event, FileOrigin, TransferredFile};
 use argosy_model::catalog::{Kind, ObjectKey, OverwriteRule, StoragePath, TransferDestination};
 use argosy_model::clock::UnixMillis;
+use argosy_util::error::{Explain, Message};
 use argosy_vfs::FileVersion;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -33,8 +34,8 @@ const MAX_SETTLE_TIME: Duration = Duration::from_secs(10);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
-fn refuse<T>(reason: impl ToString) -> Result<T, TransferError> {
-    Err(TransferError::CannotResend(reason.to_string()))
+fn refuse<T>(reason: impl Explain) -> Result<T, TransferError> {
+    Err(TransferError::CannotResend(reason.explain()))
 }
 
 impl TransferRun {
@@ -106,9 +107,9 @@ impl TransferRun {
                 .iter()
                 .any(TransferDestination::has_batch_marker)
         {
-            return refuse(format!(
-                "transfer `{}` delivers only whole batches; copy the files of the batch to its source again",
-                self.name
+            return refuse(Message::hinted(
+                format!("transfer `{}` delivers only whole batches", self.name),
+                "copy the files of the batch to its source again",
             ));
         }
         let load = async || {
@@ -182,9 +183,12 @@ impl TransferRun {
                 .map_err(|error| failed(format!("failed to look for {target}: {error}")))?
                 .is_some()
         {
-            return refuse(format!(
-                "the file would replace the later file {} at {target}; try again once that has been moved away",
-                later.tracking.id
+            return refuse(Message::hinted(
+                format!(
+                    "the file would replace the later file {} at {target}",
+                    later.tracking.id
+                ),
+                "try again once that has been moved away",
             ));
         }
         Ok(())
@@ -242,9 +246,10 @@ impl TransferRun {
                     .clone()
                     .any(|other| other.state == TrackingState::InDoubt && !deliveries.contains(&other))
             {
-                return refuse(
-                    "the file is in doubt at another destination; send it to all destinations, or skip it first",
-                );
+                return refuse(Message::hinted(
+                    "the file is in doubt at another destination",
+                    "send it to all destinations, or skip it first",
+                ));
             }
             event.destinations = open.map(|delivery| delivery.destination.clone()).collect();
             return Ok(ResendOrder {
@@ -298,9 +303,10 @@ impl TransferRun {
                 is_retry: false,
             });
         }
-        refuse(
-            "no copy of the file remains unchanged in the source or the archive; ask its sender for it, and keep files with `after: archive`, which needs a folder in `archive` for more than 14 days",
-        )
+        refuse(Message::hinted(
+            "no copy of the file remains unchanged in the source or the archive",
+            "ask its sender for it, and keep files with `after: archive`, which needs a folder in `archive` for more than 14 days",
+        ))
     }
 }
 

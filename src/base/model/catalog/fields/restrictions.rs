@@ -256,7 +256,7 @@ mod tests {
             ("^tmp", "`/^tmp.*$/`"),
             ("[0-9]+", "`/^[0-9]+$/`"),
         ] {
-            assert!(anchoring_advice(source).contains(corrected), "{source}");
+            assert!(anchoring_advice(source).to_string().contains(corrected), "{source}");
         }
     }
 }

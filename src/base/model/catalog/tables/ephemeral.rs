@@ -17,7 +17,6 @@ use crate::catalog::limits::{
 use crate::catalog::{Rejection, StoragePath, Violation};
 use crate::clock::UnixMillis;
 use crate::identity::AccountId;
-use crate::ids::Name;
 use crate::path::VirtualPath;
 
 /// A WebDAV lock (RFC 4918, section 6).
@@ -339,6 +338,7 @@ impl EphemeralState {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ids::Name;
 
     fn location(path: &str) -> StoragePath {
         StoragePath {

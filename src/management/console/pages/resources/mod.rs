@@ -20,7 +20,7 @@ use crate::form::labels::{choice_label, field_label, noun};
 use crate::form::layout;
 use crate::form::widgets::{Builder, Tab};
 use crate::form::{form_schema, to_yaml};
-use crate::html::{ValueExt, capitalize, label};
+use crate::html::{ValueExt, label};
 use crate::navigation::{collection_url, form_url, list_url, object_url, page_of};
 use crate::objects;
 use crate::prelude::*;
@@ -376,10 +376,7 @@ impl FormState {
             .position(|tab| tab.content.has_error())
             .or_else(chosen)
             .unwrap_or_default();
-        let name_error = builder
-            .error
-            .map(|error| crate::html::sentence(error))
-            .unwrap_or_default();
+        let name_error = builder.error.map(crate::html::sentence).unwrap_or_default();
         let cancel_url = if self.back.is_empty() {
             self.list_url()
         } else {

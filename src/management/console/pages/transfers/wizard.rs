@@ -1,8 +1,8 @@
 //! The guided form that creates or edits a transfer with one destination. It can also create the partner's storage and an alert by e-mail.
 
 use argosy_api::field;
-use argosy_events::EventType;
 use argosy_api::kinds::storage;
+use argosy_events::EventType;
 use argosy_model::catalog::{SmtpServer, Storage, Transfer, TransferSource, TransferTrigger};
 
 use crate::html::ValueExt;

@@ -325,10 +325,18 @@ impl Queue {
     }
 
     /// Returns the highest number of consecutive failures of any dependency.
-#[cfg(test)]
-pub(super) fn longest_outage(&self) -> u32 { self.files.lock().outages.values().map(|outage| outage.failures).max().unwrap_or(0) }
+    #[cfg(test)]
+    pub(super) fn longest_outage(&self) -> u32 {
+        self.files
+            .lock()
+            .outages
+            .values()
+            .map(|outage| outage.failures)
+            .max()
+            .unwrap_or(0)
+    }
 
-/// Counts an attempt at an active file that has met an outage, and returns the delay before the next.
+    /// Counts an attempt at an active file that has met an outage, and returns the delay before the next.
     pub(super) fn count_outage(&self, key: FileKey, retry: &TransferRetry) -> Duration {
         let outages = self.files.lock().active.get_mut(&key).map_or(1, |active| {
             active.outages += 1;

@@ -155,11 +155,15 @@ impl LdapProvider {
                 "servers",
                 Message::new("must list a server, such as `ldaps://ldap.example.com`"),
             ),
-            (!self.base_dn.contains('=') || lacks_domain, "base_dn", NOT_A_DN),
+            (
+                !self.base_dn.contains('=') || lacks_domain,
+                "base_dn",
+                Message::new(NOT_A_DN),
+            ),
             (
                 violates(&self.group_base_dn, |dn| dn.contains('=')),
                 "group_base_dn",
-                NOT_A_DN,
+                Message::new(NOT_A_DN),
             ),
             (
                 !has_account && !has_template,
