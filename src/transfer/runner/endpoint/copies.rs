@@ -10,13 +10,14 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use argosy_delivery::{Fault, FaultKind};
 use argosy_model::path::VirtualPath;
 use argosy_storage::encrypted::{HEADER_BYTES, plain_size};
 use argosy_storage::spool::check_space;
 use argosy_util::task::blocking;
-use argosy_vfs::{Endpoint, FileVersion};
+use argosy_vfs::{Endpoint, FileVersion, VfsError};
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt};
@@ -24,7 +25,7 @@ use parking_lot::Mutex;
 use tempfile::NamedTempFile;
 use tokio::sync::Notify;
 
-use super::{EndpointContext, OrFault, StoredFile, fault};
+use super::{EndpointContext, StoredFile, fault};
 use crate::copy::{Content, CopyError, spool_fault};
 
 /// Maximum number of undelivered only copies that a run makes, and of downloads that wait for another attempt.
@@ -33,6 +34,11 @@ const MAX_COPIES: usize = 512;
 const MAX_FOLDER_FILES: usize = 5 * MAX_COPIES;
 /// Maximum length of the part of a copy's name that comes from the source.
 const MAX_COPY_NAME_BYTES: usize = 190;
+
+/// Starts the name of a download that is in progress, or whose file is still on its server.
+const TEMPORARY_PREFIX: &str = "partial-";
+/// How long such a download stays after a crash, in case an operator needs it.
+const TEMPORARY_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// Where the only copy of a file is, or would be.
 pub struct CopyPlace {
@@ -52,8 +58,26 @@ pub struct SharedPlace {
     pub endpoint: Endpoint,
     /// The path of the copy.
     pub path: VirtualPath,
-    /// Whether the transfer may also download a file to it that does not fit on the node's disk.
-    pub takes_large_files: bool,
+    /// Whether the transfer belongs to a tenant. That must not learn the storage's name, nor fill it beyond its quota.
+    pub is_for_tenant: bool,
+}
+
+impl SharedPlace {
+    async fn fault(&self, error: VfsError) -> Fault {
+        let fault = fault(&self.endpoint, error).await;
+        if !self.is_for_tenant {
+            return fault;
+        }
+        tracing::warn!(%fault, "failed to reach the only copy of a file");
+        Fault::new(fault.kind, "the storage for the copies of downloads has failed")
+    }
+
+    fn describe(&self) -> String {
+        if self.is_for_tenant {
+            return format!("{} on a storage of the cluster", self.path);
+        }
+        format!("{}:{}", self.endpoint.storage().name, self.path)
+    }
 }
 
 /// A download that cannot be trusted, and is left to an operator.
@@ -62,8 +86,8 @@ pub struct Salvaged {
     pub source: VirtualPath,
     /// The size of the download in bytes.
     pub size: u64,
-    /// Its path on this node.
-    pub copy: PathBuf,
+    /// Where it is.
+    pub copy: String,
 }
 
 /// A complete download. Its file is deleted when this is dropped.
@@ -94,6 +118,8 @@ pub(super) struct Downloads {
     pub folder: PathBuf,
     state: Mutex<DownloadsState>,
     has_finished: Notify,
+    /// Is held by the download to a shared storage, so that two do not count on the same free space.
+    pub large_download: tokio::sync::Mutex<()>,
 }
 
 #[derive(Default)]
@@ -141,7 +167,7 @@ impl Downloads {
         let folder = self.folder.clone();
         let create = move || {
             fs::DirBuilder::new().recursive(true).mode(0o700).create(&folder)?;
-            let file = NamedTempFile::with_prefix_in("partial-", folder)?;
+            let file = NamedTempFile::with_prefix_in(TEMPORARY_PREFIX, folder)?;
             check_space(&file, 0)?;
             Ok((file.reopen()?, file))
         };
@@ -191,6 +217,23 @@ impl Downloads {
 }
 
 impl EndpointContext {
+    /// Removes the expired downloads that crashes have left. Call it before the run makes any.
+    pub async fn remove_expired_downloads(&self) -> io::Result<()> {
+        let folder = self.downloads.folder.clone();
+        let remove = move || {
+            for entry in fs::read_dir(folder)? {
+                let entry = entry?;
+                let is_temporary = entry.file_name().to_string_lossy().starts_with(TEMPORARY_PREFIX);
+                let age = entry.metadata()?.modified()?.elapsed().unwrap_or_default();
+                if is_temporary && age > TEMPORARY_RETENTION {
+                    fs::remove_file(entry.path())?;
+                }
+            }
+            Ok(())
+        };
+        blocking(remove).await?
+    }
+
     /// Returns the downloads that were left to an operator since the last call.
     pub fn take_salvaged(&self) -> Vec<Salvaged> {
         std::mem::take(&mut self.downloads.state.lock().salvaged)
@@ -311,8 +354,10 @@ impl SourceCopies {
             return Ok(None);
         };
         let endpoint = &shared.endpoint;
-        let Some(version) = endpoint.version(&shared.path).or_fault(endpoint).await? else {
-            return Ok(None);
+        let version = match endpoint.version(&shared.path).await {
+            Ok(Some(version)) => version,
+            Ok(None) => return Ok(None),
+            Err(error) => return Err(shared.fault(error).await),
         };
         let content = Content::stored(StoredFile {
             run: self.run.clone(),
@@ -425,7 +470,7 @@ impl SourceCopies {
 
     /// Returns whether a download of `size` bytes may go to the shared storage, and is not known to be too large for it.
     pub(super) async fn has_shared_space(&self, size: u64) -> bool {
-        let Some(shared) = self.shared_place().filter(|shared| shared.takes_large_files) else {
+        let Some(shared) = self.shared_place().filter(|shared| !shared.is_for_tenant) else {
             return false;
         };
         let space = shared.endpoint.caller().space().await.ok();
@@ -435,21 +480,26 @@ impl SourceCopies {
 
     /// Writes the only copy to the shared storage.
     pub(super) async fn store_shared(&self, chunks: BoxStream<'_, Result<Bytes, CopyError>>) -> Result<(), Fault> {
-        let Some(SharedPlace { endpoint, path, .. }) = self.shared_place() else {
+        let Some(shared) = self.shared_place() else {
             return Err(Fault::new(FaultKind::Failed, "no storage can hold a copy of the file"));
         };
         self.state.lock().may_exist = true;
-        match endpoint.caller().create_file(path, chunks).await {
-            Ok(()) => Ok(()),
+        match shared.endpoint.caller().create_file(&shared.path, chunks).await {
+            Ok(()) => {
+                self.run.downloads.state.lock().undelivered.insert(self.key.clone());
+                Ok(())
+            }
             Err(CopyError::Read(fault)) => Err(fault),
-            Err(CopyError::Write(error)) => Err(fault(endpoint, error).await),
+            Err(CopyError::Write(error)) => Err(shared.fault(error).await),
         }
     }
 
     /// Deletes the only copy, if there is one.
     pub(super) async fn remove_only_copy(&self) -> Result<(), Fault> {
-        if let Some(SharedPlace { endpoint, path, .. }) = self.used_place().and(self.shared_place()) {
-            endpoint.caller().remove(path).or_fault(endpoint).await?;
+        if let Some(shared) = self.used_place().and(self.shared_place())
+            && let Err(error) = shared.endpoint.caller().remove(&shared.path).await
+        {
+            return Err(shared.fault(error).await);
         }
         if let Some(copy) = self.copy_on_node().await? {
             self.remove_from_node(copy).await;
@@ -485,20 +535,28 @@ impl SourceCopies {
         self.forget_only_copy();
         let copy = copy.ok()??;
         match copy.content.file() {
-            Some(file) => Some(format!("{}:{}", file.endpoint.storage().name, file.path)),
+            Some(_) => self.shared_place().map(SharedPlace::describe),
             None => Some(format!("{} on this node", copy.path?.display())),
         }
     }
 
     /// Leaves an untrusted download of `size` bytes to an operator.
     pub(super) async fn salvage(&self, file: NamedTempFile, size: u64) {
-        let downloads = &self.run.downloads;
-        let source = self.key.source.clone();
         if let Ok(id) = self.run.new_id()
-            && let Some(copy) = downloads.persist(file, copy_name(&id, &source)).await
+            && let Some(path) = self.run.downloads.persist(file, copy_name(&id, &self.key.source)).await
         {
-            self.set_opened(false);
-            downloads.state.lock().salvaged.push(Salvaged { source, size, copy });
+            self.report_salvaged(format!("{} on this node", path.display()), size);
         }
+    }
+
+    pub(super) fn report_salvaged(&self, copy: String, size: u64) {
+        let source = self.key.source.clone();
+        self.set_opened(false);
+        self.run
+            .downloads
+            .state
+            .lock()
+            .salvaged
+            .push(Salvaged { source, size, copy });
     }
 }

@@ -13,10 +13,10 @@ use argosy_vfs::{Endpoint, FileVersion, TemporaryState, VfsError};
 
 use super::{Destination, EndpointContext, MAX_KNOWN_FOLDERS, OrFault, SourcePath};
 
-/// Maximum number of names of outputs that a run remembers.
-const MAX_OUTPUT_NAMES: usize = 10_000;
-/// Maximum number of outputs that it remembers for one name.
-const MAX_OUTPUTS_PER_NAME: usize = 16;
+/// Maximum number of outputs that a run remembers.
+const MAX_OUTPUTS: usize = 10_000;
+/// Maximum number of them that are compared with one source file.
+const MAX_CANDIDATES: usize = 8;
 /// By how much the times that two protocols report for one file can differ, in milliseconds.
 const TIME_TOLERANCE_MILLIS: u64 = 2_000;
 
@@ -31,7 +31,8 @@ struct FolderPair {
 #[derive(Default)]
 pub(super) struct OutputPlaces {
     /// Recent outputs with their sizes, by [`name_hash`].
-    recent: HashMap<u64, Vec<(StoragePath, u64)>>,
+    recent: HashMap<u64, HashMap<StoragePath, u64>>,
+    recent_count: usize,
     /// The folders that are known not to be the same.
     separate: HashSet<FolderPair>,
 }
@@ -54,33 +55,46 @@ impl EndpointContext {
     /// Notes that a file of `size` bytes is about to appear at `path`.
     pub(super) fn note_output(&self, endpoint: &Endpoint, path: &VirtualPath, size: u64) {
         let place = StoragePath::new(&endpoint.storage().name, path);
-        let recent = &mut self.outputs.lock().recent;
-        if recent.len() >= MAX_OUTPUT_NAMES {
+        let outputs = &mut *self.outputs.lock();
+        if outputs.recent_count >= MAX_OUTPUTS {
             // Forgetting the oldest would miss every file of a longer loop.
-            let mut is_kept = false;
-            recent.retain(|_, _| {
-                is_kept = !is_kept;
-                is_kept
+            let mut is_kept = true;
+            outputs.recent.retain(|_, named| {
+                named.retain(|_, _| {
+                    is_kept = !is_kept;
+                    is_kept
+                });
+                !named.is_empty()
             });
+            outputs.recent_count /= 2;
         }
-        let outputs = recent.entry(name_hash(path)).or_default();
-        outputs.retain(|(earlier, _)| *earlier != place);
-        outputs.insert(0, (place, size));
-        outputs.truncate(MAX_OUTPUTS_PER_NAME);
+        let previous = outputs.recent.entry(name_hash(path)).or_default().insert(place, size);
+        outputs.recent_count += usize::from(previous.is_none());
     }
 
-    /// Returns the recent outputs with the name of `path`, and with `size` if that is known.
+    /// Returns the recent outputs whose paths end most like `path`, and that have `size` if that is known.
     pub fn outputs_like(&self, path: &VirtualPath, size: Option<u64>) -> Vec<StoragePath> {
         let outputs = self.outputs.lock();
         let named = outputs.recent.get(&name_hash(path)).into_iter().flatten();
-        let similar = named.filter(|(_, written)| size.is_none_or(|size| size == *written));
-        similar.map(|(place, _)| place.clone()).collect()
+        let mut similar: Vec<_> = named
+            .filter(|(_, written)| size.is_none_or(|size| size == **written))
+            .collect();
+        similar.sort_by_cached_key(|(place, _)| {
+            let from_end = place.path.as_bytes().iter().rev().zip(path.as_bytes().iter().rev());
+            from_end.take_while(|(a, b)| a.eq_ignore_ascii_case(b)).count()
+        });
+        similar
+            .into_iter()
+            .rev()
+            .take(MAX_CANDIDATES)
+            .map(|(place, _)| place.clone())
+            .collect()
     }
 }
 
 impl Destination<'_> {
-    /// Returns whether the source, which has `version`, is the file that this run has written to `output`.
-    pub async fn has_written_source(&self, output: &VirtualPath, version: FileVersion) -> Result<bool, Fault> {
+    /// Returns whether the source is the file that this run has written to `output`.
+    pub async fn has_written_source(&self, output: &VirtualPath) -> Result<bool, Fault> {
         let Some(source) = self.source else { return Ok(false) };
         if self.is_in_source_folder(output) {
             return Ok(true);
@@ -89,6 +103,15 @@ impl Destination<'_> {
             return Ok(false);
         }
         let Some(found) = self.endpoint.version(output).or_fault(self.endpoint).await? else {
+            return Ok(false);
+        };
+        // The time in a listing can be in another time zone.
+        let Some(version) = source
+            .endpoint()
+            .version(source.path())
+            .or_fault(source.endpoint())
+            .await?
+        else {
             return Ok(false);
         };
         let is_exact = |endpoint: &Endpoint, version: FileVersion| {

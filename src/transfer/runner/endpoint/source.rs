@@ -381,12 +381,19 @@ impl Source for SourcePath {
             .version(&self.endpoint, &path)
             .or_fault(&self.endpoint)
             .await?;
+        let is_gone = version.is_none() || self.identity.confirmed().is_none();
         if aside.is_none()
-            && version.is_none()
+            && is_gone
             && let Some(download) = self.copies.take_download()
         {
-            version = Some(download.version);
-            self.copies.keep(download).await;
+            match version {
+                // It may have been a part of that file, or the previous message of a mailbox.
+                Some(_) => self.copies.salvage(download.file, download.content.size()).await,
+                None => {
+                    version = Some(download.version);
+                    self.copies.keep(download).await;
+                }
+            }
         }
         Ok(version.map(encode_version))
     }

@@ -145,23 +145,25 @@ impl StoredFile {
 
     /// Downloads a file that does not fit on the node's disk. The copy counts as the only one from the start.
     async fn download_to_shared_storage(&self, content: &Content) -> Result<Content, Fault> {
+        let _turn = self.run.downloads.large_download.lock().await;
         // A failure of that storage must not use up the only read, and an unknown size could fill it.
         if !self.can_continue() || !self.copies.has_shared_space(self.version.size).await {
             return Err(too_large());
         }
         self.check_version().await?;
-        let reader = content.open_download().await?;
-        let chunks = stream::try_unfold(reader, |mut reader| async move {
-            if let Some(data) = reader.next_or_continue().await.map_err(CopyError::Read)? {
-                return Ok(Some((data, reader)));
-            }
-            // If the lookup fails, the file may be gone. It was unchanged before the download, and had its size at the end.
-            match self.presence_after_read(reader.sha256()).await {
-                Ok(Presence::Different(_)) => Err(CopyError::Read(changed())),
-                Ok(Presence::Same | Presence::Missing) | Err(_) => Ok(None),
-            }
+        let mut reader = content.open_download().await?;
+        let chunks = stream::try_unfold(&mut reader, |reader| async move {
+            let data = reader.next_or_continue().await.map_err(CopyError::Read)?;
+            Ok(data.map(|data| (data, reader)))
         });
         self.copies.store_shared(Box::pin(chunks)).await?;
+        // If the lookup fails, the file may be gone. It was unchanged before the download, and had its size at the end.
+        if let Ok(Presence::Different(_)) = self.presence_after_read(reader.sha256()).await {
+            if let Some(copy) = self.copies.abandon().await {
+                self.copies.report_salvaged(copy, self.version.size);
+            }
+            return Err(changed());
+        }
         let copy = self.copies.only_copy().await?;
         Ok(copy.ok_or_else(changed)?.content)
     }

@@ -26,6 +26,7 @@ use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+use super::attempt::Attempt;
 use super::config::Config;
 use super::ledger::{CopyAddress, FileKey, Published};
 use super::queue::{Queue, Work};
@@ -366,6 +367,10 @@ impl TransferRun {
         self.remove_batch_rows(if is_incomplete { MEMBER_PREFIX } else { PREFIX })
             .await?;
         *self.batches.open.lock() = None;
+        for member in batch.members.iter().filter(|member| member.copy.is_some()) {
+            let attempt = Attempt::for_member(self, config, config.source_endpoint()?, member);
+            attempt.source.copies().discard_download();
+        }
         if !is_incomplete {
             self.batches.delivered.lock().clear();
         }

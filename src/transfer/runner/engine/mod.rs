@@ -10,6 +10,8 @@
 //! | `queue` | Which file is next, and what waits for an outage |
 //! | `batch` | Which files go together |
 //! | `task`, `attempt` | One file. `attempt::source` says when it is deleted. |
+//! | `config` | The settings with which an attempt has started |
+//! | `control`, `tracking` | Administrators' requests; tracking IDs and resends |
 //! | `ledger` | What is replicated |
 //! | `status` | What is only reported |
 
@@ -169,6 +171,8 @@ impl TransferRun {
     }
 
     async fn follow_configuration(self: &Arc<Self>) -> Result<(), StateError> {
+        // Most transfers have no such folder.
+        let _ = self.endpoints.remove_expired_downloads().await;
         self.load_state().await?;
         let mut needed = Some(self.load_records().await?);
         // Files in flight outlive an edit.

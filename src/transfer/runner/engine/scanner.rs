@@ -175,7 +175,7 @@ impl TransferRun {
                 .iter()
                 .filter(|route| route.storage == output.storage)
                 .all(|route| self.queue.outage(&Dependency::Destination(route.key.clone())).is_none());
-            if is_available && destination.has_written_source(&output.path, file.version).await == Ok(true) {
+            if is_available && destination.has_written_source(&output.path).await == Ok(true) {
                 return Some(output);
             }
         }

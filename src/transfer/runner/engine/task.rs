@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use argosy_api::transfers::{FileAction, FileState};
-use argosy_delivery::{Outcome, Record, Records};
+use argosy_delivery::{Outcome, Record, Records, Source};
 use argosy_events::tracking::Tracking;
 use argosy_events::{Event, EventOutcome, FileOrigin};
 use argosy_model::catalog::{Listings, StoragePath};
@@ -82,9 +82,8 @@ pub(super) fn run(
 fn report_salvaged(run: &TransferRun, config: &Config) {
     for Salvaged { source, size, copy } in run.endpoints.take_salvaged() {
         let reason = format!(
-            "the file was replaced or removed during its download, or did not have its reported size; the download is in {} \
-             on this node; if the server gives each file out once, set `read_once`, and if its sizes are wrong, `ignore_sizes`",
-            copy.display()
+            "the file was replaced or removed before it was delivered, or did not have its reported size; the download is in \
+             {copy}; if the server gives each file out once, set `read_once`, and if its sizes are wrong, `ignore_sizes`"
         );
         run.record_loss(config.source_storage(), source, size, reason);
     }
@@ -106,8 +105,18 @@ pub(super) async fn rescue_batch(
     let mut has_copies = false;
     for member in &batch.members {
         let attempt = Attempt::for_member(run, config, config.source_endpoint()?, member);
+        if attempt.is_unchanged().await? {
+            members.push(member.clone());
+        } else if member.copy.is_some() && attempt.source.version(None).await?.is_none() {
+            let reason = "the file left the source before its batch was delivered; if the server deletes each file that is downloaded, set `read_once` on its storage";
+            run.record_loss(
+                &batch.storage,
+                member.file.path.clone(),
+                member.file.version.size,
+                reason.to_owned(),
+            );
+        }
         has_copies |= attempt.source.copies().has_only_copy().await?;
-        members.extend(attempt.is_unchanged().await?.then(|| member.clone()));
     }
     Ok(has_copies.then(|| Batch {
         members,

@@ -205,7 +205,10 @@ impl Attempt<'_> {
                 let mut files = Vec::new();
                 for member in &batch.members {
                     let attempt = Attempt::for_member(self.run, self.config, self.source.endpoint(), member);
-                    let spooled = attempt.spool(attempt.own_content().await.map_err(unreadable)?).await?;
+                    attempt.source.secure_download().await;
+                    let content = attempt.own_content().await;
+                    attempt.source.copies().hold_download();
+                    let spooled = attempt.spool(content.map_err(unreadable)?).await?;
                     let name = self.config.namer().relative_path(&member.file).to_vec();
                     files.extend(
                         spooled

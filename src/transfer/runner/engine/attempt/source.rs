@@ -1,12 +1,16 @@
 //! The source of an attempt, and when it is deleted.
 //!
-//! The engine deletes or moves a source file only in [`Source::dispose`], and the delivery protocol calls that only if:
+//! The engine deletes or archives a source file only in [`Source::dispose`], and `Protocol::advance` calls that only if:
 //!
 //! 1. [`disposal`] is not `Keep` and a commit says that every destination has the file, or [`rejection`] names an error
 //!    folder and a commit says that no destination has it;
 //! 2. `after_script` has run for a delivered file, and `linger` has passed;
 //! 3. the file is [still the same](crate::endpoint::identity). Where the storage can rename, it is checked under a name that
 //!    nobody else writes.
+//!
+//! A destination also counts as having the file by its rules `in_doubt: assume-delivered` and `overwrite: skip`. The latter
+//! requires the same content if no copy would remain. With `mode: retention` there is no destination to wait for.
+//! Markers are deleted in `select::marker`, and the copies of downloads in `endpoint::copies`.
 
 use std::io;
 use std::time::Duration;
@@ -82,8 +86,7 @@ pub(super) fn copy_place(run: &TransferRun, config: &Config, file: &SourceFile, 
         Some(SharedPlace {
             endpoint: run.endpoint(&(run.node.views)(), storage)?,
             path: VirtualPath::parse(path.as_bytes()).ok()?,
-            // A tenant must not fill a storage on which it has no folder.
-            takes_large_files: config.spec.tenant.is_none() || config.endpoints.contains_key(storage),
+            is_for_tenant: config.spec.tenant.is_some(),
         })
     });
     CopyPlace {

@@ -166,17 +166,50 @@ async fn large_file_from_an_ordinary_server_leaves_no_copy() {
 }
 
 #[tokio::test]
-async fn file_that_vanishes_between_two_attempts_is_delivered() {
-    let (server, mut fixture) = pull_from_mailbox(json!({}));
-    server.disk().deletes_downloads = false;
-    fixture.write("other/out/a", "in the way");
-    fixture.edit(json!({"retry": {"delay": "1h"}}));
+async fn download_outlasts_a_file_that_leaves_between_two_attempts() {
+    for case in ["vanished", "in a batch", "replaced"] {
+        let (server, mut fixture) = pull_from_mailbox(json!({}));
+        server.disk().deletes_downloads = false;
+        let zip = (case == "in a batch").then_some("a.zip");
+        fixture.write(&format!("other/out/{}", zip.unwrap_or("a")), "in the way");
+        fixture.edit(json!({"retry": {"delay": "1h"}, "batch": {"zip": zip}}));
+        let (run, _work) = fixture.start();
+        eventually("the end of the attempt", || run.report().retrying == 1).await;
+        server.disk().files.clear();
+        if case == "replaced" {
+            server.create("in/a", "next");
+        }
+        fixture.collect("other/out");
+        run.execute(TransferCommand::Run).await.unwrap();
+        if case == "replaced" {
+            eventually(case, || fixture.count("transfer-failed") > 0).await;
+            let names = fs::read_dir(fixture.path("undelivered/t"))
+                .unwrap()
+                .map(|entry| entry.unwrap().path());
+            assert!(
+                names
+                    .filter_map(|path| fs::read(path).ok())
+                    .any(|content| content == b"1")
+            );
+        } else {
+            eventually(case, || fixture.count("transfer-completed") == 1).await;
+            assert_eq!(fixture.count("transfer-delivered"), 2, "{case}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn large_download_that_is_replaced_at_its_end_is_left_to_an_operator() {
+    let (mailbox, mut fixture) = pull_from_mailbox(json!({}));
+    let server = mailbox.clone();
+    mailbox.disk().on_download = Some(Arc::new(move || drop(server.create("in/a", "next"))));
+    fs::create_dir(fixture.path("other")).unwrap();
     let (run, _work) = fixture.start();
-    eventually("the end of the attempt", || run.report().retrying == 1).await;
-    server.disk().files.clear();
-    fixture.collect("other/out");
-    run_once(&run).await;
-    assert_eq!(fixture.read("other/out"), ["a=1"]);
+    run.endpoints.shrink_disk();
+    eventually("the next file", || fixture.count("transfer-completed") == 1).await;
+    assert_eq!(fixture.read("other/out"), ["a=next"]);
+    assert_eq!(fixture.count("transfer-failed"), 1);
+    assert!(fixture.read("files/.argosy-undelivered/t")[0].ends_with("-a=1"));
 }
 
 #[tokio::test]
