@@ -14,8 +14,10 @@ use argosy_cli::{AnyCommand, SOCKET_NAME, input, sys};
 use argosy_cluster::bootstrap::{Decision, DiscoverOptions, discover};
 use argosy_cluster::{Admission, BootstrapKey, NodeId, Passphrase};
 use argosy_server::config;
+use argosy_util::error::root_cause;
 use argosy_util::task::blocking;
 use clap::Parser;
+use clap::error::ContextKind;
 use futures_util::FutureExt;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
@@ -59,12 +61,18 @@ fn node_arguments(variable: &dyn Fn(&str) -> Option<String>) -> Result<InitArgs,
         }
     }
     let cli = Cli::try_parse_from(arguments).map_err(|error| {
-        let text = error.to_string();
-        let reason = text.lines().next().unwrap_or_default().trim_start_matches("error: ");
-        let usage = CliError::usage(reason);
-        NODE_VARIABLES
+        // The argument is given as `--flag <VALUE>`.
+        let argument = error
+            .get(ContextKind::InvalidArg)
+            .map(ToString::to_string)
+            .unwrap_or_default();
+        let invalid = NODE_VARIABLES
             .iter()
-            .fold(usage, |usage, (name, flag, _)| usage.rename(flag, name))
+            .find(|(_, flag, _)| argument.split(' ').next() == Some(flag));
+        match invalid {
+            Some((name, ..)) => CliError::usage(format!("{name} is invalid: {}", root_cause(&error))),
+            None => CliError::usage(error.to_string()),
+        }
     })?;
     match cli.command {
         AnyCommand::Local(Command::Init(args)) => Ok(args),

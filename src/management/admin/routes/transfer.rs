@@ -163,7 +163,7 @@ async fn with_files(
     let held = files
         .iter()
         .flat_map(|file| &file.deliveries)
-        .filter(|delivery| delivery.state.is_held());
+        .filter(|delivery| delivery.transfer == transfer && delivery.state.is_held());
     finding.since = held.map(|delivery| delivery.changed_at).min();
     finding.affects = Vec::from_iter(std::collections::BTreeSet::from_iter(
         files.into_iter().filter_map(|file| file.sender),

@@ -100,9 +100,12 @@ pub fn has_account(view: &View, account: &str) -> bool {
 /// Removes what has happened to `file` outside the tenants of `caller`, who sees `visible` of the view `all`.
 pub fn redact_file(caller: &Caller, [all, visible]: [&View; 2], file: &mut TrackedFile) {
     let Some(tenants) = caller.tenants() else { return };
-    // An object that has been deleted may have been theirs.
-    let is_foreign =
-        |kind, name: &str| all.objects(kind).revision(name).is_some() && visible.objects(kind).revision(name).is_none();
+    // An object that has been deleted may have been theirs, unless other tenants have handled the file too.
+    let has_crossed = file.tenants.iter().any(|tenant| !tenants.contains(tenant));
+    let is_foreign = |kind, name: &str| {
+        let may_be_foreign = has_crossed || all.objects(kind).revision(name).is_some();
+        may_be_foreign && visible.objects(kind).revision(name).is_none()
+    };
     // The pattern has no `..`, so that a new field does not compile until it is either shown or hidden here.
     let TrackedFile {
         id: _,

@@ -11,7 +11,7 @@ use zip::write::{SimpleFileOptions, StreamWriter};
 use zip::{CompressionMethod, DateTime, ZipWriter};
 
 /// Files of at least this size use ZIP64. The fastest compression can make a file larger by an eighth.
-const ZIP64_BYTES: u64 = 3 << 30;
+const ZIP64_BYTES: u64 = 3_600 << 20;
 /// The external attributes of a folder: its Unix mode and the flag of MS-DOS.
 const FOLDER_ATTRIBUTES: u32 = 0o040_755 << 16 | 0x10;
 
