@@ -17,7 +17,7 @@ use argosy_model::path::VirtualPath;
 use argosy_storage::encrypted::{HEADER_BYTES, plain_size};
 use argosy_storage::spool::check_space;
 use argosy_util::task::blocking;
-use argosy_vfs::{Endpoint, FileVersion, VfsError};
+use argosy_vfs::{Endpoint, FileVersion, Move, VfsError};
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt};
@@ -53,6 +53,7 @@ pub struct CopyPlace {
 }
 
 /// The place of a copy on a storage that every node has.
+#[derive(Clone)]
 pub struct SharedPlace {
     /// The storage.
     pub endpoint: Endpoint,
@@ -72,7 +73,15 @@ impl SharedPlace {
         Fault::new(fault.kind, "the storage for the copies of downloads has failed")
     }
 
-    fn describe(&self) -> String {
+    async fn store(&self, chunks: BoxStream<'_, Result<Bytes, CopyError>>) -> Result<(), Fault> {
+        match self.endpoint.caller().create_file(&self.path, chunks).await {
+            Ok(()) => Ok(()),
+            Err(CopyError::Read(fault)) => Err(fault),
+            Err(CopyError::Write(error)) => Err(self.fault(error).await),
+        }
+    }
+
+    pub(super) fn describe(&self) -> String {
         if self.is_for_tenant {
             return format!("{} on a storage of the cluster", self.path);
         }
@@ -131,6 +140,8 @@ struct DownloadsState {
     /// The downloads of files that wait for another attempt.
     waiting: HashMap<CopyKey, Download>,
     salvaged: Vec<Salvaged>,
+    /// The total size of all that this run has salvaged on the node.
+    salvaged_bytes: u64,
     /// The total size of the downloads in progress.
     reserved_bytes: u64,
     #[cfg(test)]
@@ -246,6 +257,10 @@ impl EndpointContext {
     }
 }
 
+fn no_shared_place() -> Fault {
+    Fault::new(FaultKind::Failed, "no storage can hold a copy of the file")
+}
+
 /// Returns a name for a copy of `source` from which an operator can recognize the file.
 pub fn copy_name(id: &str, source: &VirtualPath) -> String {
     let name = source.file_name().unwrap_or_default().iter().take(MAX_COPY_NAME_BYTES);
@@ -328,15 +343,17 @@ impl SourceCopies {
     }
 
     /// Holds the download until the next attempt, as long as such downloads take less than half of the available space.
+    /// Those that were left to an operator count too, because a held one can become such.
     pub fn hold_download(&self) {
         let Some(download) = self.take_download() else { return };
-        let waiting = &mut self.run.downloads.state.lock().waiting;
-        let total = waiting
+        let state = &mut *self.run.downloads.state.lock();
+        let waiting = &mut state.waiting;
+        let total: u64 = waiting
             .values()
             .chain([&download])
             .map(|held| held.content.size())
             .sum();
-        if waiting.len() < MAX_COPIES && check_space(&download.file, total).is_ok() {
+        if waiting.len() < MAX_COPIES && check_space(&download.file, total + state.salvaged_bytes).is_ok() {
             waiting.insert(self.key.clone(), download);
         }
     }
@@ -462,7 +479,8 @@ impl SourceCopies {
             return;
         };
         let chunks = copy.content.stream().map_err(CopyError::Read);
-        match self.store_shared(chunks.boxed()).await {
+        self.state.lock().may_exist = true;
+        match shared.store(chunks.boxed()).await {
             Ok(()) => self.remove_from_node(copy).await,
             Err(error) => tracing::warn!(%error, path = %shared.path, "failed to store the only copy of a file"),
         }
@@ -478,20 +496,36 @@ impl SourceCopies {
         space.is_none_or(|space| space.bavail.saturating_mul(space.frsize) / 2 > size)
     }
 
-    /// Writes the only copy to the shared storage.
-    pub(super) async fn store_shared(&self, chunks: BoxStream<'_, Result<Bytes, CopyError>>) -> Result<(), Fault> {
-        let Some(shared) = self.shared_place() else {
-            return Err(Fault::new(FaultKind::Failed, "no storage can hold a copy of the file"));
-        };
+    /// Writes a download to the shared storage, under a name from which nothing is delivered.
+    pub(super) async fn store_unchecked(
+        &self,
+        chunks: BoxStream<'_, Result<Bytes, CopyError>>,
+    ) -> Result<SharedPlace, Fault> {
+        let mut unchecked = self.shared_place().ok_or_else(no_shared_place)?.clone();
+        let name = copy_name(&format!("{}.unchecked", self.run.new_id()?), &self.key.source);
+        let path = unchecked.path.parent().unwrap_or_default().join(name.as_bytes());
+        unchecked.path = path.map_err(|error| Fault::new(FaultKind::Permanent, error))?;
+        unchecked.store(chunks).await?;
+        Ok(unchecked)
+    }
+
+    /// Makes such a download the only copy.
+    pub(super) async fn accept(&self, unchecked: &SharedPlace) -> Result<(), Fault> {
+        let shared = self.shared_place().ok_or_else(no_shared_place)?;
         self.state.lock().may_exist = true;
-        match shared.endpoint.caller().create_file(&shared.path, chunks).await {
-            Ok(()) => {
-                self.run.downloads.state.lock().undelivered.insert(self.key.clone());
-                Ok(())
-            }
-            Err(CopyError::Read(fault)) => Err(fault),
-            Err(CopyError::Write(error)) => Err(shared.fault(error).await),
+        let rename = async {
+            let version = shared.endpoint.version(&unchecked.path).await?;
+            let how = Move {
+                is_unused: true,
+                version,
+            };
+            shared.endpoint.rename(&unchecked.path, &shared.path, how).await
+        };
+        if let Err(error) = rename.await {
+            return Err(shared.fault(error).await);
         }
+        self.run.downloads.state.lock().undelivered.insert(self.key.clone());
+        Ok(())
     }
 
     /// Deletes the only copy, if there is one.
@@ -545,6 +579,7 @@ impl SourceCopies {
         if let Ok(id) = self.run.new_id()
             && let Some(path) = self.run.downloads.persist(file, copy_name(&id, &self.key.source)).await
         {
+            self.run.downloads.state.lock().salvaged_bytes += size;
             self.report_salvaged(format!("{} on this node", path.display()), size);
         }
     }

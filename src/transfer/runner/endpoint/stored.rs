@@ -143,7 +143,7 @@ impl StoredFile {
         Ok(copy)
     }
 
-    /// Downloads a file that does not fit on the node's disk. The copy counts as the only one from the start.
+    /// Downloads a file that does not fit on the node's disk. Once it is checked, the copy counts as the only one.
     async fn download_to_shared_storage(&self, content: &Content) -> Result<Content, Fault> {
         let _turn = self.run.downloads.large_download.lock().await;
         // A failure of that storage must not use up the only read, and an unknown size could fill it.
@@ -156,14 +156,14 @@ impl StoredFile {
             let data = reader.next_or_continue().await.map_err(CopyError::Read)?;
             Ok(data.map(|data| (data, reader)))
         });
-        self.copies.store_shared(Box::pin(chunks)).await?;
-        // If the lookup fails, the file may be gone. It was unchanged before the download, and had its size at the end.
-        if let Ok(Presence::Different(_)) = self.presence_after_read(reader.sha256()).await {
-            if let Some(copy) = self.copies.abandon().await {
-                self.copies.report_salvaged(copy, self.version.size);
-            }
-            return Err(changed());
-        }
+        let unchecked = self.copies.store_unchecked(Box::pin(chunks)).await?;
+        let accepted = match self.presence_after_read(reader.sha256()).await {
+            Ok(Presence::Same | Presence::Missing) => self.copies.accept(&unchecked).await,
+            Ok(Presence::Different(_)) => Err(changed()),
+            // This counts as an attempt, because each leaves a copy.
+            Err(fault) => Err(Fault::new(FaultKind::Failed, fault)),
+        };
+        accepted.inspect_err(|_| self.copies.report_salvaged(unchecked.describe(), self.version.size))?;
         let copy = self.copies.only_copy().await?;
         Ok(copy.ok_or_else(changed)?.content)
     }
