@@ -22,7 +22,7 @@ fn unpack(zip: &[u8]) -> BTreeMap<String, Vec<u8>> {
         let mut entry = archive.by_index(index).unwrap();
         let mode = if entry.is_dir() { 0o040_755 } else { 0o100_644 };
         assert_eq!(entry.unix_mode(), Some(mode));
-        assert_eq!(entry.compression(), zip::CompressionMethod::Deflated);
+        assert!(entry.is_dir() || entry.compression() == zip::CompressionMethod::Deflated);
         let mut content = Vec::new();
         std::io::copy(&mut entry, &mut content).unwrap();
         entries.insert(String::from_utf8(entry.name_raw().to_vec()).unwrap(), content);

@@ -7,13 +7,11 @@ use argosy_model::clock::UnixMillis;
 use bytes::Bytes;
 use jiff::tz::TimeZone;
 use parking_lot::Mutex;
-use zip::write::{SimpleFileOptions, StreamWriter};
+use zip::write::{FullFileOptions, SimpleFileOptions, StreamWriter};
 use zip::{CompressionMethod, DateTime, ZipWriter};
 
 /// Files of at least this size use ZIP64. The fastest compression can make a file larger by an eighth.
 const ZIP64_BYTES: u64 = 3_600 << 20;
-/// The external attributes of a folder: its Unix mode and the flag of MS-DOS.
-const FOLDER_ATTRIBUTES: u32 = 0o040_755 << 16 | 0x10;
 
 /// A part of an archive.
 pub(super) enum Part {
@@ -66,14 +64,16 @@ impl Encoder {
 
     /// Adds `parts`, and returns the output since the last call.
     pub(super) fn add(&mut self, parts: Vec<Part>) -> io::Result<Bytes> {
-        let options = SimpleFileOptions::default();
         for part in parts {
             match part {
-                Part::Folder { name, modified } => {
-                    self.start(name + "/", modified, options.external_attributes(FOLDER_ATTRIBUTES))?
-                }
+                Part::Folder { name, modified } => self.writer.add_directory(name, options(modified)?)?,
                 Part::File { name, modified, size } => {
-                    self.start(name, modified, options.large_file(size >= ZIP64_BYTES))?
+                    // Only a deflated file marks its own end, which clients need that extract while they download.
+                    let options = options(modified)?
+                        .compression_method(CompressionMethod::Deflated)
+                        .compression_level(Some(1))
+                        .large_file(size >= ZIP64_BYTES);
+                    self.writer.start_file(name, options)?;
                 }
                 Part::Data(data) => self.writer.write_all(&data)?,
             }
@@ -86,20 +86,17 @@ impl Encoder {
         self.writer.finish()?;
         Ok(self.output.take())
     }
+}
 
-    fn start(&mut self, name: String, modified: UnixMillis, options: SimpleFileOptions) -> io::Result<()> {
-        let time = modified.to_timestamp();
-        let dos_time = DateTime::try_from(TimeZone::UTC.to_datetime(time));
-        // Only a deflated entry marks its own end. Clients that extract while they download need that, also for a folder.
-        let mut options = options
-            .compression_method(CompressionMethod::Deflated)
-            .compression_level(Some(1))
-            .last_modified_time(dos_time.unwrap_or_default())
-            .into_full_options();
-        // The time of MS-DOS has no time zone.
-        if let Ok(seconds) = i32::try_from(time.as_second()) {
-            options = options.with_extended_timestamp(Some(seconds.cast_unsigned()), None, None)?;
-        }
-        Ok(self.writer.start_file(name, options)?)
+fn options(modified: UnixMillis) -> io::Result<FullFileOptions<'static, 'static>> {
+    let time = modified.to_timestamp();
+    let dos_time = DateTime::try_from(TimeZone::UTC.to_datetime(time));
+    let mut options = SimpleFileOptions::default()
+        .last_modified_time(dos_time.unwrap_or_default())
+        .into_full_options();
+    // The time of MS-DOS has no time zone.
+    if let Ok(seconds) = i32::try_from(time.as_second()) {
+        options = options.with_extended_timestamp(Some(seconds.cast_unsigned()), None, None)?;
     }
+    Ok(options)
 }
