@@ -50,6 +50,18 @@ impl Attribution {
         attribution.tenant_id = tenant.map(|tenant| tenant.id);
         attribution
     }
+
+    /// Like [`new`](Self::new), for an event of a session of `account`. If that has been deleted, its name counts for nothing.
+    pub fn for_session(event: &Event, view: &View, account: ObjectId) -> Self {
+        let attribution = Self::new(event, view);
+        if attribution.account_id.is_none_or(|current| current == account) {
+            return attribution;
+        }
+        Self {
+            account_id: Some(account),
+            ..Self::default()
+        }
+    }
 }
 
 impl Event {

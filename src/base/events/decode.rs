@@ -69,6 +69,11 @@ impl<'a> Line<'a> {
 pub(crate) trait Decode: Sized {
     /// Reads the field `name`. A type that is flattened ignores the name.
     fn decode(line: &Line<'_>, name: &str) -> Option<Self>;
+
+    /// Like [`decode`](Self::decode), but gives a missing field no default.
+    fn decode_present(line: &Line<'_>, name: &str) -> Option<Self> {
+        Self::decode(line, name)
+    }
 }
 
 /// Implements [`Decode`] for types that are one required JSON value.
@@ -120,7 +125,7 @@ flattened! {
 
 impl<T: Decode> Decode for Option<T> {
     fn decode(line: &Line<'_>, name: &str) -> Option<Self> {
-        Some(T::decode(line, name))
+        Some(T::decode_present(line, name))
     }
 }
 
@@ -137,6 +142,10 @@ impl<T: DeserializeOwned> Decode for Vec<T> {
 }
 
 impl Decode for bool {
+    fn decode_present(line: &Line<'_>, name: &str) -> Option<Self> {
+        line.get(name)
+    }
+
     fn decode(line: &Line<'_>, name: &str) -> Option<Self> {
         Some(line.get(name).unwrap_or_default())
     }

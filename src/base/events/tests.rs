@@ -1012,6 +1012,8 @@ fn file_of_a_deleted_account_is_not_attributed_to_its_successor() {
             destination: None,
         };
         assert_eq!(Attribution::new(&event, &view).account_id, Some(sender));
+        let late = Attribution::for_session(&operation(FileVerb::Uploaded), &view, sender);
+        assert_eq!(late.account_id, Some(sender));
     }
 }
 

@@ -40,7 +40,8 @@ impl OpContext {
         {
             tracker.observe(&event);
         }
-        self.inner.journal.record(event);
+        let account = self.session.object_id(&(self.inner.view)());
+        self.inner.journal.record_for(account, event);
         if let Some((storage, path)) = arrival {
             self.inner.announce_arrival(&storage, &path);
         }

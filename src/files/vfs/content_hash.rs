@@ -188,6 +188,8 @@ impl ReadBack {
 
     /// Finishes a hash that took too long for `event`, and records it as `file-hashed`.
     async fn finish(mut self, inner: &Inner, mut event: FileOperation) {
+        // The account may be deleted meanwhile.
+        let account = (inner.view)().accounts.get(&event.account).map(|account| account.id);
         let mut attempts = 1;
         loop {
             match self.run(inner, COPY_TIME_SLICE).await {
@@ -195,7 +197,7 @@ impl ReadBack {
                     event.verb = FileVerb::Hashed;
                     event.bytes = 0;
                     event.details.sha256 = Some(hash);
-                    return inner.journal.record(Event::FileOperation(event));
+                    return inner.journal.record_for(account, Event::FileOperation(event));
                 }
                 Progress::Unfinished => {}
                 // Many clients set the times of a file as soon as they have renamed it.

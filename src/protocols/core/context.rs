@@ -210,31 +210,35 @@ impl ServiceContext {
         certificate_checked?;
         span::record_session(&session.id);
         tracing::debug!(account = %session.account(), "session started");
-        self.journal.record(Event::LoginAccepted {
-            account: session.account().clone(),
-            provider: session.provider().cloned(),
-            peer,
-            gateway: self.gateway.clone(),
-            service: service.clone(),
-            protocol,
-            method,
-            groups: session.group_names(&view),
-            credential: describe_credentials(&view, &session.principal),
-            fingerprint: session.principal.credential.fingerprint(),
-            certificate: session.principal.credential.client_certificate().map(|certificate| {
-                argosy_events::PresentedCertificate {
-                    subject: certificate.subject.clone(),
-                    algorithm: certificate
-                        .leaf
-                        .metadata()
-                        .map(|leaf| argosy_model::x509::KeyKind::from_spki(&leaf.spki).name())
-                        .unwrap_or_default(),
-                    not_before: certificate.not_before,
-                    not_after: certificate.not_after,
-                }
-            }),
-            session: session.id,
-        });
+        let account = session.object_id(&(self.views)());
+        self.journal.record_for(
+            account,
+            Event::LoginAccepted {
+                account: session.account().clone(),
+                provider: session.provider().cloned(),
+                peer,
+                gateway: self.gateway.clone(),
+                service: service.clone(),
+                protocol,
+                method,
+                groups: session.group_names(&view),
+                credential: describe_credentials(&view, &session.principal),
+                fingerprint: session.principal.credential.fingerprint(),
+                certificate: session.principal.credential.client_certificate().map(|certificate| {
+                    argosy_events::PresentedCertificate {
+                        subject: certificate.subject.clone(),
+                        algorithm: certificate
+                            .leaf
+                            .metadata()
+                            .map(|leaf| argosy_model::x509::KeyKind::from_spki(&leaf.spki).name())
+                            .unwrap_or_default(),
+                        not_before: certificate.not_before,
+                        not_after: certificate.not_after,
+                    }
+                }),
+                session: session.id,
+            },
+        );
         if let Some(folder) = start_folder.filter(|folder| !folder.is_root()) {
             self.vfs.enter_start_folder(session, folder).await;
         }
@@ -312,20 +316,24 @@ impl ServiceContext {
     pub fn record_session_end(&self, registered: &RegisteredSession, reason: Reason) {
         let session = registered.session();
         let (bytes_in, bytes_out) = session.bytes();
-        self.journal.record(Event::SessionEnded {
-            account: session.account().clone(),
-            provider: session.provider().cloned(),
-            peer: session.peer,
-            gateway: self.gateway.clone(),
-            protocol: session.protocol(),
-            session: session.id,
-            groups: session.group_names(&(self.views)()),
-            service: session.service.clone(),
-            code: reason.code,
-            reason: reason.text,
-            bytes_in,
-            bytes_out,
-        });
+        let account = session.object_id(&(self.views)());
+        self.journal.record_for(
+            account,
+            Event::SessionEnded {
+                account: session.account().clone(),
+                provider: session.provider().cloned(),
+                peer: session.peer,
+                gateway: self.gateway.clone(),
+                protocol: session.protocol(),
+                session: session.id,
+                groups: session.group_names(&(self.views)()),
+                service: session.service.clone(),
+                code: reason.code,
+                reason: reason.text,
+                bytes_in,
+                bytes_out,
+            },
+        );
     }
 }
 

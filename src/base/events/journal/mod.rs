@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
 
-use argosy_model::catalog::ViewSource;
+use argosy_model::catalog::{ObjectId, ViewSource};
 use argosy_model::clock::Clock;
 use argosy_model::identity::AccountId;
 use parking_lot::{Condvar, Mutex, MutexGuard, RwLock};
@@ -211,13 +211,18 @@ impl Journal {
     ///
     /// While the journal cannot be written, events wait in the queue. Those that do not fit are dropped and reported
     /// by an `events-lost` event.
-    pub fn record(&self, mut event: Event) {
+    pub fn record(&self, event: Event) {
+        self.record_for(None, event);
+    }
+
+    /// Like [`record`](Self::record), for an event of a session of `account`, which can outlast that account.
+    pub fn record_for(&self, account: Option<ObjectId>, mut event: Event) {
         if let Event::FileOperation(operation) = &mut event
             && operation.had_no_effect()
         {
             operation.shorten();
         }
-        self.enqueue(&event, false);
+        self.enqueue(&event, account, false);
     }
 
     /// Waits until `account`, or a visitor of its share links, is within its budget and the queue has room for an event.
@@ -273,14 +278,14 @@ impl Journal {
     /// Records `node-stopped` or `epoch-started` as the last event, which marks a clean stop, and [stops](Self::stop).
     pub fn stop_after(&self, event: Event) {
         self.summarize_failures();
-        self.enqueue(&event, true);
+        self.enqueue(&event, None, true);
         self.stop();
     }
 
-    fn enqueue(&self, event: &Event, is_last: bool) {
+    fn enqueue(&self, event: &Event, account: Option<ObjectId>, is_last: bool) {
         self.counters.count(event);
         let Some(shared) = self.shared() else { return };
-        let body = shared.render(event).ok();
+        let body = shared.render(event, account).ok();
         let size = body.as_ref().map_or(0, Vec::len) + crate::record::ENVELOPE_BYTES;
         if !shared.budgets.lock().admit(event, size, Instant::now()) {
             return;
@@ -494,13 +499,11 @@ impl Drop for OpenJournal {
 }
 
 impl Shared {
-    fn render(&self, event: &Event) -> serde_json::Result<Vec<u8>> {
-        let attribution = self
-            .views
-            .0
-            .read()
-            .as_ref()
-            .map(|view| Attribution::new(event, &view()));
+    fn render(&self, event: &Event, account: Option<ObjectId>) -> serde_json::Result<Vec<u8>> {
+        let attribution = self.views.0.read().as_ref().map(|view| match account {
+            Some(account) => Attribution::for_session(event, &view(), account),
+            None => Attribution::new(event, &view()),
+        });
         json::render(
             &self.node,
             &self.timestamps.format(self.clock.now()),
@@ -526,7 +529,7 @@ impl Shared {
         let event = Event::AuditFileAltered { file, restored };
         self.counters.journal_failed();
         self.counters.count(&event);
-        self.render(&event)
+        self.render(&event, None)
     }
 
     /// Reports the alteration of a replica.

@@ -190,7 +190,7 @@ impl Writer {
     fn append(&mut self) -> io::Result<u64> {
         let gap = self
             .gap
-            .map(|gap| self.shared.render(&self.events_lost(gap)))
+            .map(|gap| self.shared.render(&self.events_lost(gap), None))
             .transpose()?;
         let segment = self.segment.as_mut().ok_or(io::ErrorKind::NotFound)?;
         let mut lines = Vec::new();

@@ -151,7 +151,9 @@ impl ReferenceModel {
                 if !Self::references(account).is_subset(&self.others) {
                     return Err("dangling");
                 }
-                let object = object(name.clone(), Account::clone(account), revision);
+                let mut object = object(name.clone(), Account::clone(account), revision);
+                let new_id = ObjectId::new(&ObjectKey::new(Kind::Account, name), revision, object.changed_at);
+                object.id = self.accounts.get(name).map_or(new_id, |earlier| earlier.id);
                 self.accounts.insert(name.clone(), object);
             }
             Step::PutOther(kind, name) => drop(self.others.insert(ObjectKey {
