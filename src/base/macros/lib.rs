@@ -9,7 +9,8 @@ use syn::{Attribute, Data, DeriveInput, Error, Ident, LitStr, Result, Variant};
 /// the sources and conversions.
 ///
 /// Each variant has an `#[error(...)]`, and may have a `#[hint(...)]` of the same syntax. The field of a variant with
-/// `#[error(transparent)]` must implement `Explain`.
+/// `#[error(transparent)]` must implement `Explain`. With `#[hint(transparent)]`, the hint is that of the last field of
+/// a tuple variant, and the error shows only its detail.
 ///
 /// ```text
 /// #[error("the backup has the unknown format {0}")]
@@ -60,12 +61,20 @@ fn take_arm(variant: &mut Variant) -> Result<TokenStream> {
     let Some(error) = take_attribute(&mut variant.attrs, "error") else {
         return Err(Error::new_spanned(name, "the variant needs an `#[error(...)]`"));
     };
-    if error.parse_args::<Ident>().is_ok_and(|word| word == "transparent") {
+    if is_transparent(&error) {
         variant.attrs.push(error);
         return Ok(quote!(#pattern => ::argosy_util::error::Explain::explain(_0)));
     }
     let detail = error.parse_args_with(parse_text)?;
     let hint = match take_attribute(&mut variant.attrs, "hint") {
+        Some(hint) if is_transparent(&hint) => {
+            let field = format_ident!("_{}", variant.fields.len().saturating_sub(1));
+            return Ok(quote!(#pattern => {
+                let cause = ::argosy_util::error::Explain::explain(#field);
+                let #field = cause.detail;
+                ::argosy_util::error::Message { detail: #detail, hint: cause.hint }
+            }));
+        }
         Some(hint) => {
             let hint = hint.parse_args_with(parse_text)?;
             quote!(Some(#hint))
@@ -73,6 +82,10 @@ fn take_arm(variant: &mut Variant) -> Result<TokenStream> {
         None => quote!(None),
     };
     Ok(quote!(#pattern => ::argosy_util::error::Message { detail: #detail, hint: #hint }))
+}
+
+fn is_transparent(attribute: &Attribute) -> bool {
+    attribute.parse_args::<Ident>().is_ok_and(|word| word == "transparent")
 }
 
 fn take_attribute(attributes: &mut Vec<Attribute>, name: &str) -> Option<Attribute> {

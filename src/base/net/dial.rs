@@ -8,6 +8,7 @@ use std::time::Duration;
 use argosy_model::catalog::ProxyProtocol;
 use argosy_model::ids::Name;
 use argosy_util::connection;
+use argosy_util::error::explained;
 use argosy_util::text::excerpt;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -31,6 +32,7 @@ const MAX_PROXY_RESPONSE_BYTES: usize = 8192;
 const MAX_PROXY_STATUS_CHARS: usize = 1024;
 
 /// A connection that a [`Dialer`] could not open. `server` is a host and port.
+#[explained]
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum DialError {
@@ -46,7 +48,8 @@ pub enum DialError {
     Timeout(Duration, &'static str),
     #[error("the connection to the proxy failed: {}", connection::describe(.0))]
     ProxyConnection(#[from] io::Error),
-    #[error("the proxy does not speak {0}; check its type and port")]
+    #[error("the proxy does not speak {0}")]
+    #[hint("check its type and port")]
     ProxyProtocol(&'static str),
     #[error("the proxy requires a valid user name and password")]
     ProxyLogin,

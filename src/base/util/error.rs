@@ -54,6 +54,12 @@ impl Display for Message {
 
 impl Error for Message {}
 
+impl From<&str> for Message {
+    fn from(detail: &str) -> Self {
+        Self::new(detail)
+    }
+}
+
 /// An error or a text that can have a hint. [`macro@explained`] implements it for an enum.
 pub trait Explain: Display {
     /// Returns the detail and the hint. By default, there is no hint.
@@ -119,6 +125,9 @@ mod tests {
         #[error("expired")]
         #[hint("sign in")]
         Unit,
+        #[error("{1} in {0}")]
+        #[hint(transparent)]
+        Wrapped(u8, Message),
     }
 
     #[test]
@@ -128,6 +137,10 @@ mod tests {
         assert_eq!(named.to_string(), "cannot read f; check F");
         assert!(root_cause(&named).is::<io::Error>());
         for (error, expected) in [
+            (
+                Outer::Wrapped(1, Message::hinted("a", "b")),
+                Message::hinted("x: a in 1", "b"),
+            ),
             (Outer::Unit, Message::hinted("x: expired", "sign in")),
             (
                 Inner::Plain("a; b").into(),

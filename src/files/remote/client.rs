@@ -7,6 +7,7 @@ use argosy_model::clock::UnixMillis;
 use argosy_net::dial::DialStep;
 use argosy_storage::{FileType, StorageError};
 use argosy_util::connection;
+use argosy_util::error::{Message, explained};
 use argosy_util::text::excerpt;
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -15,6 +16,7 @@ use bytes::Bytes;
 pub const MAX_SERVER_TEXT_CHARS: usize = 1024;
 
 /// A failed operation on a server. Messages contain no secret, and the server's text has passed [`printable`].
+#[explained]
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RemoteError {
     /// The server has stated that the path does not exist. An ambiguous reply is [`Self::Failed`].
@@ -40,30 +42,36 @@ pub enum RemoteError {
     Failed(String),
     /// There is no connection, it broke, or it timed out. A change may or may not have been made.
     #[error("{0}")]
-    Unreachable(String),
+    #[hint(transparent)]
+    Unreachable(Message),
     /// The server or the proxy has rejected the credentials.
     #[error("the login was refused: {0}")]
-    LoginRefused(String),
+    #[hint(transparent)]
+    LoginRefused(Message),
     /// The host key or the certificate is not trusted.
     #[error("the remote server is not trusted: {0}")]
-    Untrusted(String),
+    #[hint(transparent)]
+    Untrusted(Message),
     /// The server has violated the protocol or a limit. A change may or may not have been made.
     #[error("invalid response from the remote server: {0}")]
-    Protocol(String),
+    #[hint(transparent)]
+    Protocol(Message),
     /// The storage's settings are unusable, such as a key that cannot be parsed.
     #[error("invalid storage settings: {0}")]
-    Settings(String),
+    #[hint(transparent)]
+    Settings(Message),
     /// All connections stayed in use for too long.
-    #[error("all {0} connections to the remote server are in use; try again, or raise `max_connections`")]
+    #[error("all {0} connections to the remote server are in use")]
+    #[hint("try again, or raise `max_connections`")]
     Busy(usize),
 }
 
 impl From<std::io::Error> for RemoteError {
     fn from(error: std::io::Error) -> Self {
-        Self::Unreachable(format!(
+        Self::Unreachable(Message::new(format!(
             "the connection to the remote server failed: {}",
             connection::describe(&error)
-        ))
+        )))
     }
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use argosy_net::dial::{self, DialError, Dialer, Stream};
 use argosy_util::connection;
 use argosy_util::crypto::sha256;
+use argosy_util::error::{Explain, Message};
 use rustls::ClientConfig;
 use tokio_rustls::client::TlsStream;
 
@@ -14,9 +15,9 @@ use crate::client::{Observer, RemoteError, Step, printable};
 impl From<DialError> for RemoteError {
     fn from(error: DialError) -> Self {
         match error {
-            DialError::ProxyLogin => Self::LoginRefused(error.to_string()),
-            DialError::TooLong | DialError::NotAllowed(_) => Self::Settings(error.to_string()),
-            _ => Self::Unreachable(error.to_string()),
+            DialError::ProxyLogin => Self::LoginRefused(error.explain()),
+            DialError::TooLong | DialError::NotAllowed(_) => Self::Settings(error.explain()),
+            _ => Self::Unreachable(error.explain()),
         }
     }
 }
@@ -47,11 +48,12 @@ pub(crate) fn report_handshake(session: &rustls::ClientConnection, observer: &Ob
 pub(crate) fn tls_error(error: std::io::Error) -> RemoteError {
     let message = printable(error.to_string().as_bytes());
     match connection::tls_cause(&error) {
-        Some(rustls::Error::InvalidCertificate(_)) => RemoteError::Untrusted(format!(
-            "{message}; check the host name, and set `tls.ca_certificates` if the server has a private CA"
+        Some(rustls::Error::InvalidCertificate(_)) => RemoteError::Untrusted(Message::hinted(
+            message,
+            "check the host name, and set `tls.ca_certificates` if the server has a private CA",
         )),
-        Some(_) => RemoteError::Protocol(format!("the TLS handshake failed: {message}")),
-        None if error.kind() == std::io::ErrorKind::InvalidInput => RemoteError::Settings(message),
+        Some(_) => RemoteError::Protocol(Message::new(format!("the TLS handshake failed: {message}"))),
+        None if error.kind() == std::io::ErrorKind::InvalidInput => RemoteError::Settings(Message::new(message)),
         None => error.into(),
     }
 }
@@ -68,7 +70,11 @@ pub async fn within<T>(
     work: impl Future<Output = Result<T, RemoteError>>,
 ) -> Result<T, RemoteError> {
     let result = tokio::time::timeout(timeout, work).await;
-    result.map_err(|_| RemoteError::Unreachable(format!("timed out after {timeout:?} waiting for {awaited}")))?
+    result.map_err(|_| {
+        RemoteError::Unreachable(Message::new(format!(
+            "timed out after {timeout:?} waiting for {awaited}"
+        )))
+    })?
 }
 
 #[cfg(test)]

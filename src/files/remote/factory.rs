@@ -8,6 +8,7 @@ use argosy_net::gateway::Gateway;
 use argosy_net::outbound::{client_config, plain_config};
 use argosy_storage::object::{RequestObserver, Unseal};
 use argosy_storage::{Backend, Environment};
+use argosy_util::error::Message;
 use async_trait::async_trait;
 use rustls::ClientConfig;
 use tokio::sync::OnceCell;
@@ -184,5 +185,5 @@ impl LazyConnector {
 }
 
 fn invalid(reason: impl ToString) -> RemoteError {
-    RemoteError::Settings(reason.to_string())
+    RemoteError::Settings(Message::new(reason.to_string()))
 }

@@ -168,7 +168,7 @@ impl Pool {
                 state.refusals = state.refusals.saturating_add(1);
                 let delay = backoff::delay(FIRST_LOGIN_DELAY, MAX_LOGIN_DELAY, state.refusals);
                 let next = (Clock::system().now() + delay).to_rfc3339();
-                *reason = format!("{reason} (no new login is tried before {next}, unless the storage is changed)");
+                reason.detail += &format!(" (no new login is tried before {next}, unless the storage is changed)");
                 Some((RemoteError::LoginRefused(reason.clone()), Instant::now() + delay))
             }
             Err(error) => Some((error.clone(), Instant::now() + RECONNECT_DELAY)),
@@ -394,7 +394,9 @@ pub(crate) mod tests {
         for (pause, logins) in [(0, 1), (15, 1), (15, 2), (40, 2), (20, 3)] {
             let_pass(&pool, Duration::from_secs(pause));
             for result in join_all((0..8).map(|_| pool.get())).await {
-                assert!(matches!(result, Err(RemoteError::LoginRefused(reason)) if reason.contains("tried before")));
+                assert!(
+                    matches!(result, Err(RemoteError::LoginRefused(reason)) if reason.detail.contains("tried before"))
+                );
             }
             assert_eq!(server.logins.load(SeqCst), logins, "after {pause} s");
         }

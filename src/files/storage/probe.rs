@@ -5,16 +5,19 @@
 //! it.
 
 use argosy_model::health::ObjectStoreReport;
+use argosy_util::error::explained;
 use futures_util::future::BoxFuture;
 
 /// A failed access of a probe.
+#[explained]
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProbeError {
     /// The storage is missing or cannot be read.
     #[error("{0}")]
     Unreachable(String),
     /// The storage can be read but not written.
-    #[error("{0}; if the storage is only for downloads, set `read_only`")]
+    #[error("{0}")]
+    #[hint("if the storage is only for downloads, set `read_only`")]
     Unwritable(String),
     /// The storage works but has no space for uploads.
     #[error("the storage is full, or has less free space than its `reserve`")]

@@ -11,6 +11,7 @@ use argosy_net::dial::DialStep;
 use argosy_remote::client::{Client, Connector, Observer, RemoteError, Step, WriteMode};
 use argosy_storage::FileType;
 use argosy_storage::object::Unseal;
+use argosy_util::error::{Explain, Message, explained};
 use argosy_vfs::{ProbeError, Vfs, VfsError};
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -20,20 +21,22 @@ use crate::limits::{MAX_STORAGE_TEST_ENTRIES, MAX_STORAGE_TEST_STEPS, STORAGE_TE
 /// The content of the file that a test writes to a remote server.
 const CONTENT: &[u8] = b"This file tests the connection from Argosy, and can be deleted.\n";
 
+#[explained]
 #[derive(Debug, thiserror::Error)]
 enum TestError {
     #[error(transparent)]
     Connect(RemoteError),
     #[error("failed to {0}: {1}")]
+    #[hint(transparent)]
     Remote(&'static str, RemoteError),
     #[error(transparent)]
     Probe(#[from] ProbeError),
-    #[error(transparent)]
+    #[error("{0}")]
     Storage(#[from] VfsError),
     #[error("the test file is missing or has changed after it was written")]
     Mismatch,
-    #[error("{0}")]
-    Quirk(&'static str),
+    #[error(transparent)]
+    Quirk(Message),
     #[error("the next step did not finish within the test's limit of {} seconds", STORAGE_TEST_TIMEOUT.as_secs())]
     TimedOut,
 }
@@ -66,7 +69,9 @@ pub fn tester(vfs: Vfs, unseal: Unseal, gateways: Arc<argosy_gateway::Links>) ->
                 if matches!(error, TestError::Connect(RemoteError::LoginRefused(_))) {
                     outcome.refused_public_key = storage.spec.sftp().and_then(|sftp| sftp.public_key.clone());
                 }
-                outcome.report.error = Some(error.to_string());
+                let message = error.explain();
+                outcome.report.error = Some(message.detail);
+                outcome.report.hint = message.hint;
             }
             outcome
         })
@@ -199,9 +204,10 @@ impl Test {
             written.and(writer.finish().await).map_err(failed_to("write a file"))?;
             self.step(format!("wrote {path}"));
             if !has_dot_names && settings.rename {
-                return Err(TestError::Quirk(
-                    "the server refuses names that start with a dot; use `--rename false`, or give each transfer another `--temporary-name`",
-                ));
+                return Err(TestError::Quirk(Message::hinted(
+                    "the server refuses names that start with a dot",
+                    "use `--rename false`, or give each transfer another `--temporary-name`",
+                )));
             }
             self.use_file(&*client, storage, settings, &mut path).await?;
             self.read_file(&*client, settings, &path).await
@@ -263,9 +269,10 @@ impl Test {
             found => found.map(Some).map_err(failed_to("query a file (see `--stat false`)")),
         };
         let gone = || {
-            TestError::Quirk(
-                "the file was gone after its upload; if the server collects each upload, give transfers `--temporary-name none`",
-            )
+            TestError::Quirk(Message::hinted(
+                "the file was gone after its upload",
+                "if the server collects each upload, give transfers `--temporary-name none`",
+            ))
         };
         let found = query(path).await?.ok_or_else(gone)?;
         let again = query(path).await?.ok_or_else(gone)?;
@@ -276,18 +283,18 @@ impl Test {
         let problem = if found.file_type != FileType::File {
             return Err(TestError::Mismatch);
         } else if found.size != Some(CONTENT.len() as u64) && storage.capabilities().exact_sizes {
-            "the server reports no size or a wrong one; use `--ignore-sizes true`"
+            Message::hinted("the server reports no size or a wrong one", "use `--ignore-sizes true`")
         } else if found.modified != again.modified && !settings.ignore_times {
-            "each lookup reports a different time; use `--ignore-times true`"
+            Message::hinted("each lookup reports a different time", "use `--ignore-times true`")
         } else if !is_http
             && client
                 .stat(folder.as_bytes())
                 .await
                 .is_ok_and(|found| found.file_type == FileType::File)
         {
-            "the server reports a folder as a file; use `--stat false`"
+            Message::hinted("the server reports a folder as a file", "use `--stat false`")
         } else if query(&format!("{path}.missing")).await?.is_some() {
-            "the server reports a file that does not exist; use `--stat false`"
+            Message::hinted("the server reports a file that does not exist", "use `--stat false`")
         } else {
             self.step("queried its size");
             return Ok(());

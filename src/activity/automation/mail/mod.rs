@@ -15,6 +15,7 @@ use argosy_model::ids::Name;
 use argosy_net::dial::{self, Stream};
 use argosy_net::outbound::{RequestError, client_config};
 use argosy_node::NodeHandle;
+use argosy_util::error::explained;
 use argosy_util::text::{excerpt, truncate};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -177,10 +178,11 @@ pub fn test<'a>(
 }
 
 /// Why a message was not sent.
+#[explained]
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum MailError {
-    #[error(transparent)]
+    #[error("{0}")]
     TlsSettings(#[from] RequestError),
     #[error("invalid address: {0}")]
     Address(#[from] lettre::address::AddressError),
@@ -190,11 +192,14 @@ pub enum MailError {
     Io(#[from] io::Error),
     #[error("TLS handshake failed: {0}")]
     Tls(#[source] io::Error),
-    #[error("timed out after {0:?}; check `port` and `security`")]
+    #[error("timed out after {0:?}")]
+    #[hint("check `port` and `security`")]
     Timeout(Duration),
-    #[error("the server closed the connection or did not reply in SMTP; check `port` and `security`")]
+    #[error("the server closed the connection or did not reply in SMTP")]
+    #[hint("check `port` and `security`")]
     InvalidReply,
-    #[error("the server does not offer STARTTLS; check `port` and `security`")]
+    #[error("the server does not offer STARTTLS")]
+    #[hint("check `port` and `security`")]
     NoStartTls,
     #[error("the server offers neither AUTH PLAIN nor AUTH LOGIN")]
     NoAuthMechanism,
@@ -204,7 +209,8 @@ pub enum MailError {
     Token(#[from] TokenError),
     #[error("the server rejected {what}: {code} {text}")]
     Rejected { what: String, code: u16, text: String },
-    #[error("{0}; the other recipients have the message")]
+    #[error("{0}")]
+    #[hint("the other recipients have the message")]
     Partial(Box<Self>),
     #[error("the server deferred the message: {code} {text}")]
     MessageDeferred { code: u16, text: String },

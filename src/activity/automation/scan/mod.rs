@@ -13,6 +13,7 @@ use argosy_events::metrics::{CounterVec, HistogramVec, Metrics, Samples};
 use argosy_model::catalog::{Kind, Object, ScanEngine, Scanner, ScriptScanner, Secret, View};
 use argosy_model::ids::Name;
 use argosy_model::units::{ByteSize, TimeSpan};
+use argosy_util::error::explained;
 use argosy_util::text::excerpt;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -60,6 +61,7 @@ pub enum Verdict {
 }
 
 /// Why a file could not be scanned. The messages are for administrators.
+#[explained]
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum ScanError {
@@ -79,14 +81,15 @@ pub enum ScanError {
     Content(#[source] io::Error),
     #[error("unexpected response from the scanner: {0:?}")]
     Response(String),
-    #[error(
-        "the ICAP server returned content instead of 204 or the name of a threat; for c-icap, add \
+    #[error("the ICAP server returned content instead of 204 or the name of a threat")]
+    #[hint(
+        "for c-icap, add \
          `?allow204=on&force=on&sizelimit=off&mode=simple` to the URL"
     )]
     NoVerdict,
     #[error(transparent)]
     Script(#[from] ScriptError),
-    #[error(transparent)]
+    #[error("{0}")]
     Setup(#[from] ActionError),
 }
 

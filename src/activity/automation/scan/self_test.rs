@@ -1,6 +1,7 @@
 //! The samples of `argosy scanner test`.
 
 use argosy_model::units::{ByteSize, TimeSpan};
+use argosy_util::error::{Explain, Message, explained};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 
@@ -19,10 +20,11 @@ pub struct TestReport {
     /// One line for each sample that was sent.
     pub steps: Vec<String>,
     /// Why the test failed.
-    pub error: Option<String>,
+    pub error: Option<Message>,
 }
 
 /// Why a scanner has failed its test.
+#[explained]
 #[derive(Debug, thiserror::Error)]
 enum TestError {
     #[error(transparent)]
@@ -31,11 +33,15 @@ enum TestError {
     Timeout,
     #[error("a clean file was reported as infected: {0}")]
     CleanFileRejected(String),
-    #[error("the EICAR test file was reported as clean; check the scanner's signatures")]
+    #[error("the EICAR test file was reported as clean")]
+    #[hint("check the scanner's signatures")]
     EicarAccepted,
     #[error(
         "an archive of {0} with the EICAR test file was reported as clean, so the scanner skips large files or \
-         archives; lower `max_size`, or raise the scanner's own limit (for clamd, set MaxFileSize and \
+         archives"
+    )]
+    #[hint(
+        "lower `max_size`, or raise the scanner's own limit (for clamd, set MaxFileSize and \
          `AlertExceedsMax yes`)"
     )]
     ArchiveAccepted(ByteSize),
@@ -57,7 +63,7 @@ impl Scanners {
         let error = result
             .unwrap_or(Err(TestError::Timeout))
             .err()
-            .map(|error| error.to_string());
+            .map(|error| error.explain());
         TestReport { steps, error }
     }
 

@@ -13,6 +13,7 @@ use std::time::Duration;
 use argosy_model::catalog::{Script, View};
 use argosy_model::ids::Name;
 use argosy_model::units::TimeSpan;
+use argosy_util::error::explained;
 use argosy_util::task::blocking;
 use argosy_util::text::is_hidden;
 use bytes::Bytes;
@@ -70,10 +71,12 @@ pub struct Invocation<'a> {
 }
 
 /// Why a run of a script did not succeed. `output` is the end of the script's standard error, without its secret.
+#[explained]
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum ScriptError {
-    #[error("scripts are disabled on this node; set `enable_scripts = true` in its argosy.toml and restart it")]
+    #[error("scripts are disabled on this node")]
+    #[hint("set `enable_scripts = true` in its argosy.toml and restart it")]
     Disabled,
     #[error("failed to run the script: {0}")]
     Io(#[from] io::Error),

@@ -5,6 +5,7 @@ use argosy_model::clock::UnixMillis;
 use argosy_model::health::DiskSpace;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
+use argosy_util::error::Message;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -56,6 +57,30 @@ pub struct TestReport {
     pub steps: Vec<String>,
     /// Why the step after the last one failed.
     pub error: Option<String>,
+    /// What to do about it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hint: Option<String>,
+}
+
+impl TestReport {
+    /// Creates the report of a test that has ended with `failure`, if with any.
+    pub fn new(node: String, steps: Vec<String>, failure: Option<Message>) -> Self {
+        let hint = failure.as_ref().and_then(|failure| failure.hint.clone());
+        Self {
+            node,
+            steps,
+            error: failure.map(|failure| failure.detail),
+            hint,
+        }
+    }
+
+    /// Returns the error with its hint.
+    pub fn failure(&self) -> Option<Message> {
+        Some(Message {
+            detail: self.error.clone()?,
+            hint: self.hint.clone(),
+        })
+    }
 }
 
 /// The options of the test of a storage.

@@ -128,6 +128,9 @@ pub struct Resend {
     pub destinations: Vec<String>,
     /// Why a transfer will not send it, such as that no copy remains.
     pub error: Option<String>,
+    /// What to do about it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hint: Option<String>,
 }
 
 /// A number of files, and their size.

@@ -6,35 +6,38 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
+use argosy_util::error::explained;
 use tokio::net::lookup_host;
 
 /// The reason why a host has no address that a request may go to.
+#[explained]
 #[derive(Debug, thiserror::Error)]
 pub enum ResolveError {
     /// The DNS lookup failed.
     #[error(transparent)]
     Lookup(#[from] std::io::Error),
     /// A redirect or another URL from the server points to an internal address.
-    #[error("a server may not refer to the non-public address {0}; if it is intended, configure that URL directly")]
+    #[error("a server may not refer to the non-public address {0}")]
+    #[hint("if it is intended, configure that URL directly")]
     InternalRedirect(IpAddr),
     /// The configured host name resolves to an address that a cloud metadata service may have.
-    #[error(
-        "the host name resolves to the link-local or cloud metadata address {0}; if it is intended, use the address in the URL"
-    )]
+    #[error("the host name resolves to the link-local or cloud metadata address {0}")]
+    #[hint("if it is intended, use the address in the URL")]
     MetadataName(IpAddr),
     /// The address is not public, and the configuration allows only public ones.
-    #[error("{0} is not a public address; if it is intended, set `allow_private_network` to true")]
+    #[error("{0} is not a public address")]
+    #[hint("if it is intended, set `allow_private_network` to true")]
     Private(IpAddr),
     /// The address is public, and the request must not leave the private network.
-    #[error("{0} is a public address, to which credentials are not sent unencrypted; use an https:// URL")]
+    #[error("{0} is a public address, to which credentials are not sent unencrypted")]
+    #[hint("use an https:// URL")]
     Public(IpAddr),
     /// A cloud metadata service may have the address.
     #[error("{0} is a link-local or cloud metadata address, which is never allowed")]
     Metadata(IpAddr),
     /// A proxy would choose the address, and the configuration allows only public ones.
-    #[error(
-        "the proxy might connect to a private address; use an https:// URL whose host this node can resolve, or set `allow_private_network` to true"
-    )]
+    #[error("the proxy might connect to a private address")]
+    #[hint("use an https:// URL whose host this node can resolve, or set `allow_private_network` to true")]
     UncheckedProxy,
 }
 

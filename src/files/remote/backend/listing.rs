@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use argosy_storage::names::is_staging;
 use argosy_storage::{Entry, Folder, StorageError};
+use argosy_util::error::Message;
 use async_trait::async_trait;
 use bytes::Bytes;
 
@@ -45,9 +46,9 @@ impl Entries {
         let mut batch = stream.0.next().await?;
         self.count += batch.len();
         if self.count > MAX_ENTRIES {
-            return Err(RemoteError::Protocol(format!(
+            return Err(RemoteError::Protocol(Message::new(format!(
                 "a listing has more than {MAX_ENTRIES} entries"
-            )));
+            ))));
         }
         self.stream = (!batch.is_empty()).then_some(stream);
         let invalid = batch.extract_if(.., |entry| !is_valid(&entry.name));

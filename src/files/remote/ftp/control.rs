@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use argosy_net::dial::Stream;
+use argosy_util::error::Message;
 use futures_util::FutureExt;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use zeroize::Zeroizing;
@@ -41,8 +42,10 @@ impl Reply {
     /// Converts an unwanted reply. The result is never `NotFound`, because 550 stands for any failure.
     pub fn error(&self) -> RemoteError {
         match self.code {
-            ..400 => RemoteError::Protocol(format!("unexpected reply {}", self.message())),
-            421 | 425 | 426 => RemoteError::Unreachable(format!("the FTP connection failed: {}", self.message())),
+            ..400 => RemoteError::Protocol(Message::new(format!("unexpected reply {}", self.message()))),
+            421 | 425 | 426 => {
+                RemoteError::Unreachable(Message::new(format!("the FTP connection failed: {}", self.message())))
+            }
             452 | 552 => RemoteError::Full,
             502 | 504 => RemoteError::Unsupported("this operation"),
             530 | 532 => RemoteError::Denied(self.message()),
@@ -67,7 +70,9 @@ pub(super) async fn read_line(connection: &mut Connection) -> Result<Option<Vec<
     let mut line = Vec::new();
     match connection.take(MAX_LINE_BYTES).read_until(b'\n', &mut line).await? as u64 {
         0 => Ok(None),
-        MAX_LINE_BYTES => Err(RemoteError::Protocol(format!("a line exceeds {MAX_LINE_BYTES} bytes"))),
+        MAX_LINE_BYTES => Err(RemoteError::Protocol(Message::new(format!(
+            "a line exceeds {MAX_LINE_BYTES} bytes"
+        )))),
         _ => {
             line.pop_if(|byte| *byte == b'\n');
             line.pop_if(|byte| *byte == b'\r');
@@ -160,10 +165,10 @@ impl Control {
                 (digits, rest.starts_with(b"-"))
             }
             _ => {
-                return Err(RemoteError::Protocol(format!(
+                return Err(RemoteError::Protocol(Message::new(format!(
                     "not an FTP reply: {}",
                     printable(&first)
-                )));
+                ))));
             }
         };
         let mut text = first.get(4..).unwrap_or_default().to_vec();
@@ -180,9 +185,9 @@ impl Control {
             text.push(b'\n');
             text.extend(rest);
             if text.len() > MAX_REPLY_BYTES {
-                return Err(RemoteError::Protocol(format!(
+                return Err(RemoteError::Protocol(Message::new(format!(
                     "a reply exceeds {MAX_REPLY_BYTES} bytes"
-                )));
+                ))));
             }
         }
         let code = digits.iter().fold(0, |code, digit| code * 10 + u16::from(digit - b'0'));

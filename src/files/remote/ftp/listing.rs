@@ -5,6 +5,7 @@ use std::hash::{BuildHasher, RandomState};
 
 use argosy_model::clock::Clock;
 use argosy_storage::FileType;
+use argosy_util::error::Message;
 use bytes::Bytes;
 
 use super::control::{Connection, read_line};
@@ -217,7 +218,7 @@ impl Session {
         if entries.incomplete && entries.names.is_none() && !self.add_names(entries).await? {
             if entries.seen.is_empty() {
                 let message = "the listing is not in the MLSD, Unix or DOS format, and the server refuses NLST";
-                return Err(RemoteError::Protocol(message.into()));
+                return Err(RemoteError::Protocol(Message::new(message)));
             }
             // One odd line must not make the whole folder unreadable. The caller reports a name that is invalid.
             return Ok(vec![RemoteEntry {

@@ -18,6 +18,7 @@ use std::time::Duration;
 use argosy_model::catalog::ClientTls;
 use argosy_model::clock::UnixMillis;
 use argosy_net::dial::Dialer;
+use argosy_util::error::Message;
 use async_trait::async_trait;
 use bytes::Bytes;
 use rustls::client::{ClientSessionMemoryCache, Resumption};
@@ -183,10 +184,10 @@ async fn read_greeting(control: &mut Control, observer: &Observer) -> Result<(),
         reply = control.reply().await?;
     }
     if reply.code != 220 {
-        return Err(RemoteError::Unreachable(format!(
+        return Err(RemoteError::Unreachable(Message::new(format!(
             "the FTP server refused the connection: {}",
             reply.message()
-        )));
+        ))));
     }
     observer(Step::Banner(printable(&reply.text)));
     Ok(())
@@ -195,9 +196,9 @@ async fn read_greeting(control: &mut Control, observer: &Observer) -> Result<(),
 async fn require_protection(control: &mut Control, verb: &str, argument: &str, code: u16) -> Result<(), RemoteError> {
     match control.send(verb, argument.as_bytes()).await? {
         reply if reply.code == code => Ok(()),
-        reply => Err(RemoteError::Untrusted(format!(
-            "it refused {verb} {argument} ({}); check that it offers TLS on this port",
-            reply.message()
+        reply => Err(RemoteError::Untrusted(Message::hinted(
+            format!("it refused {verb} {argument} ({})", reply.message()),
+            "check that it offers TLS on this port",
         ))),
     }
 }
@@ -221,7 +222,7 @@ impl FtpConnector {
         }
         match reply.code {
             202 | 230 | 232 => Ok(()),
-            400.. => Err(RemoteError::LoginRefused(reply.message())),
+            400.. => Err(RemoteError::LoginRefused(Message::new(reply.message()))),
             _ => Err(reply.error()),
         }
     }
@@ -241,11 +242,11 @@ async fn send_secret(control: &mut Control, verb: &str, secret: &str) -> Result<
             code,
             text: redact(&String::from_utf8_lossy(&text)).into(),
         }),
-        Err(RemoteError::InvalidName(_)) => Err(RemoteError::Settings(format!(
+        Err(RemoteError::InvalidName(_)) => Err(RemoteError::Settings(Message::new(format!(
             "the value for {verb} has a line break or is too long"
-        ))),
-        Err(RemoteError::Protocol(message)) => Err(RemoteError::Protocol(redact(&message))),
-        Err(error) => Err(RemoteError::Unreachable(redact(&error.to_string()))),
+        )))),
+        Err(RemoteError::Protocol(message)) => Err(RemoteError::Protocol(Message::new(redact(&message.to_string())))),
+        Err(error) => Err(RemoteError::Unreachable(Message::new(redact(&error.to_string())))),
     }
 }
 

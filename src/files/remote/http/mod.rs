@@ -14,6 +14,7 @@ use std::time::UNIX_EPOCH;
 use argosy_model::clock::UnixMillis;
 use argosy_net::dial::Dialer;
 use argosy_storage::FileType;
+use argosy_util::error::Message;
 use async_trait::async_trait;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use http::header::{CONTENT_LENGTH, LAST_MODIFIED};
@@ -80,7 +81,7 @@ impl HttpConnector {
         tls: Arc<ClientConfig>,
         dialer: Dialer,
     ) -> Result<Self, RemoteError> {
-        let invalid = |reason: &str| RemoteError::Settings(reason.to_owned());
+        let invalid = |reason: &str| RemoteError::Settings(Message::new(reason));
         let base = Url::parse(url).ok().filter(location::is_http);
         let base = base.ok_or_else(|| invalid("`url` must be an http:// or https:// URL without a login"))?;
         let (login_method, authorization) = match login {
@@ -204,9 +205,12 @@ impl Client for HttpClient {
                 Ok(())
             }
             // This must not look like a missing file to the operation that needed the connection.
-            (_, Err(RemoteError::NotFound | RemoteError::Unsupported(_))) => Err(RemoteError::Settings(
-                "the server has no WebDAV folder at `url`; check its path, or use the storage type `http`".into(),
-            )),
+            (_, Err(RemoteError::NotFound | RemoteError::Unsupported(_))) => {
+                Err(RemoteError::Settings(Message::hinted(
+                    "the server has no WebDAV folder at `url`",
+                    "check its path, or use the storage type `http`",
+                )))
+            }
             (_, result) => result,
         }
     }

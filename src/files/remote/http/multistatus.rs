@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use argosy_model::clock::UnixMillis;
 use argosy_storage::FileType;
+use argosy_util::error::Message;
 use async_trait::async_trait;
 use bytes::Bytes;
 use http::StatusCode;
@@ -319,7 +320,7 @@ impl Listing for Multistatus {
 }
 
 fn invalid(problem: &str) -> RemoteError {
-    RemoteError::Protocol(format!("the response to PROPFIND {problem}"))
+    RemoteError::Protocol(Message::new(format!("the response to PROPFIND {problem}")))
 }
 
 fn malformed(error: impl std::error::Error) -> RemoteError {

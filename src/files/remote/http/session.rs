@@ -8,6 +8,7 @@ use argosy_net::http_client::{self, Body, Connection, OpenError, Tls};
 use argosy_net::limits::MAX_REDIRECTS;
 use argosy_net::outbound::check_url;
 use argosy_util::connection;
+use argosy_util::error::Message;
 use bytes::Bytes;
 use http::header::{ACCEPT_ENCODING, AUTHORIZATION, LOCATION};
 use http::{HeaderMap, HeaderName, Method, StatusCode};
@@ -120,7 +121,7 @@ impl Session {
         };
         let tls = (url.scheme() == "https").then_some(tls);
         Connection::open(dialer, tcp, tls).await.map_err(|error| match error {
-            OpenError::TlsTimeout => RemoteError::Unreachable(error.to_string()),
+            OpenError::TlsTimeout => RemoteError::Unreachable(Message::new(error.to_string())),
             OpenError::Tls(error) => tls_error(error),
             OpenError::Http(error) => transport_error(error),
         })
@@ -230,7 +231,9 @@ impl Session {
             response.discard().await;
             request.url = target;
         }
-        Err(RemoteError::Protocol(format!("more than {MAX_REDIRECTS} redirects")))
+        Err(RemoteError::Protocol(Message::new(format!(
+            "more than {MAX_REDIRECTS} redirects"
+        ))))
     }
 }
 
@@ -244,10 +247,14 @@ fn transport_error(error: hyper::Error) -> RemoteError {
     match connection::tls_cause(&error) {
         // With TLS 1.3, the server's verdict on the client certificate arrives after the handshake.
         Some(rustls::Error::AlertReceived(alert)) if is_about_certificate(*alert) => {
-            RemoteError::LoginRefused(format!("{message}; check the client certificate in `tls`"))
+            RemoteError::LoginRefused(Message::hinted(message, "check the client certificate in `tls`"))
         }
-        _ if error.is_parse() => RemoteError::Protocol(format!("{message}; check the scheme and the port of `url`")),
-        _ => RemoteError::Unreachable(format!("the connection to the remote server failed: {message}")),
+        _ if error.is_parse() => {
+            RemoteError::Protocol(Message::hinted(message, "check the scheme and the port of `url`"))
+        }
+        _ => RemoteError::Unreachable(Message::new(format!(
+            "the connection to the remote server failed: {message}"
+        ))),
     }
 }
 
@@ -388,8 +395,9 @@ pub(super) fn status_error(status: StatusCode, method: &str) -> RemoteError {
     let message = format!("{status} for {method}");
     match (status.as_u16(), method) {
         (404 | 410, _) => RemoteError::NotFound,
-        (401, _) => RemoteError::LoginRefused(format!(
-            "{status}; check the credentials, and that the server allows Basic or Bearer authentication"
+        (401, _) => RemoteError::LoginRefused(Message::hinted(
+            status.to_string(),
+            "check the credentials, and that the server allows Basic or Bearer authentication",
         )),
         (403, _) => RemoteError::Denied(message),
         (405 | 501, "GET") => RemoteError::Failed(message),
@@ -406,7 +414,9 @@ pub(super) fn status_error(status: StatusCode, method: &str) -> RemoteError {
         (411, "PUT") => RemoteError::Unsupported("large uploads, because the server rejects chunked transfer coding"),
         (412, "PUT" | "MOVE") => RemoteError::Exists,
         (507, _) => RemoteError::Full,
-        (408 | 429 | 502..=504, _) => RemoteError::Unreachable(format!("the remote server is unavailable: {message}")),
+        (408 | 429 | 502..=504, _) => {
+            RemoteError::Unreachable(Message::new(format!("the remote server is unavailable: {message}")))
+        }
         _ => RemoteError::Failed(message),
     }
 }

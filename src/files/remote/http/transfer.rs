@@ -3,6 +3,7 @@
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
+use argosy_util::error::Message;
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use futures_util::future::BoxFuture;
@@ -113,9 +114,9 @@ impl Reader for Download {
 }
 
 fn wrong_size(size: u64, transferred: u64) -> RemoteError {
-    RemoteError::Protocol(format!(
+    RemoteError::Protocol(Message::new(format!(
         "the file has {size} bytes, but {transferred} were sent or received"
-    ))
+    )))
 }
 
 pub(super) struct Upload {

@@ -5,6 +5,7 @@ use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::Duration;
 
+use argosy_util::error::Message;
 use parking_lot::Mutex;
 use russh::client::{AuthResult, Config, Handle, Handler, KeyboardInteractiveAuthResponse as Challenge};
 use russh::keys::{Algorithm, HashAlg, PrivateKeyWithHashAlg, PublicKey, PublicKeyOrCertificate};
@@ -105,7 +106,7 @@ impl Handler for Events {
 }
 
 pub fn closed() -> RemoteError {
-    RemoteError::Unreachable("the connection to the remote server was closed".to_owned())
+    RemoteError::Unreachable(Message::new("the connection to the remote server was closed"))
 }
 
 pub fn ssh_error(error: russh::Error) -> RemoteError {
@@ -113,7 +114,10 @@ pub fn ssh_error(error: russh::Error) -> RemoteError {
     match error {
         Error::IO(error) => error.into(),
         Error::Disconnect | Error::HUP | Error::SendError | Error::RecvError => closed(),
-        error => RemoteError::Protocol(format!("SSH: {}", printable(error.to_string().as_bytes()))),
+        error => RemoteError::Protocol(Message::new(format!(
+            "SSH: {}",
+            printable(error.to_string().as_bytes())
+        ))),
     }
 }
 
@@ -177,10 +181,10 @@ impl SftpConnector {
             };
             if self.spec.host_keys.is_empty() || !(1..offered).contains(&algorithms.len()) {
                 observer(first.step(false));
-                return Err(RemoteError::Untrusted(format!(
-                    "its {} host key {} is not pinned; verify the fingerprint with the server's operator and add it \
+                return Err(RemoteError::Untrusted(Message::hinted(
+                    format!("its {} host key {} is not pinned", first.algorithm, first.fingerprint),
+                    "verify the fingerprint with the server's operator and add it \
                      to `host_keys`",
-                    first.algorithm, first.fingerprint
                 )));
             }
         }
@@ -219,13 +223,16 @@ impl SftpConnector {
                 return Err(closed());
             } else {
                 let offered: Vec<&str> = offered.iter().map(Into::into).collect();
-                return Err(RemoteError::LoginRefused(format!(
-                    "check `username`, `password` and `private_key`; the server asks for: {}",
-                    if offered.is_empty() {
-                        "nothing more".to_owned()
-                    } else {
-                        offered.join(", ")
-                    }
+                return Err(RemoteError::LoginRefused(Message::hinted(
+                    format!(
+                        "the server asks for: {}",
+                        if offered.is_empty() {
+                            "nothing more".to_owned()
+                        } else {
+                            offered.join(", ")
+                        }
+                    ),
+                    "check `username`, `password` and `private_key`",
                 )));
             }
         }
@@ -256,7 +263,9 @@ async fn answer_prompts(handle: &mut Handle<Events>, user: &str, password: &str)
         for prompt in prompts {
             let answer = password.take().ok_or_else(|| {
                 let prompt = printable(prompt.prompt.as_bytes());
-                RemoteError::LoginRefused(format!("the server asks for more than one password: {prompt}"))
+                RemoteError::LoginRefused(Message::new(format!(
+                    "the server asks for more than one password: {prompt}"
+                )))
             })?;
             answers.push(answer.to_owned());
         }

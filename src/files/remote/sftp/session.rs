@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use argosy_util::error::Message;
 use bytes::{Buf, Bytes, BytesMut};
 use parking_lot::Mutex;
 use russh::client::Msg;
@@ -120,7 +121,7 @@ impl Session {
                 Err(_) if self.state.replies.load(Ordering::Relaxed) != replies => {}
                 Err(_) => {
                     let message = format!("timed out after {:?} waiting for an SFTP reply", self.timeout);
-                    return Err(self.fail(RemoteError::Unreachable(message)));
+                    return Err(self.fail(RemoteError::Unreachable(Message::new(message))));
                 }
             }
         }

@@ -4,6 +4,7 @@
 
 use argosy_model::clock::UnixMillis;
 use argosy_storage::FileType;
+use argosy_util::error::Message;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::client::{RemoteAttributes, RemoteEntry, RemoteError, printable};
@@ -177,7 +178,7 @@ impl Expected {
 
 /// Returns the error for a server that has sent `what`.
 pub fn violation(what: impl Into<String>) -> RemoteError {
-    RemoteError::Protocol(what.into())
+    RemoteError::Protocol(Message::new(what))
 }
 
 fn truncated<E>(_: E) -> RemoteError {

@@ -20,7 +20,7 @@ use argosy_model::catalog::{
 };
 use argosy_model::identity::NoAccount;
 use argosy_model::ids::Name;
-use argosy_util::error::Message;
+use argosy_util::error::{Explain, Message};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use serde_json::Value;
@@ -86,12 +86,9 @@ async fn test_smtp_server(call: Call, TestSmtpServer { name, options }: TestSmtp
             .smtp_servers,
         &name,
     )?;
-    let mut report = TestReport {
-        node: call.node.name.clone(),
-        ..TestReport::default()
-    };
-    let result = argosy_automation::mail::test(&call.node, &server, options.to.clone(), &mut report.steps).await;
-    report.error = result.err().map(|error| error.to_string());
+    let mut steps = Vec::new();
+    let result = argosy_automation::mail::test(&call.node, &server, options.to.clone(), &mut steps).await;
+    let report = TestReport::new(call.node.name.clone(), steps, result.err().map(|error| error.explain()));
     call.node.journal.record(Event::SmtpServerTested {
         request: audit(&call, &report),
         smtp_server: name,
@@ -143,11 +140,7 @@ async fn test_scanner(call: Call, TestScanner { name, options }: TestScanner) ->
         unsealer: &unsealer(call.node.clone()),
     };
     let test = call.scanners.test(&context).await;
-    let report = TestReport {
-        node: call.node.name.clone(),
-        steps: test.steps,
-        error: test.error,
-    };
+    let report = TestReport::new(call.node.name.clone(), test.steps, test.error);
     call.node.journal.record(Event::ScannerTested {
         request: audit(&call, &report),
         scanner: name,
@@ -190,11 +183,8 @@ async fn test_provider(call: Call, TestProvider { name, mut login }: TestProvide
         let access = identity.map(|identity| describe_access(&view, &provider, &identity));
         access.transpose().map_err(AuthError::ExternalUserRefused)
     });
-    let report = TestReport {
-        node: call.node.name.clone(),
-        steps: test.steps,
-        error: result.as_ref().err().map(|error| explain(error, &provider.spec)),
-    };
+    let failure = result.as_ref().err().map(|error| explain(error, &provider.spec));
+    let report = TestReport::new(call.node.name.clone(), test.steps, failure);
     call.node.journal.record(Event::ProviderTested {
         request: audit(&call, &report),
         provider: name,
@@ -204,28 +194,34 @@ async fn test_provider(call: Call, TestProvider { name, mut login }: TestProvide
     Ok(ProviderTest { report, access })
 }
 
-fn explain(error: &AuthError, provider: &IdentityProvider) -> String {
-    match (error, provider.source.type_name()) {
+fn explain(error: &AuthError, provider: &IdentityProvider) -> Message {
+    let detail = match (error, provider.source.type_name()) {
         (AuthError::Provider(_, ProviderError::Unsupported), "oidc") => {
-            "users of this provider sign in with a browser; test it without a user".to_owned()
+            return Message::hinted(
+                "users of this provider sign in with a browser",
+                "test it without a user",
+            );
         }
         (AuthError::Provider(_, ProviderError::Unsupported), _) => {
-            "this provider needs the user's password; add --password, or omit --user to test only the connection"
-                .to_owned()
+            return Message::hinted(
+                "this provider needs the user's password",
+                "add --password, or omit --user to test only the connection",
+            );
         }
         (AuthError::UnknownAccount | AuthError::Provider(_, ProviderError::UnknownUser), source) => format!(
             "the {} has no such user",
             if source == "ldap" { "directory" } else { "service" }
         ),
         (AuthError::Provider(_, ProviderError::Challenge(challenge)), _) => {
-            format!(
-                "the server asks \"{}\"; log in with SFTP or the web client to answer",
-                challenge.text
-            )
+            return Message::hinted(
+                format!("the server asks \"{}\"", challenge.text),
+                "log in with SFTP or the web client to answer",
+            );
         }
         (AuthError::Provider(_, error), _) => error.to_string(),
         (error, _) => error.to_string(),
-    }
+    };
+    Message::new(detail)
 }
 
 /// Returns the services that use the provider.

@@ -160,7 +160,8 @@ async fn resend_one(call: &Call, selection: &ResendSelection, id: String) -> Res
         destination: selection.destination.clone(),
     });
     Resend {
-        error: result.err().map(|problem| problem.to_string()),
+        hint: result.as_ref().err().and_then(|problem| problem.hint.clone()),
+        error: result.err().map(|problem| problem.detail.clone()),
         ..reply
     }
 }

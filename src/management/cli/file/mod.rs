@@ -9,6 +9,7 @@ use argosy_api::files::{
 };
 use argosy_events::EventType;
 use argosy_model::ids::Name;
+use argosy_util::error::Message;
 use argosy_util::text::{compact_size, plural};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
@@ -245,15 +246,16 @@ impl Run for FileCommand {
                     Format::Table => output::emit(&String::from_iter(lines))?,
                     format => output::print_value(format, &reply.json)?,
                 }
-                let mut errors = Vec::from_iter(
-                    reply
-                        .files
-                        .iter()
-                        .filter_map(|file| Some(format!("cannot send {} again: {}", file.name, file.error.as_ref()?))),
-                );
+                let mut errors = Vec::from_iter(reply.files.iter().filter_map(|file| {
+                    let detail = format!("cannot send {} again: {}", file.name, file.error.as_ref()?);
+                    Some(Message {
+                        detail: one_line(&detail),
+                        hint: file.hint.clone(),
+                    })
+                }));
                 let last = errors.pop();
-                errors.iter().for_each(output::warn);
-                last.map_or(Ok(()), |error| Err(CliError::other(one_line(&error))))
+                errors.iter().map(Message::to_string).for_each(output::warn);
+                last.map_or(Ok(()), |error| Err(CliError::explained(error)))
             }
         }
     }

@@ -150,5 +150,5 @@ fn print_test(context: &Context, report: &TestReport, notes: &str, document: &Va
     let steps: String = report.steps.iter().map(|step| one_line(step) + "\n").collect();
     let result = if report.error.is_some() { "failed" } else { "succeeded" };
     context.print(&format!("{steps}the test {result} on {}{notes}", report.node), document)?;
-    report.error.as_ref().map(CliError::other).map_or(Ok(()), Err)
+    report.failure().map(CliError::explained).map_or(Ok(()), Err)
 }
