@@ -22,7 +22,7 @@ use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt};
 use parking_lot::Mutex;
-use tempfile::NamedTempFile;
+use tempfile::{NamedTempFile, TempPath};
 use tokio::sync::Notify;
 
 use super::{EndpointContext, StoredFile, fault};
@@ -37,7 +37,7 @@ const MAX_COPY_NAME_BYTES: usize = 190;
 
 /// Starts the name of a download that is in progress, or whose file is still on its server.
 const TEMPORARY_PREFIX: &str = "partial-";
-/// How long such a download stays after a crash, in case an operator needs it.
+/// How long such a download stays after its run has ended, in case an operator needs it.
 const TEMPORARY_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// Where the only copy of a file is, or would be.
@@ -228,7 +228,7 @@ impl Downloads {
 }
 
 impl EndpointContext {
-    /// Removes the expired downloads that crashes have left. Call it before the run makes any.
+    /// Removes the expired downloads that earlier runs have left. Call it before the run makes any.
     pub async fn remove_expired_downloads(&self) -> io::Result<()> {
         let folder = self.downloads.folder.clone();
         let remove = move || {
@@ -333,7 +333,10 @@ impl SourceCopies {
 
     /// Takes the download of this attempt or of the previous one.
     pub(super) fn take_download(&self) -> Option<Download> {
-        let earlier = self.run.downloads.state.lock().waiting.remove(&self.key);
+        let mut earlier = self.run.downloads.state.lock().waiting.remove(&self.key);
+        if let Some(earlier) = &mut earlier {
+            earlier.file.disable_cleanup(false);
+        }
         self.state.lock().download.take().or(earlier)
     }
 
@@ -344,8 +347,49 @@ impl SourceCopies {
 
     /// Holds the download until the next attempt, as long as such downloads take less than half of the available space.
     /// Those that were left to an operator count too, because a held one can become such.
-    pub fn hold_download(&self) {
-        let Some(download) = self.take_download() else { return };
+    pub async fn hold_download(&self) {
+        let Some((download, place)) = self.take_download().zip(self.place.as_ref()) else {
+            return;
+        };
+        let name = self.held_name(place, download.is_encrypted);
+        self.run.downloads.persist(download.file, name).await;
+        self.load_held(place, download.is_encrypted).await;
+    }
+
+    /// Finds the download that an earlier run on this node has held.
+    pub(super) async fn recover_download(&self) {
+        for is_encrypted in [false, true] {
+            if let Some(place) = self.used_place()
+                && !self.has_download()
+            {
+                self.load_held(place, is_encrypted).await;
+            }
+        }
+    }
+
+    fn held_name(&self, place: &CopyPlace, is_encrypted: bool) -> String {
+        self.name_on_node(&format!("{TEMPORARY_PREFIX}{}", place.id), is_encrypted)
+    }
+
+    /// Opens a held download, or deletes it if there is no room for it.
+    async fn load_held(&self, place: &CopyPlace, is_encrypted: bool) {
+        let path = self.run.downloads.folder.join(self.held_name(place, is_encrypted));
+        let Ok(Some(content)) = self.open(path.clone(), is_encrypted).await else {
+            return;
+        };
+        let open = move || {
+            io::Result::Ok(NamedTempFile::from_parts(
+                File::open(&path)?,
+                TempPath::try_from_path(path)?,
+            ))
+        };
+        let Ok(Ok(file)) = blocking(open).await else { return };
+        let mut download = Download {
+            file,
+            is_encrypted,
+            version: place.version,
+            content: content.into_download(),
+        };
         let state = &mut *self.run.downloads.state.lock();
         let waiting = &mut state.waiting;
         let total: u64 = waiting
@@ -354,6 +398,8 @@ impl SourceCopies {
             .map(|held| held.content.size())
             .sum();
         if waiting.len() < MAX_COPIES && check_space(&download.file, total + state.salvaged_bytes).is_ok() {
+            // It outlasts the run.
+            download.file.disable_cleanup(true);
             waiting.insert(self.key.clone(), download);
         }
     }

@@ -194,6 +194,7 @@ impl SourcePath {
 
     /// Makes the download the only copy if the file has left its server meanwhile, and moves such a copy to a shared storage.
     pub async fn secure_download(&self) {
+        self.copies.recover_download().await;
         if self.copies.has_download() {
             let _ = self.version(None).await;
         } else {

@@ -207,7 +207,7 @@ impl Attempt<'_> {
                     let attempt = Attempt::for_member(self.run, self.config, self.source.endpoint(), member);
                     attempt.source.secure_download().await;
                     let content = attempt.own_content().await;
-                    attempt.source.copies().hold_download();
+                    attempt.source.copies().hold_download().await;
                     let spooled = attempt.spool(content.map_err(unreadable)?).await?;
                     let name = self.config.namer().relative_path(&member.file).to_vec();
                     files.extend(

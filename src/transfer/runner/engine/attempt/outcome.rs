@@ -162,7 +162,7 @@ impl Attempt<'_> {
         match outcome {
             Outcome::Retry { .. } => {
                 self.source.secure_download().await;
-                self.source.copies().hold_download();
+                self.source.copies().hold_download().await;
             }
             Outcome::Held(_) => {
                 self.source.secure_download().await;

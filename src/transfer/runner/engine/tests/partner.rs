@@ -167,20 +167,27 @@ async fn large_file_from_an_ordinary_server_leaves_no_copy() {
 
 #[tokio::test]
 async fn download_outlasts_a_file_that_leaves_between_two_attempts() {
-    for case in ["vanished", "in a batch", "replaced"] {
+    for case in ["vanished", "during a restart", "in a batch", "replaced"] {
         let (server, mut fixture) = pull_from_mailbox(json!({}));
         server.disk().deletes_downloads = false;
         let zip = (case == "in a batch").then_some("a.zip");
         fixture.write(&format!("other/out/{}", zip.unwrap_or("a")), "in the way");
         fixture.edit(json!({"retry": {"delay": "1h"}, "batch": {"zip": zip}}));
-        let (run, _work) = fixture.start();
+        let (run, work) = fixture.start();
         eventually("the end of the attempt", || run.report().retrying == 1).await;
         server.disk().files.clear();
         if case == "replaced" {
             server.create("in/a", "next");
         }
         fixture.collect("other/out");
-        run.execute(TransferCommand::Run).await.unwrap();
+        if case == "during a restart" {
+            work.abort();
+            work.await.unwrap_err();
+            drop(run);
+            drop(fixture.start());
+        } else {
+            run.execute(TransferCommand::Run).await.unwrap();
+        }
         if case == "replaced" {
             eventually(case, || fixture.count("transfer-failed") > 0).await;
             let names = fs::read_dir(fixture.path("undelivered/t"))
@@ -194,6 +201,7 @@ async fn download_outlasts_a_file_that_leaves_between_two_attempts() {
         } else {
             eventually(case, || fixture.count("transfer-completed") == 1).await;
             assert_eq!(fixture.count("transfer-delivered"), 2, "{case}");
+            assert!(fixture.read("undelivered/t").is_empty(), "{case}");
         }
     }
 }
