@@ -90,13 +90,13 @@ fn restricted_folder_link_of_a_directory_user() {
     assert_eq!(post(&answer()).0, 303);
     assert_ne!(post("file=/sub/a.txt").0, 200, "the code replaced the password");
     assert!(post("list=1&password=sesame").1.contains("sub/a.txt"));
-    for form in ["file=/sub/a.txt", ""] {
-        let content = post(form).1;
-        assert!(
-            content.contains("shared content") && !content.contains("private"),
-            "{content}"
-        );
-    }
+    assert!(post("file=/sub/a.txt").1.contains("shared content"));
+    // The names in an archive are not compressed.
+    let archive = post("").1;
+    assert!(
+        archive.contains("sub/a.txt") && !archive.contains("private") && !archive.contains("out/link"),
+        "{archive}"
+    );
     for file in ["/../private", "/%252e%252e/private", "/link"] {
         assert_eq!(post(&format!("file={file}")).0, 404, "{file}");
     }
