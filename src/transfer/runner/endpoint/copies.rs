@@ -1,7 +1,7 @@
 //! The copies of remote source files. Any server may delete a file once it has been downloaded.
 //!
 //! A *download* is the complete copy of a file that is still on its server. If the file is found to be gone, the download
-//! becomes its *only copy*, and stands in for the source until every destination has it. An only copy is synced to the
+//! becomes its *only copy*, and replaces the source until every destination has it. An only copy is synced to the
 //! node's disk and then moved to a storage that every node has. The file's record names both places in advance.
 
 use std::collections::{HashMap, HashSet};
@@ -30,7 +30,7 @@ use crate::copy::{Content, CopyError, spool_fault};
 
 /// Maximum number of undelivered only copies that a run makes, and of downloads that wait for another attempt.
 const MAX_COPIES: usize = 512;
-/// Maximum number of files in the folder of a transfer, including those that are left to an operator.
+/// Maximum number of files in the folder of a transfer, including those that are kept for an operator.
 const MAX_FOLDER_FILES: usize = 5 * MAX_COPIES;
 /// Maximum length of the part of a copy's name that comes from the source.
 const MAX_COPY_NAME_BYTES: usize = 190;
@@ -89,7 +89,7 @@ impl SharedPlace {
     }
 }
 
-/// A download that cannot be trusted, and is left to an operator.
+/// A download that cannot be trusted, and is kept for an operator.
 pub struct Salvaged {
     /// The path of the source file.
     pub source: VirtualPath,
@@ -245,7 +245,7 @@ impl EndpointContext {
         blocking(remove).await?
     }
 
-    /// Returns the downloads that were left to an operator since the last call.
+    /// Returns the downloads that were kept for an operator since the last call.
     pub fn take_salvaged(&self) -> Vec<Salvaged> {
         std::mem::take(&mut self.downloads.state.lock().salvaged)
     }
@@ -346,7 +346,7 @@ impl SourceCopies {
     }
 
     /// Holds the download until the next attempt, as long as such downloads take less than half of the available space.
-    /// Those that were left to an operator count too, because a held one can become such.
+    /// Those that were kept for an operator count too, because a held one can become such.
     pub async fn hold_download(&self) {
         let Some((download, place)) = self.take_download().zip(self.place.as_ref()) else {
             return;
@@ -404,7 +404,7 @@ impl SourceCopies {
         }
     }
 
-    /// Returns whether there is an only copy, which stands in for the source.
+    /// Returns whether there is an only copy, which replaces the source.
     pub async fn has_only_copy(&self) -> Result<bool, Fault> {
         Ok(self.only_copy().await?.is_some())
     }
@@ -608,7 +608,7 @@ impl SourceCopies {
         }
     }
 
-    /// Leaves the only copy to an operator, so that it no longer stands in for the source. Returns where it is.
+    /// Leaves the only copy to an operator, so that it no longer replaces the source. Returns where it is.
     pub async fn abandon(&self) -> Option<String> {
         let copy = self.only_copy().await;
         self.discard_download();

@@ -108,7 +108,7 @@ impl OpenBatch {
     }
 }
 
-/// The batches of a run. Only the scanner opens and closes one, and tasks report the delivery of their files.
+/// The batches of a run. Only the scan loop opens and closes one, and tasks report the delivery of their files.
 #[derive(Default)]
 pub(super) struct Batches {
     open: Mutex<Option<OpenBatch>>,

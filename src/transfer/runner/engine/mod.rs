@@ -6,7 +6,7 @@
 //!
 //! | Module | Owns |
 //! |---|---|
-//! | `triggers`, `scanner` | When to look for files |
+//! | `triggers`, `scans` | When to look for files |
 //! | `queue` | Which file is next, and what waits for an outage |
 //! | `batch` | Which files go together |
 //! | `task`, `attempt` | One file. `attempt::source` says when it is deleted. |
@@ -21,7 +21,7 @@ mod config;
 mod control;
 mod ledger;
 mod queue;
-mod scanner;
+mod scans;
 mod status;
 mod task;
 #[cfg(test)]

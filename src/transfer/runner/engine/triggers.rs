@@ -21,7 +21,7 @@ pub(super) struct Arrivals {
 }
 
 impl Arrivals {
-    /// Adds arrivals. The oldest ones that do not fit are left to a scan.
+    /// Adds arrivals. The oldest ones that do not fit are found by a scan.
     pub(super) fn add(&self, new: Vec<VirtualPath>) {
         let now = Instant::now();
         let mut paths = self.paths.lock();
@@ -54,7 +54,7 @@ impl Arrivals {
     }
 }
 
-/// Something that the scanner is asked to do.
+/// A request to the scan loop.
 #[derive(Clone, Copy)]
 pub(super) enum Request {
     /// Start a manual run.
@@ -64,7 +64,7 @@ pub(super) enum Request {
     FollowUp,
 }
 
-/// The requests that the scanner has not taken yet. Equal ones count once.
+/// The requests that the scan loop has not taken yet. Equal ones count once.
 #[derive(Default)]
 pub(super) struct Requests {
     pending: Mutex<[bool; 3]>,
@@ -89,7 +89,7 @@ impl Requests {
         std::mem::take(&mut self.pending.lock()[request as usize])
     }
 
-    /// Makes the scanner look at the requests, the queue and the batch again.
+    /// Makes the scan loop look at the requests, the queue and the batch again.
     pub(super) fn wake(&self) {
         self.has_news.notify_one();
     }

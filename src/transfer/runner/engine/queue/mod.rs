@@ -1,6 +1,6 @@
 //! The queue of a run: its files, their back-offs, and the outages that they wait for.
 //!
-//! The scanner adds work, the dispatcher starts it, and tasks report on their own paths. A change that can let a file start
+//! The scan loop adds work, the dispatcher starts it, and tasks report on their own paths. A change that can let a file start
 //! wakes the dispatcher.
 
 mod files;
