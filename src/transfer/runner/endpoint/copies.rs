@@ -140,8 +140,9 @@ struct DownloadsState {
     /// The downloads of files that wait for another attempt.
     waiting: HashMap<CopyKey, Download>,
     salvaged: Vec<Salvaged>,
-    /// The total size of all that this run has salvaged on the node.
+    /// The total size of all that this run has salvaged or retained on the node.
     salvaged_bytes: u64,
+    retained_files: usize,
     /// The total size of the downloads in progress.
     reserved_bytes: u64,
     #[cfg(test)]
@@ -354,6 +355,20 @@ impl SourceCopies {
         let name = self.held_name(place, download.is_encrypted);
         self.run.downloads.persist(download.file, name).await;
         self.load_held(place, download.is_encrypted).await;
+    }
+
+    /// Keeps the download of a failed file on the node's disk. It is delivered only if an operator retries the file.
+    pub async fn retain_download(&self) {
+        self.hold_download().await;
+        let mut state = self.run.downloads.state.lock();
+        let Some(mut download) = state.waiting.remove(&self.key) else {
+            return;
+        };
+        if state.retained_files >= MAX_COPIES {
+            return download.file.disable_cleanup(false);
+        }
+        state.retained_files += 1;
+        state.salvaged_bytes += download.content.size();
     }
 
     /// Finds the download that an earlier run on this node has held.

@@ -167,7 +167,7 @@ impl Attempt<'_> {
             Outcome::Held(_) => {
                 self.source.secure_download().await;
                 // The sender must be able to withdraw or correct a file that has failed.
-                self.source.copies().discard_download();
+                self.source.copies().retain_download().await;
                 let _ = self.source.remove_redundant_copy().await;
             }
             _ => {}

@@ -273,6 +273,19 @@ async fn successor_reports_a_failed_file_whose_only_copy_it_lacks() {
 }
 
 #[tokio::test]
+async fn download_of_a_failed_file_outlasts_its_source() {
+    let (server, mut fixture) = pull_from_mailbox(json!({}));
+    server.disk().deletes_downloads = false;
+    fixture.write("other/out/a", "in the way");
+    let (run, _work) = fixture.start();
+    eventually("the failure", || fixture.count("transfer-failed") == 1).await;
+    server.disk().files.clear();
+    run_once(&run).await;
+    eventually("the report of its departure", || fixture.count("transfer-failed") == 2).await;
+    assert!(fixture.read("undelivered/t")[0].ends_with("-a=1"));
+}
+
+#[tokio::test]
 async fn skipped_file_keeps_its_only_copy_and_frees_its_name() {
     let (mailbox, mut fixture) = pull_from_mailbox(json!({}));
     fixture.write("other/out/a", "in the way");
