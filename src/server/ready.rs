@@ -24,7 +24,7 @@ pub fn not_ready_reasons(
         reasons.push("waiting for the initial configuration".to_owned());
     }
     // A node with a stale view rejects every login, while other nodes may still accept them.
-    reasons.extend(view.staleness_error(age));
+    reasons.extend(view.staleness_error(age).map(|reason| reason.to_string()));
     let services = view.services.iter();
     let services = services.filter(|(_, service)| service.spec.is_enabled_on(node));
     let mut failed = services.map(|(name, _)| enforced.failures.contains_key(&format!("service/{name}")));

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use argosy_automation::actions::Unsealer;
 use argosy_automation::scan::{ScanContext, ScanFile, Scanners, Verdict};
+use argosy_util::error::Explain;
 use argosy_vfs::{ScanRequest, ScanVerdict, Scanner};
 use futures_util::future::BoxFuture;
 
@@ -29,8 +30,8 @@ impl Scanner for NodeScanner {
             match self.scanners.scan(&context, file).await {
                 Ok(Verdict::Clean) => ScanVerdict::Clean,
                 Ok(Verdict::Infected(threat)) => ScanVerdict::Infected(threat),
-                Err(error) if error.is_caused_by_file() => ScanVerdict::Unscannable(error.to_string()),
-                Err(error) => ScanVerdict::Failed(error.to_string()),
+                Err(error) if error.is_caused_by_file() => ScanVerdict::Unscannable(error.explain()),
+                Err(error) => ScanVerdict::Failed(error.explain()),
             }
         })
     }

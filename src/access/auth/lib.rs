@@ -381,7 +381,7 @@ impl Authenticator {
             return Err(AuthError::Stale("the leader is not responding".to_owned()));
         }
         match self.inner.node.view().staleness_error(leader_contact_age) {
-            Some(reason) => Err(AuthError::Stale(reason)),
+            Some(reason) => Err(AuthError::Stale(reason.to_string())),
             None => Ok(()),
         }
     }

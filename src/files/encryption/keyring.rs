@@ -339,7 +339,7 @@ impl ExpiredKeys {
 }
 
 fn unavailable() -> StorageError {
-    StorageError::Busy("the key of the storage is not available at the moment".to_owned())
+    StorageError::Busy("the key of the storage is not available at the moment".into())
 }
 
 /// Returns whether the leader has yet to give `storage` a key, or to record where its keys are used.

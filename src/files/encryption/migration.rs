@@ -24,6 +24,7 @@ use argosy_node::NodeHandle;
 use argosy_node::jobs::{Job, JobError, Lease};
 use argosy_storage::names::{KEYS_FOLDER, is_nfs_deleted};
 use argosy_storage::{Folder, MAX_LISTED_TEMPORARIES};
+use argosy_util::error::{Explain, Message};
 use argosy_util::text::excerpt;
 use argosy_vfs::{Attributes, Endpoint, FileType, Vfs, VfsError};
 use futures_util::future::BoxFuture;
@@ -494,7 +495,7 @@ impl<'a> Run<'a> {
                     (Ok(path), FileType::Folder) => folders.push(path),
                     (Ok(path), FileType::File) => files.push(path),
                     (Ok(_), _) => {}
-                    (Err(error), _) => self.note(folder, Err(VfsError::InvalidName(error.to_string()))),
+                    (Err(error), _) => self.note(folder, Err(VfsError::InvalidName(error.explain()))),
                 }
             }
             stream::iter(files)
@@ -515,7 +516,7 @@ impl<'a> Run<'a> {
         let confirm = async || {
             self.confirm_storage()
                 .await
-                .map_err(|error| VfsError::Io(error.to_string()))
+                .map_err(|error| VfsError::Io(Message::new(error.to_string())))
         };
         confirm().await?;
         let result = self.visit_file(path).await;
@@ -544,7 +545,7 @@ impl<'a> Run<'a> {
             .fetch_or(!matches!(rewritten, Err(VfsError::Undecryptable(_))), Ordering::Relaxed);
         // A file that clients can read must not be left behind.
         let stored = rewritten.map_err(|error| match error {
-            VfsError::StorageDenied => VfsError::Io(error.to_string()),
+            VfsError::StorageDenied => VfsError::Io(Message::new(error.to_string())),
             error => error,
         })?;
         self.note_rewritten(&stored);

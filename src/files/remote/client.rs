@@ -7,7 +7,7 @@ use argosy_model::clock::UnixMillis;
 use argosy_net::dial::DialStep;
 use argosy_storage::{FileType, StorageError};
 use argosy_util::connection;
-use argosy_util::error::{Message, explained};
+use argosy_util::error::{Explain, Message, explained};
 use argosy_util::text::excerpt;
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -36,7 +36,8 @@ pub enum RemoteError {
     Unsupported(&'static str),
     /// The protocol cannot express the name, such as one with a line break in FTP.
     #[error("{0}")]
-    InvalidName(String),
+    #[hint(transparent)]
+    InvalidName(Message),
     /// The server has replied with any other error.
     #[error("the remote server reported an error: {0}")]
     Failed(String),
@@ -84,8 +85,8 @@ impl From<RemoteError> for StorageError {
             RemoteError::Full => Self::Full,
             RemoteError::Unsupported(feature) => Self::unsupported(feature),
             RemoteError::InvalidName(message) => Self::InvalidName(message),
-            RemoteError::Busy(_) => Self::Busy(error.to_string()),
-            _ => Self::Io(error.to_string()),
+            RemoteError::Busy(_) => Self::Busy(error.explain()),
+            _ => Self::Io(error.explain()),
         }
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use argosy_storage::{FileType, ProbeError, ProbeTarget};
+use argosy_util::error::{Explain, Message};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 
@@ -61,7 +62,7 @@ impl Probe {
     }
 
     async fn check_server(&self) -> Result<(), ProbeError> {
-        let unreachable = |error: RemoteError| ProbeError::Unreachable(error.to_string());
+        let unreachable = |error: RemoteError| ProbeError::Unreachable(error.explain());
         let client = match self.pool.get().await {
             Err(RemoteError::Busy(_)) if self.pool.is_working() => return Ok(()),
             client => client.map_err(unreachable)?,
@@ -70,8 +71,9 @@ impl Probe {
             return client.ping().await.map_err(unreachable);
         };
         match client.stat(root.as_bytes()).await.map(|found| found.file_type) {
-            Ok(FileType::File) | Err(RemoteError::NotFound) => Err(ProbeError::Unreachable(format!(
-                "the remote server has no folder `{root}`; create it, or correct `root`"
+            Ok(FileType::File) | Err(RemoteError::NotFound) => Err(ProbeError::Unreachable(Message::hinted(
+                format!("the remote server has no folder `{root}`"),
+                "create it, or correct `root`",
             ))),
             // A login that may only upload often cannot query its folder.
             Ok(_) | Err(RemoteError::Denied(_) | RemoteError::Unsupported(_) | RemoteError::Failed(_)) => Ok(()),

@@ -2,7 +2,7 @@
 
 use argosy_model::catalog::Operation;
 use argosy_model::close_reason::CloseReason;
-use argosy_util::error::explained;
+use argosy_util::error::{Message, explained};
 
 /// Error returned by a backend, or by the policy that it consults.
 #[explained]
@@ -23,7 +23,8 @@ pub enum StorageError {
     OutOfTokenScope(Operation),
     /// The grants allow the operation, but it could be used to get around them. The message says why.
     #[error("{0}")]
-    Forbidden(String),
+    #[hint(transparent)]
+    Forbidden(Message),
     /// The path is a folder, but a file is required.
     #[error("the path is a folder")]
     IsFolder,
@@ -35,25 +36,33 @@ pub enum StorageError {
     NotEmpty,
     /// A limit was exceeded. The message names it.
     #[error("{0}")]
-    Limit(String),
+    #[hint(transparent)]
+    Limit(Message),
     /// A concurrency limit, named in the message, was reached. A retry may succeed.
     #[error("{0}")]
-    Busy(String),
+    #[hint(transparent)]
+    Busy(Message),
     /// The storage is out of space.
     #[error("no space left on the storage")]
     Full,
     /// A quota is exhausted. The message says which.
     #[error("quota exceeded: {0}")]
-    QuotaExceeded(String),
-    /// A scanner rejected the file. The message names what it found.
-    #[error("the file was rejected by the virus scanner: {0}")]
-    Infected(String),
+    #[hint(transparent)]
+    QuotaExceeded(Message),
+    /// A scanner rejected the file.
+    #[error("the file was rejected by the virus scanner: {threat}")]
+    Infected {
+        /// The name of what the scanner found.
+        threat: String,
+    },
     /// The file had to be scanned, but there was no verdict. The message is shown to the client.
     #[error("the file could not be scanned for viruses: {0}")]
-    NotScanned(String),
+    #[hint(transparent)]
+    NotScanned(Message),
     /// The storage does not support the operation, or the request is invalid for this file. The message gives details.
     #[error("{0}")]
-    Unsupported(String),
+    #[hint(transparent)]
+    Unsupported(Message),
     /// The path or a symbolic link escapes its mount, or links form a loop.
     #[error("the path leads outside the account's folders")]
     OutOfMount,
@@ -62,16 +71,19 @@ pub enum StorageError {
     CrossesStorages,
     /// A path component is not a valid name on this storage.
     #[error("{0}")]
-    InvalidName(String),
+    #[hint(transparent)]
+    InvalidName(Message),
     /// The session was closed or its credential was revoked.
     #[error("the session has ended: {0}")]
     Revoked(CloseReason),
     /// A file filter rejected the name. The message says why.
     #[error("{0}")]
-    Filtered(String),
+    #[hint(transparent)]
+    Filtered(Message),
     /// This node has had no confirmed leader contact for too long. The message says how long.
     #[error("{0}")]
-    Stale(String),
+    #[hint(transparent)]
+    Stale(Message),
     /// The node cannot write its journal, and `audit.on_failure` is `refuse`. The message says what was refused.
     #[error("the server cannot write its audit log; {0}")]
     Unaudited(&'static str),
@@ -91,18 +103,19 @@ pub enum StorageError {
     Undecryptable(crate::encrypted::DecryptError),
     /// The storage failed. The message is intended for the log and contains no secrets.
     #[error("{0}")]
-    Io(String),
+    #[hint(transparent)]
+    Io(Message),
 }
 
 impl StorageError {
     /// Returns the error for something that a storage cannot do, such as `"symbolic links"`.
     pub fn unsupported(feature: &str) -> Self {
-        Self::Unsupported(format!("this storage does not support {feature}"))
+        Self::Unsupported(Message::new(format!("this storage does not support {feature}")))
     }
 
     /// Returns the error for an upload that exceeds `max` bytes.
     pub fn too_large(max: u64) -> Self {
-        Self::Limit(format!("an uploaded file must not exceed {max} bytes"))
+        Self::Limit(Message::new(format!("an uploaded file must not exceed {max} bytes")))
     }
 
     /// Fails if holes of `bytes` in total are too large to be stored as zeros.
@@ -110,19 +123,26 @@ impl StorageError {
         if bytes <= crate::limits::MAX_HOLE_BYTES {
             return Ok(());
         }
-        Err(Self::Limit(
-            "a file on this storage must not have more than 1GiB of holes; write its content in order".to_owned(),
-        ))
+        Err(Self::Limit(Message::hinted(
+            "a file on this storage must not have more than 1GiB of holes",
+            "write its content in order",
+        )))
     }
 
     /// Returns the error for a change to an open file that no longer has a name.
     pub fn deleted_while_open() -> Self {
-        Self::Forbidden("the file was deleted or replaced while it was open; send the data again".to_owned())
+        Self::Forbidden(Message::hinted(
+            "the file was deleted or replaced while it was open",
+            "send the data again",
+        ))
     }
 
     /// Returns the error for a staged size that would cut off what another client has written since it was set.
     pub fn changed_since_resize() -> Self {
-        Self::Forbidden("another client has written to the file since its size was set; send it again".to_owned())
+        Self::Forbidden(Message::hinted(
+            "another client has written to the file since its size was set",
+            "send it again",
+        ))
     }
 
     /// Returns whether the error was caused by the storage rather than by the request.

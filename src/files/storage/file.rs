@@ -288,5 +288,5 @@ impl File for ExistingFile {
 }
 
 pub(crate) fn not_writable() -> StorageError {
-    StorageError::Unsupported("the file was not opened for writing".to_owned())
+    StorageError::Unsupported("the file was not opened for writing".into())
 }

@@ -70,6 +70,6 @@ pub fn join(folder: &[u8], below: &[u8]) -> Vec<u8> {
 /// Returns 32 random bits for a name that must be unique.
 pub fn random_bits() -> Result<u32, StorageError> {
     let bytes =
-        random::<4>().map_err(|_| StorageError::Io("failed to generate a random name for the upload".to_owned()))?;
+        random::<4>().map_err(|_| StorageError::Io("failed to generate a random name for the upload".into()))?;
     Ok(u32::from_ne_bytes(bytes))
 }

@@ -5,7 +5,7 @@
 //! it.
 
 use argosy_model::health::ObjectStoreReport;
-use argosy_util::error::explained;
+use argosy_util::error::{Message, explained};
 use futures_util::future::BoxFuture;
 
 /// A failed access of a probe.
@@ -14,26 +14,39 @@ use futures_util::future::BoxFuture;
 pub enum ProbeError {
     /// The storage is missing or cannot be read.
     #[error("{0}")]
-    Unreachable(String),
+    #[hint(transparent)]
+    Unreachable(Message),
     /// The storage can be read but not written.
-    #[error("{0}")]
-    #[hint("if the storage is only for downloads, set `read_only`")]
-    Unwritable(String),
+    #[error("{}", .0.detail)]
+    #[hint("{}", unwritable_hint(.0))]
+    Unwritable(Message),
     /// The storage works but has no space for uploads.
     #[error("the storage is full, or has less free space than its `reserve`")]
     Full,
     /// Like [`Full`](Self::Full), with the figures.
     #[error("the storage is full: {0}")]
-    BelowReserve(String),
+    #[hint(transparent)]
+    BelowReserve(Message),
     /// Another folder has taken the place of the storage, as when its file system is not mounted.
     #[error("{0}")]
-    Replaced(String),
+    #[hint(transparent)]
+    Replaced(Message),
     /// The storage can be read, but nothing may be added because its free space is unknown.
     #[error("{0}")]
-    SpaceUnknown(String),
+    #[hint(transparent)]
+    SpaceUnknown(Message),
     /// The clock of the object store differs from the cluster's.
     #[error("{0}")]
-    ClockSkew(String),
+    #[hint(transparent)]
+    ClockSkew(Message),
+}
+
+fn unwritable_hint(cause: &Message) -> String {
+    let alternative = "if the storage is only for downloads, set `read_only`";
+    match &cause.hint {
+        Some(hint) => format!("{hint}; {alternative}"),
+        None => alternative.to_owned(),
+    }
 }
 
 /// What a probe has found out about the storage of this node and that of the others.
@@ -75,5 +88,21 @@ pub trait ProbeTarget: Send + Sync {
     /// Returns how this node uses the storage, if it is an object store.
     fn object_store(&self) -> Option<ObjectStoreReport> {
         None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use argosy_util::error::Explain;
+
+    use super::*;
+    use crate::StorageError;
+
+    #[test]
+    fn unwritable_storage_keeps_the_hint_of_the_cause() {
+        let cause = StorageError::Io(Message::hinted("denied", "check the key"));
+        let hint = "check the key; if the storage is only for downloads, set `read_only`";
+        let error = ProbeError::Unwritable(cause.explain());
+        assert_eq!(error.explain(), Message::hinted("denied", hint));
     }
 }

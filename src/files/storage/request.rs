@@ -126,7 +126,7 @@ impl Request {
         };
         match renamed.location.mounted.rel().strip_prefix(&*self.mounted.rel()) {
             Some([]) => return Ok(renamed),
-            Some([b'/', ..]) => return Err(StorageError::Unsupported("cannot move a folder into itself".to_owned())),
+            Some([b'/', ..]) => return Err(StorageError::Unsupported("cannot move a folder into itself".into())),
             _ => {}
         }
         if let Some(target) = target {

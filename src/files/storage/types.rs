@@ -159,7 +159,7 @@ impl OpenOptions {
             (false, false) => "a file must be opened for reading, writing or both",
             _ => return Ok(()),
         };
-        Err(StorageError::Unsupported(problem.to_owned()))
+        Err(StorageError::Unsupported(problem.into()))
     }
 
     /// Returns whether the options only read an existing file.

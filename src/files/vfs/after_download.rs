@@ -136,7 +136,7 @@ impl Download {
     /// Fails with `NotFound` if the version that was downloaded is gone. Sets `target` to its path in the archive.
     async fn remove(&self, rule: &AfterDownload, target: &mut Option<VirtualPath>) -> Result<(), VfsError> {
         let Location { mounted, path } = &self.location;
-        let too_long = || VfsError::InvalidName("the path in the archive is too long".to_owned());
+        let too_long = || VfsError::InvalidName("the path in the archive is too long".into());
         let stored = |path: &VirtualPath| mounted.storage_path(path).ok_or_else(too_long);
         let endpoint = self.context.inner.endpoint("after-download", &mounted.storage);
         let source = stored(path)?;

@@ -8,6 +8,7 @@ use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::path::{PathError, VirtualPath};
 use argosy_storage::names::ARCHIVE_FOLDER;
+use argosy_util::error::Explain;
 use jiff::tz::TimeZone;
 
 use crate::{FileType, SystemCaller, Vfs, VfsError};
@@ -111,5 +112,5 @@ async fn remove_tree(caller: &SystemCaller, root: VirtualPath) -> Result<(), Vfs
 fn child(folder: &VirtualPath, name: &[u8]) -> Result<VirtualPath, VfsError> {
     folder
         .join(name)
-        .map_err(|error| VfsError::InvalidName(error.to_string()))
+        .map_err(|error| VfsError::InvalidName(error.explain()))
 }

@@ -6,6 +6,7 @@ use argosy_events::{EventOutcome, FileDetails, FileOperation, FileVerb, ReasonCo
 use argosy_model::catalog::{AuditFailurePolicy, View};
 use argosy_model::path::VirtualPath;
 use argosy_storage::Location;
+use argosy_util::error::Message;
 
 use super::context::OpContext;
 use super::task::finish_on_drop;
@@ -28,7 +29,7 @@ fn reason_code(error: &VfsError) -> ReasonCode {
         VfsError::Limit(_) => ReasonCode::Limit,
         VfsError::Busy(_) => ReasonCode::Busy,
         VfsError::QuotaExceeded(_) => ReasonCode::Limit,
-        VfsError::Infected(_) => ReasonCode::Infected,
+        VfsError::Infected { .. } => ReasonCode::Infected,
         VfsError::NotScanned(_) => ReasonCode::NotScanned,
         VfsError::NotFound => ReasonCode::NotFound,
         VfsError::Exists | VfsError::NotEmpty | VfsError::TakenOver | VfsError::Interrupted(_) => ReasonCode::Conflict,
@@ -80,7 +81,7 @@ impl OpContext {
             .journal
             .admit(self.session.account_id(), self.session.is_visitor())
             .await;
-        admitted.map_err(|error| VfsError::Busy(error.to_string()))
+        admitted.map_err(|error| VfsError::Busy(Message::hinted(error.to_string(), "try again later")))
     }
 
     /// Runs a change that records its own event, and acknowledges it.

@@ -213,7 +213,7 @@ impl Vfs {
         }
         let mut total = CleanupStats::default();
         for (name, result) in join_all(running).await {
-            match result.unwrap_or_else(|_| Ok(Err(VfsError::Io("storage cleanup timed out".to_owned())))) {
+            match result.unwrap_or_else(|_| Ok(Err(VfsError::Io("storage cleanup timed out".into())))) {
                 Ok(Ok(stats)) => {
                     total.retained += stats.retained;
                     total.removed += stats.removed;

@@ -13,6 +13,7 @@ use argosy_model::path::{VirtualPath, windows};
 use argosy_session::{CloseReason, Session};
 use argosy_storage::names::is_reserved;
 use argosy_storage::{Backend, Caller, ClientId, Location, MountedPath, Policy, Request};
+use argosy_util::error::Message;
 use parking_lot::Mutex;
 
 use super::{FileType, Inner, VfsError};
@@ -227,7 +228,7 @@ impl OpContext {
     pub(super) fn check_file_filters_in(&self, access: &Access, path: &VirtualPath) -> Result<(), VfsError> {
         access
             .check_file_filters(&self.session.service, path)
-            .map_err(|error| VfsError::Filtered(error.to_string()))
+            .map_err(|error| VfsError::Filtered(Message::new(error.to_string())))
     }
 
     /// Maps `path` to its mount and authorizes `operation` there.
@@ -372,10 +373,10 @@ impl Policy for OpContext {
         }
         match access.gained_by_rename(&from.path, &to.path) {
             None => Ok(()),
-            Some(operation) => Err(VfsError::Forbidden(format!(
+            Some(operation) => Err(VfsError::Forbidden(Message::new(format!(
                 "the account may not `{}` this file, so it cannot rename it to a path where it may",
                 operation.as_str()
-            ))),
+            )))),
         }
     }
 
@@ -406,10 +407,10 @@ pub(super) fn check_not_reserved(path: &VirtualPath, is_reserved: fn(&[u8]) -> b
     let Some(name) = path.components().find(|name| is_reserved(name)) else {
         return Ok(());
     };
-    Err(VfsError::InvalidName(format!(
+    Err(VfsError::InvalidName(Message::new(format!(
         "the name `{}` is reserved by the server",
         String::from_utf8_lossy(name)
-    )))
+    ))))
 }
 
 /// Rejects a name that would mean something else on Windows, unless the storage allows those.
@@ -419,8 +420,9 @@ pub(super) fn check_new_name(mounted: &MountedPath) -> Result<(), VfsError> {
 
 fn check_names<'a>(storage: &Storage, mut names: impl Iterator<Item = &'a [u8]>) -> Result<(), VfsError> {
     match names.find_map(windows::ambiguity) {
-        Some(reason) if !storage.allow_unsafe_names => Err(VfsError::InvalidName(format!(
-            "the name {reason}, which is unsafe on Windows; choose another name"
+        Some(reason) if !storage.allow_unsafe_names => Err(VfsError::InvalidName(Message::hinted(
+            format!("the name {reason}, which is unsafe on Windows"),
+            "choose another name",
         ))),
         _ => Ok(()),
     }
@@ -429,16 +431,16 @@ fn check_names<'a>(storage: &Storage, mut names: impl Iterator<Item = &'a [u8]>)
 /// Maps `path` to its location in `mount`.
 pub(super) fn locate_in_mount(view: &View, mount: &Mount, path: &VirtualPath) -> Result<MountedPath, VfsError> {
     let Some(storage) = view.storages.get(mount.storage.name()) else {
-        return Err(VfsError::Io(format!(
+        return Err(VfsError::Io(Message::new(format!(
             "the storage `{}` of this folder does not exist",
             mount.storage
-        )));
+        ))));
     };
     if mount.folder.components().any(is_reserved) {
-        return Err(VfsError::Io(format!(
+        return Err(VfsError::Io(Message::new(format!(
             "the mount at {} refers to a reserved folder",
             mount.path
-        )));
+        ))));
     }
     // A server that runs Windows would resolve such a name to a file that has other grants.
     if storage.spec.is_remote() {

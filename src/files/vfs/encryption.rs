@@ -12,6 +12,7 @@ use argosy_storage::encrypted::{
     EncryptedBackend, Key, KeyId, KeySource, OpenUploads, Origins, StoredFile, marker_path,
 };
 use argosy_storage::{Backend, Folder, OpenOptions};
+use argosy_util::error::Message;
 use async_trait::async_trait;
 use parking_lot::Mutex;
 
@@ -82,9 +83,10 @@ pub(super) fn check_plain_upload(view: &View, storage: &Object<Storage>) -> Resu
     if storage.spec.encryption.enabled || !view.is_encrypted(&storage.name) || is_awaited() {
         return Ok(());
     }
-    Err(VfsError::Unsupported(
-        "the storage has been encrypted since this upload started; upload the whole file again".to_owned(),
-    ))
+    Err(VfsError::Unsupported(Message::hinted(
+        "the storage has been encrypted since this upload started",
+        "upload the whole file again",
+    )))
 }
 
 impl Inner {

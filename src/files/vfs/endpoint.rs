@@ -10,6 +10,7 @@ use argosy_model::catalog::tables::quota_usage::Amount;
 use argosy_model::catalog::{Durability, Object, ScanFailurePolicy, Storage, StorageBackend, StorageCapabilities};
 use argosy_model::path::VirtualPath;
 use argosy_storage::{ByteStream, FileVersion, FileWriter, Move, TemporaryState};
+use argosy_util::error::Message;
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt};
@@ -248,7 +249,7 @@ impl Endpoint {
         let view = (self.0.inner.view)();
         let (Some(scanner), Some(client)) = (view.scanners.get(name.name()), self.0.inner.hooks.scanner.as_ref())
         else {
-            return Err(VfsError::NotScanned("the scanner is unavailable".to_owned()));
+            return Err(VfsError::NotScanned("the scanner is unavailable".into()));
         };
         let is_unreadable = AtomicBool::new(false);
         let content = content.inspect_err(|_| is_unreadable.store(true, Ordering::Relaxed));
@@ -261,9 +262,9 @@ impl Endpoint {
         };
         let error = match client.scan(request).await {
             ScanVerdict::Clean => return Ok(()),
-            ScanVerdict::Infected(threat) => return Err(VfsError::Infected(threat)),
+            ScanVerdict::Infected(threat) => return Err(VfsError::Infected { threat }),
             ScanVerdict::Unscannable(reason) => {
-                VfsError::Limit(format!("the file cannot be scanned for viruses: {reason}"))
+                VfsError::Limit(Message::caused("the file cannot be scanned for viruses", &reason))
             }
             ScanVerdict::Failed(reason) => VfsError::NotScanned(reason),
         };

@@ -297,7 +297,7 @@ impl OpenFile {
         }
         self.is_committed.store(true, Ordering::SeqCst);
         // This remains if the future is dropped.
-        *successor = Successor::Failed(VfsError::Io("a sync of the file was interrupted".to_owned()));
+        *successor = Successor::Failed(VfsError::Io("a sync of the file was interrupted".into()));
         let path = file.location().mounted.path;
         if let Err(error) = file.context.inner.acknowledge(file.commit().await).await {
             *successor = Successor::Failed(error.clone());

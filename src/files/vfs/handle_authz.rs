@@ -88,7 +88,7 @@ impl OpenFileInner {
         context.session.check().map_err(VfsError::Revoked)?;
         let Some(permission) = permission else {
             return Err(VfsError::Unsupported(
-                "the file was not opened for this operation".to_owned(),
+                "the file was not opened for this operation".into(),
             ));
         };
         let view = (context.inner.view)();

@@ -9,6 +9,7 @@ use argosy_model::identity::AccountId;
 use argosy_model::ids::SessionId;
 use argosy_session::{Session, is_reserved_for_others};
 use argosy_storage::posix::raise_descriptor_limit;
+use argosy_util::error::Message;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::VfsError;
@@ -62,21 +63,23 @@ impl HandleLimiter {
     fn acquire_for(self: &Arc<Self>, session: SessionId, account: &AccountId) -> Result<OpenSlot, VfsError> {
         let mut counts = self.lock();
         if counts.total >= self.max_total {
-            return Err(VfsError::Busy(format!(
-                "this node has reached its limit of {} open files; try again later",
-                self.max_total
+            return Err(VfsError::Busy(Message::hinted(
+                format!("this node has reached its limit of {} open files", self.max_total),
+                "try again later",
             )));
         }
         let account_count = counts.by_account.get(account).copied().unwrap_or_default();
         if is_reserved_for_others(account_count, counts.total, self.max_total) {
-            return Err(VfsError::Busy(
-                "the account has too many files open on this node; close some first".to_owned(),
-            ));
+            return Err(VfsError::Busy(Message::hinted(
+                "the account has too many files open on this node",
+                "close some first",
+            )));
         }
         let count = counts.by_session.entry(session).or_default();
         if *count >= MAX_OPEN_FILES_PER_SESSION {
-            return Err(VfsError::Busy(format!(
-                "the session has reached its limit of {MAX_OPEN_FILES_PER_SESSION} open files; close one first"
+            return Err(VfsError::Busy(Message::hinted(
+                format!("the session has reached its limit of {MAX_OPEN_FILES_PER_SESSION} open files"),
+                "close one first",
             )));
         }
         *count += 1;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use argosy_events::FileVerb;
 use argosy_model::path::VirtualPath;
 use argosy_session::Session;
+use argosy_util::error::Message;
 use aws_lc_rs::digest;
 
 use super::file::OpenFileInner;
@@ -212,7 +213,7 @@ async fn checked_copy_length(
         && target_offset < source_offset.saturating_add(length)
     {
         return Err(VfsError::Unsupported(
-            "cannot copy between overlapping ranges of the same file".to_owned(),
+            "cannot copy between overlapping ranges of the same file".into(),
         ));
     }
     Ok(length)
@@ -276,9 +277,9 @@ impl HashJob {
             .block_size
             .map(|block_size| self.offset.saturating_add(block_size.max(1)));
         if self.output.len() > self.request.max_output_bytes {
-            return Err(VfsError::Limit(format!(
-                "the hashes exceed {} bytes; request a larger block size or a smaller range",
-                self.request.max_output_bytes
+            return Err(VfsError::Limit(Message::hinted(
+                format!("the hashes exceed {} bytes", self.request.max_output_bytes),
+                "request a larger block size or a smaller range",
             )));
         }
         Ok(())

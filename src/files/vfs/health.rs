@@ -182,7 +182,7 @@ mod tests {
         let health = Health::default();
         let disk = Name::parse("disk").unwrap();
         let journal = Journal::default();
-        let root_error = VfsError::Io("nothing is mounted".to_owned());
+        let root_error = VfsError::Io("nothing is mounted".into());
         for fails_in_use in [false, true] {
             health.record_root_check(&disk, Some(&root_error), &journal);
             if fails_in_use {
@@ -202,7 +202,7 @@ mod tests {
         let health = Health::default();
         let disk = Name::parse("disk").unwrap();
         let journal = Journal::default();
-        let error = VfsError::Io("the file server did not respond".to_owned());
+        let error = VfsError::Io("the file server did not respond".into());
         let mark = |fault| health.mark(&disk, fault, &error, &journal);
         let check = |healthy: bool| {
             health.record_root_check(&disk, None, &journal);

@@ -69,6 +69,7 @@ pub use argosy_storage::{
     StorageError as VfsError, TemporaryState, UploadState,
 };
 use argosy_storage::{Environment, MountedPath, NewName, Policy};
+use argosy_util::error::Message;
 pub use arrival::ArrivalHook;
 pub use audit::failed_outcome;
 use backends::Backends;
@@ -675,9 +676,10 @@ impl Vfs {
     ) -> Result<NewName, VfsError> {
         let (from, to) = Self::locate_rename(context, from, to)?;
         if context.rename_needs_scan(&from, &to)? {
-            return Err(VfsError::Busy(
-                "the configuration has just changed; try again".to_owned(),
-            ));
+            return Err(VfsError::Busy(Message::hinted(
+                "the configuration has just changed",
+                "try again",
+            )));
         }
         let (backend, request) = context.request(from);
         let rename = backend.rename(&request, &to, overwrite);
@@ -754,8 +756,11 @@ impl Vfs {
         check_new_name(&link)?;
         // One name could be moved to a folder without a scanner, and be written there.
         if !context.scanners(&link)?.is_empty() {
-            let reason = "hard links cannot be created in a folder that is scanned for viruses; copy the file instead";
-            return Err(VfsError::Forbidden(reason.to_owned()));
+            let reason = Message::hinted(
+                "hard links cannot be created in a folder that is scanned for viruses",
+                "copy the file instead",
+            );
+            return Err(VfsError::Forbidden(reason));
         }
         let (backend, request) = context.request(existing);
         context.check_link_without_quota([&request.mounted, &link]).await?;

@@ -10,6 +10,7 @@ use argosy_model::clock::UnixMillis;
 use argosy_model::path::VirtualPath;
 use argosy_session::Session;
 use argosy_storage::Policy;
+use argosy_util::error::Explain;
 use bytes::Bytes;
 
 use super::context::{MountRelation, OpContext, mount_relation};
@@ -41,10 +42,10 @@ impl Vfs {
         authorize_locate(&context, &resolved, for_write)?;
         let storage = &request.mounted.storage;
         let path = request.mounted.storage_path(&resolved);
-        let path = path.ok_or_else(|| VfsError::InvalidName("the path is too long for this storage".to_owned()))?;
+        let path = path.ok_or_else(|| VfsError::InvalidName("the path is too long for this storage".into()))?;
         // Fold case based on the setting alone. Another node may not yet have detected what this node has.
         let path = storage.spec.normalize_case(path);
-        let path = path.map_err(|error| VfsError::InvalidName(error.to_string()))?;
+        let path = path.map_err(|error| VfsError::InvalidName(error.explain()))?;
         let storage = storage.name.clone();
         Ok(Some(catalog::StoragePath { storage, path }))
     }

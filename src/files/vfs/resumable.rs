@@ -197,7 +197,7 @@ async fn create(context: &OpContext, new: &NewUpload) -> Result<u128, VfsError> 
         .caller
         .check_not_mount(&request.mounted.clone().into(), VfsError::IsFolder)?;
     context.check_quota(&request, &[new.length.unwrap_or(0)]).await?;
-    let id = random::<16>().map_err(|_| VfsError::Io("failed to generate a random upload ID".to_owned()))?;
+    let id = random::<16>().map_err(|_| VfsError::Io("failed to generate a random upload ID".into()))?;
     let id = u128::from_be_bytes(id);
     backend.create_resumable(&request, id, new).await.map(|()| id)
 }

@@ -15,6 +15,7 @@ use argosy_model::path::VirtualPath;
 use argosy_model::units::ByteSize;
 use argosy_session::Session;
 use argosy_storage::{File, Location, MountedPath, Policy};
+use argosy_util::error::{Explain, Message};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream};
@@ -27,8 +28,6 @@ use super::{AttributeChange, FileType, OpenOptions, SystemCaller, Vfs, VfsError}
 
 /// The size of the chunks in which a file is read.
 const CHUNK_BYTES: u64 = 256 * 1024;
-/// The message that a client receives if a scanner fails. The details are in the event.
-const UNAVAILABLE: &str = "the scanner is unavailable; try again later";
 
 /// Sends files to the scanners of the catalog.
 pub trait Scanner: Send + Sync {
@@ -58,9 +57,9 @@ pub enum ScanVerdict {
     /// The scanner found the threat with this name.
     Infected(String),
     /// The scanner cannot check this particular file. The client receives the reason in a permanent error.
-    Unscannable(String),
+    Unscannable(Message),
     /// The scanner failed. Only the event has the reason.
-    Failed(String),
+    Failed(Message),
 }
 
 /// The size above which a scanner would refuse a file that is being written.
@@ -106,9 +105,14 @@ impl ScanLimit {
     }
 }
 
+/// Returns the error that a client receives if a scanner fails. The details are in the event.
+fn unavailable() -> VfsError {
+    VfsError::NotScanned(Message::hinted("the scanner is unavailable", "try again later"))
+}
+
 /// Returns a permanent error. Clients retry after `NotScanned`, which cannot help with this file.
-fn unscannable(reason: &str) -> VfsError {
-    VfsError::Limit(format!("the file cannot be scanned for viruses: {reason}"))
+fn unscannable(reason: &dyn Explain) -> VfsError {
+    VfsError::Limit(Message::caused("the file cannot be scanned for viruses", reason))
 }
 
 impl Vfs {
@@ -128,7 +132,7 @@ impl Vfs {
         let source = vfs.attributes(session, from, false).await?;
         if source.partial || !matches!(source.file_type, FileType::File | FileType::Folder) {
             let reason = "only complete files and folders can be moved to another storage or to a scanned folder";
-            return Err(VfsError::Unsupported(reason.to_owned()));
+            return Err(VfsError::Unsupported(reason.into()));
         }
         let failures = TreeOps { vfs, session }
             .move_by_copy(from, &source, to, overwrite)
@@ -219,7 +223,7 @@ impl SealedUpload<'_> {
     async fn check(&self, name: &Name) -> Result<(), VfsError> {
         let view = (self.context.inner.view)();
         let (Some(scanner), Some(client)) = (view.scanners.get(name), self.context.inner.hooks.scanner.as_ref()) else {
-            return Err(VfsError::NotScanned(UNAVAILABLE.to_owned()));
+            return Err(unavailable());
         };
         let permits = &self.context.inner.scan_permits;
         let spec = &scanner.spec;
@@ -228,7 +232,12 @@ impl SealedUpload<'_> {
             spec.max_concurrent_scans as usize,
             spec.timeout.0,
         );
-        let busy = || VfsError::NotScanned("too many of the account's files are waiting; try again later".to_owned());
+        let busy = || {
+            VfsError::NotScanned(Message::hinted(
+                "too many of the account's files are waiting",
+                "try again later",
+            ))
+        };
         let _permit = permit.await.ok_or_else(busy)?;
         let read_error = OnceLock::new();
         let content = self
@@ -252,13 +261,13 @@ impl SealedUpload<'_> {
                 let error = unscannable(&reason);
                 (reason, error)
             }
-            ScanVerdict::Failed(reason) => (reason, VfsError::NotScanned(UNAVAILABLE.to_owned())),
+            ScanVerdict::Failed(reason) => (reason, unavailable()),
         };
         let is_accepted = scanner.spec.on_failure == ScanFailurePolicy::Accept;
         let mut event = self.event(
             FileVerb::NotScanned,
             name,
-            EventOutcome::Failed(ReasonCode::NotScanned, reason),
+            EventOutcome::Failed(ReasonCode::NotScanned, reason.to_string()),
         );
         event.details.accepted = Some(is_accepted);
         self.context.emit(event);
@@ -267,7 +276,7 @@ impl SealedUpload<'_> {
 
     /// Records and quarantines an infected file, and returns the error for its client.
     async fn reject(&self, view: &View, scanner: &Object<catalog::Scanner>, threat: String) -> VfsError {
-        let error = VfsError::Infected(threat.clone());
+        let error = VfsError::Infected { threat: threat.clone() };
         let mut event = self.event(FileVerb::Infected, &scanner.name, super::failed_outcome(&error));
         event.details.threat = Some(threat);
         if let Some(quarantine) = &scanner.spec.quarantine
@@ -303,7 +312,7 @@ impl SealedUpload<'_> {
         let name = format!("{}-{id:08x}{suffix}", now.strftime("%Y%m%dT%H%M%SZ"));
         let path = |name: &str| {
             let path = quarantine.folder.join(name.as_bytes());
-            path.map_err(|error| VfsError::InvalidName(error.to_string()))
+            path.map_err(|error| VfsError::InvalidName(error.explain()))
         };
         let copy = path(&name)?;
         let note_path = path(&format!("{name}.json"))?;
@@ -313,7 +322,7 @@ impl SealedUpload<'_> {
             .create_file(&copy, self.content())
             .await?;
         event.details.quarantine_path = Some(copy.to_string());
-        let note = serde_json::to_vec_pretty(&*event).map_err(|error| VfsError::Io(error.to_string()));
+        let note = serde_json::to_vec_pretty(&*event).map_err(|error| VfsError::Io(Message::new(error.to_string())));
         caller
             .create_file(&note_path, stream::iter([note.map(Bytes::from)]))
             .await
@@ -346,7 +355,7 @@ impl SealedUpload<'_> {
             let length = CHUNK_BYTES.min(self.size - offset) as usize;
             match self.file.read_bulk(offset, length).await? {
                 chunk if chunk.len() == length => Ok(Bytes::from(chunk)),
-                _ => Err(VfsError::Io("the upload is shorter than its size".to_owned())),
+                _ => Err(VfsError::Io("the upload is shorter than its size".into())),
             }
         };
         stream::iter((0..self.size).step_by(CHUNK_BYTES as usize))

@@ -16,6 +16,7 @@ use argosy_model::ids::Name;
 use argosy_node::NodeHandle;
 use argosy_node::peers::{PeerRoute, PeerRouter};
 use argosy_storage::Sharing;
+use argosy_util::error::{Message, explained};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::{AbortHandle, JoinSet};
@@ -265,15 +266,17 @@ impl StorageProbes {
 }
 
 /// Why a storage did not pass a probe.
+#[explained]
 #[derive(Debug, thiserror::Error)]
 enum Fault {
     #[error(transparent)]
     Access(#[from] ProbeError),
-    #[error(
-        "a file written by this node is not visible on {0}; mount the same file system at the storage's root on every \
-         node, or make its endpoint lead to the same bucket"
+    #[error("a file written by this node is not visible on {nodes}")]
+    #[hint(
+        "mount the same file system at the storage's root on every node, or make its endpoint \
+         lead to the same bucket"
     )]
-    NotShared(String),
+    NotShared { nodes: String },
 }
 
 impl Fault {
@@ -283,7 +286,7 @@ impl Fault {
             Self::Access(ProbeError::Unwritable(_) | ProbeError::SpaceUnknown(_)) => StorageState::Unwritable,
             Self::Access(ProbeError::Full | ProbeError::BelowReserve(_)) => StorageState::Full,
             Self::Access(ProbeError::ClockSkew(_)) => StorageState::ClockSkew,
-            Self::Access(ProbeError::Replaced(_)) | Self::NotShared(_) => StorageState::NotShared,
+            Self::Access(ProbeError::Replaced(_)) | Self::NotShared { .. } => StorageState::NotShared,
         }
     }
 }
@@ -479,14 +482,16 @@ fn check_shared<'a>(votes: impl Iterator<Item = (&'a str, bool)>, voter_count: u
         return Ok(Sharing::Unconfirmed);
     }
     let names: Vec<_> = other.into_iter().map(|(name, _)| name).collect();
-    Err(Fault::NotShared(names.join(", ")))
+    Err(Fault::NotShared {
+        nodes: names.join(", "),
+    })
 }
 
 async fn with_timeout<T>(access: impl Future<Output = Result<T, ProbeError>>) -> Result<T, ProbeError> {
     let limit = limits::STORAGE_ACCESS_TIMEOUT;
     timeout(limit, access).await.unwrap_or_else(|_| {
         let reason = format!("the storage did not respond within {} s", limit.as_secs());
-        Err(ProbeError::Unreachable(reason))
+        Err(ProbeError::Unreachable(Message::new(reason)))
     })
 }
 

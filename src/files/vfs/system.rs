@@ -119,7 +119,7 @@ impl SystemCaller {
 
     pub(super) fn request_change(&self, path: &VirtualPath) -> Result<(Arc<dyn Backend>, Request), VfsError> {
         if self.storage.spec.read_only {
-            Err(VfsError::Forbidden("the storage is read-only".to_owned()))
+            Err(VfsError::Forbidden("the storage is read-only".into()))
         } else {
             self.request(path)
         }

@@ -4,6 +4,7 @@ use std::future::ready;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use argosy_util::error::Message;
 use argosy_util::task::spawn;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Either};
@@ -18,9 +19,10 @@ pub(super) fn start<T: Send + 'static>(
 ) -> impl Future<Output = Result<T, VfsError>> + Send + 'static {
     let mut work = Box::pin(work);
     let lost = |_| {
-        Err(VfsError::Io(
-            "the operation ended without a result; see the log".to_owned(),
-        ))
+        Err(VfsError::Io(Message::hinted(
+            "the operation ended without a result",
+            "see the log",
+        )))
     };
     match work.as_mut().now_or_never() {
         Some(result) => Either::Left(ready(result)),

@@ -17,6 +17,7 @@ pub fn log_storage_error(error: &VfsError, session: &Session) {
 fn log_with_limiter(limiter: &LogLimiter, error: &VfsError, session: &Session) {
     let VfsError::Io(cause) = error else { return };
     if let Some(suppressed) = limiter.try_acquire() {
+        let cause = cause.to_string();
         tracing::warn!(session = %session.id, account = %session.account(), cause, suppressed, "storage operation failed");
     }
 }
@@ -46,11 +47,7 @@ mod tests {
             let limiter = LogLimiter::new();
             log_with_limiter(&limiter, &VfsError::NotFound, registered.session());
             for _ in 0..1_000 {
-                log_with_limiter(
-                    &limiter,
-                    &VfsError::Io("no such device".to_owned()),
-                    registered.session(),
-                );
+                log_with_limiter(&limiter, &VfsError::Io("no such device".into()), registered.session());
             }
         });
         let text = std::fs::read_to_string(log).unwrap();

@@ -9,6 +9,7 @@ use std::path::Path;
 use argosy_model::catalog::Operation;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
+use argosy_util::error::Message;
 use argosy_vfs::{Attributes, Entry, FileType, Listing, Permissions, VfsError, long_line, owner_name, push_name};
 use bytes::Bytes;
 use globset::{GlobBuilder, GlobMatcher};
@@ -218,8 +219,9 @@ impl ListingReader {
             entries.extend(self.read_folder().await?);
         }
         if self.listing.is_some() && (self.options.by_time || self.options.reverse) {
-            return Err(VfsError::Unsupported(format!(
-                "cannot sort more than {MAX_SORTED_ENTRIES} entries; give a pattern, or omit -t and -r"
+            return Err(VfsError::Unsupported(Message::hinted(
+                format!("cannot sort more than {MAX_SORTED_ENTRIES} entries"),
+                "give a pattern, or omit -t and -r",
             )));
         }
         entries.sort_unstable_by(|left, right| left.name.cmp(&right.name));

@@ -20,7 +20,7 @@ pub fn error_reply(error: &VfsError) -> Reply {
         | VfsError::StorageDenied
         | VfsError::OutOfMount
         | VfsError::CrossesStorages
-        | VfsError::Infected(_)
+        | VfsError::Infected { .. }
         | VfsError::NotScanned(_)
         | VfsError::Interrupted(_) => 550,
         VfsError::InvalidName(_) | VfsError::Filtered(_) => 553,
@@ -65,7 +65,7 @@ mod tests {
 
     #[test]
     fn maps_errors_to_codes_and_messages() {
-        let text = || "reason".to_owned();
+        let text = || argosy_util::error::Message::new("reason");
         for (error, code, fragment) in [
             (VfsError::NotFound, 550, "No such"),
             (VfsError::NotFolder, 550, "not a folder"),
@@ -81,7 +81,11 @@ mod tests {
             (VfsError::Full, 452, "No space left"),
             (VfsError::Limit(text()), 552, "Reason."),
             (VfsError::QuotaExceeded(text()), 552, "Quota exceeded"),
-            (VfsError::Infected(text()), 550, "rejected by the virus scanner"),
+            (
+                VfsError::Infected { threat: "Eicar".into() },
+                550,
+                "rejected by the virus scanner",
+            ),
             (VfsError::NotScanned(text()), 550, "could not be scanned"),
             (VfsError::Unsupported(text()), 504, "Reason."),
             (VfsError::Revoked(CloseReason::Administrator), 421, "closed"),
@@ -97,7 +101,7 @@ mod tests {
 
     #[test]
     fn hides_io_error_details_from_client() {
-        let reply = error_reply(&VfsError::Io("/srv/secret/disk: EIO".to_owned()));
+        let reply = error_reply(&VfsError::Io("/srv/secret/disk: EIO".into()));
         assert_eq!(reply.code, 451);
         assert!(!reply.text().contains("secret"), "{}", reply.text());
     }

@@ -27,7 +27,7 @@ pub fn for_error(error: &VfsError) -> (StatusCode, &'static str) {
         VfsError::Limit(_) => (StatusCode::PAYLOAD_TOO_LARGE, "limit"),
         VfsError::Full => (StatusCode::INSUFFICIENT_STORAGE, "full"),
         VfsError::QuotaExceeded(_) => (StatusCode::INSUFFICIENT_STORAGE, "quota-exceeded"),
-        VfsError::Infected(_) => (StatusCode::FORBIDDEN, "infected"),
+        VfsError::Infected { .. } => (StatusCode::FORBIDDEN, "infected"),
         VfsError::NotScanned(_) => (StatusCode::SERVICE_UNAVAILABLE, "not-scanned"),
         VfsError::InvalidName(_) => (StatusCode::UNPROCESSABLE_ENTITY, "invalid-name"),
         VfsError::Unsupported(_) => (StatusCode::UNPROCESSABLE_ENTITY, "unsupported"),
@@ -88,15 +88,20 @@ mod tests {
             (VfsError::IsFolder, 409),
             (VfsError::NotEmpty, 409),
             (VfsError::Interrupted(7), 409),
-            (VfsError::Limit("too large".to_owned()), 413),
+            (VfsError::Limit("too large".into()), 413),
             (VfsError::Full, 507),
-            (VfsError::QuotaExceeded("1 GiB".to_owned()), 507),
-            (VfsError::Infected("Eicar".to_owned()), 403),
-            (VfsError::NotScanned("timeout".to_owned()), 503),
-            (VfsError::Stale("old".to_owned()), 503),
-            (VfsError::Busy("many files".to_owned()), 503),
+            (VfsError::QuotaExceeded("1 GiB".into()), 507),
+            (
+                VfsError::Infected {
+                    threat: "Eicar".to_owned(),
+                },
+                403,
+            ),
+            (VfsError::NotScanned("timeout".into()), 503),
+            (VfsError::Stale("old".into()), 503),
+            (VfsError::Busy("many files".into()), 503),
             (VfsError::Revoked(CloseReason::Administrator), 401),
-            (VfsError::Io("disk".to_owned()), 500),
+            (VfsError::Io("disk".into()), 500),
         ] {
             assert_eq!(for_error(&error).0.as_u16(), status, "{error:?}");
         }

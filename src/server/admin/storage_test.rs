@@ -31,7 +31,7 @@ enum TestError {
     Remote(&'static str, RemoteError),
     #[error(transparent)]
     Probe(#[from] ProbeError),
-    #[error("{0}")]
+    #[error(transparent)]
     Storage(#[from] VfsError),
     #[error("the test file is missing or has changed after it was written")]
     Mismatch,

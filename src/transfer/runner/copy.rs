@@ -11,6 +11,7 @@ use argosy_delivery::{Fault, FaultKind};
 use argosy_storage::PrefixHash;
 use argosy_storage::encrypted::{Cipher, Encryptor};
 use argosy_storage::spool::{SPACE_CHECK_BYTES, check_space};
+use argosy_util::error::Message;
 use argosy_util::task::blocking;
 use argosy_vfs::{ByteStream, FileWriter, VfsError};
 use bytes::Bytes;
@@ -200,7 +201,7 @@ impl Content {
     pub(crate) async fn open(&self, hash: PrefixHash) -> Result<Reader, Fault> {
         let chunks = match &self.origin {
             Origin::Local(read) => read(hash.length())
-                .map_err(|error| VfsError::Io(error.to_string()))
+                .map_err(|error| VfsError::Io(Message::new(error.to_string())))
                 .boxed(),
             Origin::Stored(file) => match file.endpoint.read(&file.path, hash.length()).await {
                 Ok(chunks) => {
@@ -330,8 +331,9 @@ impl Reader {
         let has_any_size = file.is_some_and(|file| !file.endpoint.capabilities().exact_sizes);
         let wrong_size = || {
             let advice = "if the server's sizes are missing or wrong, set `ignore_sizes`";
-            VfsError::Io(format!(
-                "the content does not have its reported size of {size} bytes; {advice}"
+            VfsError::Io(Message::hinted(
+                format!("the content does not have its reported size of {size} bytes"),
+                advice,
             ))
         };
         let error = match chunks.next().await {

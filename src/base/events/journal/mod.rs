@@ -51,7 +51,7 @@ pub enum JournalFailure {
 
 /// An account has used up its share of the audit log, and will not regain it soon.
 #[derive(Debug, Clone, Copy, thiserror::Error)]
-#[error("the account has made too many requests today; try again later")]
+#[error("the account has made too many requests today")]
 pub struct OverBudget;
 
 /// The subject of a warning about the audit log.

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use argosy_util::error::Message;
+
 use super::{Account, Kind, ObjectId, SETTINGS_NAME, Settings, Spec, TenantSet, View};
 use crate::clock::UnixMillis;
 use crate::ids::Name;
@@ -154,16 +156,16 @@ impl View {
     }
 
     /// Explains why the view is too old to be used, if it is. `age` is called only if a limit is set.
-    pub fn staleness_error(&self, age: impl FnOnce() -> Duration) -> Option<String> {
+    pub fn staleness_error(&self, age: impl FnOnce() -> Duration) -> Option<Message> {
         let max = self.settings.get(SETTINGS_NAME)?.spec.max_staleness?.0;
         let age = age();
         (age > max).then(|| {
-            format!(
-                "this node has had no confirmed leader for {} s, which exceeds the limit of {} s; use another \
-                     node",
+            let detail = format!(
+                "this node has had no confirmed leader for {} s, which exceeds the limit of {} s",
                 age.as_secs(),
                 max.as_secs()
-            )
+            );
+            Message::hinted(detail, "use another node")
         })
     }
 

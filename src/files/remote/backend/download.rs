@@ -39,7 +39,7 @@ pub(super) struct Source {
 }
 
 fn changed() -> StorageError {
-    StorageError::Io("the file has changed during the download, or the remote server reported a wrong size".to_owned())
+    StorageError::Io("the file has changed during the download, or the remote server reported a wrong size".into())
 }
 
 impl Source {

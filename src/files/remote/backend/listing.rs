@@ -98,7 +98,7 @@ impl RemoteFolder {
         let Some(entries) = self.rest.as_mut().map_err(|error| error.clone())?.take() else {
             return Ok(());
         };
-        self.rest = Err(StorageError::Io("the listing was interrupted".to_owned()));
+        self.rest = Err(StorageError::Io("the listing was interrupted".into()));
         let mut entries = entries.into_inner();
         while self.ready.len() < READ_AHEAD_ENTRIES {
             let Some(batch) = entries.next().await? else { break };

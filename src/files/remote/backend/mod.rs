@@ -210,7 +210,7 @@ impl Backend for RemoteBackend {
             return Ok(Box::new(folder));
         };
         if mounted.rel().is_empty() {
-            let missing = || StorageError::Io("the folder `root` does not exist on the remote server".to_owned());
+            let missing = || StorageError::Io("the folder `root` does not exist on the remote server".into());
             return Err(if error == StorageError::NotFound {
                 missing()
             } else {
@@ -278,7 +278,7 @@ impl Backend for RemoteBackend {
         let own = self.own_upload(request);
         if let Some((upload, _)) = &own {
             upload.fail(&StorageError::Unsupported(
-                "the file was removed before it was closed".to_owned(),
+                "the file was removed before it was closed".into(),
             ));
             upload.release(false).await;
         }

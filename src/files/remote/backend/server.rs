@@ -178,7 +178,7 @@ impl Server {
             self.settings.root.is_empty() && !self.is_http && (rel.starts_with(b"~") || windows::has_drive(&rel));
         if is_absolute || names.any(|name| !is_valid(name) || is_temporary(name)) {
             let reason = "this name is reserved, or could have a special meaning on the remote server";
-            return Err(StorageError::InvalidName(reason.to_owned()));
+            return Err(StorageError::InvalidName(reason.into()));
         }
         Ok(child(self.settings.root.as_bytes(), &rel))
     }

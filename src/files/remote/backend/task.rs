@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use argosy_storage::StorageError;
 use argosy_storage::limits::MAX_QUEUED_WRITES;
+use argosy_util::error::Message;
 use argosy_util::task::spawn;
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
@@ -75,11 +76,16 @@ impl<T: Transfer> Task<T> {
         let (sender, receiver) = oneshot::channel();
         let job: Job<T> = Box::new(move |transfer| Box::pin(async move { drop(sender.send(job(transfer).await)) }));
         if self.0.try_send(job).is_err() {
-            return Err(StorageError::Busy(format!(
+            return Err(StorageError::Busy(Message::new(format!(
                 "the file already has {MAX_QUEUED_WRITES} pending requests"
-            )));
+            ))));
         }
-        let lost = |_| StorageError::Io("an upload or download ended without a result; see the log".to_owned());
+        let lost = |_| {
+            StorageError::Io(Message::hinted(
+                "an upload or download ended without a result",
+                "see the log",
+            ))
+        };
         receiver.await.map_err(lost)?
     }
 }

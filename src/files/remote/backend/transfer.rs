@@ -9,6 +9,7 @@ use argosy_storage::{
     ByteStream, FileVersion, FileWriter, MAX_LISTED_TEMPORARIES, MountedPath, Move, Request, StorageError,
     TemporaryState, TransferBackend,
 };
+use argosy_util::error::Message;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
@@ -66,10 +67,13 @@ impl FileWriter for Upload {
             // The partner may have collected the file already, and listings may omit names that begin with a dot.
             None if upload.is_direct || !upload.server.settings.stat => Ok(()),
             None => Err(StorageError::NotFound),
-            Some(stored) => Err(StorageError::Io(format!(
-                "the remote server reports {} bytes for a file of {} bytes; if its sizes are wrong, set `ignore_sizes`",
-                stored.size.unwrap_or(0),
-                upload.size
+            Some(stored) => Err(StorageError::Io(Message::hinted(
+                format!(
+                    "the remote server reports {} bytes for a file of {} bytes",
+                    stored.size.unwrap_or(0),
+                    upload.size
+                ),
+                "if its sizes are wrong, set `ignore_sizes`",
             ))),
         }
     }
@@ -87,7 +91,7 @@ impl RemoteBackend {
         if is_valid(name.as_bytes()) {
             Ok(sibling(&self.server.path(&request.mounted)?, name.as_bytes()))
         } else {
-            Err(StorageError::InvalidName("the temporary name is invalid".to_owned()))
+            Err(StorageError::InvalidName("the temporary name is invalid".into()))
         }
     }
 

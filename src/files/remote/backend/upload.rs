@@ -8,6 +8,7 @@ use argosy_storage::{
     AttributeChange, Attributes, Caller, Chunk, Committed, ExistingFile, File, FileState, FileType, Location,
     OpenOptions, OpenResult, Precondition, PrefixHash, Published, ReorderBuffer, ReorderLimits, Request, StorageError,
 };
+use argosy_util::error::Message;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -79,7 +80,7 @@ impl Sink {
         match &status.failure {
             Some(error) => Err(error.clone()),
             None if status.is_open => Ok(()),
-            None => Err(StorageError::Unsupported("the file has been closed".to_owned())),
+            None => Err(StorageError::Unsupported("the file has been closed".into())),
         }
     }
 
@@ -197,11 +198,11 @@ impl Sink {
             }),
             // The partner may have collected the file already, and listings may omit names that begin with a dot.
             None if self.is_direct() || !self.server.settings.stat => Ok(sent),
-            stored => Err(StorageError::Io(format!(
+            stored => Err(StorageError::Io(Message::new(format!(
                 "the remote server has stored {} bytes of an upload of {} bytes",
                 stored.and_then(|stored| stored.size).unwrap_or(0),
                 self.written
-            ))),
+            )))),
         }
     }
 

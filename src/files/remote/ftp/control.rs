@@ -58,9 +58,9 @@ impl Reply {
 /// Rejects an argument that could end the command. 0xFF starts a Telnet sequence, which only some servers decode.
 pub(super) fn check_argument(argument: &[u8]) -> Result<(), RemoteError> {
     if argument.len() > MAX_ARGUMENT_BYTES || argument.iter().any(|byte| b"\r\n\0\xff".contains(byte)) {
-        return Err(RemoteError::InvalidName(format!(
+        return Err(RemoteError::InvalidName(Message::new(format!(
             "FTP cannot transmit a line break, the bytes 0 and 255, or more than {MAX_ARGUMENT_BYTES} bytes in a name"
-        )));
+        ))));
     }
     Ok(())
 }

@@ -8,6 +8,7 @@ use argosy_model::catalog::Operation;
 use argosy_model::clock::UnixMillis;
 use argosy_model::health::ObjectStoreReport;
 use argosy_model::path::VirtualPath;
+use argosy_util::error::Explain;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
@@ -377,7 +378,7 @@ impl ProbeTarget for Probe {
                 .keys
                 .check(&self.backend.storage)
                 .await
-                .map_err(|error| ProbeError::Unreachable(error.to_string()))?;
+                .map_err(|error| ProbeError::Unreachable(error.explain()))?;
             result
         })
     }

@@ -27,7 +27,7 @@ impl Download {
     pub(super) async fn open(backend: &EncryptedBackend, inner: Arc<dyn File>) -> Result<Self, StorageError> {
         let info = inner.open_result();
         let Some(stored) = info.attributes.as_ref().filter(|file| !file.is_reservation()) else {
-            return Err(StorageError::Busy("the file is being uploaded".to_owned()));
+            return Err(StorageError::Busy("the file is being uploaded".into()));
         };
         let start = inner.read_at(0, HEADER_BYTES).await?;
         let storage = &info.location.mounted.storage;

@@ -146,7 +146,7 @@ pub struct Cipher {
 }
 
 fn failed<E>(_: E) -> StorageError {
-    StorageError::Io("failed to encrypt the file".to_owned())
+    StorageError::Io("failed to encrypt the file".into())
 }
 
 impl Cipher {

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use argosy_model::catalog::tables::migrations::MigrationPhase;
 use argosy_model::path::fold_case;
+use argosy_util::error::Message;
 
 use super::download::Download;
 use super::policy::{Access, StoredPolicy};
@@ -54,7 +55,12 @@ impl EncryptedBackend {
         if !self.is_verifying() {
             return Ok(());
         }
-        let busy = || StorageError::Busy("the server is encrypting these files; rename them later".to_owned());
+        let busy = || {
+            StorageError::Busy(Message::hinted(
+                "the server is encrypting these files",
+                "rename them later",
+            ))
+        };
         let (mut request, _) = StoredPolicy::apply(request, Access::Unrestricted);
         let file_type = match self.inner.stat(&request, false).await {
             Err(StorageError::NotFound) => return Ok(()),
@@ -138,7 +144,7 @@ impl EncryptedBackend {
             copy_time = started.elapsed() * 4;
         }
         Err(StorageError::Busy(
-            "the storage is getting slower with each attempt".to_owned(),
+            "the storage is getting slower with each attempt".into(),
         ))
     }
 
@@ -209,7 +215,10 @@ impl EncryptedBackend {
             let _lock = lock;
             staged.file.commit().await
         });
-        match commit.await.map_err(|error| StorageError::Io(error.to_string()))?? {
+        match commit
+            .await
+            .map_err(|error| StorageError::Io(Message::new(error.to_string())))??
+        {
             Committed::Published(published) => Ok(Some(published.attributes)),
             Committed::InPlace(_) => Err(StorageError::Exists),
         }

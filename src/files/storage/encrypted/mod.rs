@@ -20,6 +20,7 @@ use argosy_model::catalog::tables::migrations::{Migration, MigrationMode};
 use argosy_model::catalog::{Object, Storage, StorageKeyState, ViewSource};
 use argosy_model::ids::Name;
 use argosy_model::path::fold_case;
+use argosy_util::error::Message;
 use async_trait::async_trait;
 
 pub use self::format::{
@@ -193,9 +194,10 @@ impl EncryptedBackend {
     fn check_key(&self, cipher: &Cipher) -> Result<(), StorageError> {
         match self.key_state(cipher.header.key_id()) {
             Some(StorageKeyState::InUse) => Ok(()),
-            _ => Err(StorageError::Unsupported(
-                "the key of the storage has changed since this upload started; upload the whole file again".to_owned(),
-            )),
+            _ => Err(StorageError::Unsupported(Message::hinted(
+                "the key of the storage has changed since this upload started",
+                "upload the whole file again",
+            ))),
         }
     }
 

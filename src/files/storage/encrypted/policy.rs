@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use argosy_model::catalog::{Object, Operation, Storage};
 use argosy_model::path::VirtualPath;
+use argosy_util::error::Explain;
 use parking_lot::Mutex;
 
 use super::format::{KeyId, plain_size};
@@ -98,7 +99,7 @@ impl Policy for StoredPolicy {
 /// Returns the path of the marker of a key.
 pub fn marker_path(id: KeyId) -> Result<VirtualPath, StorageError> {
     VirtualPath::parse(format!("/{KEYS_FOLDER}/{id}").as_bytes())
-        .map_err(|error| StorageError::InvalidName(error.to_string()))
+        .map_err(|error| StorageError::InvalidName(error.explain()))
 }
 
 /// Returns the request with which the layer looks up the marker of a key.

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
+use argosy_util::error::Message;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
 use rangemap::RangeSet;
@@ -114,9 +115,10 @@ impl StagedFile {
         is_hashed: bool,
     ) -> Result<Self, StorageError> {
         let unusable = |_| {
-            StorageError::Unsupported(
-                "the interrupted upload cannot be continued; upload the whole file again".to_owned(),
-            )
+            StorageError::Unsupported(Message::hinted(
+                "the interrupted upload cannot be continued",
+                "upload the whole file again",
+            ))
         };
         let cipher = backend
             .cipher(file.read_at(0, HEADER_BYTES).await?.as_ref())
@@ -288,9 +290,10 @@ impl StagedFile {
     /// Returns a chunk that must be [filled](Self::fill) to free its memory, if there are too many.
     pub(super) fn excess(&mut self) -> Result<Option<Range<u64>>, StorageError> {
         if self.known.len() > MAX_RANGES {
-            return Err(StorageError::Limit(
-                "the file is written in too many separate pieces; write it in order".to_owned(),
-            ));
+            return Err(StorageError::Limit(Message::hinted(
+                "the file is written in too many separate pieces",
+                "write it in order",
+            )));
         }
         let needed = self.pending.len().saturating_sub(MIN_PENDING_CHUNKS);
         self.permits.truncate(needed);

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use argosy_model::clock::UnixMillis;
+use argosy_util::error::Explain;
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -42,7 +43,7 @@ impl FileWriter for Writer {
     async fn finish(mut self: Box<Self>, verify: bool) -> Result<(), StorageError> {
         self.backend
             .check_key(&self.cipher)
-            .map_err(|error| StorageError::Io(error.to_string()))?;
+            .map_err(|error| StorageError::Io(error.explain()))?;
         self.inner.write(self.encryptor.finish()?.into()).await?;
         self.inner.finish(verify).await
     }

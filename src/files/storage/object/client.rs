@@ -12,7 +12,7 @@ use argosy_model::clock::UnixMillis;
 use argosy_model::health::Coordination;
 use argosy_util::connection;
 use argosy_util::crypto::short_hash;
-use argosy_util::error::root_cause;
+use argosy_util::error::{Message, explained, root_cause};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -36,6 +36,7 @@ const STAGING_FOLDER: &str = ".argosy-staging";
 pub const DATA_FOLDER: &str = "upload-data";
 
 /// A failed request. No message contains a secret or a URL.
+#[explained]
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ObjectError {
     #[error("no such object")]
@@ -45,22 +46,27 @@ pub enum ObjectError {
     Precondition,
     #[error("{0}")]
     InvalidName(&'static str),
-    #[error("the object store denies access ({0}); check the storage's credentials and their permissions")]
-    Denied(String),
+    #[error("the object store denies access ({code})")]
+    #[hint("check the storage's credentials and their permissions")]
+    Denied { code: String },
     #[error("the object store responded with {status} {code}")]
     Status { status: StatusCode, code: String },
     #[error("a request to the object store failed: {0}")]
-    Request(String),
+    #[hint(transparent)]
+    Request(Message),
     #[error("a request to the object store failed: the port does not use TLS")]
+    #[hint("correct the port, or use `http://` in `endpoint`")]
     NotTls,
     #[error("{0}")]
-    Configuration(String),
+    #[hint(transparent)]
+    Configuration(Message),
     #[error(transparent)]
     Claim(#[from] ClaimError),
     #[error(transparent)]
     Space(#[from] SpaceError),
-    #[error("the object store has accepted the content, but cannot return it ({0}); check its disks")]
-    NotStored(String),
+    #[error("the object store has accepted the content, but cannot return it ({cause})")]
+    #[hint("check its disks")]
+    NotStored { cause: String },
     #[error("this node's endpoint leads to another bucket than those of the other nodes")]
     NotShared,
 }
@@ -71,7 +77,7 @@ impl ObjectError {
         if connection::is_not_tls(error) {
             Self::NotTls
         } else {
-            Self::Request(connection::describe(error))
+            Self::Request(Message::new(connection::describe(error)))
         }
     }
 }
@@ -80,7 +86,9 @@ impl From<object_store::Error> for ObjectError {
     fn from(error: object_store::Error) -> Self {
         use object_store::Error::{PermissionDenied, Unauthenticated};
         match error {
-            PermissionDenied { .. } | Unauthenticated { .. } => Self::Denied(root_cause(&error).to_string()),
+            PermissionDenied { .. } | Unauthenticated { .. } => Self::Denied {
+                code: root_cause(&error).to_string(),
+            },
             _ => Self::connection(&error),
         }
     }
@@ -180,7 +188,10 @@ pub struct ListQuery<'a> {
 }
 
 pub fn malformed() -> ObjectError {
-    ObjectError::Request("the response is malformed; check the storage's `endpoint`".to_owned())
+    ObjectError::Request(Message::hinted(
+        "the response is malformed",
+        "check the storage's `endpoint`",
+    ))
 }
 
 /// Joins two parts of a key, either of which may be empty.

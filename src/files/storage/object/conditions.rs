@@ -11,6 +11,7 @@ use argosy_model::clock::UnixMillis;
 use argosy_model::health::Coordination;
 use argosy_util::backoff;
 use argosy_util::crypto::{random, sha256};
+use argosy_util::error::Message;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use http::{Method, StatusCode};
@@ -44,7 +45,7 @@ pub type BeforeChange<'a> = &'a (dyn Fn(bool) -> BoxFuture<'a, Result<(), Object
 pub fn random_id() -> Result<u64, ObjectError> {
     random()
         .map(u64::from_le_bytes)
-        .map_err(|error| ObjectError::Request(error.to_string()))
+        .map_err(|error| ObjectError::Request(Message::new(error.to_string())))
 }
 
 impl Client {
@@ -107,9 +108,12 @@ impl Client {
             }
             retry.after(failure, self).await?;
         }
-        let reason = "the object store enforces neither conditional writes nor the expiry of signatures, so nodes could \
-                      overwrite each other's files; upgrade it or use another one";
-        Err(ObjectError::Configuration(reason.to_owned()))
+        let reason = Message::hinted(
+            "the object store enforces neither conditional writes nor the expiry of signatures, so \
+                 nodes could overwrite each other's files",
+            "upgrade it or use another one",
+        );
+        Err(ObjectError::Configuration(reason))
     }
 
     async fn refuses(&self, request: &RawRequest, unmet: &Condition) -> Result<bool, ObjectError> {
@@ -207,9 +211,10 @@ impl Client {
             }
             let failure = match change.send(expires).boxed().await {
                 Ok(response) if !request.is_copy() || change.is_visible(&response).await? => return Ok(response),
-                Ok(_) => Failure::temporary(ObjectError::Request(
-                    "a copy did not take effect; synchronize the clocks of the store's servers".to_owned(),
-                )),
+                Ok(_) => Failure::temporary(ObjectError::Request(Message::hinted(
+                    "a copy did not take effect",
+                    "synchronize the clocks of the store's servers",
+                ))),
                 Err(failure) => failure,
             };
             change.retry.after(failure, self).await?;
@@ -274,7 +279,7 @@ impl Change<'_, '_> {
         match tokio::time::timeout(limit, lookup).await {
             Ok(Err(ObjectError::NotFound)) => Ok(None),
             Ok(response) => response.map(Some),
-            Err(_) => Err(ObjectError::Request("timed out".to_owned())),
+            Err(_) => Err(ObjectError::Request("timed out".into())),
         }
     }
 
@@ -349,7 +354,7 @@ impl Change<'_, '_> {
 fn may_be_expiry(error: &ObjectError) -> bool {
     matches!(
         error,
-        ObjectError::Denied(_)
+        ObjectError::Denied { .. }
             | ObjectError::Status {
                 status: StatusCode::BAD_REQUEST,
                 ..

@@ -6,6 +6,7 @@ use argosy_model::catalog::{
     AzureStorage, GcsStorage, Kind, Object, S3Encryption, S3Storage, Secret, Spec, Storage, StorageBackend, TlsTrust,
 };
 use argosy_net::outbound::{PooledClient, RequestLimits, plain_config, trust_config};
+use argosy_util::error::{Explain, Message};
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use object_store::aws::AmazonS3Builder;
@@ -196,7 +197,12 @@ impl Builder<'_> {
             .with_http_connector(CredentialClient::default())
             .build()
             // The cause could quote the key.
-            .map_err(|_| invalid("the credentials are malformed; `access_key` must be in base64"))?;
+            .map_err(|_| {
+                invalid(Message::hinted(
+                    "the credentials are malformed",
+                    "`access_key` must be in base64",
+                ))
+            })?;
         let provider = Provider::Azure {
             credentials: store.credentials().clone(),
             account: spec.account.clone(),
@@ -217,7 +223,12 @@ impl Builder<'_> {
             .with_retry(retry_config())
             .with_http_connector(CredentialClient::default())
             .build()
-            .map_err(|_| invalid("the credentials are malformed; `service_account_key` must be a JSON key file"))?;
+            .map_err(|_| {
+                invalid(Message::hinted(
+                    "the credentials are malformed",
+                    "`service_account_key` must be a JSON key file",
+                ))
+            })?;
         let provider = Provider::Gcs {
             credentials: store.credentials().clone(),
         };
@@ -261,7 +272,7 @@ impl Builder<'_> {
             max_response_bytes: MAX_RESPONSE_BYTES,
         };
         let pool = config.and_then(|config| PooledClient::new(config, limits, true));
-        Ok(Endpoint::new(&url, pool.map_err(invalid)?))
+        Ok(Endpoint::new(&url, pool.map_err(|error| invalid(error.to_string()))?))
     }
 
     fn bytes(&self, secret: &Secret) -> Result<&[u8], ObjectError> {
@@ -312,6 +323,6 @@ fn retry_config() -> RetryConfig {
     }
 }
 
-fn invalid(reason: impl ToString) -> ObjectError {
-    ObjectError::Configuration(reason.to_string())
+fn invalid(reason: impl Explain) -> ObjectError {
+    ObjectError::Configuration(reason.explain())
 }

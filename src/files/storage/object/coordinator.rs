@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use argosy_model::catalog::tables::Table;
 use argosy_model::catalog::tables::claims::{Claim, ClaimOp};
 use argosy_model::clock::{Clock, UnixMillis};
+use argosy_util::error::explained;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, ready};
 use parking_lot::Mutex;
@@ -25,19 +26,24 @@ use super::space::SentBytes;
 const NOTICE_TTL: Duration = Duration::from_secs(60);
 
 /// Why a key cannot be changed now.
+#[explained]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ClaimError {
     /// Another operation is changing the key.
-    #[error("another operation is changing this file; try again")]
+    #[error("another operation is changing this file")]
+    #[hint("try again")]
     Busy,
     /// A commit has failed or has an unknown outcome, as during an election.
-    #[error("the cluster did not respond in time; try again")]
+    #[error("the cluster did not respond in time")]
+    #[hint("try again")]
     NotCommitted,
     /// The node has had no leader for longer than an election takes.
-    #[error("the cluster has no quorum, which this operation needs on this storage; try again later")]
+    #[error("the cluster has no quorum, which this operation needs on this storage")]
+    #[hint("try again later")]
     NoQuorum,
     /// The clock of the store differs from cluster time.
-    #[error("the clocks of the servers differ, and this operation depends on them; try again later")]
+    #[error("the clocks of the servers differ, and this operation depends on them")]
+    #[hint("try again later")]
     ClockSkew,
 }
 

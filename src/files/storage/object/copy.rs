@@ -88,7 +88,7 @@ impl Client {
             response = self.send(RawRequest::new(Method::HEAD, target)).await?;
         }
         if response.header("x-ms-copy-status") != "success" || response.header("x-ms-copy-id") != id {
-            return Err(ObjectError::Request("the copy was not completed".to_owned()));
+            return Err(ObjectError::Request("the copy was not completed".into()));
         }
         response.etag()
     }

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 
+use argosy_util::error::Message;
 use argosy_util::task::spawn;
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -163,7 +164,7 @@ impl Reader {
         let object = self.object.clone();
         let requested = range.clone();
         let task = spawn(async move { fetch(&client, &object, requested).await });
-        let stopped = |_| Err(StorageError::Io("a read from the object store was stopped".to_owned()));
+        let stopped = |_| Err(StorageError::Io("a read from the object store was stopped".into()));
         Some(Prefetch {
             range,
             task: Some(task.abort_handle()),
@@ -176,9 +177,10 @@ impl Reader {
 async fn fetch(client: &Client, object: &ObjectVersion, range: Range<u64>) -> Result<Bytes, StorageError> {
     match client.get(&object.key, range).await {
         Ok((found, data)) if found.etag == object.etag && found.size == object.size => Ok(data),
-        Ok(_) | Err(ObjectError::NotFound) => Err(StorageError::Busy(
-            "the file was replaced, moved or removed during the download; download it again".to_owned(),
-        )),
+        Ok(_) | Err(ObjectError::NotFound) => Err(StorageError::Busy(Message::hinted(
+            "the file was replaced, moved or removed during the download",
+            "download it again",
+        ))),
         Err(error) => Err(error.into()),
     }
 }

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use argosy_model::clock::UnixMillis;
 use argosy_model::health::{Coordination, ObjectStoreReport};
 use argosy_model::units::ByteSize;
+use argosy_util::error::{Explain, Message};
 use futures_util::future::BoxFuture;
 use http::Method;
 
@@ -62,8 +63,8 @@ impl ProbeTarget for Probe {
             };
             check_clock(client)?;
             space.map_err(|error| match error {
-                SpaceError::Full { .. } => ProbeError::BelowReserve(error.to_string()),
-                SpaceError::Unknown(_) => ProbeError::SpaceUnknown(error.to_string()),
+                SpaceError::Full { .. } => ProbeError::BelowReserve(error.explain()),
+                SpaceError::Unknown(_) => ProbeError::SpaceUnknown(error.explain()),
             })
         })
     }
@@ -125,11 +126,13 @@ fn check_clock(client: &Client) -> Result<(), ProbeError> {
         return Ok(());
     }
     let direction = if offset > 0 { "ahead of" } else { "behind" };
-    Err(ProbeError::ClockSkew(format!(
-        "the clock of {} is {} s {direction} the cluster's, so operations that need a claim are refused; synchronize \
-         the clocks of all machines",
-        endpoint.origin,
-        offset.unsigned_abs().div_ceil(1000),
+    Err(ProbeError::ClockSkew(Message::hinted(
+        format!(
+            "the clock of {} is {} s {direction} the cluster's, so operations that need a claim are refused",
+            endpoint.origin,
+            offset.unsigned_abs().div_ceil(1000),
+        ),
+        "synchronize the clocks of all machines",
     )))
 }
 
@@ -170,34 +173,32 @@ fn markers(prefix: &str, max_keys: usize) -> ListQuery<'_> {
 
 /// Explains a failed listing, which is how a wrong `endpoint` first shows.
 fn not_listed(client: &Client, error: ObjectError) -> ProbeError {
-    let advice = match &error {
+    match &error {
         ObjectError::NotFound => {
-            return unreachable("no bucket was found; `endpoint` must be the URL of the service, without the bucket");
+            return unreachable(Message::hinted(
+                "no bucket was found",
+                "`endpoint` must be the URL of the service, without the bucket",
+            ));
         }
-        ObjectError::NotTls => ", so correct it or use `http://` in `endpoint`",
-        ObjectError::Request(_) | ObjectError::Status { .. } => "",
+        ObjectError::NotTls | ObjectError::Request(_) | ObjectError::Status { .. } => {}
         _ => return unreachable(error),
-    };
+    }
     let transport = &client.transport;
     let last = transport.endpoints().max_by_key(|endpoint| *endpoint.failed_at.lock());
-    let others = if transport.fallbacks.is_empty() {
-        ""
-    } else {
-        "; the other endpoints have failed too"
-    };
-    unreachable(format!(
-        "{}: {error}{advice}{others}",
-        last.unwrap_or(&transport.preferred).origin
-    ))
+    let mut message = Message::caused(&last.unwrap_or(&transport.preferred).origin, &error);
+    if !transport.fallbacks.is_empty() {
+        message.detail += "; the other endpoints have failed too";
+    }
+    ProbeError::Unreachable(message)
 }
 
-fn unreachable(error: impl ToString) -> ProbeError {
-    ProbeError::Unreachable(error.to_string())
+fn unreachable(error: impl Explain) -> ProbeError {
+    ProbeError::Unreachable(error.explain())
 }
 
 fn unwritable(error: ObjectError) -> ProbeError {
     match error.into() {
         StorageError::Full => ProbeError::Full,
-        error => ProbeError::Unwritable(format!("failed to write to the storage: {error}")),
+        error => ProbeError::Unwritable(Message::caused("failed to write to the storage", &error)),
     }
 }

@@ -37,7 +37,7 @@ impl Client {
                 Err(error) => error.to_string(),
             };
             self.discard_damaged_blocks(key, start..range.end).await;
-            return Err(ObjectError::NotStored(cause));
+            return Err(ObjectError::NotStored { cause });
         }
         Ok(())
     }

@@ -5,6 +5,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use argosy_util::error::Message;
 use futures_util::{StreamExt, stream};
 
 use super::client::{Client, ListQuery, ObjectError, ObjectVersion, folder_prefix};
@@ -106,14 +107,16 @@ impl Client {
                 let rest = object.key.strip_prefix(from).filter(is_addressable);
                 if rest.is_none_or(|rest| to.len() + rest.len() > MAX_KEY_BYTES) {
                     let reason = "the folder contains an object whose new key would be too long or invalid";
-                    return Err(StorageError::InvalidName(reason.to_owned()));
+                    return Err(StorageError::InvalidName(reason.into()));
                 }
             }
             objects.extend(page.objects);
             if objects.len() > MAX_RENAMED_OBJECTS {
-                return Err(StorageError::Limit(format!(
-                    "a folder with more than {MAX_RENAMED_OBJECTS} entries cannot be renamed on an object storage; \
-                     move its contents in parts"
+                return Err(StorageError::Limit(Message::hinted(
+                    format!(
+                        "a folder with more than {MAX_RENAMED_OBJECTS} entries cannot be renamed on an object storage"
+                    ),
+                    "move its contents in parts",
                 )));
             }
             token = page.next;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use argosy_model::clock::UnixMillis;
 use argosy_util::backoff;
+use argosy_util::error::Message;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use http::{Method, StatusCode};
@@ -45,7 +46,10 @@ impl Failure {
         self.is_temporary
             || matches!(
                 self.error,
-                ObjectError::Request(_) | ObjectError::NotTls | ObjectError::Denied(_) | ObjectError::Configuration(_)
+                ObjectError::Request(_)
+                    | ObjectError::NotTls
+                    | ObjectError::Denied { .. }
+                    | ObjectError::Configuration(_)
             )
     }
 }
@@ -262,14 +266,16 @@ fn refusal(status: StatusCode, response: &RawResponse) -> Failure {
 }
 
 fn status_error(status: StatusCode, code: String) -> ObjectError {
-    let fix = |advice: &str| ObjectError::Configuration(advice.to_owned());
+    let fix = |detail: &str, hint: &str| ObjectError::Configuration(Message::hinted(detail, hint));
     match (status.as_u16(), code.as_str()) {
-        (_, "NoSuchBucket" | "ContainerNotFound") => fix("the bucket or container does not exist; create it first"),
-        (301, _) | (_, "AuthorizationHeaderMalformed") => fix("the bucket is in another region; correct `region`"),
+        (_, "NoSuchBucket" | "ContainerNotFound") => fix("the bucket or container does not exist", "create it first"),
+        (301, _) | (_, "AuthorizationHeaderMalformed") => fix("the bucket is in another region", "correct `region`"),
         (404, _) => ObjectError::NotFound,
         (412, _) | (_, "BlobAlreadyExists" | "PreconditionFailed") => ObjectError::Precondition,
-        (401 | 403, "") => ObjectError::Denied(status.to_string()),
-        (401 | 403, _) => ObjectError::Denied(code),
+        (401 | 403, "") => ObjectError::Denied {
+            code: status.to_string(),
+        },
+        (401 | 403, _) => ObjectError::Denied { code },
         _ => ObjectError::Status { status, code },
     }
 }

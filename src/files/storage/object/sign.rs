@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use argosy_model::clock::UnixMillis;
 use argosy_util::crypto::sha256;
+use argosy_util::error::Message;
 use argosy_util::percent;
 use aws_lc_rs::hmac;
 use http::Method;
@@ -28,7 +29,7 @@ impl Client {
         url: &str,
         expires: Option<UnixMillis>,
     ) -> Result<HttpRequest, ObjectError> {
-        let invalid = |error: http::Error| ObjectError::Request(error.to_string());
+        let invalid = |error: http::Error| ObjectError::Request(Message::new(error.to_string()));
         let slash = if raw.key.is_empty() { "" } else { "/" };
         let url = format!("{url}{slash}{}", percent::encode_path(raw.key.as_bytes()));
         let mut builder = http::Request::builder().method(raw.method.clone());

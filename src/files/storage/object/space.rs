@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_net::outbound::PooledClient;
+use argosy_util::error::explained;
 use argosy_util::text::format_size;
 use bytes::Bytes;
 use http::header::AUTHORIZATION;
@@ -43,30 +44,35 @@ const SHARE_POLL_INTERVAL: Duration = Duration::from_millis(250);
 const METADATA_BYTES: u64 = 16 * 1024;
 
 /// Why there is no room for a write.
+#[explained]
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SpaceError {
     /// The sizes are in bytes.
-    #[error(
-        "the fullest disk of Garage has {} free, and the `reserve` is {}; delete files, whose space Garage frees 10 \
-         minutes later, or enlarge the disks",
+    #[error("the fullest disk of Garage has {} free, and the `reserve` is {}",
         format_size(*free),
-        format_size(*reserve)
-    )]
+        format_size(*reserve))]
+    #[hint("delete files, whose space Garage frees 10 minutes later, or enlarge the disks")]
     Full { free: u64, reserve: u64 },
     #[error("the free space of Garage is unknown, so uploads are refused: {0}")]
+    #[hint(transparent)]
     Unknown(ReportError),
 }
 
 /// Why an admin endpoint gave no report. No message contains the token.
+#[explained]
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReportError {
-    #[error("its admin API cannot be reached ({0}); check `garage.admin_endpoints`")]
-    Request(String),
-    #[error("its admin API refuses the token; `garage.admin_token` is wrong or lacks the scope GetClusterStatus")]
+    #[error("its admin API cannot be reached ({cause})")]
+    #[hint("check `garage.admin_endpoints`")]
+    Request { cause: String },
+    #[error("its admin API refuses the token")]
+    #[hint("`garage.admin_token` is wrong or lacks the scope GetClusterStatus")]
     Denied,
-    #[error("its admin API responded with {0}; check `garage.admin_endpoints`, which needs Garage 2")]
+    #[error("its admin API responded with {0}")]
+    #[hint("check `garage.admin_endpoints`, which needs Garage 2")]
     Status(StatusCode),
-    #[error("the response of its admin API names no disk; check `garage.admin_endpoints`")]
+    #[error("the response of its admin API names no disk")]
+    #[hint("check `garage.admin_endpoints`")]
     NoDisks,
 }
 
@@ -279,8 +285,12 @@ impl FreeSpace {
             .map_err(|_| ReportError::Denied)?;
         let response = timeout(REPORT_TIMEOUT, endpoint.pool.send(request))
             .await
-            .map_err(|_| ReportError::Request("timed out".to_owned()))?
-            .map_err(|error| ReportError::Request(error.to_string()))?;
+            .map_err(|_| ReportError::Request {
+                cause: "timed out".to_owned(),
+            })?
+            .map_err(|error| ReportError::Request {
+                cause: error.to_string(),
+            })?;
         match response.status() {
             StatusCode::OK => {}
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => return Err(ReportError::Denied),

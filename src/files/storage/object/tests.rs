@@ -378,7 +378,9 @@ async fn check_probe(flavor: Flavor) {
         let probe = fixture.backend.probe();
         let created = probe.create_marker().await;
         if ignores_expiry || flavor == Flavor::Azurite {
-            assert!(matches!(created, Err(ProbeError::Unwritable(reason)) if reason.contains("conditional writes")));
+            assert!(
+                matches!(created, Err(ProbeError::Unwritable(reason)) if reason.detail.contains("conditional writes"))
+            );
         } else {
             created.unwrap();
             assert_eq!(probe.object_store().unwrap().coordination, Some(Coordination::Cluster));

@@ -7,6 +7,7 @@ use std::time::Instant;
 
 use argosy_model::clock::UnixMillis;
 use argosy_model::health::Coordination;
+use argosy_util::error::{Explain, Message};
 use http::Method;
 
 use super::cache::KnownFolder;
@@ -54,19 +55,22 @@ impl From<ObjectError> for StorageError {
     fn from(error: ObjectError) -> Self {
         match error {
             ObjectError::NotFound => Self::NotFound,
-            ObjectError::Precondition => Self::Busy("the file was changed by someone else; try again".to_owned()),
-            ObjectError::Claim(error) => Self::Busy(error.to_string()),
+            ObjectError::Precondition => {
+                Self::Busy(Message::hinted("the file was changed by someone else", "try again"))
+            }
+            ObjectError::Claim(error) => Self::Busy(error.explain()),
             ObjectError::Space(SpaceError::Full { .. }) => Self::Full,
             // The cause is for administrators, who see it in the state of the storage.
-            ObjectError::Space(SpaceError::Unknown(_)) => {
-                Self::Busy("the free space of the storage is unknown; try again later".to_owned())
-            }
-            ObjectError::InvalidName(reason) => Self::InvalidName(reason.to_owned()),
+            ObjectError::Space(SpaceError::Unknown(_)) => Self::Busy(Message::hinted(
+                "the free space of the storage is unknown",
+                "try again later",
+            )),
+            ObjectError::InvalidName(reason) => Self::InvalidName(reason.into()),
             ObjectError::Status { status, .. } if status.as_u16() == 507 => Self::Full,
             ObjectError::Status { code, .. } if matches!(&*code, "KeyTooLongError" | "XMinioInvalidObjectName") => {
-                Self::InvalidName("the object store does not accept this name".to_owned())
+                Self::InvalidName("the object store does not accept this name".into())
             }
-            error => Self::Io(error.to_string()),
+            error => Self::Io(error.explain()),
         }
     }
 }

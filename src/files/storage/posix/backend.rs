@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use argosy_model::catalog::{Object, Storage};
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::VirtualPath;
+use argosy_util::error::Message;
 use async_trait::async_trait;
 use bytes::Bytes;
 
@@ -164,7 +165,10 @@ impl Backend for PosixBackend {
             }
             tokio::time::sleep(LOCK_RETRY_DELAY).await;
         }
-        Err(StorageError::Busy("the file is being replaced; try again".to_owned()))
+        Err(StorageError::Busy(Message::hinted(
+            "the file is being replaced",
+            "try again",
+        )))
     }
 
     fn is_impaired(&self) -> bool {

@@ -10,6 +10,7 @@ use argosy_model::access::CaseInsensitiveStorages;
 use argosy_model::catalog::{Object, Storage};
 use argosy_model::ids::Name;
 use argosy_model::path::fold_case;
+use argosy_util::error::Message;
 use parking_lot::Mutex;
 
 use super::sys::{Root, map_errno, read_dir};
@@ -129,11 +130,11 @@ impl Posix {
             if (has_trailing_dot_or_space(name) || may_be_alias(name) && exists())
                 && !is_listed(root, &rel[..start.saturating_sub(1)], name)?
             {
-                return Err(StorageError::InvalidName(
+                return Err(StorageError::InvalidName(Message::hinted(
                     "the name may be an alias of another file (a short name such as `LETTER~1.TXT`, a \
-                         trailing dot or space, or combining accents); use the name shown in the folder listing"
-                        .to_owned(),
-                ));
+                 trailing dot or space, or combining accents)",
+                    "use the name shown in the folder listing",
+                )));
             }
             start = end + 1;
         }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use argosy_model::catalog::{Durability, Operation};
+use argosy_util::error::Explain;
 use parking_lot::{Mutex, MutexGuard};
 use rustix::io::{Errno, ReadWriteFlags};
 
@@ -297,7 +298,7 @@ impl PosixFile {
     ) -> Result<T, StorageError> {
         if self.io_state.closed.load(Ordering::SeqCst) {
             return Err(StorageError::Unsupported(
-                "the file was closed before this write".to_owned(),
+                "the file was closed before this write".into(),
             ));
         }
         if let Some(error) = self.stored_error().clone() {
@@ -350,7 +351,7 @@ impl PosixFile {
             match rustix::io::pwrite(self.write_fd(), &chunk[total_written..], offset + total_written as u64) {
                 Ok(0) => {
                     return Err(StorageError::Io(
-                        "writing the file: the storage accepted no data".to_owned(),
+                        "writing the file: the storage accepted no data".into(),
                     ));
                 }
                 Ok(written) => total_written += written,
@@ -466,7 +467,7 @@ impl PosixFile {
         let posix = &self.context.posix;
         let synced = posix
             .sync_file(&self.info.location.mounted.storage.name, self.write_fd())
-            .map_err(|error| StorageError::Io(error.to_string()));
+            .map_err(|error| StorageError::Io(error.explain()));
         match (&synced, &self.staged, changes) {
             (Err(error), ..) => self.handle_storage_failure(error),
             (Ok(()), Some(staged), Some(changes)) => staged.mark_synced(changes),

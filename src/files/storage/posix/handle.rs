@@ -28,7 +28,7 @@ pub(super) struct PosixHandle {
 }
 
 fn closed() -> StorageError {
-    StorageError::Unsupported("the file has been closed".to_owned())
+    StorageError::Unsupported("the file has been closed".into())
 }
 
 fn resumable(file: &PosixFile) -> Result<(&StagedUpload, &ResumableState), StorageError> {
@@ -199,7 +199,7 @@ impl File for PosixHandle {
 
     fn set_precondition(&self, precondition: Precondition) -> Result<(), StorageError> {
         let file = self.file()?;
-        let not_new = || StorageError::Unsupported("a precondition can only be set on a new file".to_owned());
+        let not_new = || StorageError::Unsupported("a precondition can only be set on a new file".into());
         let _ = file.upload().ok_or_else(not_new)?.precondition.set(precondition);
         Ok(())
     }

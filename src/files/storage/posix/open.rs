@@ -100,7 +100,7 @@ fn open_resolved(
         Some(FileType::Folder) => Err(StorageError::IsFolder),
         Some(_) if exclusive => Err(StorageError::Exists),
         Some(FileType::Link) => Err(StorageError::NotFound),
-        Some(FileType::Other) => Err(StorageError::Unsupported("not a regular file or folder".to_owned())),
+        Some(FileType::Other) => Err(StorageError::Unsupported("not a regular file or folder".into())),
         Some(FileType::File) if options.truncate => opener.open_truncated(resolved),
         Some(FileType::File) => opener.open_existing(resolved),
         None => opener.open_missing(resolved, exclusive),
@@ -206,7 +206,7 @@ impl<'a> Opener<'a> {
             .map_err(|errno| map_errno("opening the file", errno))?;
         let metadata = fstat(&fd).map_err(|errno| map_errno("reading the file's metadata", errno))?;
         if metadata.attributes.file_type != FileType::File {
-            return Err(StorageError::Unsupported("no longer a regular file".to_owned()));
+            return Err(StorageError::Unsupported("no longer a regular file".into()));
         }
         Ok((fd, metadata))
     }

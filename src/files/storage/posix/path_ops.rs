@@ -108,7 +108,7 @@ pub(super) fn set_attributes(
         (FileType::Link, _) if !follow => return set_link_attributes(&resolved, change),
         _ => {
             return Err(StorageError::Unsupported(
-                "attributes can only be set on files and folders".to_owned(),
+                "attributes can only be set on files and folders".into(),
             ));
         }
     };
@@ -154,7 +154,7 @@ fn without_unchanged_size(change: &AttributeChange, current_size: u64) -> Attrib
 fn set_link_attributes(resolved: &ResolvedPath, change: &AttributeChange) -> Result<(), StorageError> {
     if change.size.is_some() || change.mode.is_some() {
         return Err(StorageError::Unsupported(
-            "cannot set the size or mode of a symbolic link".to_owned(),
+            "cannot set the size or mode of a symbolic link".into(),
         ));
     }
     sys::set_link_attributes(resolved.parent_fd()?, resolved.name(), change)

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use argosy_model::catalog::{Object, Storage};
+use argosy_util::error::Message;
 use argosy_util::task::in_current_span;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::sync::{Semaphore, oneshot};
@@ -184,10 +185,10 @@ impl Pool {
     async fn admit(&self) -> Result<tokio::sync::OwnedSemaphorePermit, StorageError> {
         match tokio::time::timeout(POOL_QUEUE_TIMEOUT, self.job_permits.clone().acquire_owned()).await {
             Ok(permit) => permit.map_err(|_| lost_job_error()),
-            Err(_) => Err(StorageError::Io(format!(
+            Err(_) => Err(StorageError::Io(Message::new(format!(
                 "the storage has {MAX_POOL_JOBS} pending calls and accepted no new one for {} s",
                 POOL_QUEUE_TIMEOUT.as_secs()
-            ))),
+            )))),
         }
     }
 
@@ -268,7 +269,7 @@ fn with_result_channel<T: Send + 'static, J: FnOnce() -> Result<T, StorageError>
 }
 
 fn lost_job_error() -> StorageError {
-    StorageError::Io("a storage job ended without a result; see the log".to_owned())
+    StorageError::Io(Message::hinted("a storage job ended without a result", "see the log"))
 }
 
 /// Runs jobs on one thread until it has been idle for [`POOL_IDLE_TIMEOUT`], or is that old and not needed.

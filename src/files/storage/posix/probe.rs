@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use argosy_model::catalog::{Object, Storage};
 use argosy_model::clock::UnixMillis;
+use argosy_util::error::{Explain, Message};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -48,7 +49,12 @@ impl PosixTarget {
         job: impl FnOnce(&Root) -> Result<T, ProbeError> + Send + 'static,
     ) -> BoxFuture<'_, Result<T, ProbeError>> {
         Box::pin(async move {
-            let permit = self.threads.clone().acquire_owned().await.map_err(unreachable)?;
+            let permit = self
+                .threads
+                .clone()
+                .acquire_owned()
+                .await
+                .map_err(|error| unreachable(error.to_string()))?;
             let posix = self.posix.clone();
             let storage = self.storage.clone();
             let (sender, result) = oneshot::channel();
@@ -59,7 +65,7 @@ impl PosixTarget {
             };
             let thread = std::thread::Builder::new().name("storage-probe".to_owned());
             thread.spawn(work).map_err(unreachable)?;
-            result.await.map_err(unreachable)?
+            result.await.map_err(|error| unreachable(error.to_string()))?
         })
     }
 }
@@ -68,7 +74,9 @@ fn open_root(posix: &Posix, storage: &Object<Storage>) -> Result<Root, ProbeErro
     let root = Root::open(&storage.settings().root, &posix.data_dirs).map_err(unreachable)?;
     match posix.roots.check(&root, storage) {
         Ok(()) => Ok(root),
-        Err(error @ (RootError::Replaced(_) | RootError::NotOwned(_))) => Err(ProbeError::Replaced(error.to_string())),
+        Err(error @ (RootError::Replaced { .. } | RootError::NotOwned { .. })) => {
+            Err(ProbeError::Replaced(error.explain()))
+        }
         Err(error) => Err(unreachable(error)),
     }
 }
@@ -85,7 +93,7 @@ impl ProbeTarget for PosixTarget {
         self.run(move |root| {
             let failed = |error| match error {
                 StorageError::Full => ProbeError::Full,
-                error => ProbeError::Unreachable(format!("failed to read the storage root: {error}")),
+                error => ProbeError::Unreachable(Message::caused("failed to read the storage root", &error)),
             };
             let folder = root.open_folder(b"").map_err(failed)?;
             sys::stat_uncached(&folder, b".").map_err(|errno| failed(map_errno("reading its metadata", errno)))?;
@@ -118,7 +126,7 @@ impl ProbeTarget for PosixTarget {
             match found {
                 Ok(_) => Ok(true),
                 Err(Errno::NOENT) => Ok(false),
-                Err(errno) => Err(unreachable(errno)),
+                Err(errno) => Err(unreachable(errno.to_string())),
             }
         })
     }
@@ -187,13 +195,13 @@ pub(super) fn remove_if_abandoned(staging: &OwnedFd, name: &[u8], now: UnixMilli
     }
 }
 
-fn unreachable(error: impl std::fmt::Display) -> ProbeError {
-    ProbeError::Unreachable(error.to_string())
+fn unreachable(error: impl Explain) -> ProbeError {
+    ProbeError::Unreachable(error.explain())
 }
 
 fn unwritable(error: StorageError) -> ProbeError {
     match error {
         StorageError::Full => ProbeError::Full,
-        error => ProbeError::Unwritable(format!("failed to write to the storage: {error}")),
+        error => ProbeError::Unwritable(Message::caused("failed to write to the storage", &error)),
     }
 }

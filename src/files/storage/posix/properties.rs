@@ -79,7 +79,7 @@ fn open_for_update(context: &OpContext, resolved: &ResolvedPath) -> Result<Owned
     let kind = resolved.stat()?.metadata.attributes.file_type;
     if !matches!(kind, FileType::File | FileType::Folder) {
         return Err(StorageError::Unsupported(
-            "properties can only be set on files and folders".to_owned(),
+            "properties can only be set on files and folders".into(),
         ));
     }
     let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::NOCTTY;

@@ -12,6 +12,7 @@ use std::os::fd::OwnedFd;
 
 use argosy_model::catalog::Operation;
 use argosy_model::path::{MAX_PATH_BYTES, VirtualPath};
+use argosy_util::error::{Explain, Message};
 use bytes::Bytes;
 use rustix::fs::AtFlags;
 use rustix::io::Errno;
@@ -70,12 +71,15 @@ pub(super) fn rename(
         .strip_prefix(from.rel.as_slice())
         .is_some_and(|rest| rest.starts_with(b"/"));
     if below_itself {
-        return Err(StorageError::Unsupported("cannot move a folder into itself".to_owned()));
+        return Err(StorageError::Unsupported("cannot move a folder into itself".into()));
     }
     let is_link = |stat: &StatHandle| stat.metadata.attributes.file_type == FileType::Link;
     if from.stat.as_ref().is_some_and(is_link) && from.parent() != to.parent() {
-        let reason = "a symbolic link cannot be moved to another folder; create a new link there";
-        return Err(StorageError::Forbidden(reason.to_owned()));
+        let reason = Message::hinted(
+            "a symbolic link cannot be moved to another folder",
+            "create a new link there",
+        );
+        return Err(StorageError::Forbidden(reason));
     }
     let target_exists = to.stat.is_some() || own_upload(context, &to).is_some();
     if target_exists {
@@ -171,7 +175,7 @@ fn move_on_disk(
         Err(Errno::EXIST) if overwrite && !may_replace => return Err(StorageError::Denied(Operation::Overwrite)),
         Err(Errno::EXIST) if may_replace => return Err(StorageError::NotEmpty),
         Err(Errno::INVAL) => {
-            return Err(StorageError::Unsupported("cannot move a folder into itself".to_owned()));
+            return Err(StorageError::Unsupported("cannot move a folder into itself".into()));
         }
         Err(errno) => return Err(map_errno("renaming", errno)),
     }
@@ -220,21 +224,22 @@ pub(super) fn create_hard_link(
         context.caller.check_file_filters(&link)?;
     }
     if existing.mounted.mount_point != link.mounted.mount_point {
-        let reason = "a hard link must be in the same mount as its file; copy the file instead";
-        return Err(StorageError::Forbidden(reason.to_owned()));
+        let reason = Message::hinted(
+            "a hard link must be in the same mount as its file",
+            "copy the file instead",
+        );
+        return Err(StorageError::Forbidden(reason));
     }
     apply_own_rewrite(context, &existing)?;
     if own_upload(context, &existing).is_some() {
-        return Err(StorageError::Unsupported(
-            "cannot link to an unfinished upload".to_owned(),
-        ));
+        return Err(StorageError::Unsupported("cannot link to an unfinished upload".into()));
     }
     match existing.stat()?.metadata.attributes.file_type {
         FileType::File => {}
         FileType::Folder => return Err(StorageError::IsFolder),
         _ => {
             return Err(StorageError::Unsupported(
-                "only regular files can be hard-linked".to_owned(),
+                "only regular files can be hard-linked".into(),
             ));
         }
     }
@@ -265,9 +270,11 @@ pub(super) fn create_symlink(
     let folder = resolved.path.parent().unwrap_or_else(VirtualPath::root);
     let text = match path.relative_to(&folder) {
         None => {
-            let reason =
-                "a symbolic link may not point above its own folder; create it in a folder that contains the target";
-            return Err(StorageError::Forbidden(reason.to_owned()));
+            let reason = Message::hinted(
+                "a symbolic link may not point above its own folder",
+                "create it in a folder that contains the target",
+            );
+            return Err(StorageError::Forbidden(reason));
         }
         Some(_) if !target.starts_with(b"/") && components(target).all(|part| part != b"..") => target,
         Some([]) => b".",
@@ -284,7 +291,7 @@ pub(super) fn read_link(context: &OpContext, mounted: MountedPath) -> Result<Byt
     context.caller.policy.authorize_stat(&resolved.path)?;
     let stat = resolved.stat()?;
     if stat.metadata.attributes.file_type != FileType::Link {
-        return Err(StorageError::Unsupported("not a symbolic link".to_owned()));
+        return Err(StorageError::Unsupported("not a symbolic link".into()));
     }
     let text = link_target(stat.fd()?).map_err(|errno| map_errno("reading the link", errno))?;
     if text.first() == Some(&b'/') {
@@ -298,9 +305,7 @@ pub(super) fn read_link(context: &OpContext, mounted: MountedPath) -> Result<Byt
 /// it is outside the mount.
 fn target_path(context: &OpContext, target: &[u8], link: &ResolvedPath) -> Result<VirtualPath, StorageError> {
     if target.is_empty() || target.len() > MAX_PATH_BYTES || target.contains(&0) {
-        return Err(StorageError::InvalidName(
-            "the link target is not a valid path".to_owned(),
-        ));
+        return Err(StorageError::InvalidName("the link target is not a valid path".into()));
     }
     let mount_point = &link.mounted.mount_point;
     let parent = link.path.parent().unwrap_or_else(VirtualPath::root);
@@ -314,10 +319,10 @@ fn target_path(context: &OpContext, target: &[u8], link: &ResolvedPath) -> Resul
             }
         }
     }
-    let path = VirtualPath::resolve(&parent, target).map_err(|error| StorageError::InvalidName(error.to_string()))?;
+    let path = VirtualPath::resolve(&parent, target).map_err(|error| StorageError::InvalidName(error.explain()))?;
     if path.components().any(is_reserved) || components(target).any(is_reserved) {
         return Err(StorageError::InvalidName(
-            "the link target contains a reserved name".to_owned(),
+            "the link target contains a reserved name".into(),
         ));
     }
     if context

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use argosy_model::catalog::Operation;
 use argosy_model::path::VirtualPath;
+use argosy_util::error::Explain;
 
 use super::Posix;
 use super::sys::{RealPath, Root, StatHandle, real_path};
@@ -180,7 +181,7 @@ impl OpContext {
     /// Converts a resolved path below the mount point to a virtual path, which must be in the same mount.
     fn resolved_virtual_path(&self, mounted: &MountedPath, below: &[u8]) -> Result<VirtualPath, StorageError> {
         let path = VirtualPath::resolve(&mounted.mount_point, below)
-            .map_err(|error| StorageError::InvalidName(error.to_string()))?;
+            .map_err(|error| StorageError::InvalidName(error.explain()))?;
         match self.caller.policy.locate(&path)? {
             Some(found) if found.mount_point == mounted.mount_point => Ok(path),
             _ => Err(StorageError::OutOfMount),

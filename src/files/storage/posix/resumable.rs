@@ -9,6 +9,7 @@ use std::os::fd::OwnedFd;
 use argosy_model::catalog::Operation;
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::VirtualPath;
+use argosy_util::error::Message;
 use parking_lot::Mutex;
 use rustix::fs::{Mode, OFlags};
 
@@ -105,7 +106,7 @@ pub(super) fn create(context: &OpContext, mounted: MountedPath, new: &NewUpload,
         Some(FileType::File) => true,
         Some(FileType::Folder) => return Err(StorageError::IsFolder),
         Some(FileType::Link | FileType::Other) => {
-            return Err(StorageError::Unsupported("not a regular file or folder".to_owned()));
+            return Err(StorageError::Unsupported("not a regular file or folder".into()));
         }
     };
     context.caller.authorize_new_resumable(&resolved, new, exists)?;
@@ -118,8 +119,9 @@ pub(super) fn create(context: &OpContext, mounted: MountedPath, new: &NewUpload,
         return Err(cross_device_error());
     }
     if resume_record::ids_in(&folder)?.len() >= MAX_RESUMABLE_UPLOADS {
-        return Err(StorageError::Busy(format!(
-            "the account has {MAX_RESUMABLE_UPLOADS} unfinished uploads; finish or cancel some first"
+        return Err(StorageError::Busy(Message::hinted(
+            format!("the account has {MAX_RESUMABLE_UPLOADS} unfinished uploads"),
+            "finish or cancel some first",
         )));
     }
     let record = ResumeRecord {
@@ -256,7 +258,7 @@ fn lock_and_open(context: &OpContext, location: &UploadLocation) -> Result<Optio
         file: lock_file,
         record,
     } = locked;
-    let unmounted = || StorageError::Unsupported("the folder of this upload was moved or unmounted".to_owned());
+    let unmounted = || StorageError::Unsupported("the folder of this upload was moved or unmounted".into());
     let mounted = context.caller.policy.locate(&record.path()?)?.ok_or_else(unmounted)?;
     if mounted.storage.name != location.mounted.storage.name {
         return Err(unmounted());

@@ -17,6 +17,7 @@ use std::time::Instant;
 
 use argosy_model::catalog::{Object, Storage, View};
 use argosy_model::clock::UnixMillis;
+use argosy_util::error::{Explain, Message, explained};
 use parking_lot::{Condvar, Mutex};
 use rustix::fs::{AtFlags, Mode, OFlags};
 use rustix::io::Errno;
@@ -35,17 +36,21 @@ const MAX_GENERATION_BYTES: u64 = 32;
 const ACCEPT_FILE: &str = ".argosy-accept";
 
 /// Why the folder at a root may not be used.
+#[explained]
 #[derive(Debug, thiserror::Error)]
 pub(super) enum RootError {
-    #[error(
-        "`{0}` is not the folder that this storage has used; mount its file system; only if this folder is \
-         meant to replace the storage, make the node's user its owner and run `touch {0}/{ACCEPT_FILE}`"
+    #[error("`{root}` is not the folder that this storage has used")]
+    #[hint(
+        "mount its file system; only if this folder is meant to replace the storage, make the \
+         node's user its owner and run `touch {root}/{ACCEPT_FILE}`"
     )]
-    Replaced(String),
-    #[error("the node's user may not write to `{0}`, so the folder cannot be accepted; make that user its owner")]
-    NotOwned(String),
-    #[error("the other nodes have another folder at `{0}`; mount the same file system on every node")]
-    NotShared(String),
+    Replaced { root: String },
+    #[error("the node's user may not write to `{root}`, so the folder cannot be accepted")]
+    #[hint("make that user its owner")]
+    NotOwned { root: String },
+    #[error("the other nodes have another folder at `{root}`")]
+    #[hint("mount the same file system on every node")]
+    NotShared { root: String },
     #[error("the first probe of the storage has not finished")]
     NotProbed,
     #[error(transparent)]
@@ -56,7 +61,7 @@ impl From<RootError> for StorageError {
     fn from(error: RootError) -> Self {
         match error {
             RootError::Storage(error) => error,
-            refusal => Self::Io(refusal.to_string()),
+            refusal => Self::Io(refusal.explain()),
         }
     }
 }
@@ -122,9 +127,11 @@ impl Roots {
     /// Fails if a probe or an operation has refused the folder at `path`, and none has admitted one since. Does not block.
     pub(super) fn check_not_refused(&self, path: &str) -> Result<(), RootError> {
         match self.by_path.lock().get(path) {
-            Some(state) if state.sharing == Some(Sharing::Separate) => Err(RootError::NotShared(path.to_owned())),
+            Some(state) if state.sharing == Some(Sharing::Separate) => {
+                Err(RootError::NotShared { root: path.to_owned() })
+            }
             Some(state) if state.generation.is_some() && state.verified.is_none() => {
-                Err(RootError::Replaced(path.to_owned()))
+                Err(RootError::Replaced { root: path.to_owned() })
             }
             _ => Ok(()),
         }
@@ -138,7 +145,7 @@ impl Roots {
         let state = self.wait_for_state(path)?;
         self.verify(root, path, &state)?;
         if state.sharing == Some(Sharing::Separate) {
-            return Err(RootError::NotShared(path.to_owned()));
+            return Err(RootError::NotShared { root: path.to_owned() });
         }
         self.set_verified(path, Some(root.identity()?));
         Ok(())
@@ -183,7 +190,7 @@ impl Roots {
         if state.generation.is_some() {
             self.set_verified(path, None);
         }
-        Err(RootError::Replaced(path.to_owned()))
+        Err(RootError::Replaced { root: path.to_owned() })
     }
 
     /// Fails if `root` is not the folder that the storage has used, unless an administrator has accepted it.
@@ -201,7 +208,7 @@ impl Roots {
             return Ok(());
         }
         let result = self.verify(root, path, &state);
-        let (Err(RootError::Replaced(_)), Some(previous)) = (&result, state.generation) else {
+        let (Err(RootError::Replaced { .. }), Some(previous)) = (&result, state.generation) else {
             return result;
         };
         let folder = root.open_folder(b"")?;
@@ -216,7 +223,7 @@ impl Roots {
         // Nodes that find the file at the same time write the same number.
         let generation = generation_at(accept_file.ctime).max(previous.saturating_add(1));
         match write_generation(root, generation, Existing::Replace) {
-            Err(StorageError::StorageDenied) => return Err(RootError::NotOwned(path.clone())),
+            Err(StorageError::StorageDenied) => return Err(RootError::NotOwned { root: path.clone() }),
             written => written?,
         }
         let _ = rustix::fs::unlinkat(&folder, ACCEPT_FILE, AtFlags::empty());
@@ -325,7 +332,7 @@ fn read_generation(root: &Root) -> Result<Option<u64>, StorageError> {
     let mut text = String::new();
     file.take(MAX_GENERATION_BYTES)
         .read_to_string(&mut text)
-        .map_err(|error| StorageError::Io(format!("reading the generation of the storage: {error}")))?;
+        .map_err(|error| StorageError::Io(Message::caused("reading the generation of the storage", &error)))?;
     Ok(text.trim().parse().ok())
 }
 
@@ -442,11 +449,11 @@ mod tests {
 
         let empty = node.mount("empty");
         assert!(!node.roots.is_verified(&node.root(), node.path()));
-        assert!(matches!(node.admit(), Err(RootError::Replaced(_))));
+        assert!(matches!(node.admit(), Err(RootError::Replaced { .. })));
         assert!(node.roots.check_not_refused(node.path()).is_err());
         node.restart();
-        assert!(matches!(node.admit(), Err(RootError::Replaced(_))));
-        assert!(matches!(node.probe(Sharing::Shared), Err(RootError::Replaced(_))));
+        assert!(matches!(node.admit(), Err(RootError::Replaced { .. })));
+        assert!(matches!(node.probe(Sharing::Shared), Err(RootError::Replaced { .. })));
         assert_eq!(fs::read_dir(empty).unwrap().count(), 0);
 
         node.mount("volume");
@@ -477,7 +484,7 @@ mod tests {
         assert!(!accept_file.exists());
 
         node.mount("empty");
-        assert!(matches!(node.admit(), Err(RootError::Replaced(_))));
+        assert!(matches!(node.admit(), Err(RootError::Replaced { .. })));
     }
 
     #[test]
@@ -486,7 +493,7 @@ mod tests {
         let own = node.mount("own");
         for sharing in [Sharing::Separate, Sharing::Unknown] {
             node.probe(sharing).unwrap();
-            assert!(matches!(node.admit(), Err(RootError::NotShared(_))));
+            assert!(matches!(node.admit(), Err(RootError::NotShared { .. })));
         }
         assert_eq!(fs::read_dir(own).unwrap().count(), 0);
 
@@ -505,10 +512,10 @@ mod tests {
         fs::write(file, "").unwrap();
 
         node.mount("empty");
-        assert!(matches!(node.admit(), Err(RootError::Replaced(_))));
+        assert!(matches!(node.admit(), Err(RootError::Replaced { .. })));
         node.restart();
-        assert!(matches!(node.admit(), Err(RootError::Replaced(_))));
-        assert!(matches!(node.probe(Sharing::Unknown), Err(RootError::Replaced(_))));
+        assert!(matches!(node.admit(), Err(RootError::Replaced { .. })));
+        assert!(matches!(node.probe(Sharing::Unknown), Err(RootError::Replaced { .. })));
         node.mount("volume");
         node.admit().unwrap();
     }

@@ -6,6 +6,7 @@ use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
 use argosy_model::clock::UnixMillis;
+use argosy_util::error::Explain;
 use async_trait::async_trait;
 use bytes::Bytes;
 use rustix::fs::{AtFlags, Mode, OFlags, RenameFlags};
@@ -303,7 +304,7 @@ impl TransferBackend for PosixBackend {
             renamed.map_err(|errno| map_errno("publishing the file", errno))?;
             // Any other error would say that nothing was published.
             let synced = context.sync_parent(&to);
-            synced.map_err(|error| StorageError::Io(error.to_string()))
+            synced.map_err(|error| StorageError::Io(error.explain()))
         })
         .await
     }

@@ -8,6 +8,7 @@ use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use argosy_util::error::Message;
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use rustix::fs::Advice;
@@ -49,9 +50,9 @@ impl WriteQueue {
         let needs_batch = {
             let mut state = file.write_queue.lock();
             if state.queue.len() >= MAX_QUEUED_WRITES {
-                return Err(StorageError::Busy(format!(
+                return Err(StorageError::Busy(Message::new(format!(
                     "the file already has {MAX_QUEUED_WRITES} pending writes"
-                )));
+                ))));
             }
             state.queue.push_back(PendingWrite {
                 offset,
@@ -63,7 +64,7 @@ impl WriteQueue {
         if needs_batch {
             Self::submit(file.clone());
         }
-        let lost_write_error = |_| StorageError::Io("a write ended without a result; see the log".to_owned());
+        let lost_write_error = |_| StorageError::Io(Message::hinted("a write ended without a result", "see the log"));
         receiver.await.map_err(lost_write_error)?
     }
 

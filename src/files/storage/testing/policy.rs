@@ -5,6 +5,7 @@ use std::sync::Arc;
 use argosy_model::catalog::{Object, Operation, Storage};
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
+use argosy_util::error::Message;
 use parking_lot::Mutex;
 
 use crate::{FileType, Location, Monitor, MountedPath, Observation, Policy, StorageError};
@@ -98,7 +99,7 @@ impl TestPolicy {
         match check {
             _ if !self.refuses.lock()(check, path) => Ok(()),
             Check::Permission(operation) => Err(StorageError::Denied(operation)),
-            _ => Err(StorageError::Forbidden(format!("refused {check:?}"))),
+            _ => Err(StorageError::Forbidden(Message::new(format!("refused {check:?}")))),
         }
     }
 }

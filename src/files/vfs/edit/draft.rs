@@ -532,7 +532,7 @@ impl Draft {
         let data = file.read_bulk(piece.offset, piece.length as usize).await?;
         if data.len() as u64 != piece.length {
             return Err(VfsError::Io(
-                "a part of the edited file is shorter than its size".to_owned(),
+                "a part of the edited file is shorter than its size".into(),
             ));
         }
         Ok(data.into())

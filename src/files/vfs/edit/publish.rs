@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use argosy_storage::{Committed, File, Location, Policy, Precondition, Published};
 use argosy_util::backoff;
+use argosy_util::error::Message;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 
@@ -110,9 +111,10 @@ impl Draft {
                 failures_without_change = 0;
             }
         }
-        Err(VfsError::Busy(
-            "other clients keep changing the file, so this change was not made; try again".to_owned(),
-        ))
+        Err(VfsError::Busy(Message::hinted(
+            "other clients keep changing the file, so this change was not made",
+            "try again",
+        )))
     }
 
     /// Returns the prefix if it is the whole result, and should be published without a copy.
@@ -149,9 +151,10 @@ impl Draft {
         let copy = self.create_transient(location, &options).await?;
         let mut written = self.write_result(&*copy).await;
         if self.newly_encrypted(location).is_some() {
-            written = Err(VfsError::Busy(
-                "the storage has just been encrypted; try again".to_owned(),
-            ));
+            written = Err(VfsError::Busy(Message::hinted(
+                "the storage has just been encrypted",
+                "try again",
+            )));
         }
         if let Err(error) = written {
             copy.release(false).await;
@@ -229,7 +232,7 @@ impl Draft {
         let location = self.location();
         let races = self.context.check_races(&[&location]);
         let Committed::Published(mut published) = file.commit().await? else {
-            return Err(VfsError::Io("the storage did not publish the edited file".to_owned()));
+            return Err(VfsError::Io("the storage did not publish the edited file".into()));
         };
         if let Some(races) = races {
             races.finish();

@@ -10,6 +10,7 @@ use argosy_events::tracking::Tracking;
 use argosy_model::catalog::Operation;
 use argosy_model::path::VirtualPath;
 use argosy_storage::{Backend, File, FileState, Location, MountedPath, OpenOptions, OpenResult, Policy, Request};
+use argosy_util::error::Message;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use parking_lot::Mutex;
@@ -296,15 +297,15 @@ impl OpenFileInner {
         }
         self.check_permission(self.read_permission.as_ref())?;
         if length > MAX_READ_BYTES {
-            return Err(VfsError::Limit(format!(
+            return Err(VfsError::Limit(Message::new(format!(
                 "a read must not exceed {MAX_READ_BYTES} bytes"
-            )));
+            ))));
         }
         if offset
             .checked_add(length as u64)
             .is_none_or(|end| end > i64::MAX as u64)
         {
-            return Err(VfsError::Unsupported("the offset is out of range".to_owned()));
+            return Err(VfsError::Unsupported("the offset is out of range".into()));
         }
         Ok(())
     }
@@ -330,16 +331,16 @@ impl OpenFileInner {
         // The commit would be refused, and some clients drop the error of a close.
         self.context.inner.posix.check_not_refused(&self.mounted().storage)?;
         if length > MAX_WRITE_BYTES {
-            return Err(VfsError::Limit(format!(
+            return Err(VfsError::Limit(Message::new(format!(
                 "a write must not exceed {MAX_WRITE_BYTES} bytes"
-            )));
+            ))));
         }
         if !self.append
             && offset
                 .checked_add(length as u64)
                 .is_none_or(|end| end > i64::MAX as u64)
         {
-            return Err(VfsError::Limit("the offset is out of range".to_owned()));
+            return Err(VfsError::Limit("the offset is out of range".into()));
         }
         if self.append {
             let opened = self.file.open_result();

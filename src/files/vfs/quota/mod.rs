@@ -20,6 +20,7 @@ use argosy_model::units::ByteSize;
 use argosy_session::Session;
 use argosy_storage::names::KEYS_FOLDER;
 use argosy_storage::{Location, MountedPath};
+use argosy_util::error::Message;
 
 pub use self::accounting::QuotaAccounting;
 use self::accounting::{Charge, RaceCheck, Targets};
@@ -174,13 +175,14 @@ impl Inner {
         };
         let folder = refusal.folder.path;
         Err(if amount.fits(refusal.limit) {
-            VfsError::QuotaExceeded(format!(
-                "{folder} may hold {limit}, including any default archive in it; delete files to make room, or raise the limit"
+            VfsError::QuotaExceeded(Message::hinted(
+                format!("{folder} may hold {limit}, including any default archive in it"),
+                "delete files to make room, or raise the limit",
             ))
         } else {
-            VfsError::Limit(format!(
+            VfsError::Limit(Message::new(format!(
                 "the file is larger than the quota of {folder}, which is {limit}"
-            ))
+            )))
         })
     }
 
@@ -315,8 +317,9 @@ impl OpContext {
                 used_files: refusal.used.files,
             });
         }
-        Err(VfsError::QuotaExceeded(format!(
-            "this folder may hold {text}; delete files to make room"
+        Err(VfsError::QuotaExceeded(Message::hinted(
+            format!("this folder may hold {text}"),
+            "delete files to make room",
         )))
     }
 }

@@ -9,6 +9,7 @@ use argosy_model::catalog::tables::quota_usage::Amount;
 use argosy_model::identity::AccountId;
 use argosy_model::ids::Name;
 use argosy_storage::{File, FileId, Location};
+use argosy_util::error::Message;
 use parking_lot::Mutex;
 
 use super::accounting::Charge;
@@ -122,9 +123,10 @@ impl OpContext {
             let in_folder = charges.filter(|charge| charge.targets().contains_key(&folder));
             let total = in_folder.fold(Amount::ZERO, |total, charge| total + charge.held());
             if !total.fits(label.limit.amount()) {
-                return Err(VfsError::QuotaExceeded(
-                    "deleted files that are still open occupy all of it; close them".to_owned(),
-                ));
+                return Err(VfsError::QuotaExceeded(Message::hinted(
+                    "deleted files that are still open occupy all of it",
+                    "close them",
+                )));
             }
         }
         Ok(())

@@ -4,6 +4,7 @@ use argosy_model::access::Access;
 use argosy_model::catalog::tables::quota_usage::Amount;
 use argosy_model::catalog::{Mount, Operation};
 use argosy_storage::{Location, MountedPath, NewName, Request};
+use argosy_util::error::{Explain, Message};
 
 use super::accounting::Targets;
 use super::{folders_below, is_limited, storage_path};
@@ -57,7 +58,7 @@ impl OpContext {
                 ..mounted.clone()
             });
             let resolved = backend.resolve(&request).await?.join(name);
-            location.path = resolved.map_err(|error| VfsError::InvalidName(error.to_string()))?;
+            location.path = resolved.map_err(|error| VfsError::InvalidName(error.explain()))?;
         }
         Ok(location)
     }
@@ -98,9 +99,7 @@ impl OpContext {
             .iter()
             .all(|(folder, label)| quotas.used(folder).fits(label.limit.amount()));
         if !fits && self.published(&location).await?.is_none() {
-            return Err(VfsError::QuotaExceeded(
-                "delete files or folders to make room".to_owned(),
-            ));
+            return Err(VfsError::QuotaExceeded("delete files or folders to make room".into()));
         }
         if u64::from(argosy_storage::names::random_bits().unwrap_or_default()).is_multiple_of(super::ENTRIES_PER_SCAN) {
             quotas.record(&targets, None);
@@ -120,8 +119,11 @@ impl OpContext {
     pub(crate) async fn check_link_without_quota(&self, names: [&MountedPath; 2]) -> Result<(), VfsError> {
         for name in names {
             if !self.quota_targets(&self.locate_for_quota(name).await?).is_empty() {
-                let reason = "hard links cannot be created in a folder that has a quota; copy the file instead";
-                return Err(VfsError::Forbidden(reason.to_owned()));
+                let reason = Message::hinted(
+                    "hard links cannot be created in a folder that has a quota",
+                    "copy the file instead",
+                );
+                return Err(VfsError::Forbidden(reason));
             }
         }
         Ok(())

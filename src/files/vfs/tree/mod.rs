@@ -12,6 +12,7 @@ use argosy_events::FileVerb;
 use argosy_model::catalog::Operation;
 use argosy_model::path::VirtualPath;
 use argosy_session::Session;
+use argosy_util::error::{Explain, Message};
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use self::walk::TreeEntry;
@@ -110,20 +111,23 @@ enum Created {
 }
 
 fn cancelled_error() -> VfsError {
-    VfsError::Io("the client disconnected before the copy was complete".to_owned())
+    VfsError::Io("the client disconnected before the copy was complete".into())
 }
 
 /// Returns the error for a tree that exceeds the limits of one request.
 pub fn too_large_error() -> VfsError {
-    VfsError::Limit(format!(
-        "the folder has more than {MAX_ENTRIES} entries, is more than {MAX_DEPTH} levels deep, or its paths \
-             are too long in total; process it in parts"
+    VfsError::Limit(Message::hinted(
+        format!(
+            "the folder has more than {MAX_ENTRIES} entries, is more than {MAX_DEPTH} levels deep, or \
+                 its paths are too long in total"
+        ),
+        "process it in parts",
     ))
 }
 
 /// Returns the error for an entry that a move to another storage leaves at the source.
 fn not_moved_error(reason: &str) -> VfsError {
-    VfsError::Unsupported(format!("not moved: {reason}"))
+    VfsError::Unsupported(Message::caused("not moved", &reason))
 }
 
 pub(super) fn changed_error() -> VfsError {
@@ -212,7 +216,7 @@ impl TreeOps<'_> {
         if attributes.file_type == FileType::Folder {
             for entry in self.walk(root).await? {
                 let path = backup_path.join(entry.path.relative_to(root).unwrap_or_default());
-                let path = path.map_err(|error| VfsError::InvalidName(error.to_string()))?;
+                let path = path.map_err(|error| VfsError::InvalidName(error.explain()))?;
                 entries.push((path, entry.attributes.file_type));
             }
         }
@@ -631,7 +635,7 @@ impl TreeOps<'_> {
                 continue;
             };
             let target = copy.to.join(rest);
-            let target = target.map_err(|error| VfsError::InvalidName(error.to_string()))?;
+            let target = target.map_err(|error| VfsError::InvalidName(error.explain()))?;
             if failures.iter().any(|failure| target.is_within(&failure.path)) {
                 continue;
             }
@@ -715,7 +719,7 @@ impl TreeOps<'_> {
     pub async fn copy(self, from: &VirtualPath, to: &VirtualPath) -> Result<(), VfsError> {
         if to.is_within(from) {
             let reason = "a folder cannot be copied into itself";
-            return Err(VfsError::Unsupported(reason.to_owned()));
+            return Err(VfsError::Unsupported(reason.into()));
         }
         let entries = self.walk(from).await?;
         let folder = FolderCopy {

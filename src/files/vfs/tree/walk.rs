@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 
 use argosy_model::path::VirtualPath;
 use argosy_session::Session;
+use argosy_util::error::{Explain, Message};
 
 use super::{MAX_DEPTH, MAX_ENTRIES, MAX_TOTAL_PATH_BYTES, TreeOps, too_large_error};
 use crate::{Attributes, FileType, VfsError};
@@ -43,9 +44,10 @@ impl Reservation {
         if total <= max_bytes {
             return Ok(reservation);
         }
-        Err(VfsError::Busy(
-            "too many operations on large folders are in progress in this session; wait for one to finish".to_owned(),
-        ))
+        Err(VfsError::Busy(Message::hinted(
+            "too many operations on large folders are in progress in this session",
+            "wait for one to finish",
+        )))
     }
 }
 
@@ -78,7 +80,7 @@ impl TreeOps<'_> {
                 }
                 for entry in entries {
                     let joined = folder.join(&entry.name);
-                    let path = joined.map_err(|error| VfsError::InvalidName(error.to_string()))?;
+                    let path = joined.map_err(|error| VfsError::InvalidName(error.explain()))?;
                     bytes += path.as_bytes().len();
                     if tree.len() >= MAX_ENTRIES || bytes > MAX_TOTAL_PATH_BYTES {
                         return Err(too_large_error());

@@ -11,6 +11,7 @@ use argosy_events::tracking::Tracking;
 use argosy_model::catalog::tables::as2_messages::{As2Op, Inbound, InboundFile, UploadId};
 use argosy_model::path::VirtualPath;
 use argosy_session::Session;
+use argosy_util::error::Explain;
 use argosy_vfs::limits::MAX_RESUMABLE_TTL;
 use argosy_vfs::{NewUpload, ResumableUpload, Vfs, VfsError};
 use futures_util::FutureExt;
@@ -36,7 +37,7 @@ fn storage_error(error: VfsError) -> Error {
         | VfsError::Forbidden(_)
         | VfsError::Limit(_)
         | VfsError::QuotaExceeded(_)
-        | VfsError::Infected(_)
+        | VfsError::Infected { .. }
         | VfsError::Filtered(_)
         | VfsError::InvalidName(_) => Refusal::Storage(error).into(),
         VfsError::Exists | VfsError::TakenOver => Error::Conflict,
@@ -329,7 +330,7 @@ impl Store<'_> {
                 _ => format!("-{}", argosy_storage::names::random_bits().map_err(storage_error)?),
             };
             let path = folder.join(format!("{stem}{suffix}{extension}").as_bytes());
-            let path = path.map_err(|error| storage_error(VfsError::InvalidName(error.to_string())))?;
+            let path = path.map_err(|error| storage_error(VfsError::InvalidName(error.explain())))?;
             let is_chosen = others.iter().any(|other| other.path == path);
             if !is_chosen && self.vfs.attributes(self.session, &path, false).await.is_err() {
                 return Ok(path);

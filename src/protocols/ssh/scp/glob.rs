@@ -5,6 +5,7 @@
 use std::ops::RangeInclusive;
 
 use argosy_model::path::VirtualPath;
+use argosy_util::error::Message;
 use argosy_vfs::{FileType, VfsError};
 
 use super::ScpContext;
@@ -180,11 +181,13 @@ impl GlobBudget {
                 self.scanned = scanned;
                 Ok(())
             }
-            (None, _) => Err(VfsError::Limit(format!(
-                "the patterns match more than {MAX_GLOB_MATCHES} paths; copy the folder instead"
+            (None, _) => Err(VfsError::Limit(Message::hinted(
+                format!("the patterns match more than {MAX_GLOB_MATCHES} paths"),
+                "copy the folder instead",
             ))),
-            (_, None) => Err(VfsError::Limit(format!(
-                "the patterns require scanning more than {MAX_GLOB_SCANNED} entries; copy the folder instead"
+            (_, None) => Err(VfsError::Limit(Message::hinted(
+                format!("the patterns require scanning more than {MAX_GLOB_SCANNED} entries"),
+                "copy the folder instead",
             ))),
         }
     }
@@ -193,8 +196,9 @@ impl GlobBudget {
     fn reserve(&mut self, bytes: usize) -> Result<(), VfsError> {
         let left = self.bytes.checked_sub(bytes);
         self.bytes = left.ok_or_else(|| {
-            VfsError::Limit(format!(
-                "the matching paths exceed {MAX_GLOB_MATCH_BYTES} bytes in total; copy the folder instead"
+            VfsError::Limit(Message::hinted(
+                format!("the matching paths exceed {MAX_GLOB_MATCH_BYTES} bytes in total"),
+                "copy the folder instead",
             ))
         })?;
         Ok(())

@@ -2,6 +2,7 @@
 //!
 //! The VFS hashes a file in chunks and checks the current permissions for each chunk.
 
+use argosy_util::error::{Explain, Message};
 use argosy_vfs::{HashAlgorithm, HashRequest, IncrementalHash, VfsError};
 
 use super::glob::{self, GlobBudget};
@@ -92,7 +93,7 @@ async fn hash_path<C: Channel>(
     }
     let path = context
         .resolve(name)
-        .map_err(|error| VfsError::InvalidName(error.to_string()))?;
+        .map_err(|error| VfsError::InvalidName(error.explain()))?;
     let request = HashRequest {
         hash: command.hash,
         start: 0,
@@ -111,8 +112,9 @@ async fn hash_stdin<C: Channel>(channel: &C, hash: HashAlgorithm) -> Result<Vec<
     while let Some(bytes) = channel.receive().await {
         total += bytes.len() as u64;
         if total > MAX_STDIN_BYTES {
-            return Err(VfsError::Limit(format!(
-                "standard input exceeds {MAX_STDIN_BYTES} bytes; specify a file instead"
+            return Err(VfsError::Limit(Message::hinted(
+                format!("standard input exceeds {MAX_STDIN_BYTES} bytes"),
+                "specify a file instead",
             )));
         }
         hasher.update(&bytes);

@@ -327,7 +327,7 @@ impl<C: Channel> Sender<'_, '_, C> {
         let chunk = handle.read_at(offset, length).await?;
         if chunk.is_empty() {
             return Err(VfsError::Unsupported(
-                "the file was truncated during the download".to_owned(),
+                "the file was truncated during the download".into(),
             ));
         }
         Ok(chunk)

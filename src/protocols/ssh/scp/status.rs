@@ -28,7 +28,7 @@ pub fn error_message(error: &VfsError) -> String {
         | VfsError::OutOfTokenScope(_)
         | VfsError::Revoked(_)
         | VfsError::Filtered(_)
-        | VfsError::Infected(_)
+        | VfsError::Infected { .. }
         | VfsError::Stale(_)
         | VfsError::TakenOver => format!("Permission denied: {error}"),
         VfsError::NotEmpty
@@ -74,17 +74,17 @@ mod tests {
         for (error, expected) in [
             (VfsError::NotFound, "No such file or directory"),
             (VfsError::Denied(Operation::Write), "Permission denied"),
-            (VfsError::Filtered("a rule".to_owned()), "Permission denied: a rule"),
+            (VfsError::Filtered("a rule".into()), "Permission denied: a rule"),
             (VfsError::Revoked(CloseReason::Administrator), "Permission denied"),
             (VfsError::IsFolder, "Is a directory"),
             (VfsError::NotFolder, "Not a directory"),
             (VfsError::Full, "No space left on device"),
-            (VfsError::QuotaExceeded("1 GiB".to_owned()), "Disk quota exceeded"),
-            (VfsError::Limit("at most 3".to_owned()), "at most 3"),
+            (VfsError::QuotaExceeded("1 GiB".into()), "Disk quota exceeded"),
+            (VfsError::Limit("at most 3".into()), "at most 3"),
         ] {
             assert!(error_message(&error).contains(expected), "{error:?}");
         }
-        assert!(!error_message(&VfsError::Io("/srv/secret/disk: EIO".to_owned())).contains("secret"));
+        assert!(!error_message(&VfsError::Io("/srv/secret/disk: EIO".into())).contains("secret"));
     }
 
     #[test]

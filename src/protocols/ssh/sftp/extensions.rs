@@ -1,5 +1,6 @@
 //! Handlers for SFTP extensions such as server-side hashing and copying, user name lookup and `~` expansion.
 
+use argosy_util::error::Message;
 use argosy_vfs::{HashAlgorithm, HashRequest, VfsError};
 use bytes::Bytes;
 
@@ -137,17 +138,18 @@ fn select_algorithm(list: &[u8]) -> Result<(&'static str, HashAlgorithm), VfsErr
         .find_map(|requested| KNOWN.into_iter().find(|(name, _)| name.as_bytes() == requested))
         .ok_or_else(|| {
             let known = KNOWN.map(|(name, _)| name).join(", ");
-            VfsError::Limit(format!(
-                "no supported hash algorithm was requested; supported algorithms: {known}"
+            VfsError::Limit(Message::hinted(
+                "no supported hash algorithm was requested",
+                format!("supported algorithms: {known}"),
             ))
         })
 }
 
 fn build_hash_request(hash: HashAlgorithm, start: u64, length: u64, block_size: u32) -> Result<HashRequest, VfsError> {
     if block_size > 0 && block_size < MIN_HASH_BLOCK_BYTES {
-        return Err(VfsError::Limit(format!(
+        return Err(VfsError::Limit(Message::new(format!(
             "the block size must be at least {MIN_HASH_BLOCK_BYTES} bytes"
-        )));
+        ))));
     }
     Ok(HashRequest {
         hash,

@@ -7,6 +7,7 @@ use argosy_model::path::VirtualPath;
 use argosy_protocol_core::error_log;
 use argosy_protocol_core::space::Space;
 use argosy_session::Session;
+use argosy_util::error::Explain;
 use argosy_vfs::{FsStats, OpenFile, OpenOptions, Vfs, VfsError};
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -118,7 +119,7 @@ async fn execute_handle_request(
         (Request::Close { .. }, Some(OpenHandle::Folder(_))) => Ok(ok(id)),
         (Request::Close { .. }, Some(OpenHandle::File { file, .. })) => close(id, file).await,
         (Request::Write { .. }, Some(OpenHandle::File { writes: false, .. })) => {
-            Err(VfsError::Unsupported("the file was not opened for writing".to_owned()))
+            Err(VfsError::Unsupported("the file was not opened for writing".into()))
         }
         (request, Some(OpenHandle::File { file, path, .. })) => {
             execute_file_request(context, id, request, &file, &path).await
@@ -177,7 +178,7 @@ async fn execute_file_request(
 /// Commits the file. Once started, the commit completes even if the connection is lost.
 async fn close(id: u32, file: Arc<OpenFile>) -> RequestResult {
     let Some(file) = Arc::into_inner(file) else {
-        return Err(VfsError::Io("a closed file is still in use".to_owned()));
+        return Err(VfsError::Io("a closed file is still in use".into()));
     };
     let pending_download = file.pending_download();
     file.commit().await?;
@@ -211,7 +212,7 @@ async fn readdir(context: &SftpContext, id: u32, folder: &Mutex<listing::FolderR
 
 pub(super) fn parse_path(context: &SftpContext, raw_path: &Bytes) -> Result<VirtualPath, VfsError> {
     VirtualPath::resolve(&context.session.start_folder(), raw_path)
-        .map_err(|error| VfsError::InvalidName(error.to_string()))
+        .map_err(|error| VfsError::InvalidName(error.explain()))
 }
 
 async fn execute_path_request(context: &SftpContext, id: u32, request: Request) -> RequestResult {
@@ -300,7 +301,7 @@ async fn execute_path_change(context: &SftpContext, request: Request) -> Result<
             vfs.create_hard_link(session, &parse_path(context, &existing)?, &parse_path(context, &link)?)
                 .await
         }
-        _ => Err(VfsError::Unsupported("the request does not modify a path".to_owned())),
+        _ => Err(VfsError::Unsupported("the request does not modify a path".into())),
     }
 }
 

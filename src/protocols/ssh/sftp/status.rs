@@ -15,7 +15,7 @@ pub fn from_error(error: &VfsError) -> (Status, String) {
         | VfsError::OutOfMount
         | VfsError::Revoked(_)
         | VfsError::Filtered(_)
-        | VfsError::Infected(_)
+        | VfsError::Infected { .. }
         | VfsError::Stale(_) => Status::PermissionDenied,
         VfsError::Unsupported(_) | VfsError::CrossesStorages => Status::OpUnsupported,
         VfsError::Exists
@@ -49,7 +49,7 @@ mod tests {
 
     #[test]
     fn maps_errors_to_status_and_message() {
-        let text = || "why".to_owned();
+        let text = || argosy_util::error::Message::new("why");
         for (error, status, expected) in [
             (VfsError::NotFound, Status::NoSuchFile, "no such"),
             (VfsError::NotFolder, Status::NoSuchFile, "not a folder"),
@@ -68,7 +68,11 @@ mod tests {
             (VfsError::Limit(text()), Status::Failure, "why"),
             (VfsError::Busy(text()), Status::Failure, "why"),
             (VfsError::QuotaExceeded(text()), Status::Failure, "quota exceeded"),
-            (VfsError::Infected(text()), Status::PermissionDenied, "virus scanner"),
+            (
+                VfsError::Infected { threat: "Eicar".into() },
+                Status::PermissionDenied,
+                "virus scanner",
+            ),
             (VfsError::NotScanned(text()), Status::Failure, "could not be scanned"),
             (VfsError::Full, Status::Failure, "no space left"),
             (VfsError::Unsupported(text()), Status::OpUnsupported, "why"),
@@ -85,7 +89,7 @@ mod tests {
 
     #[test]
     fn hides_storage_failure_details() {
-        let (code, message) = from_error(&VfsError::Io("/srv/secret/disk: EIO".to_owned()));
+        let (code, message) = from_error(&VfsError::Io("/srv/secret/disk: EIO".into()));
         assert_eq!(code, Status::Failure);
         assert!(!message.contains("secret"), "{message}");
     }

@@ -391,9 +391,10 @@ async fn move_path(
 /// Awaits a task that was spawned so that a client disconnect does not cancel it.
 async fn join_task<T>(task: JoinHandle<Result<T, VfsError>>) -> Result<T, VfsError> {
     let on_join_error = |_| {
-        Err(VfsError::Io(
-            "the task panicked or was cancelled; see the log".to_owned(),
-        ))
+        Err(VfsError::Io(Message::hinted(
+            "the task panicked or was cancelled",
+            "see the log",
+        )))
     };
     task.await.unwrap_or_else(on_join_error)
 }

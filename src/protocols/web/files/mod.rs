@@ -142,7 +142,7 @@ fn parameters<'a, T: Deserialize<'a>>(query: &'a Query) -> Result<T, ErrorRespon
 fn invalid_target(error: &UriError) -> ErrorResponse {
     match error {
         UriError::Path(PathError::TooLong | PathError::ComponentTooLong) => {
-            let (status, code) = status::for_error(&VfsError::InvalidName(String::new()));
+            let (status, code) = status::for_error(&VfsError::InvalidName("".into()));
             response::error(status, code, error.to_string())
         }
         _ => bad_request(error.to_string()),

@@ -353,9 +353,7 @@ impl ReadAhead {
             self.reads.push_back(Box::pin(async move {
                 let bytes = file.read_at(offset, length).await?;
                 if bytes.len() < length {
-                    return Err(VfsError::Io(
-                        "the file was truncated while it was being read".to_owned(),
-                    ));
+                    return Err(VfsError::Io("the file was truncated while it was being read".into()));
                 }
                 Ok((bytes, permit))
             }));

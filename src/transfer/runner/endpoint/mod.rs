@@ -158,7 +158,7 @@ pub fn decode_version(text: &str) -> Option<FileVersion> {
 /// Classifies an error of `endpoint`. The caller must not hold a connection to it.
 pub async fn fault(endpoint: &Endpoint, error: VfsError) -> Fault {
     let kind = match error {
-        VfsError::Infected(_) | VfsError::InvalidName(_) | VfsError::Limit(_) => FaultKind::Permanent,
+        VfsError::Infected { .. } | VfsError::InvalidName(_) | VfsError::Limit(_) => FaultKind::Permanent,
         _ if endpoint.is_outage(&error).await => FaultKind::Outage,
         _ => FaultKind::Failed,
     };

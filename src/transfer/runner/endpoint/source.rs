@@ -8,6 +8,7 @@ use argosy_delivery::{Fault, FaultKind, SetAside, Source};
 use argosy_model::catalog::{OverwriteRule, StoragePath, TransferDestination};
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
+use argosy_util::error::Message;
 use argosy_vfs::{ASIDE_PREFIX, Endpoint, FileVersion, Move, VfsError};
 use aws_lc_rs::hmac;
 
@@ -305,7 +306,7 @@ impl SourcePath {
             }
         }
         let message = format!("{folder} has more than {MAX_ASIDE_FILES} files named {ASIDE_PREFIX}*");
-        Err(VfsError::Io(message))
+        Err(VfsError::Io(Message::new(message)))
     }
 
     /// Moves a file within its storage. Returns `false` if that needs a copy.

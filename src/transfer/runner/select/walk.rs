@@ -7,6 +7,7 @@ use argosy_model::catalog::NameValues;
 use argosy_model::path::VirtualPath;
 use argosy_storage::names::is_staging;
 use argosy_storage::{Attributes, Entry, FileType, Folder, StorageError};
+use argosy_util::error::Message;
 use argosy_vfs::{ASIDE_PREFIX, SystemCaller};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -115,8 +116,11 @@ impl Selector {
             .map(|pattern| pattern.to_string().into_bytes());
         let mut names: Vec<_> = names.collect();
         if names.is_empty() || names.iter().flatten().any(|byte| b"*?[{(|\\/".contains(byte)) {
-            let reason = "an HTTP server has no listings; put the exact file names in source.include";
-            return Err(StorageError::Unsupported(reason.to_owned()));
+            let reason = Message::hinted(
+                "an HTTP server has no listings",
+                "put the exact file names in source.include",
+            );
+            return Err(StorageError::Unsupported(reason));
         }
         if let Some(rule) = &self.marker {
             let markers = names.iter().map(|name| rule.render(&NameValues::of(name)));
@@ -250,9 +254,9 @@ impl Walk<'_> {
         loop {
             self.entries += batch.len();
             if self.entries > MAX_ENTRIES {
-                return Err(StorageError::Limit(format!(
+                return Err(StorageError::Limit(Message::new(format!(
                     "the source has more than {MAX_ENTRIES} entries"
-                )));
+                ))));
             }
             for entry in batch {
                 if let Some(path) = child(folder, &entry.name)

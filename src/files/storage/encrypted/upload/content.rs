@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use argosy_model::clock::UnixMillis;
+use argosy_util::error::Message;
 use parking_lot::Mutex;
 
 use super::Status;
@@ -75,7 +76,7 @@ impl Content {
     pub(super) fn staged(&mut self) -> Result<&mut StagedFile, StorageError> {
         self.staged
             .as_mut()
-            .ok_or_else(|| StorageError::Unsupported("the file has been closed".to_owned()))
+            .ok_or_else(|| StorageError::Unsupported("the file has been closed".into()))
     }
 
     /// Fails unless the content may be changed, and may reach up to `end`.
@@ -86,9 +87,10 @@ impl Content {
         }
         match &self.staged {
             Some(staged) if !staged.is_finished => self.backend.check_key(&staged.cipher),
-            _ => Err(StorageError::Unsupported(
-                "the upload is complete; open the file again to change it".to_owned(),
-            )),
+            _ => Err(StorageError::Unsupported(Message::hinted(
+                "the upload is complete",
+                "open the file again to change it",
+            ))),
         }
     }
 
@@ -122,9 +124,9 @@ impl Content {
             let is_resuming = std::mem::take(&mut self.is_resuming);
             // OpenSSH resumes by appending, but also sends the offset.
             if is_resuming && (offset > self.size || appends && offset != 0 && offset != self.size) {
-                return Err(StorageError::Busy(format!(
-                    "the interrupted upload has {} bytes; resume it there",
-                    self.size
+                return Err(StorageError::Busy(Message::hinted(
+                    format!("the interrupted upload has {} bytes", self.size),
+                    "resume it there",
                 )));
             }
             if appends {
@@ -146,10 +148,10 @@ impl Content {
             while let Some(chunk) = self.staged()?.excess()? {
                 // Other storages could not replace the zeros later.
                 if !self.is_posix() {
-                    return Err(StorageError::Unsupported(format!(
+                    return Err(StorageError::Unsupported(Message::new(format!(
                         "this storage needs a file to be written in order, and the data at offset {} is missing",
                         self.staged()?.length()
-                    )));
+                    ))));
                 }
                 self.fill_holes(chunk).await?;
             }

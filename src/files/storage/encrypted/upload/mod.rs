@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use argosy_util::error::Message;
 use argosy_util::task::spawn;
 use parking_lot::Mutex;
 
@@ -229,7 +230,7 @@ impl EncryptedBackend {
                     .any(|upload| upload.info.id == info.id)
             {
                 return Err(StorageError::Busy(
-                    "the file is still open through another handle".to_owned(),
+                    "the file is still open through another handle".into(),
                 ));
             }
             if info.resumed_size > 0 {
@@ -237,9 +238,10 @@ impl EncryptedBackend {
                 let staged = StagedFile::resume(self, file.clone(), stored, is_hashed).await?;
                 // A stat has reported the larger size, and the client may append without naming an offset.
                 if staged.length() != plain_size(stored) {
-                    return Err(StorageError::Busy(
-                        "the end of the interrupted upload was lost; resume it again".to_owned(),
-                    ));
+                    return Err(StorageError::Busy(Message::hinted(
+                        "the end of the interrupted upload was lost",
+                        "resume it again",
+                    )));
                 }
                 info.resumed_size = staged.length();
                 return Ok(staged);

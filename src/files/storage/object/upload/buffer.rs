@@ -1,5 +1,6 @@
 //! Cuts the writes of an upload into parts. No I/O.
 
+use argosy_util::error::{Explain, explained};
 use bytes::Bytes;
 
 use crate::{ReorderBuffer, ReorderLimits, StorageError};
@@ -26,9 +27,11 @@ pub(super) fn part_size(index: usize) -> Option<usize> {
 }
 
 /// Why a write cannot be buffered.
+#[explained]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(super) enum OrderError {
-    #[error("an object storage cannot change data that it has stored; continue at offset {0} or upload the whole file")]
+    #[error("an object storage cannot change data that it has stored")]
+    #[hint("continue at offset {0} or upload the whole file")]
     Stored(u64),
     #[error("an object storage needs a file to be written in order, and the data at offset {0} is missing")]
     Gap(u64),
@@ -36,7 +39,7 @@ pub(super) enum OrderError {
 
 impl From<OrderError> for StorageError {
     fn from(error: OrderError) -> Self {
-        Self::Unsupported(error.to_string())
+        Self::Unsupported(error.explain())
     }
 }
 

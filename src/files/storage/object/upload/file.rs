@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use argosy_model::clock::UnixMillis;
+use argosy_util::error::Message;
 use argosy_util::task::spawn;
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -98,11 +99,11 @@ impl Upload {
             })
         });
         if let Err(TrySendError::Full(_)) = self.jobs.try_send(job) {
-            return Err(StorageError::Busy(format!(
+            return Err(StorageError::Busy(Message::new(format!(
                 "the file already has {MAX_QUEUED_WRITES} pending writes"
-            )));
+            ))));
         }
-        let lost = |_| StorageError::Io("an upload ended without a result; see the log".to_owned());
+        let lost = |_| StorageError::Io(Message::hinted("an upload ended without a result", "see the log"));
         receiver.await.map_err(lost)?
     }
 

@@ -196,7 +196,7 @@ impl Uploads {
             return false;
         };
         upload.fail(&StorageError::Unsupported(
-            "the file was removed before it was closed".to_owned(),
+            "the file was removed before it was closed".into(),
         ));
         upload.release(false).await;
         true

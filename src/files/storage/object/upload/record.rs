@@ -10,6 +10,7 @@ use std::time::Duration;
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::VirtualPath;
 use argosy_util::crypto::random;
+use argosy_util::error::Message;
 use http::Method;
 use serde::{Deserialize, Serialize};
 
@@ -142,7 +143,8 @@ impl RecordFile {
         if self.is_saved() && !client.is_coordinated().await? && client.head(&self.key).await?.is_none() {
             return Err(StorageError::TakenOver);
         }
-        let json = serde_json::to_string(&self.record).map_err(|error| StorageError::Io(error.to_string()))?;
+        let json =
+            serde_json::to_string(&self.record).map_err(|error| StorageError::Io(Message::new(error.to_string())))?;
         // A file name could otherwise make the record look like a document of the store.
         let body = json.replace('<', "\\u003c");
         let put = |version: &Condition| {
@@ -197,6 +199,6 @@ impl RecordFile {
 /// Returns 128 random bits in hexadecimal.
 pub(super) fn random_name() -> Result<String, StorageError> {
     let bytes =
-        random::<16>().map_err(|_| StorageError::Io("failed to generate a random name for the upload".to_owned()))?;
+        random::<16>().map_err(|_| StorageError::Io("failed to generate a random name for the upload".into()))?;
     Ok(hex::encode(bytes))
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_model::path::VirtualPath;
+use argosy_util::error::Message;
 
 use super::Uploads;
 use super::file::UploadFile;
@@ -27,8 +28,9 @@ impl Uploads {
             .len()
             >= MAX_RESUMABLE_UPLOADS
         {
-            return Err(StorageError::Busy(format!(
-                "the account has {MAX_RESUMABLE_UPLOADS} unfinished uploads; finish or cancel some first"
+            return Err(StorageError::Busy(Message::hinted(
+                format!("the account has {MAX_RESUMABLE_UPLOADS} unfinished uploads"),
+                "finish or cancel some first",
             )));
         }
         let mut file = self.new_record(request, &self.client.key_of(&request.mounted)?, existing.as_ref())?;
@@ -72,7 +74,7 @@ impl Uploads {
             let is_same_key = self.client.key_of(mounted).is_ok_and(|key| key == file.record.target);
             is_same_key && mounted.storage.name == request.mounted.storage.name
         });
-        let unmounted = || StorageError::Unsupported("the folder of this upload was moved or unmounted".to_owned());
+        let unmounted = || StorageError::Unsupported("the folder of this upload was moved or unmounted".into());
         let request = Request {
             mounted: mounted.ok_or_else(unmounted)?,
             caller,

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_model::clock::{Clock, UnixMillis};
+use argosy_util::error::Message;
 use argosy_util::task::spawn;
 use bytes::Bytes;
 use http::Method;
@@ -364,7 +365,7 @@ impl PartStream {
     }
 
     fn part_size(&self) -> Result<usize, StorageError> {
-        let too_large = || StorageError::Limit("a file on an object storage must not exceed 1 TiB".to_owned());
+        let too_large = || StorageError::Limit("a file on an object storage must not exceed 1 TiB".into());
         part_size(self.next_index).ok_or_else(too_large)
     }
 
@@ -515,8 +516,11 @@ impl PartStream {
                     memory
                 }
             };
-            let message = "the node has no memory left for uploads; try again later, or raise `object_store_memory`";
-            self.memory = Some(memory.map_err(|_| StorageError::Busy(message.to_owned()))?);
+            let message = Message::hinted(
+                "the node has no memory left for uploads",
+                "try again later, or raise `object_store_memory`",
+            );
+            self.memory = Some(memory.map_err(|_| StorageError::Busy(message))?);
         }
         if !has_part {
             self.reserved_at = Instant::now();
@@ -565,13 +569,17 @@ async fn save_late(client: Arc<Client>, file: RecordFile) {
 /// Converts the error of a request for the data of an upload.
 pub(super) fn data_error(error: ObjectError) -> StorageError {
     match error {
-        ObjectError::NotFound => StorageError::Unsupported(
-            "the object store no longer has the start of this upload; upload the whole file again".to_owned(),
-        ),
+        ObjectError::NotFound => StorageError::Unsupported(Message::hinted(
+            "the object store no longer has the start of this upload",
+            "upload the whole file again",
+        )),
         error => error.into(),
     }
 }
 
 fn lost(_: JoinError) -> StorageError {
-    StorageError::Io("a request to the object store ended without a result; see the log".to_owned())
+    StorageError::Io(Message::hinted(
+        "a request to the object store ended without a result",
+        "see the log",
+    ))
 }

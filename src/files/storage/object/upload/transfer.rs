@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_model::clock::UnixMillis;
+use argosy_util::error::Message;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -93,14 +94,14 @@ impl Client {
     }
 
     async fn save_transfer_record(&self, key: &str, record: &Record) -> Result<(), ObjectError> {
-        let json = serde_json::to_vec(record).map_err(|error| ObjectError::Request(error.to_string()))?;
+        let json = serde_json::to_vec(record).map_err(|error| ObjectError::Request(Message::new(error.to_string())))?;
         let request = self.creating(RawRequest::new(Method::PUT, key)).body(json);
         self.send(request).await.map(drop)
     }
 
     async fn load_transfer_record(&self, key: &str) -> Result<Record, ObjectError> {
         let json = self.send(RawRequest::new(Method::GET, key)).await?.body;
-        serde_json::from_slice(&json).map_err(|_| ObjectError::Request("the record of an upload is invalid".to_owned()))
+        serde_json::from_slice(&json).map_err(|_| ObjectError::Request("the record of an upload is invalid".into()))
     }
 
     /// Fails with `NotFound` if the upload was completed or aborted.
@@ -214,10 +215,10 @@ impl Writer {
         while self.sending.len() > max
             && let Some(part) = self.sending.join_next().await
         {
-            let part = part.map_err(|error| StorageError::Io(error.to_string()))?;
+            let part = part.map_err(|error| StorageError::Io(Message::new(error.to_string())))?;
             if part == Err(ObjectError::NotFound) {
                 return Err(StorageError::Io(
-                    "the object store has aborted the upload, because its target was changed".to_owned(),
+                    "the object store has aborted the upload, because its target was changed".into(),
                 ));
             }
             self.record.parts.push(part?);
@@ -285,7 +286,7 @@ impl FileWriter for Writer {
     async fn write(&mut self, mut data: Bytes) -> Result<(), StorageError> {
         self.size += data.len() as u64;
         while !data.is_empty() {
-            let too_large = || StorageError::Limit("a file on an object storage must not exceed 1 TiB".to_owned());
+            let too_large = || StorageError::Limit("a file on an object storage must not exceed 1 TiB".into());
             let size = part_size(self.next_index).ok_or_else(too_large)?;
             if self.buffer.is_empty() {
                 // A transfer cannot give its buffer up as a client's upload does, so it never waits for the budget.

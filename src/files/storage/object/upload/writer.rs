@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use argosy_model::clock::UnixMillis;
+use argosy_util::error::{Explain, Message};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
@@ -104,9 +105,10 @@ impl Writer {
     fn check_changeable(&self) -> Result<(), StorageError> {
         self.check_open()?;
         if self.is_sealed || self.stream.record().is_closed {
-            Err(unsupported(
-                "the upload is complete; close it, or upload the whole file again",
-            ))
+            Err(unsupported(Message::hinted(
+                "the upload is complete",
+                "close it, or upload the whole file again",
+            )))
         } else {
             Ok(())
         }
@@ -319,9 +321,11 @@ impl Writer {
             return Ok(false);
         }
         let result = match self.finish().await {
-            Ok(()) if self.stream.has_parts() && self.reader.is_none() => Err(unsupported(
-                "the folder has got a scanner, or another client has created the file, since the upload was started; upload the whole file again",
-            )),
+            Ok(()) if self.stream.has_parts() && self.reader.is_none() => Err(unsupported(Message::hinted(
+                "the folder has got a scanner, or another client has created the file, since the upload \
+                 was started",
+                "upload the whole file again",
+            ))),
             result => result.map(|()| true),
         };
         self.require(result)
@@ -457,8 +461,9 @@ impl Writer {
             current = self.current_after(target, &error).await?;
             // Another client may have built on this upload already. A caller that saw a conflict would repeat its change.
             if !is_own(&current) && precondition.is_some() && doubt.is_set() {
-                return Err(StorageError::Io(format!(
-                    "it is unknown whether the file was changed, because a response of the object store was lost: {error}"
+                return Err(StorageError::Io(Message::caused(
+                    "it is unknown whether the file was changed, because a response of the object store was lost",
+                    &error,
                 )));
             }
             if !is_own(&current) && (error != ObjectError::Precondition || attempts == MAX_ATTEMPTS) {
@@ -516,6 +521,6 @@ impl Writer {
     }
 }
 
-fn unsupported(message: &str) -> StorageError {
-    StorageError::Unsupported(message.to_owned())
+fn unsupported(message: impl Explain) -> StorageError {
+    StorageError::Unsupported(message.explain())
 }

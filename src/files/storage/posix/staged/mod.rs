@@ -26,6 +26,7 @@ use std::sync::{Arc, OnceLock};
 use argosy_model::catalog::Operation;
 use argosy_model::ids::Name;
 use argosy_util::crypto::short_hash;
+use argosy_util::error::Message;
 pub(super) use name::{FolderId, StagedName, Target};
 use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 pub(super) use rewrite::not_inspectable;
@@ -127,9 +128,10 @@ pub(super) enum Stage {
 impl State {
     fn check_not_sealed(&self) -> Result<(), StorageError> {
         if self.sealed {
-            Err(StorageError::Unsupported(
-                "the file was closed through another handle and scanned; open it again to change it".to_owned(),
-            ))
+            Err(StorageError::Unsupported(Message::hinted(
+                "the file was closed through another handle and scanned",
+                "open it again to change it",
+            )))
         } else {
             Ok(())
         }
@@ -519,10 +521,10 @@ fn rename_in(folder: &OwnedFd, from: &StagedName, to: &StagedName) -> Result<(),
 
 /// Returns the error for a target that a staged file cannot be atomically renamed to.
 pub(super) fn cross_device_error() -> StorageError {
-    StorageError::Unsupported(
-        "this folder is on a different file system than its storage root; configure it as a separate storage"
-            .to_owned(),
-    )
+    StorageError::Unsupported(Message::hinted(
+        "this folder is on a different file system than its storage root",
+        "configure it as a separate storage",
+    ))
 }
 
 fn create_file(
@@ -553,7 +555,7 @@ fn create_file(
         }
     }
     Err(StorageError::Io(
-        "the staging folder was repeatedly removed while creating the upload".to_owned(),
+        "the staging folder was repeatedly removed while creating the upload".into(),
     ))
 }
 

@@ -6,6 +6,7 @@ use std::os::fd::OwnedFd;
 use std::sync::atomic::Ordering;
 
 use argosy_model::catalog::{Durability, Operation};
+use argosy_util::error::Message;
 use rustix::fs::{Gid, Mode, Uid};
 use rustix::io::Errno;
 
@@ -233,7 +234,7 @@ impl State {
 fn to_sync_error(error: StorageError) -> StorageError {
     match error {
         StorageError::Io(_) => error,
-        error => StorageError::Io(format!("syncing the upload: {error}")),
+        error => StorageError::Io(Message::caused("syncing the upload", &error)),
     }
 }
 

@@ -10,6 +10,7 @@ use std::os::fd::OwnedFd;
 use argosy_model::catalog::PosixStorage;
 use argosy_model::path::fold_case;
 use argosy_util::crypto::short_hash;
+use argosy_util::error::Message;
 use parking_lot::MutexGuard;
 use rustix::fs::{AtFlags, FlockOperation, Mode, OFlags};
 use rustix::io::Errno;
@@ -82,9 +83,10 @@ pub(crate) fn acquire<'a>(
             _local_guard: local_guard,
         });
     }
-    Err(StorageError::Busy(
-        "another node is replacing the file; try again".to_owned(),
-    ))
+    Err(StorageError::Busy(Message::hinted(
+        "another node is replacing the file",
+        "try again",
+    )))
 }
 
 /// A lock file that is released on the pool.

@@ -13,6 +13,7 @@ use std::time::Duration;
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
+use argosy_util::error::{Explain, Message};
 use rustix::fs::{AtFlags, FlockOperation, Mode, OFlags};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
@@ -61,7 +62,7 @@ impl ResumeRecord {
 
     /// Parses the target path.
     pub(crate) fn path(&self) -> Result<VirtualPath, StorageError> {
-        VirtualPath::parse(&self.path).map_err(|error| StorageError::InvalidName(error.to_string()))
+        VirtualPath::parse(&self.path).map_err(|error| StorageError::InvalidName(error.explain()))
     }
 
     /// Returns the expiry time, given the time of the last change.
@@ -106,17 +107,18 @@ impl ResumeRecord {
             unchecked_from: self.unchecked_from,
             mark: self.mark,
         };
-        serde_json::to_vec(&stored).map_err(|error| StorageError::Io(error.to_string()))
+        serde_json::to_vec(&stored).map_err(|error| StorageError::Io(Message::new(error.to_string())))
     }
 
     fn from_bytes(bytes: &[u8]) -> Result<Self, StorageError> {
-        let unreadable =
-            |error: serde_json::Error| StorageError::Io(format!("failed to parse the upload record: {error}"));
+        let unreadable = |error: serde_json::Error| {
+            StorageError::Io(Message::new(format!("failed to parse the upload record: {error}")))
+        };
         let Versioned { version } = serde_json::from_slice(bytes).map_err(unreadable)?;
         if version != 1 {
-            return Err(StorageError::Unsupported(format!(
-                "this upload was started by a newer release (record version {version}); resume it on an \
-                     upgraded node"
+            return Err(StorageError::Unsupported(Message::hinted(
+                format!("this upload was started by a newer release (record version {version})"),
+                "resume it on an upgraded node",
             )));
         }
         let stored: RecordV1 = serde_json::from_slice(bytes).map_err(unreadable)?;
@@ -238,7 +240,7 @@ pub(crate) fn write(folder: &OwnedFd, id: u128, record: &ResumeRecord) -> Result
     let map_error = |errno| map_errno("writing the upload record", errno);
     let bytes = record.to_bytes()?;
     if bytes.len() > MAX_RECORD_BYTES {
-        return Err(StorageError::Limit("the upload metadata is too long".to_owned()));
+        return Err(StorageError::Limit("the upload metadata is too long".into()));
     }
     let unfinished = format!("{UNFINISHED_PREFIX}{id:032x}-{:08x}", random_bits()?);
     let flags = OFlags::RDWR | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
@@ -407,9 +409,10 @@ pub(crate) fn last_change(folder: &OwnedFd, id: u128, record: &OwnedFd) -> Resul
             Ok(metadata) => latest = latest.max(metadata.ctime),
             // The upload's node has restarted and is recovering the files that it left open.
             Err(Errno::NOENT) => {
-                return Err(StorageError::Busy(
-                    "the upload is being recovered; try again".to_owned(),
-                ));
+                return Err(StorageError::Busy(Message::hinted(
+                    "the upload is being recovered",
+                    "try again",
+                )));
             }
             Err(errno) => return Err(map_error(errno)),
         }

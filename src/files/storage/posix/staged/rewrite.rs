@@ -16,6 +16,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use argosy_model::catalog::Operation;
+use argosy_util::error::Message;
 use parking_lot::Mutex;
 use rustix::fs::{Advice, AtFlags, OFlags};
 
@@ -369,7 +370,7 @@ impl StagedUpload {
             while !range.is_empty() {
                 let Some(copied) = NonZeroU64::new(copier.step(context, (&*self.file, original), &range)?) else {
                     return Err(StorageError::Io(
-                        "the staged file is shorter than the data written".to_owned(),
+                        "the staged file is shorter than the data written".into(),
                     ));
                 };
                 // Starts writeback, as for any other write.
@@ -389,7 +390,10 @@ impl StagedUpload {
 
 /// Returns the error for sealing a file that is changed in place.
 pub(crate) fn not_inspectable() -> StorageError {
-    StorageError::Unsupported("the file was opened before its folder required scanning; open it again".to_owned())
+    StorageError::Unsupported(Message::hinted(
+        "the file was opened before its folder required scanning",
+        "open it again",
+    ))
 }
 
 fn read_attributes(file: &OwnedFd) -> Result<Attributes, StorageError> {

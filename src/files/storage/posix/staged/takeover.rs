@@ -10,6 +10,7 @@ use std::os::fd::OwnedFd;
 use std::time::{Duration, Instant};
 
 use argosy_util::crypto::short_hash;
+use argosy_util::error::Message;
 use rustix::fs::{AtFlags, Mode, OFlags};
 use rustix::io::Errno;
 
@@ -58,9 +59,12 @@ pub(super) fn copy_inline(
     let old = open_old(folder, source)?.ok_or(StorageError::TakenOver)?;
     let length = first_hole(&old, read_metadata(&old)?.attributes.size);
     if length > MAX_INLINE_COPY_BYTES {
-        return Err(StorageError::Busy(format!(
-            "another node may still be writing to this upload, and its {length} bytes have not been copied \
-                 yet; try again"
+        return Err(StorageError::Busy(Message::hinted(
+            format!(
+                "another node may still be writing to this upload, and its {length} bytes have not been \
+                 copied yet"
+            ),
+            "try again",
         )));
     }
     let temp_name = StagedName::new(
@@ -387,7 +391,7 @@ fn write_all(file: &OwnedFd, offset: u64, bytes: &[u8]) -> Result<(), StorageErr
         match rustix::io::pwrite(file, &bytes[done..], offset + done as u64) {
             Ok(0) => {
                 return Err(StorageError::Io(
-                    "copying the partial upload: write returned zero bytes".to_owned(),
+                    "copying the partial upload: write returned zero bytes".into(),
                 ));
             }
             Ok(written) => done += written,

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use argosy_util::error::Message;
 use parking_lot::RwLock;
 
 use crate::StorageError;
@@ -22,20 +23,25 @@ impl DataDirs {
     /// `/proc`, through which the node's memory can be read.
     pub(crate) fn check(&self, root: &Path) -> Result<(), StorageError> {
         if root.starts_with("/proc") {
-            return Err(StorageError::Io(format!(
-                "the storage root `{}` is in /proc and would expose the node's memory; choose another folder",
-                root.display()
+            return Err(StorageError::Io(Message::hinted(
+                format!(
+                    "the storage root `{}` is in /proc and would expose the node's memory",
+                    root.display()
+                ),
+                "choose another folder",
             )));
         }
         let by_node = self.0.read();
         let mut dirs = by_node.values().flatten();
         match dirs.find(|dir| root.starts_with(dir) || dir.starts_with(root)) {
             None => Ok(()),
-            Some(dir) => Err(StorageError::Io(format!(
-                "the storage root `{}` overlaps `{}`, the data directory of a node, and would expose its keys; move \
-                 one of them",
-                root.display(),
-                dir.display()
+            Some(dir) => Err(StorageError::Io(Message::hinted(
+                format!(
+                    "the storage root `{}` overlaps `{}`, the data directory of a node, and would expose its keys",
+                    root.display(),
+                    dir.display()
+                ),
+                "move one of them",
             ))),
         }
     }

@@ -1,5 +1,6 @@
 //! Maps OS errors to [`StorageError`].
 
+use argosy_util::error::Message;
 use rustix::io::Errno;
 
 use crate::StorageError;
@@ -16,16 +17,20 @@ pub(crate) fn map_errno(action: &str, errno: Errno) -> StorageError {
         Errno::NOSPC | Errno::DQUOT => StorageError::Full,
         Errno::LOOP => StorageError::OutOfMount,
         Errno::XDEV => StorageError::CrossesStorages,
-        Errno::NAMETOOLONG => StorageError::InvalidName(format!("{action}: the name is too long for this storage")),
-        Errno::FBIG => StorageError::Limit(format!("{action}: the file is too large for this storage")),
-        Errno::MLINK => StorageError::Limit(format!("{action}: the file has too many hard links")),
-        Errno::STALE => StorageError::Io(format!(
-            "{action}: the file was removed or replaced by another node, or lost by the file server; open it \
-                 again ({errno})"
-        )),
-        Errno::INVAL | Errno::OPNOTSUPP | Errno::NOSYS | Errno::TXTBSY => {
-            StorageError::Unsupported(format!("{action}: the storage does not support this ({errno})"))
+        Errno::NAMETOOLONG => {
+            StorageError::InvalidName(Message::new(format!("{action}: the name is too long for this storage")))
         }
-        errno => StorageError::Io(format!("{action}: {errno}")),
+        Errno::FBIG => StorageError::Limit(Message::new(format!(
+            "{action}: the file is too large for this storage"
+        ))),
+        Errno::MLINK => StorageError::Limit(Message::new(format!("{action}: the file has too many hard links"))),
+        Errno::STALE => StorageError::Io(Message::hinted(
+            format!("{action}: the file was removed or replaced by another node, or lost by the file server ({errno})"),
+            "open it again",
+        )),
+        Errno::INVAL | Errno::OPNOTSUPP | Errno::NOSYS | Errno::TXTBSY => StorageError::Unsupported(Message::new(
+            format!("{action}: the storage does not support this ({errno})"),
+        )),
+        errno => StorageError::Io(Message::new(format!("{action}: {errno}"))),
     }
 }

@@ -14,6 +14,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 
 use argosy_model::clock::UnixMillis;
+use argosy_util::error::Message;
 use bytes::Bytes;
 pub(super) use data_dirs::DataDirs;
 pub(super) use errors::map_errno;
@@ -92,8 +93,9 @@ impl Root {
     /// Opens the root. It is never created, because a missing root means that the file system is not mounted.
     pub(super) fn open(path: &str, data_dirs: &DataDirs) -> Result<Self, StorageError> {
         let failed = |error: std::io::Error| {
-            StorageError::Io(format!(
-                "failed to open the storage root `{path}`: {error}; is its file system mounted?"
+            StorageError::Io(Message::hinted(
+                format!("failed to open the storage root `{path}`: {error}"),
+                "is its file system mounted?",
             ))
         };
         // Links are resolved separately, so that the path that is checked is the path that is opened.
@@ -406,7 +408,7 @@ pub(super) fn set_link_attributes(folder: &OwnedFd, name: &[u8], change: &Attrib
 fn check_owner_unchanged(metadata: &Metadata, change: &AttributeChange) -> Result<(), StorageError> {
     match change.owner {
         Some(owner) if owner != (metadata.attributes.uid, metadata.attributes.gid) => Err(StorageError::Unsupported(
-            "cannot change the owner; all files belong to the storage's owner".to_owned(),
+            Message::hinted("cannot change the owner", "all files belong to the storage's owner"),
         )),
         _ => Ok(()),
     }

@@ -2,6 +2,7 @@
 
 use std::os::fd::{AsRawFd, OwnedFd};
 
+use argosy_util::error::Message;
 use bytes::Bytes;
 use rustix::fs::XattrFlags;
 use rustix::io::Errno;
@@ -73,9 +74,9 @@ pub(crate) fn read<P: rustix::path::Arg>(path: P, follow: bool) -> Result<Bytes,
 
 pub(crate) fn store(file: &OwnedFd, value: &[u8]) -> Result<(), StorageError> {
     if value.len() > MAX_XATTR_BYTES {
-        return Err(StorageError::Limit(format!(
+        return Err(StorageError::Limit(Message::new(format!(
             "the properties of a file must not exceed {MAX_XATTR_BYTES} bytes"
-        )));
+        ))));
     }
     let result = if value.is_empty() {
         rustix::fs::fremovexattr(file, XATTR_NAME)
@@ -86,7 +87,7 @@ pub(crate) fn store(file: &OwnedFd, value: &[u8]) -> Result<(), StorageError> {
         Ok(()) => Ok(()),
         Err(Errno::NODATA) => Ok(()),
         Err(Errno::OPNOTSUPP) => Err(StorageError::Unsupported(
-            "the storage's file system does not support properties (extended attributes)".to_owned(),
+            "the storage's file system does not support properties (extended attributes)".into(),
         )),
         // The value exceeds this file system's per-file limit.
         Err(Errno::TOOBIG | Errno::RANGE | Errno::NOSPC) => Err(StorageError::Full),

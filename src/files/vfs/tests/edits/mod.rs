@@ -408,7 +408,7 @@ async fn sync_publishes_only_what_the_scanner_has_accepted() {
     write(&second, 0, b"rus").await.unwrap();
     assert_eq!(fixture.read_file("a").unwrap(), b"a ");
     first.sync().await.unwrap();
-    assert!(matches!(second.sync().await, Err(VfsError::Infected(_))));
+    assert!(matches!(second.sync().await, Err(VfsError::Infected { .. })));
     assert_eq!(fixture.read_file("a").unwrap(), b"a vi");
     assert!(fixture.staged_files().is_empty());
 

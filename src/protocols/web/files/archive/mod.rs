@@ -264,7 +264,7 @@ impl ArchiveStreamer {
         };
         let attributes = file.attributes_at_open().await?;
         if attributes.file_type != FileType::File {
-            return Err(VfsError::Unsupported("no longer a regular file".to_owned()));
+            return Err(VfsError::Unsupported("no longer a regular file".into()));
         }
         self.current = Some(CurrentFile {
             name: item.name.clone(),

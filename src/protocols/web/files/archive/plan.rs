@@ -10,6 +10,7 @@ use argosy_model::catalog::Operation;
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::VirtualPath;
 use argosy_session::Session;
+use argosy_util::error::Explain;
 use argosy_vfs::tree::{self, too_large_error};
 use argosy_vfs::{Attributes, Entry, FileType, Permissions, Vfs, VfsError};
 
@@ -105,7 +106,7 @@ impl Planner<'_> {
             FileType::File if self.permissions.can_read(root) => None,
             FileType::File => return Err(VfsError::Denied(Operation::Read)),
             FileType::Link | FileType::Other => {
-                return Err(VfsError::Unsupported("not a regular file or folder".to_owned()));
+                return Err(VfsError::Unsupported("not a regular file or folder".into()));
             }
         };
         self.add_item(root.clone(), name, &attributes, depth)
@@ -123,7 +124,7 @@ impl Planner<'_> {
         let names = unique_names(entries.iter().map(|entry| &*entry.name));
         for (entry, child_name) in entries.iter().zip(names) {
             let path = folder.join(&entry.name);
-            let path = path.map_err(|error| VfsError::InvalidName(error.to_string()))?;
+            let path = path.map_err(|error| VfsError::InvalidName(error.explain()))?;
             let depth = match entry.attributes.file_type {
                 FileType::Folder => Some(depth + 1),
                 FileType::File if self.permissions.can_read(&path) => None,

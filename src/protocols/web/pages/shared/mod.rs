@@ -22,6 +22,7 @@ use argosy_model::clock::UnixMillis;
 use argosy_model::identity::effective_account;
 use argosy_model::path::VirtualPath;
 use argosy_session::{Principal, Session};
+use argosy_util::error::Explain;
 use argosy_util::percent::encode_path;
 use argosy_util::text::format_size;
 use argosy_vfs::{OpenFile, OpenOptions, VfsError};
@@ -431,7 +432,7 @@ async fn upload(
         | VfsError::Full
         | VfsError::QuotaExceeded(_)
         | VfsError::Filtered(_)
-        | VfsError::Infected(_)
+        | VfsError::Infected { .. }
         | VfsError::InvalidName(_) => Ok(status::error_response(&error, session)),
         error => Err(Refusal::from(error)),
     };
@@ -468,7 +469,7 @@ async fn create_file(
         share
             .path
             .join(name)
-            .map_err(|error| VfsError::InvalidName(error.to_string()))
+            .map_err(|error| VfsError::InvalidName(error.explain()))
     };
     match connection.vfs.open(session, &path(name)?, &options).await {
         Err(VfsError::Exists | VfsError::IsFolder | VfsError::Denied(Operation::Overwrite)) => {
