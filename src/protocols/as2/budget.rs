@@ -146,7 +146,7 @@ impl Share {
             is_exhausted |= limit.budget.spooled_bytes.fetch_add(bytes, Ordering::Relaxed) > limit.max_bytes;
         }
         if is_exhausted && self.bytes > CHUNK_BYTES as u64 {
-            return Err(Error::Unavailable("too much data is being received at once".to_owned()));
+            return Err(Error::Unavailable("too much data is being received at once".into()));
         }
         Ok(())
     }

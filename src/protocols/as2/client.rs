@@ -9,6 +9,7 @@ use argosy_net::dial::{AddressPolicy, Dialer};
 use argosy_net::http_client::{self, OpenError, Tls};
 use argosy_net::outbound::client_config;
 use argosy_util::connection::describe;
+use argosy_util::error::{Explain, Message};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -115,11 +116,12 @@ pub struct Reply {
 impl As2 {
     pub(crate) async fn connect(&self, partner: &Object<As2Partner>, url: &str) -> Result<Connection, Error> {
         let spec = &partner.spec;
-        let invalid = || Error::Unavailable("the URL is invalid".to_owned());
+        let invalid = || Error::Unavailable("the URL is invalid".into());
         let url: Uri = url.parse().map_err(|_| invalid())?;
         let (scheme, host, port) = origin(&url).ok_or_else(invalid)?;
-        let failed =
-            |reason: &dyn std::fmt::Display| Error::Unavailable(format!("cannot connect to {host}:{port}: {reason}"));
+        let failed = |reason: &dyn Explain| {
+            Error::Unavailable(Message::caused(format_args!("cannot connect to {host}:{port}"), reason))
+        };
         let dialer = Dialer {
             gateways: spec.gateways.iter().map(&*self.gateway).collect(),
             proxy: None,
@@ -135,7 +137,8 @@ impl As2 {
             let key = self
                 .unseal(Kind::As2Partner, &partner.name, spec.tls.client_key.as_ref())
                 .await?;
-            let config = client_config(&spec.tls, key.as_ref().map(|key| &key[..])).map_err(|error| failed(&error))?;
+            let config = client_config(&spec.tls, key.as_ref().map(|key| &key[..]))
+                .map_err(|error| failed(&error.to_string()))?;
             tls = Some(Tls {
                 config: Arc::new(config),
                 host: &host,
@@ -143,13 +146,14 @@ impl As2 {
             });
         }
         let socket = dialer.connect(&host, port, &|_| {}).await;
-        let socket = socket.map_err(|error| Error::Unavailable(error.to_string()))?;
+        let socket = socket.map_err(|error| Error::Unavailable(error.explain()))?;
         let opened = http_client::Connection::open(&dialer, socket, tls).await;
         let connection = opened.map_err(|error| match error {
-            OpenError::Tls(error) => failed(&format!(
-                "{error}; if the server has a private CA, set `tls.ca_certificates` (--ca-file)"
+            OpenError::Tls(error) => failed(&Message::hinted(
+                error.to_string(),
+                "if the server has a private CA, set `tls.ca_certificates` (--ca-file)",
             )),
-            error => failed(&error),
+            error => failed(&error.to_string()),
         })?;
         let authority = url.authority().map_or("", |authority| authority.as_str());
         let target = url.path_and_query().map_or("/", |target| target.as_str());
@@ -177,7 +181,7 @@ impl Connection {
     /// Sends the request, with a `Content-Length` because some partners refuse chunks. After a failure, it may have arrived.
     pub async fn post(mut self, headers: &Headers, body: Blob) -> Result<Reply, Error> {
         let failed = |error: &(dyn std::error::Error + 'static)| {
-            Error::Unavailable(format!("the request failed: {}", describe(error)))
+            Error::Unavailable(Message::new(format!("the request failed: {}", describe(error))))
         };
         let request = headers
             .0
@@ -222,7 +226,10 @@ impl Connection {
         };
         tokio::select! {
             reply = exchange => reply,
-            () = stall => Err(Error::Unavailable(format!("there was no response for {:?}", self.timeout))),
+            () = stall => {
+                let detail = format!("there was no response for {}s", self.timeout.as_secs_f64());
+                Err(Error::Unavailable(Message::new(detail)))
+            }
         }
     }
 }

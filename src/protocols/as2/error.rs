@@ -3,9 +3,11 @@
 use std::io;
 
 use argosy_model::clock::UnixMillis;
+use argosy_util::error::{Explain, Message, explained};
 use argosy_vfs::VfsError;
 
 /// A failure to handle a message or a receipt.
+#[explained]
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// It is not acceptable, and would not be next time.
@@ -13,7 +15,8 @@ pub enum Error {
     Refused(#[from] Refusal),
     /// A later attempt may work.
     #[error("{0}")]
-    Unavailable(String),
+    #[hint(transparent)]
+    Unavailable(Message),
     /// Another request has changed the state of the message.
     #[error("the message is being handled by another request")]
     Conflict,
@@ -22,7 +25,7 @@ pub enum Error {
 impl Error {
     /// Returns the error for a step of our own that has failed.
     pub fn failed_to(action: &str) -> Self {
-        Self::Unavailable(format!("failed to {action}"))
+        Self::Unavailable(Message::new(format!("failed to {action}")))
     }
 }
 
@@ -30,12 +33,13 @@ impl From<io::Error> for Error {
     fn from(error: io::Error) -> Self {
         match error.downcast::<Refusal>() {
             Ok(refusal) => Self::Refused(refusal),
-            Err(error) => Self::Unavailable(format!("failed to spool the message: {error}")),
+            Err(error) => Self::Unavailable(Message::new(format!("failed to spool the message: {error}"))),
         }
     }
 }
 
 /// What is wrong with a message or a receipt. No text quotes decrypted content.
+#[explained]
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// The cause depends on decrypted content, so the sender must not learn it.
@@ -44,7 +48,8 @@ pub enum Refusal {
 
     #[error("the {0} is malformed")]
     Malformed(&'static str),
-    #[error("the {what} is not supported; use {supported}")]
+    #[error("the {what} is not supported")]
+    #[hint("use {supported}")]
     Unsupported {
         what: &'static str,
         supported: &'static str,
@@ -66,64 +71,78 @@ pub enum Refusal {
     WrongRecipient,
     #[error("the encrypted content is damaged")]
     DamagedCiphertext,
-    #[error(
-        "the message is an altered or redirected copy of an earlier one, or reuses its key; the sender must encrypt it again"
-    )]
+    #[error("the message is an altered or redirected copy of an earlier one, or reuses its key")]
+    #[hint("the sender must encrypt it again")]
     ReusedEnvelope,
-    #[error(
-        "the message has unexpected data outside its signed content; the headers must be ASCII or UTF-8, and a signature with extra fields must be in base64, unless AES-GCM is used"
+    #[error("the message has unexpected data outside its signed content")]
+    #[hint(
+        "the headers must be ASCII or UTF-8, and a signature with extra fields must be in base64, unless AES-GCM is used"
     )]
     UncheckedData,
-    #[error(
-        "the binary signature includes a certificate that cannot be checked; add the partner's CA certificates to \
+    #[error("the binary signature includes a certificate that cannot be checked")]
+    #[hint(
+        "add the partner's CA certificates to \
          `partner_certificates`"
     )]
     UncheckedCertificate,
 
     #[error("the message must be signed")]
     NotSigned,
-    #[error("the signature was not made with the partner's certificate; check `partner_certificates`")]
+    #[error("the signature was not made with the partner's certificate")]
+    #[hint("check `partner_certificates`")]
     WrongSigner,
-    #[error("the certificate of the signature has expired or is not valid yet; update `partner_certificates`")]
+    #[error("the certificate of the signature has expired or is not valid yet")]
+    #[hint("update `partner_certificates`")]
     SignerNotValid,
     #[error("the content is not what was signed")]
     ContentChanged,
     #[error("the content is binary, but was signed with other line endings")]
     LineEndingsChanged,
-    #[error("the signature has no signed attributes; the sender must include the signing time")]
+    #[error("the signature has no signed attributes")]
+    #[hint("the sender must include the signing time")]
     NoSignedAttributes,
-    #[error("the message was signed at {}, too long ago to rule out a replay; sign it again", .0.to_rfc3339())]
+    #[error("the message was signed at {}, too long ago to rule out a replay", .0.to_rfc3339())]
+    #[hint("sign it again")]
     TooOld(UnixMillis),
-    #[error("the message was signed at {}, which is in the future; check the sender's clock", .0.to_rfc3339())]
+    #[error("the message was signed at {}, which is in the future", .0.to_rfc3339())]
+    #[hint("check the sender's clock")]
     InFuture(UnixMillis),
 
     #[error("the message has no valid Message-ID")]
     NoMessageId,
-    #[error("an earlier message had the same Message-ID and other content; use a new ID")]
+    #[error("an earlier message had the same Message-ID and other content")]
+    #[hint("use a new ID")]
     ReusedId,
     #[error("the same signed or encrypted content has already been received under another Message-ID or AS2 name")]
     Replayed,
-    #[error(
-        "receipts may not be sent to {0}; the receiver of the message must allow that URL (`receive.receipt_urls`, --allowed-receipt-url)"
-    )]
-    ReceiptUrl(String),
+    #[error("receipts may not be sent to {url}")]
+    #[hint("the receiver of the message must allow that URL (`receive.receipt_urls`, --allowed-receipt-url)")]
+    ReceiptUrl { url: String },
     #[error(transparent)]
     Storage(VfsError),
 
     #[error("the receipt is for an unknown message")]
     UnknownMessage,
-    #[error("the receipt cannot be read; only `send.receipt: none` would do without it")]
+    #[error("the receipt cannot be read")]
+    #[hint("only `send.receipt: none` would do without it")]
     UnreadableReceipt,
-    #[error("the receipt is not signed; `send.receipt: unsigned` would accept it")]
+    #[error("the receipt is not signed")]
+    #[hint("`send.receipt: unsigned` would accept it")]
     UnsignedReceipt,
-    #[error("the receipt's signature is invalid ({0}); `send.receipt: unsigned` would accept it")]
+    #[error("the receipt's signature is invalid ({0})")]
+    #[hint("`send.receipt: unsigned` would accept it")]
     ReceiptSignature(Box<Refusal>),
-    #[error(
-        "the receipt states no digest, or another than that of the message; `send.verify_digest: false` would accept it"
-    )]
+    #[error("the receipt states no digest, or another than that of the message")]
+    #[hint("`send.verify_digest: false` would accept it")]
     ReceiptDigest,
-    #[error("the receipt concerns only a repetition: {0}")]
-    RepetitionRefused(String),
+    #[error("the receipt concerns only a repetition: {reason}")]
+    RepetitionRefused { reason: String },
+}
+
+impl Explain for Box<Refusal> {
+    fn explain(&self) -> Message {
+        Refusal::explain(self)
+    }
 }
 
 impl Refusal {
@@ -147,7 +166,7 @@ impl Refusal {
     }
 
     /// Returns the text for the sender.
-    pub fn explain(&self) -> String {
+    pub fn text_for_sender(&self) -> String {
         match self {
             Self::Concealed(_) => "The message was refused: it could not be decrypted and verified; encrypt it to our \
                                    certificate, and sign it with the one that we have of you."

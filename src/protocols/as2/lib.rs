@@ -33,6 +33,7 @@ use argosy_model::ids::Name;
 use argosy_net::gateway::Gateway;
 use argosy_node::{CommitError, NodeHandle};
 use argosy_util::crypto::sha256;
+use argosy_util::error::Message;
 use zeroize::Zeroizing;
 
 use self::blob::Spool;
@@ -92,14 +93,17 @@ impl As2 {
     ) -> Result<Option<Zeroizing<Vec<u8>>>, Error> {
         let Some(secret) = secret else { return Ok(None) };
         let plaintext = self.node.unseal(&Secret::context(kind, name), &secret.sealed).await;
-        plaintext
-            .map(Some)
-            .map_err(|error| Error::Unavailable(format!("failed to decrypt the secret of {kind} `{name}`: {error}")))
+        plaintext.map(Some).map_err(|error| {
+            Error::Unavailable(Message::caused(
+                format_args!("failed to decrypt the secret of {kind} `{name}`"),
+                &error,
+            ))
+        })
     }
 
     /// Loads the certificate `name` with its key.
     async fn identity(&self, name: &Name) -> Result<Identity, Error> {
-        let missing = || Error::Unavailable(format!("certificate `{name}` does not exist"));
+        let missing = || Error::Unavailable(Message::new(format!("certificate `{name}` does not exist")));
         let view = self.node.view();
         let issued = view
             .certificates
@@ -131,7 +135,7 @@ impl As2 {
             .linearize(COMMIT_TIMEOUT)
             .await
             .map(drop)
-            .map_err(|error| Error::Unavailable(error.to_string()))
+            .map_err(|error| Error::Unavailable(Message::new(error.to_string())))
     }
 
     /// Replaces the version `expected` of a message, and returns the new one. After [`Error::Unavailable`] it may still be replaced.
@@ -154,9 +158,9 @@ impl As2 {
                 self.catch_up().await?;
                 Err(Error::Conflict)
             }
-            Err(error) => Err(Error::Unavailable(format!(
+            Err(error) => Err(Error::Unavailable(Message::new(format!(
                 "failed to record the state of the message: {error}"
-            ))),
+            )))),
         }
     }
 
@@ -166,6 +170,6 @@ impl As2 {
             self.node.journal.record(event);
         }
         let synced = self.node.journal.wait_until(Stage::Synced).await;
-        synced.map_err(|_| Error::Unavailable("failed to write to the audit log".to_owned()))
+        synced.map_err(|_| Error::Unavailable("failed to write to the audit log".into()))
     }
 }

@@ -10,6 +10,7 @@ use argosy_model::catalog::{As2Partner, Object, View};
 use argosy_model::ids::Name;
 use argosy_node::jobs::{Job, JobError, Lease};
 use argosy_util::backoff;
+use argosy_util::error::Message;
 use argosy_util::task::blocking;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
@@ -160,12 +161,14 @@ impl As2 {
         receipt: OwnReceipt,
     ) -> Result<(), Error> {
         if !allows_receipts_at(&partner.spec, url) {
-            return Err(Error::Unavailable("the URL is no longer allowed".to_owned()));
+            return Err(Error::Unavailable("the URL is no longer allowed".into()));
         }
         let connection = self.connect(partner, url).await?;
         match connection.post(&receipt.headers, receipt.entity.body).await?.status {
             status if status.is_success() => Ok(()),
-            status => Err(Error::Unavailable(format!("the partner responded with {status}"))),
+            status => Err(Error::Unavailable(Message::new(format!(
+                "the partner responded with {status}"
+            )))),
         }
     }
 }

@@ -49,7 +49,7 @@ impl Statement {
         let fields = [sender.to_text().into_bytes(), id, outcome.to_text().into_bytes()].concat();
         let text = match &self.result {
             Ok(_) => "The message was received, and its content is stored.".to_owned(),
-            Err(refusal) => refusal.explain(),
+            Err(refusal) => refusal.text_for_sender(),
         };
         let text = text.replace(|character: char| !(' '..='~').contains(&character), "?") + "\r\n";
         let boundary = pack::boundary(&[&fields, text.as_bytes()].concat());
@@ -277,7 +277,9 @@ impl Receipt {
             message.is_repeated || report.reports_duplicate()
         };
         if is_ambiguous {
-            return Err(Refusal::RepetitionRefused(report.reason()));
+            return Err(Refusal::RepetitionRefused {
+                reason: report.reason(),
+            });
         }
         if !is_positive {
             return Ok(As2Verdict::Refused(report.reason()));

@@ -8,6 +8,7 @@ use argosy_events::{As2Subject, Event, EventOutcome, ReasonCode};
 use argosy_model::catalog::tables::as2_messages::{As2State, As2Verdict, MessageKey, Outbound};
 use argosy_model::catalog::{As2Digest, As2Partner, As2Receipt, As2Sending, Object};
 use argosy_model::ids::Name;
+use argosy_util::error::{Explain, Message, explained};
 use argosy_util::task::blocking;
 use argosy_util::text::{excerpt, plural, sanitize};
 use bytes::Bytes;
@@ -53,6 +54,7 @@ pub enum Progress {
 }
 
 /// Why a file was not delivered.
+#[explained]
 #[derive(Debug, thiserror::Error)]
 pub enum SendError {
     /// The file could not be read.
@@ -60,21 +62,27 @@ pub enum SendError {
     Source(io::Error),
     /// The partner or this node cannot work at present.
     #[error("{0}")]
-    Unavailable(String),
+    #[hint(transparent)]
+    Unavailable(Message),
     /// The partner's server has rejected the request, and does not have the file.
     #[error("{0}")]
-    Rejected(String),
+    #[hint(transparent)]
+    Rejected(Message),
     /// The partner has sent a negative receipt.
-    #[error("the partner has refused the message: {0}")]
-    Refused(String),
+    #[error("the partner has refused the message: {reason}")]
+    Refused {
+        /// What the receipt states.
+        reason: String,
+    },
     /// The partner may have the file, but has not confirmed it.
     #[error("{0}")]
-    InDoubt(String),
+    #[hint(transparent)]
+    InDoubt(Message),
 }
 
 impl From<Error> for SendError {
     fn from(error: Error) -> Self {
-        Self::Unavailable(error.to_string())
+        Self::Unavailable(error.explain())
     }
 }
 
@@ -215,7 +223,7 @@ impl As2 {
             .filter(|partner| partner.spec.enabled);
         let target = partner.and_then(|partner| Some((partner, partner.spec.url.as_ref()?)));
         let (partner, url) =
-            target.ok_or_else(|| SendError::Unavailable("the partner is disabled, or has no `url`".to_owned()))?;
+            target.ok_or_else(|| SendError::Unavailable("the partner is disabled, or has no `url`".into()))?;
         if let Some(progress) = self.progress_without_request(partner, &key).await? {
             return Ok(progress);
         }
@@ -308,9 +316,12 @@ impl As2 {
             now: self.node.clock.now(),
         };
         if partner.send.encrypt {
-            let reason = "the partner's certificate has expired or is not valid yet; ask for a new one";
+            let reason = Message::hinted(
+                "the partner's certificate has expired or is not valid yet",
+                "ask for a new one",
+            );
             let recipient = partner.recipient(packer.now);
-            packer.recipient = Some(recipient.ok_or_else(|| SendError::Unavailable(reason.to_owned()))?);
+            packer.recipient = Some(recipient.ok_or(SendError::Unavailable(reason))?);
         }
         if partner.send.sign {
             packer.signer = self.signer(partner).await?;
@@ -375,8 +386,8 @@ impl As2 {
                 .await?
             {
                 message if message.is_held || message.verdict.is_some() => Ok(Progress::Waiting),
-                _ if is_busy => Err(SendError::Unavailable(reason)),
-                message if message.sends == 0 => Err(SendError::Rejected(reason)),
+                _ if is_busy => Err(SendError::Unavailable(Message::new(reason))),
+                message if message.sends == 0 => Err(SendError::Rejected(Message::new(reason))),
                 _ => Err(self
                     .give_up(
                         key,
@@ -411,7 +422,7 @@ impl As2 {
             })
             .await
         {
-            Ok(_) => SendError::InDoubt(reason),
+            Ok(_) => SendError::InDoubt(Message::new(reason)),
             Err(error) => error.into(),
         }
     }
@@ -426,12 +437,10 @@ impl As2 {
                 .waits_until
                 .and_then(|until| u64::try_from(until.0 - self.node.clock.now().0).ok());
             match (message.verdict, remaining) {
-                (Some(As2Verdict::Refused(reason)), _) => return Err(SendError::Refused(reason)),
+                (Some(As2Verdict::Refused(reason)), _) => return Err(SendError::Refused { reason }),
                 (None, Some(millis @ 1..)) => {
-                    if let Ok(Err(error)) =
-                        tokio::time::timeout(Duration::from_millis(millis), revisions.changed()).await
-                    {
-                        return Err(SendError::Unavailable(error.to_string()));
+                    if let Ok(Err(_)) = tokio::time::timeout(Duration::from_millis(millis), revisions.changed()).await {
+                        return Err(SendError::Unavailable("the node is shutting down".into()));
                     }
                 }
                 _ => return Ok(()),
@@ -532,7 +541,8 @@ impl As2 {
     /// Sends a small text file once, and returns what has happened in words.
     pub async fn test(self: Arc<Self>, partner: &Name) -> Result<&'static str, SendError> {
         let id = hex::encode(
-            argosy_util::crypto::random::<16>().map_err(|error| SendError::Unavailable(error.to_string()))?,
+            argosy_util::crypto::random::<16>()
+                .map_err(|error| SendError::Unavailable(Message::new(error.to_string())))?,
         );
         let file = Outgoing {
             partner,
@@ -559,7 +569,7 @@ impl As2 {
                 .get(partner)
                 .map(|partner| partner.spec.send.receipt),
         ) {
-            (Some(problem), _) => Err(SendError::InDoubt(problem)),
+            (Some(problem), _) => Err(SendError::InDoubt(Message::new(problem))),
             (None, Some(As2Receipt::Signed)) => Ok("the partner has confirmed argosy-test.txt with a signed receipt"),
             (None, Some(As2Receipt::Unsigned)) => {
                 Ok("the partner has confirmed argosy-test.txt with an unsigned receipt")

@@ -13,6 +13,7 @@ use argosy_model::identity::AccountId;
 use argosy_node::supervisor::{StopSignal, next_round};
 use argosy_node::{CommitError, NodeHandle};
 use argosy_session::permits::AccountPermits;
+use argosy_util::error::{Explain, Message};
 use futures_util::future::BoxFuture;
 use parking_lot::RwLock;
 
@@ -115,8 +116,11 @@ impl LockService {
         let permit = self
             .in_flight
             .acquire(op.account(), MAX_IN_FLIGHT_OPS_PER_ACCOUNT, EPHEMERAL_OP_TIMEOUT);
-        let busy = "the account has too many lock operations in progress; try again later";
-        let _permit = permit.await.ok_or_else(|| LockError::Unavailable(busy.to_owned()))?;
+        let busy = Message::hinted(
+            "the account has too many lock operations in progress",
+            "try again later",
+        );
+        let _permit = permit.await.ok_or(LockError::Unavailable(busy))?;
         let name = op.account().clone();
         let transaction = Transaction {
             ephemeral_ops: vec![op],
@@ -132,8 +136,8 @@ impl LockService {
                     LockError::Conflict(Box::new(Lock::clone(&lock)))
                 }))
             }
-            Err(CommitError::Rejected(rejection)) => Err(LockError::Rejected(rejection.to_string())),
-            Err(error) => Err(LockError::Unavailable(error.to_string())),
+            Err(CommitError::Rejected(rejection)) => Err(LockError::Rejected(rejection.explain())),
+            Err(error) => Err(LockError::Unavailable(Message::new(error.to_string()))),
         }
     }
 
@@ -193,7 +197,7 @@ impl SignOuts for LockService {
         let revoked = RevokedSession { account, until };
         Box::pin(async move {
             let within_limit = self.node.view().ephemeral.check_sign_out_limit(&revoked.account);
-            within_limit.map_err(|rejection| LockError::Rejected(rejection.to_string()))?;
+            within_limit.map_err(|rejection| LockError::Rejected(rejection.explain()))?;
             self.pending.insert(session, revoked.clone());
             self.replicate_sign_out(session, revoked).await
         })

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use argosy_model::catalog::{Lock, StoragePath};
 use argosy_model::clock::UnixMillis;
 use argosy_model::identity::AccountId;
+use argosy_util::error::{Message, explained};
 use futures_util::future::BoxFuture;
 
 /// Locks that apply on every node.
@@ -26,20 +27,24 @@ pub trait Locks: Send + Sync {
 }
 
 /// The reason why a lock operation or sign-out failed.
+#[explained]
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LockError {
     /// The request conflicts with this lock.
     #[error("account `{}` holds a lock", .0.account)]
     Conflict(Box<Lock>),
     /// The request conflicted with a lock that no longer exists, and can be retried.
-    #[error("the request conflicted with another lock; try again")]
+    #[error("the request conflicted with another lock")]
+    #[hint("try again")]
     TransientConflict,
     /// The cluster could not be reached, or the outcome is unknown.
     #[error("{0}")]
-    Unavailable(String),
+    #[hint(transparent)]
+    Unavailable(Message),
     /// The request was rejected for the given reason.
     #[error("{0}")]
-    Rejected(String),
+    #[hint(transparent)]
+    Rejected(Message),
 }
 
 /// The web sessions whose users signed out, on any node, before their cookies expired.
@@ -56,6 +61,7 @@ pub mod testing {
 
     use argosy_model::catalog::{EphemeralOp, EphemeralState, Rejection, RevokedSession};
     use argosy_model::clock::Clock;
+    use argosy_util::error::Explain;
     use parking_lot::{Mutex, MutexGuard};
 
     use super::*;
@@ -85,7 +91,7 @@ pub mod testing {
                     let other = state.lock(token).map(|lock| Box::new(Lock::clone(lock)));
                     Err(other.map_or(LockError::TransientConflict, LockError::Conflict))
                 }
-                Err(rejection) => Err(LockError::Rejected(rejection.to_string())),
+                Err(rejection) => Err(LockError::Rejected(rejection.explain())),
             };
             Box::pin(std::future::ready(result))
         }
@@ -125,7 +131,7 @@ pub mod testing {
             until: UnixMillis,
         ) -> BoxFuture<'_, Result<(), LockError>> {
             if let Err(rejection) = self.lock().check_sign_out_limit(&account) {
-                return Box::pin(std::future::ready(Err(LockError::Rejected(rejection.to_string()))));
+                return Box::pin(std::future::ready(Err(LockError::Rejected(rejection.explain()))));
             }
             let ended = RevokedSession { account, until };
             let result = self.apply(&EphemeralOp::SignOut {

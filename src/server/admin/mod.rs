@@ -10,10 +10,12 @@ use std::sync::Arc;
 use argosy_admin::peers::{COMMAND_ROUTE, COMMAND_TIMEOUT, DRAIN, REPORTS_ROUTE};
 use argosy_admin::traffic::TrafficSampler;
 use argosy_admin::{AdminApi, AdminApiDeps, AuditDeps, NodeHealth};
+use argosy_api::diagnostics::TestReport;
 use argosy_api::transfers::TransferError;
 use argosy_auth::lockout::bans::BanIndex;
 use argosy_node::peers::PeerRouter;
 use argosy_node::supervisor::StopSignal;
+use argosy_util::error::Explain;
 
 pub use self::ports::open;
 use crate::components::Components;
@@ -65,12 +67,10 @@ pub fn start(cx: &Components) -> Arc<AdminApi> {
         as2_tester: Arc::new(move |partner| {
             let as2 = as2.clone();
             Box::pin(async move {
-                let mut report = argosy_api::diagnostics::TestReport::default();
                 match as2.test(&partner).await {
-                    Ok(step) => report.steps.push(step.to_owned()),
-                    Err(error) => report.error = Some(error.to_string()),
+                    Ok(step) => TestReport::new(String::new(), vec![step.to_owned()], None),
+                    Err(error) => TestReport::new(String::new(), Vec::new(), Some(error.explain())),
                 }
-                report
             })
         }),
         authenticator: cx.authenticator.clone(),

@@ -27,6 +27,8 @@
 mod protocol;
 mod record;
 
+use argosy_util::error::{Explain, Message};
+
 pub use self::protocol::{Outcome, Protocol};
 pub use self::record::{Hold, Outputs, Progress, Record, Stage, Step};
 
@@ -59,14 +61,20 @@ pub struct Fault {
     /// What the failure means for the file.
     pub kind: FaultKind,
     /// The description for the operator.
-    pub message: String,
+    pub message: Message,
 }
 
 impl Fault {
-    /// Returns a fault with the text of `message`.
-    pub fn new(kind: FaultKind, message: impl ToString) -> Self {
-        let message = message.to_string();
+    /// Returns a fault with the detail and the hint of `cause`.
+    pub fn new(kind: FaultKind, cause: impl Explain) -> Self {
+        let message = cause.explain();
         Self { kind, message }
+    }
+}
+
+impl Explain for Fault {
+    fn explain(&self) -> Message {
+        self.message.clone()
     }
 }
 

@@ -1,5 +1,7 @@
 //! Delivery, recovery and the removal of the source.
 
+use argosy_util::error::Message;
+
 use crate::{
     Completion, Content, Destinations, Fault, FaultKind, Fenced, Hold, InDoubt, Probe, Progress, Record, Records,
     SetAside, Source, Stage, Step,
@@ -150,7 +152,7 @@ impl<R: Records<D::Handle>, S: Source, D: Destinations> Protocol<'_, R, S, D> {
                 }
                 Err(Stop::Fault(fault)) => fault,
             };
-            record.error = Some(fault.message.chars().take(MAX_ERROR_CHARS).collect());
+            record.error = Some(fault.to_string().chars().take(MAX_ERROR_CHARS).collect());
             record.attempts = record.attempts.saturating_add((fault.kind != FaultKind::Outage).into());
             let attempts = record.attempts;
             if fault.kind == FaultKind::Outage || fault.kind != FaultKind::Permanent && attempts < self.max_attempts {
@@ -302,8 +304,11 @@ impl<R: Records<D::Handle>, S: Source, D: Destinations> Protocol<'_, R, S, D> {
             step: None,
         });
         if progress.done > 0 && progress.outputs != outputs {
-            let message = "the steps now yield other files than those that were partly delivered; undo the change to \
-                           the steps and retry, or skip the file";
+            let message = Message::hinted(
+                "the steps now yield other files than those that were partly delivered",
+                "undo the change to \
+                           the steps and retry, or skip the file",
+            );
             return Err(Fault::new(FaultKind::Permanent, message).into());
         }
         progress.outputs = outputs;

@@ -7,6 +7,7 @@ use argosy_model::path::windows;
 use argosy_util::percent;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
+use zip::result::ZipError;
 use zip::write::SimpleFileOptions;
 use zip::{CompressionMethod, DateTime, ZipArchive, ZipWriter};
 
@@ -110,7 +111,8 @@ pub fn extract<W: Write>(
     }
     // Overlapping entries would let an archive use the same input many times without producing output.
     if archive.has_overlapping_files().map_err(invalid)? {
-        return Err(invalid("its entries overlap").into());
+        let reason = "its entries overlap".to_owned();
+        return Err(Rejection::InvalidArchive { reason }.into());
     }
     let max_expanded = archive_size.saturating_mul(limits.max_ratio.into());
     let mut size = 0;
@@ -119,12 +121,12 @@ pub fn extract<W: Write>(
         let name = entry.name().map_err(invalid)?.into_owned();
         // The type bits of `st_mode` are unknown, a folder or a regular file.
         if !matches!(entry.unix_mode().unwrap_or(0) & 0o170_000, 0 | 0o040_000 | 0o100_000) {
-            return Err(Rejection::NotRegularFile(quote(name)).into());
+            return Err(Rejection::NotRegularFile { entry: quote(name) }.into());
         }
         if entry.is_dir() {
             continue;
         }
-        let name = safe_name(&name).ok_or_else(|| Rejection::UnsafeName(quote(&name)))?;
+        let name = safe_name(&name).ok_or_else(|| Rejection::UnsafeName { entry: quote(&name) })?;
         let mut output = create()?;
         copy_checked(&mut entry, &mut output, invalid, |length| {
             size += length;
@@ -141,8 +143,20 @@ pub fn extract<W: Write>(
     Ok(())
 }
 
-fn invalid(error: impl ToString) -> Rejection {
-    Rejection::InvalidArchive(quote(error))
+/// Describes an error of the library, whose own messages name its internal structures.
+fn invalid(error: impl Into<ZipError>) -> Rejection {
+    let reason = match error.into() {
+        ZipError::Io(error) if error.kind() == io::ErrorKind::FileTooLarge || error.raw_os_error().is_some() => {
+            error.to_string()
+        }
+        ZipError::Io(_) => "its content is incomplete or damaged".to_owned(),
+        ZipError::CompressionMethodNotSupported(method) => format!("an entry has the compression method {method}"),
+        ZipError::UnsupportedArchive(_) | ZipError::InvalidPassword => {
+            "it needs a password or an unsupported feature".to_owned()
+        }
+        _ => "its central directory or a header is missing or damaged".to_owned(),
+    };
+    Rejection::InvalidArchive { reason }
 }
 
 /// Normalizes a name. Returns `None` if it could lead outside the destination, which may be a Windows server.
@@ -180,7 +194,10 @@ struct TailReader<'a, R> {
 impl<R: Read + Seek> Read for TailReader<'_, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.start.get() > 0 && self.input.stream_position()? < self.start.get() {
-            return Err(io::Error::other("its central directory is larger than 2 MiB"));
+            return Err(io::Error::new(
+                io::ErrorKind::FileTooLarge,
+                "its central directory is larger than 2 MiB",
+            ));
         }
         self.input.read(buffer)
     }
@@ -206,6 +223,13 @@ mod tests {
         max_size: 4 << 20,
         max_ratio: 100,
     };
+
+    #[test]
+    fn library_wording_is_not_shown() {
+        let error = io::Error::new(io::ErrorKind::UnexpectedEof, "early eof");
+        let reason = "its content is incomplete or damaged".to_owned();
+        assert_eq!(invalid(error), Rejection::InvalidArchive { reason });
+    }
 
     fn archive(entries: &[(&str, &[u8])]) -> Vec<u8> {
         let mut archive = ZipWriter::new(Cursor::new(Vec::new()));
@@ -281,7 +305,10 @@ mod tests {
             ".",
         ] {
             let result = unzip(&archive(&[("good", b"x"), (name, b"x")]));
-            assert!(matches!(result, Err(Rejection::UnsafeName(_))), "{name}: {result:?}");
+            assert!(
+                matches!(result, Err(Rejection::UnsafeName { .. })),
+                "{name}: {result:?}"
+            );
         }
     }
 
@@ -295,7 +322,7 @@ mod tests {
         let pair = archive(&[("first", b"1"), ("other", b"2")]);
         let announcement = [&b"PK\x06\x06"[..], &44_u64.to_le_bytes(), &[0; 12], &[0x7f; 32], &pair].concat();
         for (archive, expected) in [
-            (link, Rejection::NotRegularFile("link".into())),
+            (link, Rejection::NotRegularFile { entry: "link".into() }),
             (
                 archive(&["a", "b", "c", "d"].map(|name| (name, &b""[..]))),
                 Rejection::TooManyEntries(3),
@@ -310,7 +337,7 @@ mod tests {
         let content = random(100);
         let whole = archive(&[("a", &content)]);
         for damaged in [&replace(&whole, &content[40..60], b"changed"), &whole[..150], b""] {
-            assert!(matches!(unzip(damaged), Err(Rejection::InvalidArchive(_))));
+            assert!(matches!(unzip(damaged), Err(Rejection::InvalidArchive { .. })));
         }
     }
 

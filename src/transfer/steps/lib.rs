@@ -9,10 +9,13 @@ pub mod text;
 
 use std::io::{self, Read, Write};
 
+use argosy_util::error::explained;
+
 /// The size of the chunks in which data is copied.
 const CHUNK_BYTES: usize = 64 * 1024;
 
 /// Why a file could not be transformed.
+#[explained]
 #[derive(Debug, thiserror::Error)]
 pub enum TransformError {
     /// The file is not acceptable, and will not be on another attempt.
@@ -32,37 +35,43 @@ pub enum TransformError {
 }
 
 /// What is wrong with a file.
+#[explained]
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum Rejection {
     #[error("the content is larger than the step's `max_size` of {0} bytes")]
     TooLarge(u64),
-    #[error("the file is not a valid OpenPGP message, or was damaged or modified: {0}")]
-    InvalidMessage(String),
-    #[error("the message is not encrypted; use the step `pgp-verify` for messages that are only signed")]
+    #[error("the file is not a valid OpenPGP message, or was damaged or modified: {reason}")]
+    InvalidMessage { reason: String },
+    #[error("the message is not encrypted")]
+    #[hint("use the step `pgp-verify` for messages that are only signed")]
     NotEncrypted,
-    #[error("the message is encrypted; use the step `pgp-decrypt` with `signers`")]
+    #[error("the message is encrypted")]
+    #[hint("use the step `pgp-decrypt` with `signers`")]
     Encrypted,
-    #[error("none of the step's `keys` decrypts the message, which is encrypted to the key IDs [{0}]")]
-    NoDecryptionKey(String),
+    #[error("none of the step's `keys` decrypts the message, which is encrypted to the key IDs [{key_ids}]")]
+    NoDecryptionKey { key_ids: String },
     #[error("the message is not signed")]
     NotSigned,
     #[error("the message has no valid signature by one of the step's `signers`")]
     NoValidSignature,
-    #[error("the signature has expired or uses MD5, SHA-1 or RIPEMD-160; ask the sender to sign with SHA-256")]
+    #[error("the signature has expired or uses MD5, SHA-1 or RIPEMD-160")]
+    #[hint("ask the sender to sign with SHA-256")]
     UnacceptableSignature,
     #[error("the message is signed by pgp-key \"{name}\", which {problem}")]
     UnusableSigner { name: String, problem: openpgp::KeyError },
-    #[error("the file is not a valid ZIP archive, or uses encryption or a compression method other than Deflate: {0}")]
-    InvalidArchive(String),
+    #[error(
+        "the file is not a valid ZIP archive, or uses encryption or a compression method other than Deflate: {reason}"
+    )]
+    InvalidArchive { reason: String },
     #[error("the archive has more than {0} entries")]
     TooManyEntries(u32),
     #[error("the archive expands by more than the step's `max_ratio` of {0}")]
     RatioTooHigh(u32),
-    #[error("the archive's entry {0:?} has an absolute or unsafe name")]
-    UnsafeName(String),
-    #[error("the archive's entry {0:?} is a link or a special file")]
-    NotRegularFile(String),
+    #[error("the archive's entry {entry:?} has an absolute or unsafe name")]
+    UnsafeName { entry: String },
+    #[error("the archive's entry {entry:?} is a link or a special file")]
+    NotRegularFile { entry: String },
     #[error("the archive has several entries with the same name")]
     DuplicateName,
     #[error("line {0} is not valid in the step's `from` character set")]

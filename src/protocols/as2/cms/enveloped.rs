@@ -5,6 +5,7 @@ use std::io::Write;
 use argosy_model::catalog::As2Digest;
 use argosy_model::x509::Certificate;
 use argosy_util::crypto::fill_random;
+use argosy_util::error::Message;
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use zeroize::Zeroizing;
 
@@ -31,7 +32,7 @@ const MAX_RECIPIENTS: usize = 16;
 
 fn random(length: usize) -> Result<Zeroizing<Vec<u8>>, Error> {
     let mut bytes = Zeroizing::new(vec![0; length]);
-    fill_random(&mut bytes).map_err(|error| Error::Unavailable(error.to_string()))?;
+    fill_random(&mut bytes).map_err(|error| Error::Unavailable(Message::new(error.to_string())))?;
     Ok(bytes)
 }
 

@@ -146,7 +146,7 @@ impl As2 {
             return self.postpone(request, error);
         };
         self.record_rejection(request, &refusal);
-        let mut answer = Answer::plain(StatusCode::BAD_REQUEST, &refusal.explain());
+        let mut answer = Answer::plain(StatusCode::BAD_REQUEST, &refusal.text_for_sender());
         if self.may_send_refusal(request, sender) {
             let statement = request.statement(Err(refusal), self.node.clock.now());
             if let Ok(receipt) = self.build_receipt(&request.partner.spec, statement).await {
@@ -171,7 +171,7 @@ impl As2 {
             return Answer::with_receipt(&receipt).await;
         };
         let budget = self.budget_of(request);
-        let too_many = || Error::Unavailable("too many receipts are being sent".to_owned());
+        let too_many = || Error::Unavailable("too many receipts are being sent".into());
         let permit = budget
             .other_receipts
             .clone()

@@ -14,6 +14,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use argosy_util::connection::describe;
+use argosy_util::error::Message;
 use argosy_util::task::blocking;
 use argosy_util::text::excerpt;
 use bytes::Bytes;
@@ -145,7 +147,12 @@ impl As2 {
         }
         let mut writer = self.spool(limit).writer();
         while let Some(data) = body.next().await {
-            let data = data.map_err(|error| Error::Unavailable(format!("the request was interrupted: {error}")))?;
+            let data = data.map_err(|error| {
+                Error::Unavailable(Message::new(format!(
+                    "the request was interrupted: {}",
+                    describe(&error)
+                )))
+            })?;
             share.grow(data.len() as u64)?;
             writer = writer.push(&data).await?;
         }
@@ -212,7 +219,7 @@ impl As2 {
             return Err(Refusal::NoMessageId.into());
         }
         if let Some(url) = request.receipt_url().filter(|url| !allows_receipts_at(partner, url)) {
-            return Err(Refusal::ReceiptUrl(excerpt(url, 200)).into());
+            return Err(Refusal::ReceiptUrl { url: excerpt(url, 200) }.into());
         }
         self.catch_up().await?;
         // This is held to the end, because a request that waits for it would otherwise see the true time.
@@ -262,7 +269,7 @@ impl As2 {
             && known.inbound.receipt_url_hash != Some(short_hash(&[url.as_bytes()]))
             && !is_configured(&request.partner.spec, url)
         {
-            return Err(Refusal::ReceiptUrl(excerpt(url, 200)));
+            return Err(Refusal::ReceiptUrl { url: excerpt(url, 200) });
         }
         Ok(history)
     }
@@ -276,7 +283,7 @@ impl As2 {
             }
             // Each attempt costs a session, an upload and a scan.
             _ if history.is_replay && self.budget_of(&message.request).replay_rate.try_acquire().is_none() => {
-                Err(Error::Unavailable("the message is repeated too often".to_owned()))
+                Err(Error::Unavailable("the message is repeated too often".into()))
             }
             _ => Ok(None),
         }

@@ -11,7 +11,7 @@ use argosy_events::tracking::Tracking;
 use argosy_model::catalog::tables::as2_messages::{As2Op, Inbound, InboundFile, UploadId};
 use argosy_model::path::VirtualPath;
 use argosy_session::Session;
-use argosy_util::error::Explain;
+use argosy_util::error::{Explain, Message};
 use argosy_vfs::limits::MAX_RESUMABLE_TTL;
 use argosy_vfs::{NewUpload, ResumableUpload, Vfs, VfsError};
 use futures_util::FutureExt;
@@ -41,7 +41,7 @@ fn storage_error(error: VfsError) -> Error {
         | VfsError::Filtered(_)
         | VfsError::InvalidName(_) => Refusal::Storage(error).into(),
         VfsError::Exists | VfsError::TakenOver => Error::Conflict,
-        _ => Error::Unavailable(format!("failed to store the file: {error}")),
+        _ => Error::Unavailable(Message::caused("failed to store the file", &error)),
     }
 }
 
@@ -119,8 +119,9 @@ impl Store<'_> {
                 }
                 // A negative receipt would disown the earlier files, and the partner would send them under a new ID.
                 Err(Error::Refused(refusal)) => {
-                    return Err(Error::Unavailable(format!(
-                        "only {index} of the files could be stored: {refusal}"
+                    return Err(Error::Unavailable(Message::caused(
+                        format_args!("only {index} of the files could be stored"),
+                        &refusal,
                     )));
                 }
                 result => result?,
@@ -371,8 +372,9 @@ impl Store<'_> {
             created = self.vfs.create_resumable(self.session, new).await;
         }
         match created {
-            Err(VfsError::NotFound) => Err(Error::Unavailable(format!(
-                "the folder {folder} does not exist; create it, or give the account the permission `mkdir`"
+            Err(VfsError::NotFound) => Err(Error::Unavailable(Message::hinted(
+                format!("the folder {folder} does not exist"),
+                "create it, or give the account the permission `mkdir`",
             ))),
             created => created.map(UploadId::from).map_err(storage_error),
         }

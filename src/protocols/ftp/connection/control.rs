@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_net::{HandshakeError, Stream, is_untrusted_proxy_header};
+use argosy_util::error::Message;
 use rustix::net::RecvFlags;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
@@ -22,7 +23,7 @@ pub(super) enum ControlError {
     #[error("timed out sending a reply")]
     ReplyTimeout,
     #[error("{0}")]
-    Handshake(String),
+    Handshake(Message),
     #[error(transparent)]
     Config(#[from] argosy_net::tls::TlsConfigError),
     #[error(transparent)]
@@ -136,7 +137,8 @@ impl ControlStream {
             }
             Err(failed_handshake) => {
                 self.rejection_recorded = is_untrusted_proxy_header(&failed_handshake.error);
-                let error = ControlError::Handshake(argosy_util::connection::describe(&failed_handshake.error));
+                let error =
+                    ControlError::Handshake(Message::new(argosy_util::connection::describe(&failed_handshake.error)));
                 self.failed_handshake = Some(failed_handshake);
                 Err(error)
             }

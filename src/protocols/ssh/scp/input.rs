@@ -1,5 +1,6 @@
 //! Buffered reader that splits the client's input into lines, acknowledgements and file data.
 
+use argosy_util::error::Message;
 use bytes::{Buf, Bytes};
 
 use super::limits::MAX_LINE_BYTES;
@@ -72,7 +73,7 @@ impl<'a, C: Channel> InputReader<'a, C> {
             let end = self.buffer.iter().position(|byte| *byte == b'\n');
             let length = end.unwrap_or(self.buffer.len());
             if line.len() + length >= MAX_LINE_BYTES {
-                return Err(ScpError::Fatal(RecordError::TooLong.to_string()));
+                return Err(ScpError::Fatal(Message::new(RecordError::TooLong.to_string())));
             }
             line.extend_from_slice(&self.buffer[..length]);
             self.buffer.advance(length + usize::from(end.is_some()));

@@ -21,6 +21,7 @@ use std::sync::Arc;
 use argosy_model::path::{PathError, VirtualPath};
 use argosy_protocol_core::error_log;
 use argosy_session::Session;
+use argosy_util::error::Message;
 use argosy_vfs::{FileType, Vfs, VfsError};
 use bytes::Bytes;
 pub use command::{CommandError, Program};
@@ -86,7 +87,7 @@ enum ScpError {
     /// The client aborted the transfer.
     Aborted,
     /// The transfer failed. The message is sent to the client.
-    Fatal(String),
+    Fatal(Message),
 }
 
 /// Exit status of a program that failed fully or in part.
@@ -98,7 +99,7 @@ async fn finish<C: Channel>(channel: &C, result: Result<(), ScpError>, errors: u
     match result {
         Ok(()) if errors == 0 => 0,
         Err(ScpError::Fatal(reason)) => {
-            let line = status::error_line("scp", b"", &reason);
+            let line = status::error_line("scp", b"", &reason.to_string());
             let _ = channel.send(wire::encode_error(wire::FATAL, &line).into()).await;
             EXIT_FAILURE
         }

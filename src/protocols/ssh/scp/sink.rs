@@ -4,6 +4,7 @@
 //! published only after all of its data has arrived and the client has confirmed it or sent a clean EOF.
 
 use argosy_model::path::VirtualPath;
+use argosy_util::error::Message;
 use argosy_vfs::{AttributeChange, FileType, OpenFile, OpenOptions, VfsError};
 use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -57,7 +58,8 @@ impl<C: Channel> Receiver<'_, '_, C> {
         let mut state = SinkState::new(target, options.recursive, options.preserve);
         self.send_ok().await?;
         while let Some(line) = self.input.read_line().await? {
-            let record = wire::parse(&line).map_err(|error| ScpError::Fatal(format!("protocol error: {error}")))?;
+            let record = wire::parse(&line)
+                .map_err(|error| ScpError::Fatal(Message::new(format!("protocol error: {error}"))))?;
             match state.handle_record(record) {
                 SinkAction::Ack => self.send_ok().await?,
                 SinkAction::ClientError => self.errors += 1,
@@ -75,7 +77,9 @@ impl<C: Channel> Receiver<'_, '_, C> {
                     Err(error) => self.send_vfs_error(&folder.path, &error).await?,
                 },
                 SinkAction::Abort(None) => return Err(ScpError::Aborted),
-                SinkAction::Abort(Some(reason)) => return Err(ScpError::Fatal(format!("protocol error: {reason}"))),
+                SinkAction::Abort(Some(reason)) => {
+                    return Err(ScpError::Fatal(Message::new(format!("protocol error: {reason}"))));
+                }
             }
         }
         // EOF inside a folder means that the transfer is incomplete.
@@ -87,7 +91,9 @@ impl<C: Channel> Receiver<'_, '_, C> {
         let reject = |name: &[u8], text: &str| {
             let line = status::error_line("scp", name, text);
             // Strip the `scp: ` prefix and the newline, which `finish` adds again.
-            ScpError::Fatal(String::from_utf8_lossy(&line[5..line.len() - 1]).into_owned())
+            ScpError::Fatal(Message::new(
+                String::from_utf8_lossy(&line[5..line.len() - 1]).into_owned(),
+            ))
         };
         let _busy = self.channel.mark_busy(0);
         let mut budget = GlobBudget::default();
@@ -244,10 +250,10 @@ impl<C: Channel> Receiver<'_, '_, C> {
         match first_error {
             Some(error) if offset < size => {
                 self.context.log_error(&error);
-                Err(ScpError::Fatal(format!(
+                Err(ScpError::Fatal(Message::new(format!(
                     "{}; aborting because too much data remains to skip",
                     status::error_message(&error)
-                )))
+                ))))
             }
             Some(error) => Ok(Err(error)),
             None => Ok(Ok(())),

@@ -7,6 +7,7 @@ use argosy_model::catalog::{Lock, StoragePath};
 use argosy_model::clock::UnixMillis;
 use argosy_protocol_core::locks::LockError;
 use argosy_util::crypto::{format_uuid, random_uuid};
+use argosy_util::error::Message;
 use argosy_vfs::{OpenOptions, VfsError};
 use http::{StatusCode, header};
 use hyper::body::Incoming;
@@ -111,12 +112,12 @@ async fn lock_error_response(ctx: &RequestContext<'_>, location: &StoragePath, e
         }
         LockError::TransientConflict => precondition_error(StatusCode::LOCKED, "<D:no-conflicting-lock/>"),
         LockError::Unavailable(reason) => {
-            let detail = format!("the cluster could not update the lock: {reason}");
-            let mut response = response::problem(StatusCode::SERVICE_UNAVAILABLE, "unavailable", &detail);
+            let detail = Message::caused("the cluster could not update the lock", &reason);
+            let mut response = response::problem(StatusCode::SERVICE_UNAVAILABLE, "unavailable", detail);
             response::set_header(&mut response, header::RETRY_AFTER, "5");
             Box::new(response)
         }
-        LockError::Rejected(reason) => response::error(StatusCode::INSUFFICIENT_STORAGE, "not-locked", &reason),
+        LockError::Rejected(reason) => response::error(StatusCode::INSUFFICIENT_STORAGE, "not-locked", reason),
     }
 }
 

@@ -273,7 +273,7 @@ enum ResourceUrlError {
     /// The URL refers to another host, or to a path outside the WebDAV prefix.
     External,
     /// The URL is invalid for the given reason.
-    Malformed(String),
+    Malformed(Message),
 }
 
 /// Resolves a URL from a header. It must be an absolute URL or path on this host, under the WebDAV prefix.
@@ -285,7 +285,7 @@ fn parse_resource_url(head: &Parts, url: &str) -> Result<Target, ResourceUrlErro
         url
     } else {
         let Some((scheme, rest)) = url.split_once("://") else {
-            return Err(ResourceUrlError::Malformed("the URL must be absolute".to_owned()));
+            return Err(ResourceUrlError::Malformed("the URL must be absolute".into()));
         };
         if !scheme.eq_ignore_ascii_case("http") && !scheme.eq_ignore_ascii_case("https") {
             return Err(ResourceUrlError::External);
@@ -301,14 +301,14 @@ fn parse_resource_url(head: &Parts, url: &str) -> Result<Target, ResourceUrlErro
     };
     if path.contains(['?', '#']) || path.bytes().any(|byte| byte.is_ascii_control() || byte == b' ') {
         return Err(ResourceUrlError::Malformed(
-            "the URL must not contain a query, a fragment, spaces or control characters".to_owned(),
+            "the URL must not contain a query, a fragment, spaces or control characters".into(),
         ));
     }
     let rest = path
         .strip_prefix(PREFIX)
         .filter(|rest| rest.is_empty() || rest.starts_with('/'));
     let rest = rest.ok_or(ResourceUrlError::External)?;
-    Target::parse(rest).map_err(|error| ResourceUrlError::Malformed(error.to_string()))
+    Target::parse(rest).map_err(|error| ResourceUrlError::Malformed(Message::new(error.to_string())))
 }
 
 /// Converts a host to lower case and strips a default port.

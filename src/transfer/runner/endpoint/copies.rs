@@ -16,6 +16,7 @@ use argosy_delivery::{Fault, FaultKind};
 use argosy_model::path::VirtualPath;
 use argosy_storage::encrypted::{HEADER_BYTES, plain_size};
 use argosy_storage::spool::check_space;
+use argosy_util::error::Message;
 use argosy_util::task::blocking;
 use argosy_vfs::{Endpoint, FileVersion, Move, VfsError};
 use bytes::Bytes;
@@ -173,7 +174,10 @@ impl Downloads {
     /// Creates the file of a download, and a second handle to write it. Blocks the transfer if the disk is full.
     pub(super) async fn create(&self) -> Result<(File, NamedTempFile), Fault> {
         if self.state.lock().undelivered.len() >= MAX_COPIES {
-            let message = format!("{MAX_COPIES} files that their server has deleted are not delivered yet; retry them");
+            let message = Message::hinted(
+                format!("{MAX_COPIES} files that their server has deleted are not delivered yet"),
+                "retry them",
+            );
             return Err(Fault::new(FaultKind::Outage, message));
         }
         let folder = self.folder.clone();

@@ -9,6 +9,7 @@ use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_storage::PrefixHash;
+use argosy_util::error::{Explain, Message};
 use argosy_vfs::{Endpoint, FileWriter, TemporaryState, VfsError};
 use futures_util::{StreamExt, TryStreamExt};
 use serde::{Deserialize, Serialize};
@@ -85,10 +86,10 @@ impl EndpointContext {
 
 /// Returns the fault after which a file starts again under a new temporary name, at the cost of no attempt. Truncating
 /// the old object instead could take effect late, after it has been prepared.
-fn restart(reason: &str) -> Fault {
+fn restart(reason: impl Explain) -> Fault {
     Fault::new(
         FaultKind::Outage,
-        format!("cannot resume the file, so it will be sent again: {reason}"),
+        Message::caused("cannot resume the file, so it will be sent again", &reason),
     )
 }
 
@@ -133,8 +134,9 @@ impl<'a> Destination<'a> {
         if !self.deletes_source || self.has_file(target, size, sha256).await? {
             return Ok(());
         }
-        let message = format!(
-            "{target} exists with other content, so the source is not deleted; change `overwrite`, or name a folder in `archive`"
+        let message = Message::hinted(
+            format!("{target} exists with other content, so the source is not deleted"),
+            "change `overwrite`, or name a folder in `archive`",
         );
         Err(Fault::new(FaultKind::Failed, message))
     }
@@ -394,7 +396,7 @@ impl<'a> Destination<'a> {
                 self.run.resumable.lock().insert(name.to_owned());
                 Err(fault)
             }
-            Err(fault) => Err(restart(&fault.message)),
+            Err(fault) => Err(restart(fault)),
         }
     }
 

@@ -9,6 +9,7 @@ use argosy_delivery::{Fault, FaultKind};
 use argosy_model::catalog::{Listings, OverwriteRule, StoragePath};
 use argosy_model::path::{VirtualPath, fold_case};
 use argosy_util::crypto::short_hash;
+use argosy_util::error::Message;
 use argosy_vfs::{Endpoint, FileVersion, TemporaryState, VfsError};
 
 use super::{Destination, EndpointContext, MAX_KNOWN_FOLDERS, OrFault, SourcePath};
@@ -42,7 +43,10 @@ fn name_hash(path: &VirtualPath) -> u64 {
 }
 
 fn same_folder() -> Fault {
-    let message = "the destination is the source folder, reached in another way; change one of them";
+    let message = Message::hinted(
+        "the destination is the source folder, reached in another way",
+        "change one of them",
+    );
     Fault::new(FaultKind::Permanent, message)
 }
 
@@ -232,8 +236,10 @@ impl Destination<'_> {
         let result = match create.or_fault(endpoint).await {
             Ok(()) => self.appears_in_source(target, &name).await,
             Err(Fault { kind, message }) => {
-                let problem =
-                    format!("cannot tell whether {target} is the source itself: {message}; check `temporary_name`");
+                let problem = Message::hinted(
+                    format!("cannot tell whether {target} is the source itself: {message}"),
+                    "check `temporary_name`",
+                );
                 Err(Fault::new(kind, problem))
             }
         };

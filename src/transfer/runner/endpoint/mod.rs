@@ -20,6 +20,7 @@ use argosy_model::path::VirtualPath;
 use argosy_storage::encrypted::{Cipher, EncryptedBackend};
 use argosy_storage::names::random_bits;
 use argosy_util::crypto::sha256;
+use argosy_util::error::Message;
 use argosy_vfs::{Endpoint, FileVersion, VfsError};
 use aws_lc_rs::hmac;
 use parking_lot::Mutex;
@@ -163,12 +164,13 @@ pub async fn fault(endpoint: &Endpoint, error: VfsError) -> Fault {
         _ => FaultKind::Failed,
     };
     let storage = &endpoint.storage().name;
-    let advice = match error {
-        VfsError::Exists => "; remove it, or change the destination's `overwrite`",
-        VfsError::OutOfMount => "; transfers do not follow symbolic links",
-        _ => "",
+    let mut message = Message::caused(format_args!("storage `{storage}`"), &error);
+    message.hint = match error {
+        VfsError::Exists => Some("remove it, or change the destination's `overwrite`".to_owned()),
+        VfsError::OutOfMount => Some("transfers do not follow symbolic links".to_owned()),
+        _ => message.hint,
     };
-    Fault::new(kind, format!("storage `{storage}`: {error}{advice}"))
+    Fault::new(kind, message)
 }
 
 /// Applies [`fault`] to the error of an operation.

@@ -84,7 +84,12 @@ pub struct SourcePath {
 }
 
 fn parse_version(text: &str) -> Result<FileVersion, Fault> {
-    decode_version(text).ok_or_else(|| Fault::new(FaultKind::Permanent, "the record of the file is invalid; skip it"))
+    decode_version(text).ok_or_else(|| {
+        Fault::new(
+            FaultKind::Permanent,
+            Message::hinted("the record of the file is invalid", "skip it"),
+        )
+    })
 }
 
 impl SourcePath {
@@ -225,7 +230,7 @@ impl SourcePath {
         let is_copy = aside.is_none() && self.copies.has_only_copy().await?;
         match disposal {
             Disposal::Keep => {
-                let message = "the transfer no longer says where the file goes; retry or skip it";
+                let message = Message::hinted("the transfer no longer says where the file goes", "retry or skip it");
                 return Err(Fault::new(FaultKind::Permanent, message));
             }
             Disposal::Delete => {}
@@ -250,8 +255,9 @@ impl SourcePath {
             // Each further attempt would only keep the file hidden for longer.
             let is_denied = error == VfsError::StorageDenied;
             let Fault { kind, message } = fault(endpoint, error).await;
-            let message = format!(
-                "failed to delete the source: {message}; if that is not allowed, use `after: rename` or `keep`"
+            let message = Message::hinted(
+                format!("failed to delete the source: {message}"),
+                "if that is not allowed, use `after: rename` or `keep`",
             );
             return Err(Fault::new(if is_denied { FaultKind::Permanent } else { kind }, message));
         }

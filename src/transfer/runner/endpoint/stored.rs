@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use argosy_delivery::{Fault, FaultKind};
 use argosy_model::path::VirtualPath;
+use argosy_util::error::Message;
 use argosy_vfs::{Endpoint, FileVersion, VfsError};
 use futures_util::stream;
 use tempfile::NamedTempFile;
@@ -28,8 +29,10 @@ fn changed() -> Fault {
 }
 
 fn too_large() -> Fault {
-    let message =
-        "the file does not fit on the node's disk, and was not downloaded; free some space in its data directory";
+    let message = Message::hinted(
+        "the file does not fit on the node's disk, and was not downloaded",
+        "free some space in its data directory",
+    );
     Fault::new(FaultKind::Failed, message)
 }
 

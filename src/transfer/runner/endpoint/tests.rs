@@ -645,5 +645,8 @@ async fn file_that_would_fill_the_disk_is_not_spooled() {
     let content = source.content(argosy_delivery::Content { version, aside }).unwrap();
     let fault = content.spool(root.path()).await.err().unwrap();
     assert_eq!(fault.kind, FaultKind::Failed);
-    assert!(fault.message.contains("free some space"), "{fault}");
+    assert!(
+        fault.message.hint.as_ref().unwrap().contains("free some space"),
+        "{fault}"
+    );
 }

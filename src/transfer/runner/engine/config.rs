@@ -9,6 +9,7 @@ use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_util::crypto::short_hash;
+use argosy_util::error::Message;
 use argosy_vfs::{Endpoint, archive};
 use tokio::sync::Semaphore;
 
@@ -250,7 +251,7 @@ impl Config {
         let missing = || {
             Fault::new(
                 FaultKind::Failed,
-                "the default archive has no storage; name a folder in `archive`",
+                Message::hinted("the default archive has no storage", "name a folder in `archive`"),
             )
         };
         let base = self.archive_base.as_ref().ok_or_else(missing)?;

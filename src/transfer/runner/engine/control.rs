@@ -114,7 +114,7 @@ impl TransferRun {
                 .map(|destination| {
                     let target = config.target(destination, file, name, NameContext::at(now));
                     target.map_or_else(
-                        |fault| fault.message,
+                        |fault| fault.to_string(),
                         |path| format!("{}:{path}", destination.storage_name()),
                     )
                 });

@@ -7,22 +7,24 @@ use argosy_model::clock::UnixMillis;
 use argosy_model::path::{PathError, VirtualPath, windows};
 use argosy_storage::names::{is_reserved, join, split};
 use argosy_util::crypto::{format_uuid, random_uuid};
+use argosy_util::error::explained;
 
 use super::{RESERVED_PREFIX, SourceFile};
 
 /// A file cannot be given a name at a destination.
+#[explained]
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum NameError {
     #[error("the name template of the destination {0}")]
+    #[hint(transparent)]
     Template(#[from] NameTemplateError),
     #[error("the name at the destination is invalid: {0}")]
     Path(#[from] PathError),
-    #[error(
-        "the name at the destination is reserved or refers to a folder; rename the file or change the name template"
-    )]
+    #[error("the name at the destination is reserved or refers to a folder")]
+    #[hint("rename the file or change the name template")]
     Reserved,
-    #[error(transparent)]
+    #[error("{0}")]
     Field(#[from] FieldError),
     #[error("failed to generate an ID for the name")]
     Random,

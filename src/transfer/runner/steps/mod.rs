@@ -22,6 +22,7 @@ use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_steps::TransformError;
 use argosy_steps::archive::{self, NewEntry};
+use argosy_util::error::{Explain, Message, explained};
 use argosy_util::task::blocking;
 use aws_lc_rs::digest;
 use bytes::Bytes;
@@ -108,6 +109,7 @@ impl StepOutput {
 }
 
 /// Why the steps did not succeed.
+#[explained]
 #[derive(Debug, thiserror::Error)]
 pub enum StepError {
     /// The stream of the source file returned this error.
@@ -115,19 +117,22 @@ pub enum StepError {
     Source(#[source] io::Error),
     /// The file is not acceptable. Another attempt would have the same result.
     #[error("{0}")]
-    Rejected(String),
+    #[hint(transparent)]
+    Rejected(Message),
     /// This attempt failed.
     #[error("{0}")]
-    Failed(String),
+    #[hint(transparent)]
+    Failed(Message),
     /// The step cannot process any file at the moment, which is not this file's fault.
     #[error("{0}")]
-    Unavailable(String),
+    #[hint(transparent)]
+    Unavailable(Message),
 }
 
 impl StepError {
     fn within(mut self, step: &str) -> Self {
         if let Self::Rejected(message) | Self::Failed(message) | Self::Unavailable(message) = &mut self {
-            message.insert_str(0, &format!("step {step}: "));
+            message.detail.insert_str(0, &format!("step {step}: "));
         }
         self
     }
@@ -135,15 +140,15 @@ impl StepError {
 
 impl From<io::Error> for StepError {
     fn from(error: io::Error) -> Self {
-        Self::Failed(error.to_string())
+        Self::Failed(error.explain())
     }
 }
 
 impl From<TransformError> for StepError {
     fn from(error: TransformError) -> Self {
         match error {
-            TransformError::Rejected(_) => Self::Rejected(error.to_string()),
-            TransformError::Key { .. } => Self::Unavailable(error.to_string()),
+            TransformError::Rejected(_) => Self::Rejected(error.explain()),
+            TransformError::Key { .. } => Self::Unavailable(error.explain()),
             TransformError::Io(error) => error.into(),
         }
     }
@@ -330,7 +335,12 @@ impl<'a> Run<'a> {
     ) -> Result<(Self, StepOutput), StepError> {
         let mut run = Self::new(pipeline, source, [0; 32]);
         let spool = run.spool.clone();
-        let describe = |error| format!("failed to copy the file to {}: {error}", spool.folder.display());
+        let describe = |error: io::Error| {
+            Message::caused(
+                format_args!("failed to copy the file to {}", spool.folder.display()),
+                &error,
+            )
+        };
         let creator = spool.clone();
         let output = blocking(move || creator.create()).await?;
         let mut output = output.map_err(|error| StepError::Unavailable(describe(error)))?;
@@ -350,7 +360,7 @@ impl<'a> Run<'a> {
                     "the content of the source file does not have its size of {} bytes",
                     source.size
                 );
-                return Err(StepError::Failed(message));
+                return Err(StepError::Failed(Message::new(message)));
             }
             let write = move || {
                 hash.update(&buffer);
@@ -384,7 +394,7 @@ impl<'a> Run<'a> {
 
     /// Records the result of a step, unless it says nothing about this file.
     fn report<T>(&self, step: &'static str, detail: String, result: Result<T, StepError>) -> Result<T, StepError> {
-        let failed = |code, reason: &String| EventOutcome::Failed(code, reason.clone());
+        let failed = |code, reason: &Message| EventOutcome::Failed(code, reason.to_string());
         match &result {
             Ok(_) => self.record(step, detail, EventOutcome::Success),
             Err(StepError::Rejected(reason)) => self.record(step, detail, failed(ReasonCode::Invalid, reason)),
@@ -431,9 +441,9 @@ impl<'a> Run<'a> {
     ) -> Result<Option<Zeroizing<Vec<u8>>>, StepError> {
         let Some(secret) = secret else { return Ok(None) };
         let plaintext = (self.pipeline.parts.unsealer)(Secret::context(kind, name), secret.sealed.clone()).await;
-        Ok(Some(
-            plaintext.map_err(|error| StepError::Unavailable(error.to_string()))?,
-        ))
+        Ok(Some(plaintext.map_err(|error| {
+            StepError::Unavailable(Message::new(error.to_string()))
+        })?))
     }
 
     async fn scan(&self, name: &Name, file: &StepOutput) -> Result<(), StepError> {
@@ -459,11 +469,11 @@ impl<'a> Run<'a> {
             Ok(Verdict::Infected(threat)) => {
                 let reason = format!("scanner \"{name}\" found {threat} in {}", file.name);
                 record(EventOutcome::Failed(ReasonCode::Infected, reason.clone()));
-                return Err(StepError::Rejected(reason));
+                return Err(StepError::Rejected(Message::new(reason)));
             }
             Err(error) => error,
         };
-        let reason = format!("scanner \"{name}\" could not scan {}: {error}", file.name);
+        let reason = Message::caused(format_args!("scanner \"{name}\" could not scan {}", file.name), &error);
         let result = match error {
             ScanError::Content(_) => Err(StepError::Failed(reason.clone())),
             _ if scanner.spec.on_failure == ScanFailurePolicy::Accept => Ok(()),
@@ -477,7 +487,7 @@ impl<'a> Run<'a> {
             // The file can be the cause, and must not hold up the others for ever.
             _ => Err(StepError::Failed(reason.clone())),
         };
-        record(EventOutcome::Failed(ReasonCode::NotScanned, reason));
+        record(EventOutcome::Failed(ReasonCode::NotScanned, reason.to_string()));
         result
     }
 
@@ -536,14 +546,14 @@ impl<'a> Run<'a> {
         let is_emptied = file.size() > 0 && replacement.as_ref().is_some_and(|output| output.size == 0);
         file.file = replacement.unwrap_or(file.file);
         let result = result.map_err(|error| match error {
-            ScriptError::Disabled => StepError::Unavailable(error.to_string()),
-            _ if error.is_rejection() => StepError::Rejected(error.to_string()),
-            _ => StepError::Failed(error.to_string()),
+            ScriptError::Disabled => StepError::Unavailable(error.explain()),
+            _ if error.is_rejection() => StepError::Rejected(error.explain()),
+            _ => StepError::Failed(error.explain()),
         });
         let result = result.and_then(|()| {
             if is_emptied {
                 Err(StepError::Rejected(
-                    "the script has `replace`, but wrote nothing".to_owned(),
+                    "the script has `replace`, but wrote nothing".into(),
                 ))
             } else {
                 Ok(())
@@ -556,7 +566,7 @@ impl<'a> Run<'a> {
 }
 
 fn missing(kind: Kind, name: &Name) -> StepError {
-    StepError::Unavailable(format!("{kind} \"{name}\" does not exist"))
+    StepError::Unavailable(Message::new(format!("{kind} \"{name}\" does not exist")))
 }
 
 #[cfg(test)]

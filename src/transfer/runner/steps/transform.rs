@@ -9,6 +9,7 @@ use argosy_model::path::VirtualPath;
 use argosy_steps::TransformError;
 use argosy_steps::archive::{self, ExtractLimits, NewEntry};
 use argosy_steps::openpgp::{self, Key, ReadOptions, WriteOptions};
+use argosy_util::error::Message;
 use jiff::Timestamp;
 use zeroize::Zeroizing;
 
@@ -92,9 +93,9 @@ impl Transformation {
         for name in self.outputs.keys() {
             let mut folders = std::iter::successors(name.parent(), VirtualPath::parent);
             if let Some(folder) = folders.find(|folder| self.outputs.contains_key(folder)) {
-                return Err(StepError::Rejected(format!(
+                return Err(StepError::Rejected(Message::new(format!(
                     "{folder} would be both a file and a folder"
-                )));
+                ))));
             }
         }
         let outputs = self.outputs.into_iter().map(|(name, file)| StepOutput { name, file });
@@ -191,7 +192,8 @@ impl Transformation {
 
     fn add(&mut self, name: &[u8], file: Arc<SpoolFile>) -> Result<(), StepError> {
         let name = VirtualPath::parse(name);
-        let name = name.map_err(|error| StepError::Rejected(format!("the new name is not valid: {error}")))?;
+        let name =
+            name.map_err(|error| StepError::Rejected(Message::new(format!("the new name is not valid: {error}"))))?;
         let problem = if name
             .components()
             .any(|part| part.to_ascii_lowercase().starts_with(RESERVED_PREFIX))
@@ -204,7 +206,7 @@ impl Transformation {
         } else {
             return Ok(());
         };
-        Err(StepError::Rejected(problem))
+        Err(StepError::Rejected(Message::new(problem)))
     }
 }
 

@@ -83,7 +83,9 @@ pub fn read_message<'a>(
 }
 
 fn invalid(reason: impl ToString) -> Rejection {
-    Rejection::InvalidMessage(reason.to_string())
+    Rejection::InvalidMessage {
+        reason: reason.to_string(),
+    }
 }
 
 /// Discards an error of the library, whose message can be a dump of its parser's state and of the file's content.
@@ -174,7 +176,9 @@ impl<'a> MessageReader<'a> {
                 recipients.extend(packet.id().map(|id| id.to_string().to_uppercase()));
             }
         }
-        Err(Rejection::NoDecryptionKey(quote(recipients.join(", "))))
+        Err(Rejection::NoDecryptionKey {
+            key_ids: quote(recipients.join(", ")),
+        })
     }
 
     fn read_content(

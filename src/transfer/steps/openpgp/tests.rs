@@ -204,20 +204,23 @@ fn unacceptable_messages_of_gnupg_are_rejected() {
         ),
         (
             "-c --passphrase x --s2k-count 65536",
-            Rejection::NoDecryptionKey(String::new()),
+            Rejection::NoDecryptionKey { key_ids: String::new() },
         ),
     ] {
         assert_eq!(rejection(arguments, b"x"), expected, "{arguments}");
     }
     assert!(matches!(
         rejection("-e -r stranger", b"x"),
-        Rejection::NoDecryptionKey(_)
+        Rejection::NoDecryptionKey { .. }
     ));
-    assert!(matches!(rejection("--clearsign", b"x"), Rejection::InvalidMessage(_)));
+    assert!(matches!(
+        rejection("--clearsign", b"x"),
+        Rejection::InvalidMessage { .. }
+    ));
     // RFC 2440 has no integrity protection.
     assert!(matches!(
         rejection("-e -r argosy --rfc2440", b"x"),
-        Rejection::InvalidMessage(_)
+        Rejection::InvalidMessage { .. }
     ));
     assert_eq!(
         rejection("-se -u partner -r argosy", &vec![0; 3 << 20]),
@@ -384,7 +387,7 @@ fn packets_that_would_fill_memory_are_rejected() {
     ] {
         assert!(matches!(
             read(&compress(&packets), &[], &[]),
-            Err(Rejection::InvalidMessage(_))
+            Err(Rejection::InvalidMessage { .. })
         ));
     }
 }

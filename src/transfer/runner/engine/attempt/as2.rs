@@ -10,6 +10,7 @@ use argosy_delivery::{Fault, FaultKind};
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_util::crypto::{random, sha256};
+use argosy_util::error::Message;
 use futures_util::{StreamExt, TryStreamExt};
 
 use super::Attempt;
@@ -25,10 +26,10 @@ fn fault(partner: &Name, error: SendError) -> Fault {
         },
         SendError::Unavailable(_) => FaultKind::Outage,
         SendError::Rejected(_) => FaultKind::Failed,
-        SendError::Refused(_) => FaultKind::Permanent,
+        SendError::Refused { .. } => FaultKind::Permanent,
         SendError::InDoubt(_) => FaultKind::Vanished,
     };
-    Fault::new(kind, format!("AS2 partner `{partner}`: {error}"))
+    Fault::new(kind, Message::caused(format_args!("AS2 partner `{partner}`"), &error))
 }
 
 impl Attempt<'_> {
@@ -40,7 +41,7 @@ impl Attempt<'_> {
         target: VirtualPath,
         previous: Option<&Handle>,
     ) -> Result<Handle, Fault> {
-        let new_seed = hex::encode(random::<16>().map_err(|error| Fault::new(FaultKind::Outage, error))?);
+        let new_seed = hex::encode(random::<16>().map_err(|error| Fault::new(FaultKind::Outage, error.to_string()))?);
         let seed = self.record.message_seed(new_seed);
         let id = hex::encode(&sha256(format!("{seed}/{}/{number}", route.key).as_bytes())[..16]);
         let path = previous.map_or(target, |previous| previous.path.clone());

@@ -9,6 +9,7 @@ use argosy_model::catalog::{AfterDelivery, InDoubtRule, MarkerContent, NameTempl
 use argosy_model::path::VirtualPath;
 use argosy_storage::PrefixHash;
 use argosy_util::crypto::short_hash;
+use argosy_util::error::{Explain, Message};
 use argosy_vfs::QuotaHold;
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
@@ -62,7 +63,7 @@ enum Output {
     BatchMarker,
 }
 
-fn failed(error: impl ToString) -> Fault {
+fn failed(error: impl Explain) -> Fault {
     Fault::new(FaultKind::Failed, error)
 }
 
@@ -71,7 +72,7 @@ fn checksum_line(file: &Published, depth: usize) -> Result<Vec<u8>, Fault> {
     let unknown = || {
         Fault::new(
             FaultKind::Permanent,
-            format!("the checksum of {} is unknown; skip the file", file.path),
+            Message::hinted(format!("the checksum of {} is unknown", file.path), "skip the file"),
         )
     };
     let name = file.path.components().skip(depth).collect::<Vec<_>>().join(&b'/');
@@ -248,7 +249,10 @@ impl Attempt<'_> {
         {
             return Err(Fault::new(
                 FaultKind::Permanent,
-                "the remaining copy has been changed, and was not sent; skip it, and ask its sender for the file",
+                Message::hinted(
+                    "the remaining copy has been changed, and was not sent",
+                    "skip it, and ask its sender for the file",
+                ),
             ));
         }
         Ok(())
@@ -318,8 +322,10 @@ impl Attempt<'_> {
         };
         let target = self.config.target(&route.spec, &file, name, context)?;
         if (route.marker.as_ref()).is_some_and(|marker| marker.may_yield(target.file_name().unwrap_or_default())) {
-            let message =
-                format!("{target} has the name of a marker, which could replace it; exclude or rename the file");
+            let message = Message::hinted(
+                format!("{target} has the name of a marker, which could replace it"),
+                "exclude or rename the file",
+            );
             return Err(Fault::new(FaultKind::Permanent, message));
         }
         Ok(target)
@@ -333,7 +339,8 @@ impl Attempt<'_> {
                 .namer()
                 .folder(&route.spec, self.run.node.clock.now())
                 .map_err(failed)?;
-            return Ok((self.run.batch_outputs(&route.key).await.map_err(failed)?, folder));
+            let outputs = self.run.batch_outputs(&route.key).await;
+            return Ok((outputs.map_err(|error| failed(error.to_string()))?, folder));
         }
         let file = self.record.unmarked(&route.key);
         let folder = file.as_ref().and_then(|file| file.path.parent()).unwrap_or_default();
@@ -377,7 +384,7 @@ impl Attempt<'_> {
         let target = self.file_target(route, number, &name)?;
         // A record has two handles for each destination and eight more at most.
         if json_length(&target) > MAX_HANDLE_PATH_BYTES / (2 * self.config.routes.len() + 8) {
-            let message = "the path at the destination is too long; rename the file";
+            let message = Message::hinted("the path at the destination is too long", "rename the file");
             return Err(Fault::new(FaultKind::Permanent, message));
         }
         if route.spec.as2_partner.is_some() {

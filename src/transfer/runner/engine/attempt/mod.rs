@@ -213,7 +213,8 @@ impl<'a> Attempt<'a> {
         }) = &result
         {
             self.has_noted_outage.store(true, Ordering::Relaxed);
-            self.run.note_outage(self.config, dependency, storage, message);
+            self.run
+                .note_outage(self.config, dependency, storage, &message.to_string());
         }
         result
     }

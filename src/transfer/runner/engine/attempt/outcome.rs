@@ -238,14 +238,14 @@ impl Attempt<'_> {
                         self.config,
                         Dependency::Source,
                         self.config.source_storage(),
-                        &fault.message,
+                        &fault.to_string(),
                     );
                 }
                 return Ok(run.queue.count_outage(self.key, retry));
             }
             Outcome::Retry { fault, attempts } => {
                 let delay = backoff::jittered(retry.delay.0, retry.max_delay(), attempts);
-                self.record_retry(fault.message, attempts, delay);
+                self.record_retry(fault.to_string(), attempts, delay);
                 return Ok(delay);
             }
         }
