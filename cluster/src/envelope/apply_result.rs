@@ -1,5 +1,6 @@
 //! The result of applying a log entry, and its encoding for the reply to a forwarding node.
 
+use argosy_util::error::explained;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -37,39 +38,38 @@ pub enum ApplyResult {
 }
 
 /// The reason why a cluster command was rejected.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[explained]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum CommandRejection {
     /// The join token does not exist, or its secret is wrong.
+    #[error("unknown join token")]
+    #[hint("create a new one with `argosy node join-token create`")]
     TokenUnknown,
     /// The join token has already been used.
+    #[error("the join token was already used")]
+    #[hint("create a new one with `argosy node join-token create`")]
     TokenUsed,
     /// The join token has expired.
+    #[error("the join token has expired")]
+    #[hint("create a new one with `argosy node join-token create`")]
     TokenExpired,
     /// Another member has this name.
+    #[error("another member has this name")]
+    #[hint("choose a different name or remove that member first")]
     NameTaken,
     /// The cluster has already been bootstrapped.
+    #[error("the cluster already exists")]
     AlreadyBootstrapped,
     /// The command would decrease a value that may only increase.
+    #[error("the value is older than the current one")]
     StaleValue,
     /// No node with this ID was admitted.
+    #[error("no member has this ID")]
     NodeUnknown,
     /// The application has revoked the join token.
+    #[error("the join token was revoked")]
+    #[hint("create a new one with `argosy node join-token create`")]
     TokenRevoked,
-}
-
-impl std::fmt::Display for CommandRejection {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(match self {
-            Self::TokenUnknown => "unknown join token; create a new one with `argosy node join-token create`",
-            Self::TokenUsed => "the join token was already used; create a new one with `argosy node join-token create`",
-            Self::TokenExpired => "the join token has expired; create a new one with `argosy node join-token create`",
-            Self::TokenRevoked => "the join token was revoked; create a new one with `argosy node join-token create`",
-            Self::NameTaken => "another member has this name; choose a different name or remove that member first",
-            Self::AlreadyBootstrapped => "the cluster already exists",
-            Self::StaleValue => "the value is older than the current one",
-            Self::NodeUnknown => "no member has this ID",
-        })
-    }
 }
 
 impl ApplyResult {

@@ -60,6 +60,7 @@ pub enum CaError {
     Concurrent,
     /// There is no quorum.
     #[error("{0}; nothing was changed")]
+    #[hint("check `argosy status`, and try again when the cluster has a quorum")]
     Unavailable(String),
     /// The change may or may not have been committed.
     #[error("the outcome is unknown: {0}")]
@@ -181,7 +182,7 @@ impl<M: StateMachine> Node<M> {
         };
         let request = Bytes::copy_from_slice(&revision.to_be_bytes());
         let adopted = self.handle_adopt_ca(&request).await;
-        adopted.map_err(|error| CaError::Unknown(error.message))?;
+        adopted.map_err(|error| CaError::Unknown(error.message.detail))?;
         Ok(self.members_that_fail(serve::ADOPT_CA, request).await)
     }
 

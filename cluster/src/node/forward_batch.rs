@@ -142,13 +142,11 @@ impl<M: StateMachine> BatchSender<M> {
                 unknown("the number of replies does not match the number of proposals".into())
             }),
             Ok(Err(error)) => complete_all(batch, || unknown(error.to_string())),
-            Err(
-                CallError::NotSent(reason)
-                | CallError::Rejected {
-                    status: NOT_A_MEMBER | REMOVED | SUPERSEDED,
-                    message: reason,
-                },
-            ) => complete_all(batch, || Attempt::NotSent(reason.clone())),
+            Err(CallError::NotSent(reason)) => complete_all(batch, || Attempt::NotSent(reason.clone())),
+            Err(CallError::Rejected {
+                status: NOT_A_MEMBER | REMOVED | SUPERSEDED,
+                message,
+            }) => complete_all(batch, || Attempt::NotSent(message.to_string())),
             Err(error) => {
                 let reason = format!("node {}: {error}", self.leader);
                 complete_all(batch, || unknown(reason.clone()));

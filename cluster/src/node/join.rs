@@ -72,12 +72,15 @@ impl<M: StateMachine> Node<M> {
 
     /// Routes a join request to the leader.
     pub(super) async fn admit(self: &Arc<Self>, request: JoinRequestV1) -> Result<Bytes, StatusError> {
-        check_node_name(&request.name).map_err(|e| StatusError::new(REJECTED, e.to_string()))?;
-        check_peer_address(&request.peer_address).map_err(|e| StatusError::new(REJECTED, e.to_string()))?;
+        check_node_name(&request.name).map_err(|e| StatusError::new(REJECTED, e))?;
+        check_peer_address(&request.peer_address).map_err(|e| StatusError::new(REJECTED, e))?;
         self.check_token(&request).await?;
         // Joins are rare, so each node handles only one at a time.
         let Ok(_guard) = self.admission_slot.try_acquire() else {
-            return Err(StatusError::new(503, "another node is joining; try again shortly"));
+            return Err(StatusError::new(
+                503,
+                Message::hinted("another node is joining", "try again shortly"),
+            ));
         };
         let deadline = Instant::now() + limits::MEMBERSHIP_TIMEOUT;
         let mut search = LeaderSearch::default();
@@ -120,7 +123,12 @@ impl<M: StateMachine> Node<M> {
         if self.knows_token(request) {
             return Ok(());
         }
-        let timed_out = |_| StatusError::new(503, "too many join requests with unknown tokens; try again shortly");
+        let timed_out = |_| {
+            StatusError::new(
+                503,
+                Message::hinted("too many join requests with unknown tokens", "try again shortly"),
+            )
+        };
         let _guard = timeout(limits::MEMBERSHIP_TIMEOUT, self.token_lookup_lock.lock())
             .await
             .map_err(timed_out)?;
@@ -146,7 +154,7 @@ impl<M: StateMachine> Node<M> {
         let node = self.clone();
         let request = request.clone();
         let task = tokio::spawn(async move {
-            let timed_out = |_| StatusError::new(503, "admission timed out; try again");
+            let timed_out = |_| StatusError::new(503, Message::hinted("admission timed out", "try again"));
             timeout(limits::MEMBERSHIP_TIMEOUT, node.add_member(&request))
                 .await
                 .map_err(timed_out)
@@ -171,7 +179,7 @@ impl<M: StateMachine> Node<M> {
             ));
         }
         let ca = self.adopt_ca().await.and_then(|()| self.authority());
-        let ca = ca.map_err(|e| StatusError::new(503, e.to_string()))?;
+        let ca = ca.map_err(|e| StatusError::new(503, e))?;
         let command = AdmitNode {
             token: request.token,
             secret_hash: token_secret_hash(&request.secret),
@@ -186,7 +194,7 @@ impl<M: StateMachine> Node<M> {
         }
         let node = match self.core.propose_cluster(ClusterCommand::AdmitNode(command)).await {
             Ok(ApplyResult::Admitted { node }) => NodeId(node),
-            Ok(ApplyResult::Rejected(reason)) => return Err(StatusError::new(REJECTED, reason.to_string())),
+            Ok(ApplyResult::Rejected(reason)) => return Err(StatusError::new(REJECTED, reason)),
             Ok(other) => return Err(StatusError::new(500, format!("unexpected result {other:?}"))),
             Err(error) => return Err(map_core_error(error)),
         };
@@ -285,7 +293,10 @@ async fn request_join(token: &JoinToken, request: &JoinRequestV1) -> Result<Join
                     status: REJECTED,
                     message: text,
                 }) => {
-                    return Err(NodeError::new(format!("the cluster rejected the join request: {text}")));
+                    return Err(NodeError::new(Message::caused(
+                        "the cluster rejected the join request",
+                        &text,
+                    )));
                 }
                 Err(error) => last_error = error.to_string(),
             }
@@ -319,7 +330,7 @@ async fn request_join_at(
 }
 
 fn unknown_token_error() -> StatusError {
-    StatusError::new(REJECTED, crate::envelope::CommandRejection::TokenUnknown.to_string())
+    StatusError::new(REJECTED, crate::envelope::CommandRejection::TokenUnknown)
 }
 
 fn map_core_error(error: CoreError) -> StatusError {

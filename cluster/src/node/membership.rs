@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use argosy_util::error::{Explain, Message, explained};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use tokio::time::{Instant, timeout};
@@ -23,6 +24,7 @@ use crate::transport::{CallError, Lane, NOT_A_MEMBER, REMOVED, SUPERSEDED};
 use crate::{NodeId, StateMachine};
 
 /// A failure to remove a node from the cluster.
+#[explained]
 #[derive(Debug, thiserror::Error)]
 enum RemoveNodeError {
     #[error("node {0} is not a member")]
@@ -31,17 +33,20 @@ enum RemoveNodeError {
     OnlyVoter(NodeId),
     #[error("the cluster would lose its quorum: {reachable} of the {voters} remaining voters are reachable")]
     WouldLoseQuorum { reachable: usize, voters: usize },
-    #[error("unexpected result {0:?}; retry to resume the removal")]
+    #[error("unexpected result {0:?}")]
+    #[hint("retry to resume the removal")]
     UnexpectedResult(ApplyResult),
-    #[error("{0}; retry to resume the removal")]
+    #[error("{0}")]
+    #[hint("retry to resume the removal")]
     Propose(#[source] CoreError),
     #[error(transparent)]
     NewKey(#[from] NodeError),
-    #[error(transparent)]
+    #[error("{0}")]
     Core(#[from] CoreError),
 }
 
 /// A failure to promote or demote a node.
+#[explained]
 #[derive(Debug, thiserror::Error)]
 enum RoleChangeError {
     #[error("it is not a member")]
@@ -50,9 +55,11 @@ enum RoleChangeError {
     OnlyVoter,
     #[error("the cluster would have no quorum: {reachable} of {voters} voters are reachable; nothing was changed")]
     WouldLoseQuorum { reachable: usize, voters: usize },
-    #[error("it is unreachable or has not caught up, so nothing was changed; start it and retry")]
+    #[error("it is unreachable or has not caught up, so nothing was changed")]
+    #[hint("start it and retry")]
     NotReady,
-    #[error("{0}; retry to resume the change")]
+    #[error("{0}")]
+    #[hint("retry to resume the change")]
     Core(#[from] CoreError),
 }
 
@@ -67,14 +74,14 @@ impl<M: StateMachine> Node<M> {
             MembershipRequestV1::Transfer(Some(to)) => format!("transfer leadership to node {to}"),
             MembershipRequestV1::Transfer(None) => "transfer leadership".to_owned(),
         };
-        let to_error = |reason: String| NodeError::new(format!("cannot {action}: {reason}"));
+        let to_error = |reason: Message| NodeError::new(Message::caused(format!("cannot {action}"), &reason));
         let deadline = Instant::now() + limits::MEMBERSHIP_TIMEOUT;
         let mut search = LeaderSearch::default();
         loop {
             let leader = self
                 .find_leader(&mut search, deadline)
                 .await
-                .map_err(|e| to_error(e.to_string()))?;
+                .map_err(|e| to_error(Message::new(e.to_string())))?;
             search.avoid = Some(leader);
             let reply = if leader == self.id {
                 self.change_membership_as_leader(request.clone()).await
@@ -85,14 +92,21 @@ impl<M: StateMachine> Node<M> {
                     .call(leader, Lane::Peer, serve::MEMBERSHIP, request.encode(), remaining)
                     .await
                 {
-                    Ok(reply) => MembershipReplyV1::decode(&reply).map_err(|e| to_error(e.to_string()))?,
+                    Ok(reply) => {
+                        MembershipReplyV1::decode(&reply).map_err(|e| to_error(Message::new(e.to_string())))?
+                    }
                     Err(CallError::NotSent(_)) => MembershipReplyV1::NotLeader(None),
                     // A node that removes itself is disconnected before the response arrives. The next call confirms
                     // the removal.
                     Err(_) if request == MembershipRequestV1::Remove(self.id) && self.is_rejected_by(leader).await => {
                         MembershipReplyV1::Done
                     }
-                    Err(error) => return Err(to_error(format!("{error}; check the member list before retrying"))),
+                    Err(error) => {
+                        return Err(to_error(Message::hinted(
+                            error.to_string(),
+                            "check the member list before retrying",
+                        )));
+                    }
                 }
             };
             match reply {
@@ -133,13 +147,13 @@ impl<M: StateMachine> Node<M> {
     ) -> MembershipReplyV1 {
         let node = self.clone();
         let task = tokio::spawn(async move {
-            let timed_out = || MembershipReplyV1::Failed("the change timed out; retry to resume it".into());
+            let timed_out = || MembershipReplyV1::Failed(Message::hinted("the change timed out", "retry to resume it"));
             timeout(limits::MEMBERSHIP_TIMEOUT, node.execute_change(request))
                 .await
                 .unwrap_or_else(|_| timed_out())
         });
         task.await
-            .unwrap_or_else(|e| MembershipReplyV1::Failed(format!("the change was aborted: {e}")))
+            .unwrap_or_else(|e| MembershipReplyV1::Failed(Message::new(format!("the change was aborted: {e}"))))
     }
 
     async fn execute_change(&self, request: MembershipRequestV1) -> MembershipReplyV1 {
@@ -155,23 +169,26 @@ impl<M: StateMachine> Node<M> {
                         status: serve::DRAINED, ..
                     }) = self.ask_to_lead(to).await
                 {
-                    return MembershipReplyV1::Failed("it is drained; run `argosy node undrain` first".into());
+                    return MembershipReplyV1::Failed(Message::hinted(
+                        "it is drained",
+                        "run `argosy node undrain` first",
+                    ));
                 }
                 self.transfer_leadership(to, &metrics).await
             }
             MembershipRequestV1::ChangeKey(change) => self.change_key_as_leader(&change, &metrics).await,
             MembershipRequestV1::Promote(node) => {
                 let result = self.promote_as_leader(node, &metrics).await;
-                result.unwrap_or_else(|error| MembershipReplyV1::Failed(error.to_string()))
+                result.unwrap_or_else(|error| MembershipReplyV1::Failed(error.explain()))
             }
             MembershipRequestV1::Demote(node) => {
                 let result = self.demote_as_leader(node, &metrics).await;
-                result.unwrap_or_else(|error| MembershipReplyV1::Failed(error.to_string()))
+                result.unwrap_or_else(|error| MembershipReplyV1::Failed(error.explain()))
             }
             MembershipRequestV1::Remove(node) if node == self.id => self.defer_to_successor(&metrics).await,
             MembershipRequestV1::Remove(node) => match self.remove_as_leader(node, &metrics).await {
                 Ok(()) => MembershipReplyV1::Done,
-                Err(reason) => MembershipReplyV1::Failed(reason.to_string()),
+                Err(reason) => MembershipReplyV1::Failed(reason.explain()),
             },
         }
     }
@@ -285,7 +302,7 @@ impl<M: StateMachine> Node<M> {
             explicit => explicit,
         };
         if let Err(error) = self.core.transfer_leadership(to).await {
-            return MembershipReplyV1::Failed(error.to_string());
+            return MembershipReplyV1::Failed(Message::new(error.to_string()));
         }
         let deadline = Instant::now() + self.max_election_timeout * 4;
         while Instant::now() < deadline {

@@ -2,6 +2,7 @@
 //!
 //! Each message uses the envelope's format version and has its own kind byte.
 
+use argosy_util::error::Message;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroize;
 
@@ -170,7 +171,7 @@ pub(crate) enum MembershipReplyV1 {
     /// The node is not the leader and changed nothing.
     NotLeader(Option<NodeId>),
     /// The change failed or its outcome is unknown. The message says which.
-    Failed(String),
+    Failed(Message),
 }
 
 framed! {

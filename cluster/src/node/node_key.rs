@@ -51,8 +51,9 @@ impl<M: StateMachine> Cluster<M> {
         // This step closes the connections that use the old key, which may include the one that it is sent on.
         if node.change_membership(request.clone()).await.is_err() {
             node.change_membership(request).await.map_err(|error| {
-                NodeError::new(format!(
-                    "the node uses its new key, but some members may accept the old one until they catch up: {error}"
+                NodeError::new(Message::caused(
+                    "the node uses its new key, but some members may accept the old one until they catch up",
+                    &error,
                 ))
             })?;
         }
@@ -152,7 +153,7 @@ impl<M: StateMachine> Node<M> {
         };
         let index = match self.core.replace_record(change.node, record).await {
             Ok(index) => index,
-            Err(error) => return MembershipReplyV1::Failed(error.to_string()),
+            Err(error) => return MembershipReplyV1::Failed(Message::new(error.to_string())),
         };
         let deadline = Instant::now() + limits::ROTATION_STEP_TIMEOUT;
         loop {
@@ -164,7 +165,7 @@ impl<M: StateMachine> Node<M> {
                 return MembershipReplyV1::Done;
             }
             if Instant::now() >= deadline {
-                return MembershipReplyV1::Failed(format!("no confirmation from {}", missing.join(", ")));
+                return MembershipReplyV1::Failed(Message::new(format!("no confirmation from {}", missing.join(", "))));
             }
             tokio::time::sleep(limits::LEADER_POLL_INTERVAL).await;
         }

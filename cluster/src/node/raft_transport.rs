@@ -112,7 +112,7 @@ pub(super) fn raft_error(error: CallError) -> raft::CallError {
         CallError::Rejected {
             status: NOT_A_MEMBER | REMOVED | SUPERSEDED,
             message: text,
-        } => raft::CallError::Unreachable(text),
+        } => raft::CallError::Unreachable(text.to_string()),
         CallError::Broken(_) | CallError::Rejected { .. } => raft::CallError::Broken(error.to_string()),
     }
 }

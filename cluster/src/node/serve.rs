@@ -153,7 +153,7 @@ impl<M: StateMachine> Service for RpcServer<M> {
                 }
             };
             if let Err(StatusError { message: text, .. }) = &response {
-                let reason = text.clone();
+                let reason = text.to_string();
                 self.0
                     .app
                     .notify_join_rejected(RejectedJoin { from, name, reason })
@@ -209,7 +209,7 @@ impl<M: StateMachine> Node<M> {
             ADOPT_CA => self.handle_adopt_ca(&body).await,
             SWITCH_KEY => match self.switch_key().await {
                 Ok(last_step) => Ok(last_step.encode()),
-                Err(error) => Err(StatusError::new(409, error.to_string())),
+                Err(error) => Err(StatusError::new(409, error)),
             },
             JOIN => {
                 let request = JoinRequestV1::decode(&body).map_err(|e| StatusError::new(400, e.to_string()))?;
@@ -289,7 +289,7 @@ impl<M: StateMachine> Node<M> {
                 "the peer rejects this node ({text}); if the peer was offline while all other members were \
                      replaced, stop it, remove it and rejoin it"
             )),
-            CallError::Rejected { message: text, .. } => PeerError::Rejected(text),
+            CallError::Rejected { message: text, .. } => PeerError::Rejected(text.to_string()),
             CallError::NotSent(_) | CallError::Broken(_) => PeerError::Unreachable(error.to_string()),
         })
     }

@@ -9,6 +9,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use argosy_util::connection::describe;
 use bytes::Bytes;
 use futures_util::Stream;
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -54,9 +55,9 @@ enum ConnectError {
     CertificateMismatch,
     #[error("it is just starting, or has a different bootstrap secret or none")]
     OtherSecret,
-    #[error("TLS: {0}")]
+    #[error("TLS: {}", describe(.0))]
     Tls(#[source] std::io::Error),
-    #[error("HTTP/2: {0}")]
+    #[error("HTTP/2: {}", describe(.0))]
     Http(#[source] hyper::Error),
     #[error("node {node} at {address}: {source}")]
     Attempt {
@@ -485,7 +486,7 @@ async fn send_request(
     }
     sender.try_send_request(request).await.map_err(|mut error| {
         let unsent = error.take_message().is_some();
-        let reason = format_error_chain(&error.into_error());
+        let reason = describe(&error.into_error());
         if unsent {
             CallError::NotSent(reason)
         } else {
@@ -499,7 +500,7 @@ async fn read_response(response: Response<hyper::body::Incoming>) -> Result<Byte
     let max_bytes = if status.is_success() {
         limits::MAX_BODY_BYTES
     } else {
-        limits::MAX_ERROR_MESSAGE_BYTES
+        limits::MAX_ERROR_BODY_BYTES
     };
     let body = Limited::new(response.into_body(), max_bytes)
         .collect()
@@ -511,19 +512,8 @@ async fn read_response(response: Response<hyper::body::Incoming>) -> Result<Byte
     }
     Err(CallError::Rejected {
         status: status.as_u16(),
-        message: String::from_utf8_lossy(&body).into_owned(),
+        message: postcard::from_bytes(&body).unwrap_or_else(|_| "the peer's reason cannot be decoded".into()),
     })
-}
-
-/// Formats an error with its chain of sources, which carry the actual cause.
-fn format_error_chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(inner) = source {
-        text = format!("{text}: {inner}");
-        source = inner.source();
-    }
-    text
 }
 
 /// Sends a join request to `address`, trusting only the CA with the given fingerprint.

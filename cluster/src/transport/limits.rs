@@ -55,8 +55,10 @@ pub const MAX_BODY_BYTES: usize = 16 * 1024 * 1024;
 pub const MAX_JOIN_BODY_BYTES: usize = 16 * 1024;
 /// Timeout for receiving a request body.
 pub const BODY_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum size of the message in an error response.
+/// Maximum size of the detail, and of the hint, in an error response.
 pub const MAX_ERROR_MESSAGE_BYTES: usize = 4 * 1024;
+/// Maximum size of an error response: the detail, the hint and their lengths.
+pub const MAX_ERROR_BODY_BYTES: usize = 2 * MAX_ERROR_MESSAGE_BYTES + 16;
 /// Maximum size of the head of a streaming upload.
 pub const MAX_STREAM_HEAD_BYTES: usize = 1024 * 1024;
 /// Maximum total size of a streaming upload.

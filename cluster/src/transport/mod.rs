@@ -30,6 +30,7 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use argosy_util::error::{Explain, Message};
 use bytes::Bytes;
 
 use crate::{NodeId, PeerAddress};
@@ -88,15 +89,15 @@ pub(crate) struct StatusError {
     /// HTTP status code.
     pub(crate) status: u16,
     /// Human-readable reason.
-    pub(crate) message: String,
+    pub(crate) message: Message,
 }
 
 impl StatusError {
     /// Creates an error response.
-    pub(crate) fn new(status: u16, message: impl Into<String>) -> Self {
+    pub(crate) fn new(status: u16, message: impl Explain) -> Self {
         Self {
             status,
-            message: message.into(),
+            message: message.explain(),
         }
     }
 }
@@ -116,7 +117,7 @@ pub(crate) enum CallError {
         /// HTTP status code.
         status: u16,
         /// Reason given by the peer.
-        message: String,
+        message: Message,
     },
 }
 

@@ -9,6 +9,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use argosy_util::connection::describe;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Either, Full, LengthLimitError, Limited};
 use hyper::body::Incoming as Body;
@@ -175,7 +176,7 @@ impl Server {
         let _ = stream.set_nodelay(true);
         let tls = match timeout(limits::HANDSHAKE_TIMEOUT, self.acceptor.accept(stream)).await {
             Ok(Ok(tls)) => tls,
-            Ok(Err(error)) => return tracing::debug!(%remote, %error, "TLS handshake failed"),
+            Ok(Err(error)) => return tracing::debug!(%remote, error = describe(&error), "TLS handshake failed"),
             Err(_) => return tracing::debug!(%remote, "TLS handshake timed out"),
         };
         let caller = match tls.get_ref().1.peer_certificates() {
@@ -324,8 +325,11 @@ fn into_response(result: Result<ResponseBody, StatusError>) -> Response<Either<F
         Ok(ResponseBody::Left(body)) => Response::new(Either::Left(Full::new(body))),
         Ok(ResponseBody::Right(messages)) => Response::new(Either::Right(messages)),
         Err(StatusError { status, mut message }) => {
-            message.truncate(message.floor_char_boundary(limits::MAX_ERROR_MESSAGE_BYTES));
-            let mut response = Response::new(Either::Left(Full::new(Bytes::from(message))));
+            for text in std::iter::once(&mut message.detail).chain(&mut message.hint) {
+                text.truncate(text.floor_char_boundary(limits::MAX_ERROR_MESSAGE_BYTES));
+            }
+            let body = postcard::to_stdvec(&message).unwrap_or_default();
+            let mut response = Response::new(Either::Left(Full::new(Bytes::from(body))));
             *response.status_mut() = StatusCode::from_u16(status)
                 .ok()
                 .filter(|status| !status.is_success() && !status.is_informational())

@@ -30,7 +30,7 @@ impl Service for Echo {
                     self.0.notify_one();
                     std::future::pending().await
                 }
-                "/refuse" => Err(StatusError::new(409, "not today")),
+                "/refuse" => Err(StatusError::new(409, Message::hinted("not today", "try tomorrow"))),
                 "/length" => Ok(Bytes::from(body.len().to_string())),
                 _ => Ok(Bytes::from(format!("{from} {path} {}", String::from_utf8_lossy(&body)))),
             }
@@ -180,7 +180,7 @@ async fn members_call_each_other() {
         a.call(&b, "/refuse", "").await.unwrap_err(),
         CallError::Rejected {
             status: 409,
-            message: "not today".into()
+            message: Message::hinted("not today", "try tomorrow")
         }
     );
 }
@@ -192,7 +192,7 @@ async fn rejects_non_member_with_valid_certificate() {
     c.set_peers(&[&a, &b, &c]);
     let rejected = c.call(&a, "/x", "hi").await.unwrap_err();
     assert!(
-        matches!(&rejected, CallError::Rejected { status: 403, message: text } if text.contains("not a member")),
+        matches!(&rejected, CallError::Rejected { status: 403, message: text } if text.detail.contains("not a member")),
         "{rejected}"
     );
     // After joining, the node is accepted even though its earlier connection was rejected.

@@ -19,6 +19,7 @@ use argosy_model::endpoints;
 use argosy_model::ids::Name;
 use argosy_session::{Credential, Principal};
 use argosy_util::crypto::{RandomError, random};
+use argosy_util::error::Message;
 use argosy_util::task::spawn;
 use aws_lc_rs::{constant_time, hmac};
 use base64::Engine;
@@ -306,7 +307,7 @@ impl Authenticator {
         let account = &link.account;
         let sets_password = link.offers_password() && !input.password.is_empty();
         let adds_key = link.offers_key() && !input.key.trim().is_empty();
-        let invalid = |message: &str| Err(SelfServiceError::Invalid(message.to_owned()));
+        let invalid = |message: &str| Err(SelfServiceError::Invalid(message.into()));
         if link.needs_both() && !(sets_password && adds_key) {
             return invalid("This account needs both a password and an SSH key");
         } else if !sets_password && !adds_key {
@@ -349,8 +350,11 @@ impl Authenticator {
                 .await
                 .is_err()
         {
-            let message = "The code is incorrect or couldn’t be checked. Try again with a new code";
-            return Err(SelfServiceError::Forbidden(message.to_owned()));
+            let message = Message::hinted(
+                "The code is incorrect or couldn’t be checked",
+                "try again with a new code",
+            );
+            return Err(SelfServiceError::Forbidden(message));
         }
         self.count_self_service_change(&account.name)?;
         if sets_password {
@@ -376,7 +380,7 @@ impl Authenticator {
         let writer = &self.inner.account_writer;
         writer.write(change).await.map_err(|error| match error {
             AccountWriteError::Stale => {
-                SelfServiceError::NotFound("The account has just changed. Open the link again".to_owned())
+                SelfServiceError::NotFound(Message::hinted("The account has just changed", "open the link again"))
             }
             AccountWriteError::Rejected(_) | AccountWriteError::Unknown(_) => unavailable(),
         })
@@ -390,9 +394,12 @@ fn code_owner(account: &Object<Account>) -> Principal {
 }
 
 fn policy_error(violations: &[String]) -> SelfServiceError {
-    SelfServiceError::Invalid(format!("The new password {}", violations.join("; it ")))
+    SelfServiceError::Invalid(Message::new(format!("The new password {}", violations.join("; it "))))
 }
 
 fn unavailable() -> SelfServiceError {
-    SelfServiceError::Unavailable("The change couldn’t be confirmed. Try again in a moment".to_owned())
+    SelfServiceError::Unavailable(Message::hinted(
+        "The change couldn’t be confirmed",
+        "try again in a moment",
+    ))
 }

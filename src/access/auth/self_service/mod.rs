@@ -9,6 +9,7 @@
 //! without scanning other accounts. Only the token's SHA-256 digest is stored; a random secret of this size needs no
 //! slow hash.
 
+use std::fmt;
 use std::hash::Hash;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -21,6 +22,8 @@ use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_session::{Credential, Principal, Session};
 use argosy_util::crypto::{RandomError, random, sha256};
+use argosy_util::error::{Explain, Message};
+use argosy_util::text::capitalize;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use parking_lot::Mutex;
@@ -37,24 +40,41 @@ use super::{AuthError, Authenticator};
 /// The prefix of every account token, which lets secret scanners detect leaked tokens.
 pub const TOKEN_PREFIX: &str = "argosy_account_";
 
-/// A failed self-service change. Each message is a sentence for the client, without a final period.
+/// A failed self-service change. It is displayed for a page, as `DETAIL. HINT` without a final period.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SelfServiceError {
     /// An administrator has disallowed the change, or the session's credential is not sufficient for it.
-    #[error("{0}")]
-    Forbidden(String),
+    Forbidden(Message),
     /// The request is invalid.
-    #[error("{0}")]
-    Invalid(String),
+    Invalid(Message),
     /// The key or token does not exist.
-    #[error("{0}")]
-    NotFound(String),
+    NotFound(Message),
     /// The account has made too many changes recently.
-    #[error("{0}")]
-    RateLimited(String),
+    RateLimited(Message),
     /// The change could not be attempted, or its outcome is unknown.
-    #[error("{0}")]
-    Unavailable(String),
+    Unavailable(Message),
+}
+
+impl Explain for SelfServiceError {
+    fn explain(&self) -> Message {
+        match self {
+            Self::Forbidden(message)
+            | Self::Invalid(message)
+            | Self::NotFound(message)
+            | Self::RateLimited(message)
+            | Self::Unavailable(message) => message.clone(),
+        }
+    }
+}
+
+impl fmt::Display for SelfServiceError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Message { detail, hint } = self.explain();
+        match hint {
+            Some(hint) => write!(f, "{detail}. {}", capitalize(hint)),
+            None => f.write_str(&detail),
+        }
+    }
 }
 
 /// A request to create a token.
@@ -96,7 +116,7 @@ pub fn check_not_locked(account: &Account, credential: CredentialKind) -> Result
     if account.locked_credentials.contains(&credential) {
         let label = credential.as_str();
         let message = format!("Only an administrator can change the {label} of this account");
-        return Err(SelfServiceError::Forbidden(message));
+        return Err(SelfServiceError::Forbidden(Message::new(message)));
     }
     Ok(())
 }
@@ -149,7 +169,8 @@ impl Authenticator {
     ) -> Result<Zeroizing<String>, SelfServiceError> {
         let now = self.inner.node.clock.now();
         check_expiry_in_future(new.expires_at, now)?;
-        let secret = new_secret(session.account()).map_err(|error| SelfServiceError::Unavailable(error.to_string()))?;
+        let secret = new_secret(session.account())
+            .map_err(|error| SelfServiceError::Unavailable(Message::new(error.to_string())))?;
         let description = ChangeDescription {
             credential: CredentialKind::Tokens,
             action: "token-created",
@@ -165,7 +186,10 @@ impl Authenticator {
         };
         let add = |account: &mut Account| {
             if account.tokens.iter().any(|existing| existing.name == token.name) {
-                let message = format!("You already have a token named \"{}\". Choose another name", token.name);
+                let message = Message::hinted(
+                    format!("You already have a token named \"{}\"", token.name),
+                    "choose another name",
+                );
                 return Err(SelfServiceError::Invalid(message));
             }
             // Remove expired tokens so that they do not count toward the limit.
@@ -173,8 +197,10 @@ impl Authenticator {
                 .tokens
                 .retain(|existing| existing.expires_at.is_none_or(|expiry| expiry > now));
             if account.tokens.len() >= MAX_TOKENS {
-                let message =
-                    format!("You have reached the limit of {MAX_TOKENS} tokens. Delete one that you no longer need");
+                let message = Message::hinted(
+                    format!("You have reached the limit of {MAX_TOKENS} tokens"),
+                    "delete one that you no longer need",
+                );
                 return Err(SelfServiceError::Invalid(message));
             }
             account.tokens.push(token.clone());
@@ -199,7 +225,7 @@ impl Authenticator {
             account.tokens.retain(|token| token.name.as_str() != name);
             (account.tokens.len() < before)
                 .then_some(())
-                .ok_or_else(|| SelfServiceError::NotFound("There is no token with this name".to_owned()))
+                .ok_or_else(|| SelfServiceError::NotFound("There is no token with this name".into()))
         };
         self.update_own_account(session, node, description, delete).await
     }
@@ -226,14 +252,14 @@ impl Authenticator {
         let view = self.inner.node.view();
         let legacy_dsa = view.services.values().any(|service| service.spec.ssh.legacy_dsa);
         let (key, line_comment) = keys::parse_user_key(&new.line, legacy_dsa)
-            .map_err(|reason| SelfServiceError::Invalid(format!("The key was rejected: {reason}")))?;
+            .map_err(|reason| SelfServiceError::Invalid(Message::caused("The key was rejected", &reason)))?;
         let comment = new
             .comment
             .filter(|comment| !comment.is_empty())
             .unwrap_or(line_comment);
         if comment.len() > MAX_KEY_COMMENT_BYTES || comment.chars().any(char::is_control) {
             let message = format!("The comment must be one line of at most {MAX_KEY_COMMENT_BYTES} bytes");
-            return Err(SelfServiceError::Invalid(message));
+            return Err(SelfServiceError::Invalid(Message::new(message)));
         }
         Ok(AuthorizedKey {
             key,
@@ -257,7 +283,7 @@ impl Authenticator {
             account.keys.retain(|key| key_fingerprint(key) != fingerprint);
             (account.keys.len() < before)
                 .then_some(())
-                .ok_or_else(|| SelfServiceError::NotFound("There is no key with this fingerprint".to_owned()))
+                .ok_or_else(|| SelfServiceError::NotFound("There is no key with this fingerprint".into()))
         };
         self.update_own_account(session, node, description, delete).await
     }
@@ -271,33 +297,40 @@ impl Authenticator {
         description: ChangeDescription,
         edit: impl Fn(&mut Account) -> Result<(), SelfServiceError>,
     ) -> Result<(), SelfServiceError> {
-        let unavailable = |message: &str| SelfServiceError::Unavailable(message.to_owned());
         if session.principal.credential.token_hash().is_some() {
-            let message = "A token cannot be used to change the account. Sign in with your username and password";
-            return Err(SelfServiceError::Forbidden(message.to_owned()));
+            let message = Message::hinted(
+                "A token cannot be used to change the account",
+                "sign in with your username and password",
+            );
+            return Err(SelfServiceError::Forbidden(message));
         }
         if session.provider().is_some() {
             let message = "Your credentials are managed by your organization and cannot be changed here";
-            return Err(SelfServiceError::Forbidden(message.to_owned()));
+            return Err(SelfServiceError::Forbidden(message.into()));
         }
         if session.principal.credential.temporary().is_some() {
             let message = "A temporary credential cannot be used to change the account";
-            return Err(SelfServiceError::Forbidden(message.to_owned()));
+            return Err(SelfServiceError::Forbidden(message.into()));
         }
         let writer = &self.inner.account_writer;
         for _ in 0..MAX_SELF_SERVICE_ATTEMPTS {
             let view = self.inner.node.view();
-            let session_expired = |_| SelfServiceError::Forbidden("Your session has expired. Sign in again".to_owned());
+            let session_expired =
+                |_| SelfServiceError::Forbidden(Message::hinted("Your session has expired", "sign in again"));
             self.validate_new_session(session, node).map_err(session_expired)?;
             let account: Option<Arc<Object<Account>>> = view.accounts.get(session.account());
-            let account = account.ok_or_else(|| unavailable("The account no longer exists"))?;
+            let account =
+                account.ok_or_else(|| SelfServiceError::Unavailable(Message::new("The account no longer exists")))?;
             check_not_locked(&account.spec, description.credential)?;
             let mut spec = account.spec.clone();
             edit(&mut spec)?;
             let size = |account: &Account| encoded_len(&(&account.keys, &account.tokens));
             if size(&spec) > size(&account.spec).max(MAX_SELF_SERVICE_BYTES) {
-                let message = "Your keys and tokens take too much space. Delete some that you no longer need";
-                return Err(SelfServiceError::Invalid(message.to_owned()));
+                let message = Message::hinted(
+                    "Your keys and tokens take too much space",
+                    "delete some that you no longer need",
+                );
+                return Err(SelfServiceError::Invalid(message));
             }
             self.count_self_service_change(&account.name)?;
             let change = CredentialChange {
@@ -315,22 +348,21 @@ impl Authenticator {
                 Err(AccountWriteError::Stale) => {}
                 Err(AccountWriteError::Rejected(reason)) => {
                     tracing::warn!(account = %session.account(), reason, "self-service change rejected");
-                    return Err(SelfServiceError::Forbidden(
-                        "The cluster rejected the change".to_owned(),
-                    ));
+                    return Err(SelfServiceError::Forbidden("The cluster rejected the change".into()));
                 }
                 Err(AccountWriteError::Unknown(reason)) => {
                     tracing::warn!(account = %session.account(), reason, "self-service change has an unknown outcome");
-                    return Err(unavailable(
-                        "The cluster is not responding. Check shortly whether the change was applied, and try \
-                             again if it was not",
-                    ));
+                    return Err(SelfServiceError::Unavailable(Message::hinted(
+                        "The cluster is not responding",
+                        "check shortly whether the change was applied, and try again if it was not",
+                    )));
                 }
             }
         }
-        Err(unavailable(
-            "The account is being modified by another request. Try again",
-        ))
+        Err(SelfServiceError::Unavailable(Message::hinted(
+            "The account is being modified by another request",
+            "try again",
+        )))
     }
 }
 
@@ -342,8 +374,10 @@ impl Authenticator {
             .self_service_counts
             .try_count(account, self.inner.node.clock.now())
         {
-            let message =
-                format!("You have reached the limit of {MAX_SELF_SERVICE_CHANGES} changes per hour. Try again later");
+            let message = Message::hinted(
+                format!("You have reached the limit of {MAX_SELF_SERVICE_CHANGES} changes per hour"),
+                "try again later",
+            );
             return Err(SelfServiceError::RateLimited(message));
         }
         Ok(())
@@ -377,10 +411,13 @@ impl<K: Hash + Eq + Clone> HourlyCounts<K> {
 
 pub(super) fn append_key(account: &mut Account, key: &AuthorizedKey) -> Result<(), SelfServiceError> {
     if account.keys.iter().any(|existing| existing.key == key.key) {
-        return Err(SelfServiceError::Invalid("You have already added this key".to_owned()));
+        return Err(SelfServiceError::Invalid("You have already added this key".into()));
     }
     if account.keys.len() >= MAX_KEYS {
-        let message = format!("You have reached the limit of {MAX_KEYS} keys. Delete one that you no longer need");
+        let message = Message::hinted(
+            format!("You have reached the limit of {MAX_KEYS} keys"),
+            "delete one that you no longer need",
+        );
         return Err(SelfServiceError::Invalid(message));
     }
     account.keys.push(key.clone());
@@ -390,7 +427,7 @@ pub(super) fn append_key(account: &mut Account, key: &AuthorizedKey) -> Result<(
 fn check_expiry_in_future(expires_at: Option<UnixMillis>, now: UnixMillis) -> Result<(), SelfServiceError> {
     match expires_at {
         Some(expiry) if expiry <= now => Err(SelfServiceError::Invalid(
-            "The expiry time must be in the future".to_owned(),
+            "The expiry time must be in the future".into(),
         )),
         _ => Ok(()),
     }

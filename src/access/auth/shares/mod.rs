@@ -25,6 +25,7 @@ use argosy_model::path::VirtualPath;
 use argosy_model::units::TimeSpan;
 use argosy_session::{Credential, Principal, Session};
 use argosy_util::crypto::sha256;
+use argosy_util::error::Message;
 use argosy_util::task::spawn;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -78,19 +79,25 @@ impl From<ShareCommitError> for SelfServiceError {
         match error {
             ShareCommitError::Rejected(rejection) => match *rejection {
                 Rejection::Invalid(Violation::ShareRevoked) => not_found(),
-                Rejection::Invalid(violation) => Self::Invalid(violation.to_string()),
-                _ => Self::Unavailable("The account was modified at the same time. Try again".to_owned()),
+                Rejection::Invalid(violation) => Self::Invalid(Message::new(violation.to_string())),
+                _ => Self::Unavailable(Message::hinted(
+                    "The account was modified at the same time",
+                    "try again",
+                )),
             },
             ShareCommitError::Unavailable(reason) => {
                 tracing::warn!(reason, "failed to change a share link");
-                Self::Unavailable("The cluster is not responding. Check your links and try again".to_owned())
+                Self::Unavailable(Message::hinted(
+                    "The cluster is not responding",
+                    "check your links and try again",
+                ))
             }
         }
     }
 }
 
 fn not_found() -> SelfServiceError {
-    SelfServiceError::NotFound("This link does not exist or has already been revoked".to_owned())
+    SelfServiceError::NotFound("This link does not exist or has already been revoked".into())
 }
 
 /// A request to create a link. The caller has checked that the account can access `path`.
@@ -118,16 +125,16 @@ pub struct NewShare {
 /// # Errors
 /// Fails for a token or temporary credential, which a link could outlive.
 pub fn link_owner(view: &View, session: &Session) -> Result<Arc<Object<Account>>, SelfServiceError> {
-    let forbidden = |message: &str| SelfServiceError::Forbidden(message.to_owned());
     let credential = &session.principal.credential;
     if credential.token_hash().is_some() || credential.temporary().is_some() || session.is_visitor() {
-        return Err(forbidden(
-            "Links cannot be managed with a token or temporary credential. Use the account's own password",
-        ));
+        return Err(SelfServiceError::Forbidden(Message::hinted(
+            "Links cannot be managed with a token or temporary credential",
+            "use the account's own password",
+        )));
     }
     session
         .effective_account(view)
-        .map_err(|_| forbidden("Your session has expired. Sign in again"))
+        .map_err(|_| SelfServiceError::Forbidden(Message::hinted("Your session has expired", "sign in again")))
 }
 
 /// Iterates over the links of the session's user, without those of an earlier external user who had the same name.
@@ -182,33 +189,40 @@ impl Authenticator {
         let view = self.inner.node.view();
         let now = self.inner.node.clock.now();
         let account = link_owner(&view, session)?;
-        let session_expired = |_| SelfServiceError::Forbidden("Your session has expired. Sign in again".to_owned());
+        let session_expired =
+            |_| SelfServiceError::Forbidden(Message::hinted("Your session has expired", "sign in again"));
         self.validate_new_session(session, node).map_err(session_expired)?;
         let policy = policy(&view, session, &account.spec);
         if !policy.allows(&new.target) {
-            let message = format!("You may not create {} links. Ask an administrator", new.target.kind());
+            let message = Message::hinted(
+                format!("You may not create {} links", new.target.kind()),
+                "ask an administrator",
+            );
             return Err(SelfServiceError::Forbidden(message));
         }
         let max = policy.max_lifetime;
         let lifetime = new.lifetime.unwrap_or(DEFAULT_SHARE_LIFETIME.min(max));
         if lifetime.0.is_zero() || lifetime > max {
             let message = format!("The lifetime must be more than 0s and at most {max}");
-            return Err(SelfServiceError::Invalid(message));
+            return Err(SelfServiceError::Invalid(Message::new(message)));
         }
         let location = locate(&view, &account, &new.path);
-        let location = location.ok_or_else(|| SelfServiceError::Invalid("This path cannot be shared".to_owned()))?;
+        let location = location.ok_or_else(|| SelfServiceError::Invalid("This path cannot be shared".into()))?;
         if new.message.chars().count() > MAX_MESSAGE_CHARS {
-            return Err(SelfServiceError::Invalid(format!(
+            return Err(SelfServiceError::Invalid(Message::new(format!(
                 "The message can have at most {MAX_MESSAGE_CHARS} characters"
-            )));
+            ))));
         }
         self.admit_recipients(&session.principal.id(), &new)?;
         if !self.inner.shares.created.try_count(&session.principal.id(), now) {
-            let message = format!("You have reached the limit of {MAX_NEW_SHARES} new links per hour. Try again later");
+            let message = Message::hinted(
+                format!("You have reached the limit of {MAX_NEW_SHARES} new links per hour"),
+                "try again later",
+            );
             return Err(SelfServiceError::RateLimited(message));
         }
-        let random =
-            argosy_util::crypto::random::<24>().map_err(|error| SelfServiceError::Unavailable(error.to_string()))?;
+        let random = argosy_util::crypto::random::<24>()
+            .map_err(|error| SelfServiceError::Unavailable(Message::new(error.to_string())))?;
         let token = Zeroizing::new(URL_SAFE_NO_PAD.encode(random));
         let token_hash = sha256(token.as_bytes());
         let share = Share {
@@ -232,7 +246,7 @@ impl Authenticator {
         };
         if encoded_len(&share) > MAX_SHARE_BYTES {
             return Err(SelfServiceError::Invalid(
-                "The path, the message and the recipients are too long for one link".to_owned(),
+                "The path, the message and the recipients are too long for one link".into(),
             ));
         }
         let event = Event::ShareCreated {
@@ -369,10 +383,10 @@ impl Authenticator {
     async fn hash_share_password(&self, password: &str, client_ip: IpAddr) -> Result<PasswordHash, SelfServiceError> {
         if password.is_empty() || password.len() > MAX_PASSWORD_BYTES {
             let message = format!("The password must have 1 to {MAX_PASSWORD_BYTES} bytes");
-            return Err(SelfServiceError::Invalid(message));
+            return Err(SelfServiceError::Invalid(Message::new(message)));
         }
         let hashed = self.inner.pool.hash(client_ip, Zeroizing::new(password.into())).await;
-        let busy = || SelfServiceError::Unavailable("The server is busy. Try again".to_owned());
+        let busy = || SelfServiceError::Unavailable(Message::hinted("The server is busy", "try again"));
         hashed.and_then(Result::ok).ok_or_else(busy)
     }
 

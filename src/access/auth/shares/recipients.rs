@@ -8,6 +8,7 @@ use argosy_events::{Event, EventOutcome, ReasonCode};
 use argosy_model::catalog::tables::shares::{Share, ShareTarget};
 use argosy_model::clock::UnixMillis;
 use argosy_model::identity::{AccountId, effective_account};
+use argosy_util::error::Message;
 
 use argosy_util::address::client_network;
 use argosy_util::task::spawn;
@@ -91,12 +92,13 @@ impl Authenticator {
                 return Ok(());
             }
             None => {
-                return Err(SelfServiceError::RateLimited(format!(
-                    "You have reached the limit of {MAX_SHARE_MAILS} recipients per hour. Try again later"
+                return Err(SelfServiceError::RateLimited(Message::hinted(
+                    format!("You have reached the limit of {MAX_SHARE_MAILS} recipients per hour"),
+                    "try again later",
                 )));
             }
         };
-        Err(SelfServiceError::Invalid(problem))
+        Err(SelfServiceError::Invalid(Message::new(problem)))
     }
 
     /// Sends the `url` of a new link to each recipient separately. Returns those to whom that failed.

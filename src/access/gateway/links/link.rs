@@ -11,6 +11,7 @@ use argosy_net::Tunnel;
 use argosy_net::dial::{self, DialError};
 use argosy_net::gateway::Target;
 use argosy_node::{CommitError, NodeHandle};
+use argosy_util::connection::describe;
 use argosy_util::text::excerpt;
 use parking_lot::Mutex;
 use tokio::net::TcpStream;
@@ -32,7 +33,7 @@ pub(super) enum LinkError {
     Timeout(#[from] Elapsed),
     #[error("the connection to the gateway was closed")]
     Closed,
-    #[error("the connection to the gateway failed: {}", excerpt(&.0.to_string(), MAX_TEXT_CHARS))]
+    #[error("the connection to the gateway failed: {}", excerpt(&describe(.0), MAX_TEXT_CHARS))]
     Io(#[source] io::Error),
     #[error(
         "the program at this address does not have the gateway's identity or token; check the address, or get a new token with `argosy gateway rotate`"

@@ -18,6 +18,7 @@ use argosy_model::health::GatewayStatement;
 use argosy_net::gateway::Target;
 use argosy_net::limits::ACCEPT_RETRY_DELAY;
 use argosy_net::{LogLimiter, PermitLimits, Tunnel, dial, enable_keepalive};
+use argosy_util::connection::describe;
 use argosy_util::crypto::RandomError;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -153,6 +154,7 @@ impl Server {
                     Ok(None) => {}
                     Err(error) => {
                         if let Some(suppressed) = this.log_limiter.try_acquire() {
+                            let error = describe(&error);
                             tracing::warn!(%from, %error, suppressed, "refused a connection on the port for nodes; if it is from a node, this gateway may need a new token: check `argosy status` there");
                         }
                     }

@@ -4,11 +4,12 @@ use argosy_api::cluster::{
     ClusterCa, GetClusterCa, NodeKey, PreviousCa, RetireClusterCa, RotateClusterCa, RotateNodeKey,
 };
 use argosy_api::{Problem, ProblemCode};
-use argosy_cluster::CaError;
+use argosy_cluster::{CaError, NodeError};
 use argosy_events::Event;
 use argosy_model::clock::UnixMillis;
 use argosy_model::x509::Certificate;
 use argosy_util::crypto::sha256;
+use argosy_util::error::Message;
 
 use super::node::{Target, confirm_target, target_name};
 use crate::request::dispatch::{Call, Route, route};
@@ -46,10 +47,10 @@ async fn change_ca(
 ) -> Result<ClusterCa, Problem> {
     call.confirm_role().await?;
     let pending = change.await.map_err(|error| match error {
-        CaError::Unavailable(_) => Problem::new(ProblemCode::Unavailable, error),
+        CaError::Unavailable(_) => Problem::from_error(ProblemCode::Unavailable, &error),
         CaError::Unknown(_) => Problem::from_error(ProblemCode::OutcomeUnknown, &error),
         CaError::OverlapActive | CaError::Concurrent => Problem::from_error(ProblemCode::InUse, &error),
-        CaError::Node(_) => Problem::failed(error),
+        CaError::Node(_) => Problem::from_error(ProblemCode::NodeOperationFailed, &error),
     })?;
     Ok(describe_ca(call, Some(pending)))
 }
@@ -74,7 +75,10 @@ async fn retire_ca(call: Call, _: RetireClusterCa) -> Result<ClusterCa, Problem>
 async fn rotate_key(call: Call, RotateNodeKey { id }: RotateNodeKey) -> Result<NodeKey, Problem> {
     let rotate = async {
         let Target { id, name } = confirm_target(&call, &id).await?;
-        let failed = |error| Problem::failed(format!("failed to rotate the key of node `{name}`: {error}"));
+        let failed = |error: NodeError| {
+            let message = Message::caused(format!("failed to rotate the key of node `{name}`"), &error);
+            Problem::from_error(ProblemCode::NodeOperationFailed, &message)
+        };
         let fingerprint = hex::encode(call.node.rotate_node_key(id).await.map_err(failed)?);
         Ok(NodeKey { name, fingerprint })
     };

@@ -296,12 +296,15 @@ async fn delete_session(call: &Call<'_>) -> Result<(), ErrorResponse> {
     match end_session(call.connection, call.session()?.account_id(), id).await {
         Ok(true) => Ok(()),
         Ok(false) => Err(error_response(SelfServiceError::NotFound(
-            "This session does not exist or has already ended".to_owned(),
+            "This session does not exist or has already ended".into(),
         ))),
         Err(reason) => {
             tracing::warn!(%reason, "failed to end a web session on all nodes");
-            let text = "The server could not confirm that the session has ended. Try again in a moment";
-            Err(error_response(SelfServiceError::Unavailable(text.to_owned())))
+            let text = Message::hinted(
+                "The server could not confirm that the session has ended",
+                "try again in a moment",
+            );
+            Err(error_response(SelfServiceError::Unavailable(text)))
         }
     }
 }
@@ -332,26 +335,32 @@ async fn change_password(call: &Call<'_>, request: ChangePassword) -> Result<(),
         }
         Err(PasswordChangeError::Policy(violations)) => {
             let text = format!("The new password {}", violations.join(", and it "));
-            Err(error_response(SelfServiceError::Invalid(text)))
+            Err(error_response(SelfServiceError::Invalid(Message::new(text))))
         }
         Err(PasswordChangeError::Unavailable(reason)) => {
             tracing::warn!(account = %argosy_auth::sanitize_for_log(&name), reason, "failed to change a password");
-            let text =
-                "The server could not confirm that the password was changed. Try to sign in with the new password";
-            Err(error_response(SelfServiceError::Unavailable(text.to_owned())))
+            let text = Message::hinted(
+                "The server could not confirm that the password was changed",
+                "try to sign in with the new password",
+            );
+            Err(error_response(SelfServiceError::Unavailable(text)))
         }
     }
 }
 
 fn parse_expiry(text: Option<&str>) -> Result<Option<UnixMillis>, ErrorResponse> {
     let time = text.map(UnixMillis::from_rfc3339).transpose();
-    time.map_err(|reason| error_response(SelfServiceError::Invalid(format!("invalid `expires_at`: {reason}"))))
+    time.map_err(|reason| {
+        error_response(SelfServiceError::Invalid(Message::new(format!(
+            "invalid `expires_at`: {reason}"
+        ))))
+    })
 }
 
 /// Converts a self-service error into a problem response.
 pub fn error_response(error: SelfServiceError) -> ErrorResponse {
     let (status_code, code) = error_status(&error);
-    let mut response = response::problem(status_code, code, error.to_string());
+    let mut response = response::problem(status_code, code, error);
     if status_code == StatusCode::SERVICE_UNAVAILABLE {
         response::set_header(&mut response, header::RETRY_AFTER, "5");
     }

@@ -13,6 +13,7 @@ use argosy_model::ids::{Name, SessionId};
 use argosy_model::path::VirtualPath;
 use argosy_protocol_core::locks::LockError;
 use argosy_session::Session;
+use argosy_util::error::Message;
 use argosy_util::text::capitalize;
 use http::StatusCode;
 use zeroize::Zeroizing;
@@ -45,7 +46,7 @@ pub async fn confirm_password(
     }
     if password.is_empty() {
         let text = "Your current password is required to add an SSH key, create a token or change the second factor";
-        return Err(SelfServiceError::Forbidden(text.to_owned()));
+        return Err(SelfServiceError::Forbidden(text.into()));
     }
     let account = session.account().as_str();
     auth::verify_password(connection, account, password)
@@ -54,7 +55,7 @@ pub async fn confirm_password(
         .map_err(|error| {
             auth::record_failed_password(connection, account, (&error).into());
             let text = "The password is incorrect, or there have been too many attempts. Nothing was changed";
-            SelfServiceError::Forbidden(text.to_owned())
+            SelfServiceError::Forbidden(text.into())
         })
 }
 
@@ -65,7 +66,7 @@ pub fn parse_new_token(
     folder: &str,
     expires_at: Option<UnixMillis>,
 ) -> Result<NewToken, SelfServiceError> {
-    let name = Name::parse(name.trim()).map_err(|error| SelfServiceError::Invalid(capitalize(error)))?;
+    let name = Name::parse(name.trim()).map_err(|error| SelfServiceError::Invalid(Message::new(capitalize(error))))?;
     let folder = match folder {
         "" => "/",
         folder => folder,
@@ -80,7 +81,7 @@ pub fn parse_new_token(
     let path = path.ok_or_else(|| {
         let text =
             "The folder must be a path that starts with /, such as /in, and must not use `.` or `..` as a folder name";
-        SelfServiceError::Invalid(text.to_owned())
+        SelfServiceError::Invalid(text.into())
     })?;
     Ok(NewToken {
         name,

@@ -80,7 +80,7 @@ pub fn file_version(attributes: &Attributes) -> SharedVersion {
 }
 
 fn invalid(message: &str) -> ErrorResponse {
-    error_response(SelfServiceError::Invalid(message.to_owned()))
+    error_response(SelfServiceError::Invalid(message.into()))
 }
 
 async fn create(

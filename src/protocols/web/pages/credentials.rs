@@ -55,7 +55,7 @@ fn parse_expiry(form: &Query, name: &str, now: UnixMillis) -> Result<Option<Unix
         return Ok(None);
     }
     let days = value.parse::<u16>();
-    let days = days.map_err(|_| SelfServiceError::Invalid("The expiration must be a number of days".to_owned()))?;
+    let days = days.map_err(|_| SelfServiceError::Invalid("The expiration must be a number of days".into()))?;
     Ok(Some(UnixMillis(now.0.saturating_add(i64::from(days) * MILLIS_PER_DAY))))
 }
 
@@ -108,7 +108,7 @@ async fn create_token(context: &AccountContext<'_>, form: &Query) -> Response {
     let scope_name = field(form, "scope");
     let scope = TokenAccess::ALL.into_iter().find(|scope| scope.as_str() == scope_name);
     let new = parse_expiry(form, "token-expiry", node.clock.now()).and_then(|expires_at| {
-        let scope = scope.ok_or_else(|| SelfServiceError::Invalid("Select the token’s permissions".to_owned()))?;
+        let scope = scope.ok_or_else(|| SelfServiceError::Invalid("Select the token’s permissions".into()))?;
         parse_new_token(&field(form, "token"), scope, &field(form, "folder"), expires_at)
     });
     let new = match new {

@@ -138,7 +138,7 @@ pub(super) async fn set_credentials(connection: &Connection, head: &Parts, body:
     let result = if *input.password == field(&fields, "confirmation") {
         node.authenticator.use_link(&link, input, &client).await
     } else {
-        Err(SelfServiceError::Invalid("The passwords don’t match".to_owned()))
+        Err(SelfServiceError::Invalid("The passwords don’t match".into()))
     };
     if let Err(error) = result {
         return form(account_api::error_status(&error).0, Some(format!("{error}.")));

@@ -344,9 +344,9 @@ pub(super) async fn post_account(context: &AccountContext<'_>, path: &str, form:
         Err(error) => {
             auth::record_failed_login(connection, session.account().as_str(), METHOD, (&error).into());
             let error = if is_outage(&error) {
-                SelfServiceError::Unavailable(UNAVAILABLE.to_owned())
+                SelfServiceError::Unavailable(UNAVAILABLE.into())
             } else {
-                SelfServiceError::Forbidden(WRONG_CODE.to_owned())
+                SelfServiceError::Forbidden(WRONG_CODE.into())
             };
             context.render_error(&error, &Query::default()).await
         }

@@ -11,13 +11,31 @@ use crate::clock::UnixMillis;
 /// Maximum number of consecutive matches that holidays can remove. A calendar may cover them all.
 const MAX_SKIPPED_DAYS: usize = 1100;
 
+/// The name and the range of each field. The first is optional.
+const FIELDS: [(&str, &str); 6] = [
+    ("second", "0 to 59"),
+    ("minute", "0 to 59"),
+    ("hour", "0 to 23"),
+    ("day of the month", "1 to 31"),
+    ("month", "1 to 12 or JAN to DEC"),
+    ("weekday", "0 to 7 or SUN to SAT"),
+];
+
 /// An invalid schedule. The message follows a field name.
 #[explained]
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum CronError {
-    #[error("is not a cron expression such as `0 6 * * MON-FRI`: {0}")]
-    Syntax(String),
+    #[error("is not a cron expression such as `0 6 * * MON-FRI`")]
+    #[hint("give five fields: minute, hour, day of the month, month and weekday")]
+    Syntax,
+    #[error("has the invalid {field} `{value}`")]
+    #[hint("use `*`, or values from {range} in a form such as `1,3`, `1-5` or `*/2`")]
+    Field {
+        field: &'static str,
+        range: &'static str,
+        value: String,
+    },
     #[error("never matches")]
     #[hint("check the day and the month")]
     NeverMatches,
@@ -45,7 +63,7 @@ impl CronSchedule {
             .build();
         let cron = parser.parse(expression);
         let schedule = Self {
-            cron: cron.map_err(|error| CronError::Syntax(error.to_string()))?,
+            cron: cron.map_err(|_| syntax_error(&parser, expression))?,
             zone: TimeZone::get(time_zone).map_err(|_| CronError::TimeZone(time_zone.to_owned()))?,
             holidays: Calendar::default(),
         };
@@ -97,6 +115,24 @@ impl CronSchedule {
     }
 }
 
+/// Finds the invalid field of a rejected expression by parsing each one alone, because croner does not name it.
+fn syntax_error(parser: &CronParser, expression: &str) -> CronError {
+    let values: Vec<&str> = expression.split_whitespace().collect();
+    let Some(first @ (0 | 1)) = FIELDS.len().checked_sub(values.len()) else {
+        return CronError::Syntax;
+    };
+    for (index, value) in (first..).zip(values) {
+        let mut alone = ["*"; FIELDS.len()];
+        alone[index] = value;
+        if parser.parse(&alone.join(" ")).is_err() {
+            let (field, range) = FIELDS[index];
+            let value = value.to_owned();
+            return CronError::Field { field, range, value };
+        }
+    }
+    CronError::Syntax
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -132,7 +168,18 @@ mod tests {
     #[test]
     fn rejects_invalid_schedules() {
         let error = |expression, zone| CronSchedule::parse(expression, zone).unwrap_err();
-        assert!(matches!(error("61 * * * *", "UTC"), CronError::Syntax(_)));
+        assert_eq!(error("every day", "UTC"), CronError::Syntax);
+        for (expression, expected) in [
+            ("61 * * * *", "minute"),
+            ("61 * * * * *", "second"),
+            ("0 6 * JAN 9", "weekday"),
+        ] {
+            let error = error(expression, "UTC");
+            assert!(
+                matches!(error, CronError::Field { field, .. } if field == expected),
+                "{error}"
+            );
+        }
         assert_eq!(error("0 0 30 2 *", "UTC"), CronError::NeverMatches);
         assert!(matches!(error("0 0 * * *", "Berlin"), CronError::TimeZone(_)));
     }
