@@ -101,16 +101,13 @@ pub enum ConfigError {
         advice: &'static str,
     },
     /// The file or an environment variable has invalid content.
-    #[error("invalid node configuration {}: {error}", .path.display())]
-    Invalid {
-        /// Path of the configuration file.
-        path: PathBuf,
-        /// The underlying parse error.
-        error: ParseError,
-    },
+    #[error("invalid node configuration {}: {1}", .0.display())]
+    #[hint(transparent)]
+    Invalid(PathBuf, ParseError),
 }
 
 /// An error in the content of a node configuration.
+#[explained]
 #[derive(Debug, thiserror::Error)]
 pub enum ParseError {
     /// Invalid TOML, an unknown key, or a value of the wrong type.
@@ -120,7 +117,8 @@ pub enum ParseError {
     #[error("the key `{0}` is missing")]
     MissingKey(&'static str),
     /// An item of `admin_names` cannot be used in a certificate.
-    #[error("`admin_names` contains {0:?}; use DNS names or IP addresses, without a port or wildcard")]
+    #[error("`admin_names` contains {0:?}")]
+    #[hint("use DNS names or IP addresses, without a port or wildcard")]
     AdminName(String),
     /// An item of `script_folders` is a relative path.
     #[error("`script_folders` must contain absolute paths")]
@@ -171,7 +169,7 @@ impl NodeConfig {
             let path = path.clone();
             ConfigError::Read { path, error, advice }
         })?;
-        Self::parse(data_dir, &text, environment).map_err(|error| ConfigError::Invalid { path, error })
+        Self::parse(data_dir, &text, environment).map_err(|error| ConfigError::Invalid(path, error))
     }
 
     fn parse(data_dir: &Path, text: &str, environment: &dyn Fn(&str) -> Option<String>) -> Result<Self, ParseError> {

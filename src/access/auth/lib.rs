@@ -95,7 +95,7 @@ pub enum AuthError {
     #[error("failed to change the password: {0}")]
     PasswordChangeFailed(String),
     #[error("{0}")]
-    Throttled(String),
+    Throttled(Throttling),
     #[error("{0}")]
     Banned(String),
     #[error("{0}")]
@@ -259,6 +259,22 @@ pub enum AuthError {
     NoCredential,
     #[error("signature algorithm {0} is not accepted; use another key type, or change the service's SSH policy")]
     SignatureAlgorithm(russh::keys::Algorithm),
+}
+
+/// The limit on failed logins that an attempt has reached.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages describe the variants")]
+pub enum Throttling {
+    #[error("{failures} failed sign-ins with this name")]
+    Name { failures: u32 },
+    #[error("{failures} failed logins from {client_ip}: this node's limit while the leader does not respond")]
+    Unreported { failures: u32, client_ip: IpAddr },
+    #[error("{failures} failed logins from {client_ip}: this node's limit while there is no leader")]
+    Address { failures: u32, client_ip: IpAddr },
+    #[error("{failures} failed logins from {network}: this node's limit while there is no leader")]
+    Network { failures: u32, network: ipnet::Ipv6Net },
+    #[error("{failures} failed logins to the account: this node's limit while there is no leader")]
+    Account { failures: u32 },
 }
 
 impl AuthError {

@@ -330,3 +330,11 @@ async fn changes_are_rate_limited() {
     harness.fixture.authenticator.inner.node.clock.set(later);
     harness.create_token("laptop", None).await.unwrap();
 }
+
+#[test]
+fn hint_is_separate_in_the_api_and_a_sentence_on_a_page() {
+    let message = Message::hinted("The server is busy", "try again");
+    let error = SelfServiceError::Unavailable(message.clone());
+    assert_eq!(error.explain(), message);
+    assert_eq!(error.to_string(), "The server is busy. Try again");
+}

@@ -25,7 +25,7 @@ use argosy_model::path::VirtualPath;
 use argosy_model::units::TimeSpan;
 use argosy_session::{Credential, Principal, Session};
 use argosy_util::crypto::sha256;
-use argosy_util::error::Message;
+use argosy_util::error::{Explain, Message};
 use argosy_util::task::spawn;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -79,7 +79,7 @@ impl From<ShareCommitError> for SelfServiceError {
         match error {
             ShareCommitError::Rejected(rejection) => match *rejection {
                 Rejection::Invalid(Violation::ShareRevoked) => not_found(),
-                Rejection::Invalid(violation) => Self::Invalid(Message::new(violation.to_string())),
+                Rejection::Invalid(violation) => Self::Invalid(violation.explain()),
                 _ => Self::Unavailable(Message::hinted(
                     "The account was modified at the same time",
                     "try again",

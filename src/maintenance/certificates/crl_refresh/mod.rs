@@ -16,7 +16,7 @@ use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::x509::RevocationList;
 use argosy_net::outbound::{HttpClient, RequestError, RequestLimits, ServerTrust};
-use argosy_net::tls::crl::check_crl;
+use argosy_net::tls::crl::{CrlError, check_crl};
 use argosy_node::supervisor::{StopSignal, next_round};
 use argosy_node::{CommitError, NodeHandle};
 use futures_util::StreamExt;
@@ -38,7 +38,7 @@ enum CrlRefreshError {
     #[error("failed to parse the CRL")]
     Unreadable,
     #[error("the CRL {0}")]
-    Unacceptable(String),
+    Unacceptable(#[source] CrlError),
     #[error("the authority's CRLs would total {0} bytes, which exceeds the limit of {MAX_TOTAL_CRL_BYTES}")]
     TooLarge(usize),
 }
@@ -159,7 +159,7 @@ fn with_crl(authority: &Authority, crl: RevocationList, now: UnixMillis) -> Resu
     let stored = updated_crls.iter().find(|crl| same_issuer(crl));
     let stale_from = (!authority.allow_stale_crl).then_some(now);
     let acceptable = check_crl(&crl, &authority.certificates, Some(authority), stale_from);
-    acceptable.map_err(|reason| CrlRefreshError::Unacceptable(reason.to_string()))?;
+    acceptable.map_err(CrlRefreshError::Unacceptable)?;
     if let Some(stored) = stored.and_then(RevocationList::metadata)
         && !metadata.is_newer_than(stored)
     {

@@ -28,12 +28,12 @@ pub use totals::{FailureAggregator, FailureCount, FailureReport, FailureTotals};
 use super::backoff::{FailureCounters, FailureKey, truncate_username};
 use super::bans::{BanEntry, BanIndex, BanIndexCache};
 use super::slots::{AttemptSlot, AttemptSlots};
-use crate::AuthError;
 use crate::bounded_map::BoundedMap;
 use crate::limits::{
     FAILURE_REPORT_TIMEOUT, FAILURE_WINDOW, MAX_RECENT_LOGINS, MAX_REMEMBERED_ATTEMPTS, RECENT_LOGIN_TTL_SECONDS,
 };
 use crate::provider::ProviderClient;
+use crate::{AuthError, Throttling};
 
 /// This node's view of the cluster's leadership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -252,7 +252,7 @@ impl Throttle {
             .failures
             .cluster_total(&FailureKey::account(username), Instant::now());
         let is_exempt = self.is_allowlisted(settings, client_ip) || self.has_recent_login(username, client_ip);
-        let error = || AuthError::Throttled(format!("{failures} failed sign-ins with this name"));
+        let error = || AuthError::Throttled(Throttling::Name { failures });
         (failures >= limit && !is_exempt).then(|| Lockout::AfterVerification(error()))
     }
 
@@ -293,17 +293,15 @@ impl Throttle {
         let exceeds_share = |failures: u32, limit: u32| limit > 0 && failures >= leaderless.share(limit);
         if status.has_leader {
             let failures = self.failures.unsettled(&FailureKey::unreported(client_ip), now);
-            return exceeds_share(failures, throttle.max_failures_per_address).then(|| {
-                Lockout::Immediate(AuthError::Throttled(format!(
-                    "{failures} failed logins from {client_ip}: this node's limit while the leader does not respond"
-                )))
-            });
+            let error = AuthError::Throttled(Throttling::Unreported { failures, client_ip });
+            return exceeds_share(failures, throttle.max_failures_per_address).then_some(Lockout::Immediate(error));
         }
         if exceeds_share(address_failures, throttle.max_failures_per_address) {
-            let text = format!(
-                "{address_failures} failed logins from {client_ip}: this node's limit while there is no leader"
-            );
-            return Some(Lockout::Immediate(AuthError::Throttled(text)));
+            let limit = Throttling::Address {
+                failures: address_failures,
+                client_ip,
+            };
+            return Some(Lockout::Immediate(AuthError::Throttled(limit)));
         }
         let mut prefixes = failed_prefixes.into_iter();
         if let Some((prefix, failures)) =
@@ -311,15 +309,16 @@ impl Throttle {
             && !self.has_recent_login(username, client_ip)
         {
             let network = prefix.network;
-            let text = format!("{failures} failed logins from {network}: this node's limit while there is no leader");
-            return Some(Lockout::Immediate(AuthError::Throttled(text)));
+            let limit = Throttling::Network { failures, network };
+            return Some(Lockout::Immediate(AuthError::Throttled(limit)));
         }
         if exceeds_share(account_failures, throttle.max_failures_per_account)
             && !self.has_recent_login(username, client_ip)
         {
-            let text =
-                format!("{account_failures} failed logins to the account: this node's limit while there is no leader");
-            return Some(Lockout::AfterVerification(AuthError::Throttled(text)));
+            let limit = Throttling::Account {
+                failures: account_failures,
+            };
+            return Some(Lockout::AfterVerification(AuthError::Throttled(limit)));
         }
         None
     }
