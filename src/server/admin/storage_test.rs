@@ -241,7 +241,8 @@ impl Test {
             Err(error) => format!("could not set its time, which only `preserve_time` needs: {error}"),
         });
         if settings.rename {
-            let renamed = format!("{path}.renamed");
+            // The name stays temporary, so that the server does not take the file for a delivery.
+            let renamed = format!("{path}.renamed.tmp");
             match client.rename(path.as_bytes(), renamed.as_bytes(), false).await {
                 Ok(()) => {
                     *path = renamed;
