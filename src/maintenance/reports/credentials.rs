@@ -216,10 +216,13 @@ pub fn of_cluster(view: &View) -> Vec<Credential> {
             .has("join-token", name, "random")
             .valid(None, Some(token.spec.expires_at))
     }));
-    for kind in Kind::ALL
-        .into_iter()
-        .filter(|kind| !matches!(kind, Kind::Account | Kind::Totp | Kind::Ban))
-    {
+    // The `public_key` of a host key or an OpenPGP key is listed under its own kind.
+    for kind in Kind::ALL.into_iter().filter(|kind| {
+        !matches!(
+            kind,
+            Kind::Account | Kind::Totp | Kind::Ban | Kind::HostKey | Kind::PgpKey
+        )
+    }) {
         let objects = view.objects(kind);
         for object in objects.names(None).filter_map(|name| objects.object(name)) {
             add_outbound(&mut all, &Owner(kind, &object.name), &object.spec.to_value());
