@@ -3,6 +3,7 @@
 //! A kill or power loss can interrupt this at any point. The next start detects the existing state and continues.
 
 use argosy_api::cluster::NewJoinToken;
+use argosy_api::objects::Object;
 use argosy_cli::sys;
 use argosy_crypto::host_key::{HostKeyAlgorithm, KeyPair, generate_host_key};
 use argosy_model::catalog::Kind;
@@ -18,6 +19,8 @@ use crate::gateway::IDENTITY_FILE;
 pub const PASSWORD_FILE: &str = "demo-password";
 /// The file in the demo directory that stores the first administrator's token.
 const TOKEN_FILE: &str = "admin-token";
+/// The node whose journal starts with the sample history.
+pub const HISTORY_NODE: u8 = 2;
 /// The input of `argosy apply`.
 const OBJECTS: &str = include_str!("objects.yaml");
 
@@ -63,22 +66,34 @@ impl Demo {
     pub(super) fn init_first_node(&self) -> Result<(), DemoError> {
         self.clean_up_unfinished_node(1)?;
         let port = render("--sftp-port={{sftp}}", &self.initial_ports());
-        self.save_token(self.create_node(1, &["init", &port], None)?["token"].as_str())?;
-        super::history::write(
-            &NodeConfig::load(&self.data_dir(1), &|_| None)?,
-            &self.dir.join("files"),
-        )
-        .map_err(DemoError::History)
+        self.save_token(self.create_node(1, &["init", &port], None)?["token"].as_str())
+    }
+
+    /// Returns the objects of the sample history, if it is still to be written to the journal of this node.
+    fn history_objects(&self, number: u8) -> Result<Option<Vec<Object>>, DemoError> {
+        if number != HISTORY_NODE || self.dir.join("files/erp/acme").exists() {
+            return Ok(None);
+        }
+        let mut objects = Vec::new();
+        for kind in [Kind::Account, Kind::Transfer, Kind::ExpectedFile] {
+            objects.extend(self.objects(1, kind)?);
+        }
+        Ok(Some(objects))
     }
 
     /// Creates and starts another node.
     pub(super) fn add_node(&mut self, number: u8) -> Result<(), DemoError> {
         self.clean_up_unfinished_node(number)?;
+        let history_objects = self.history_objects(number)?;
         if let Err(join_error) = self.join(number) {
             // An interrupted join may have registered the node's name although its key is lost. Remove it and retry.
             self.run_client(1, &["node", "remove", &node_name(number)], None)
                 .map_err(|_| join_error)?;
             self.join(number)?;
+        }
+        if let Some(objects) = history_objects {
+            let node = NodeConfig::load(&self.data_dir(number), &|_| None)?;
+            super::history::write(&node, &self.dir.join("files"), &objects).map_err(DemoError::History)?;
         }
         self.start(number)?;
         self.wait_until_ready(number)?;

@@ -2,15 +2,17 @@
 
 use std::error::Error;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
+use argosy_api::objects::Object as ApiObject;
 use argosy_cli::sys;
 use argosy_events::tracking::Tracking;
 use argosy_events::{
     ArrivalRoute, DeadlineProgress, Event, EventOutcome, FileDetails, FileOperation, FileOrigin, FileVerb, Journal,
     ReasonCode, SourceAction, TransferredFile,
 };
-use argosy_model::catalog::{StoragePath, View};
+use argosy_model::catalog::{Account, Kind, Object, ObjectId, ObjectKey, StoragePath, View};
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::ids::{Name, SessionId};
 use argosy_model::path::VirtualPath;
@@ -26,14 +28,40 @@ type Result<T = ()> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 
 struct History<'a> {
     root: &'a Path,
+    view: Arc<View>,
     events: Vec<(UnixMillis, Event)>,
 }
 
+/// Returns a view with the IDs of `objects`, which must not have changed since their creation.
+fn view_of(objects: &[ApiObject]) -> Result<View> {
+    let mut view = View::default();
+    for object in objects {
+        let key = ObjectKey::new(object.kind, &object.name);
+        let changed_at = object.changed_at.ok_or("an object has no time")?;
+        let spec = match object.kind {
+            // The API omits their secrets.
+            Kind::Account => Account::default().into(),
+            kind => kind.deserialize_spec(&object.spec)?,
+        };
+        let restored = Object {
+            id: ObjectId::new(&key, object.revision, changed_at),
+            name: object.name.clone(),
+            spec,
+            revision: object.revision,
+            changed_by: String::new(),
+            changed_at,
+        };
+        view.restore(&key, Some(&restored))?;
+    }
+    Ok(view)
+}
+
 /// Writes the events to the journal of a node that has never run, and the files below `root`. They match `objects.yaml`.
-pub fn write(node: &NodeConfig, root: &Path) -> Result {
+pub fn write(node: &NodeConfig, root: &Path, objects: &[ApiObject]) -> Result {
     let now = Clock::system().now();
     let mut history = History {
         root,
+        view: Arc::new(view_of(objects)?),
         events: Vec::new(),
     };
     for age in 1..=ORDERS {
@@ -48,6 +76,8 @@ pub fn write(node: &NodeConfig, root: &Path) -> Result {
     history.events.sort_by_key(|(time, _)| *time);
     let clock = Clock::fixed(now);
     let journal = Journal::open(&node.events_dir(), &node.name, clock.clone())?;
+    let view = history.view;
+    journal.set_view(Arc::new(move || view.clone()));
     for (time, event) in history.events {
         clock.set(time);
         journal.record(event);
@@ -98,7 +128,8 @@ impl History<'_> {
         let sha256 = Some(hex::encode(sha256(content.as_bytes())));
         let storage = Name::parse("files")?;
         let path = |folder: &str| VirtualPath::parse(format!("{folder}/{account}/{name}").as_bytes());
-        let tracking = Tracking::generate(time, account.to_owned(), None);
+        let sender_id = self.view.id_of(&ObjectKey::new(Kind::Account, &Name::parse(account)?));
+        let tracking = Tracking::generate(time, account.to_owned(), sender_id);
         let source = path("/suppliers")?;
         let mut upload = FileOperation {
             verb: FileVerb::Uploaded,
@@ -145,7 +176,7 @@ impl History<'_> {
                 target_storage: Some(storage.clone()),
                 target: Some(path(folder)?),
                 sha256: sha256.clone(),
-                origin: Box::new(FileOrigin::new(tracking.as_ref(), &View::default())),
+                origin: Box::new(FileOrigin::new(tracking.as_ref(), &self.view)),
                 destinations: vec!["files:/erp".to_owned()],
                 ..TransferredFile::new("orders".parse()?, StoragePath::new(&storage, &source), size)
             })
@@ -168,5 +199,32 @@ impl History<'_> {
         self.events
             .extend(events.into_iter().map(|event| (time + Duration::from_secs(1), event)));
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use argosy_events::Attribution;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn invented_files_belong_to_their_account() {
+        let at = UnixMillis(1_800_000_000_123);
+        let acme = json!({"kind": "account", "name": "acme", "revision": 7, "changed_at": at, "spec": {}});
+        let acme: ApiObject = serde_json::from_value(acme).unwrap();
+        let id = ObjectId::new(&ObjectKey::new(acme.kind, &acme.name), 7, at);
+        let root = tempfile::tempdir().unwrap();
+        let mut history = History {
+            root: root.path(),
+            view: Arc::new(view_of(&[acme]).unwrap()),
+            events: Vec::new(),
+        };
+        history.order(at, 1).unwrap();
+        assert_eq!(history.events.len(), 4);
+        for (_, event) in &history.events {
+            assert_eq!(Attribution::new(event, &history.view).account_id, Some(id), "{event:?}");
+        }
     }
 }

@@ -286,6 +286,10 @@ impl Demo {
         let (existing, missing): (Vec<u8>, Vec<u8>) = NODES.into_iter().partition(|number| self.node_exists(*number));
         existing.iter().try_for_each(|number| self.start(*number))?;
         existing.iter().try_for_each(|number| self.wait_until_ready(*number))?;
+        if missing.contains(&bootstrap::HISTORY_NODE) {
+            // The sample history needs the IDs of the objects.
+            self.create_objects()?;
+        }
         missing.iter().try_for_each(|number| self.add_node(*number))?;
         self.create_objects()?;
         self.start_gateway()?;
