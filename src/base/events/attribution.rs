@@ -1,6 +1,6 @@
 //! Decides which account, tenant and other object an event belongs to.
 
-use argosy_model::catalog::{Kind, ObjectId, View};
+use argosy_model::catalog::{BackupSchedule, Kind, ObjectId, View};
 use argosy_model::ids::Name;
 use serde::Serialize;
 
@@ -20,7 +20,7 @@ pub struct Attribution {
     /// The local account in the field `account`, or the sender of a file that a transfer handles.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub account_id: Option<ObjectId>,
-    /// The transfer, `expected-file`, event handler, storage or AS2 partner that the event is about.
+    /// The transfer, `expected-file`, event handler, storage or other object that the event is about.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub object_id: Option<ObjectId>,
 }
@@ -30,6 +30,7 @@ impl Attribution {
     pub fn new(event: &Event, view: &View) -> Self {
         let mut attribution = Self {
             account_id: event.other_account(view),
+            object_id: event.failed_object(view),
             ..Self::default()
         };
         let Some((kind, name)) = event.subject() else {
@@ -51,20 +52,47 @@ impl Attribution {
         attribution
     }
 
-    /// Like [`new`](Self::new), for an event of a session of `account`. If that has been deleted, its name counts for nothing.
-    pub fn for_session(event: &Event, view: &View, account: ObjectId) -> Self {
-        let attribution = Self::new(event, view);
-        if attribution.account_id.is_none_or(|current| current == account) {
-            return attribution;
+    /// Like [`new`](Self::new), for an event about the object `id`. If that has been deleted, its name counts for nothing.
+    pub fn for_object(event: &Event, view: &View, id: ObjectId) -> Self {
+        let current = Self::new(event, view);
+        match event.subject() {
+            None | Some((Kind::Tenant, _)) => current,
+            _ if current.account_id == Some(id) || current.object_id == Some(id) => current,
+            Some((Kind::Account, _)) => Self {
+                account_id: Some(id),
+                ..Self::default()
+            },
+            Some(_) => Self {
+                account_id: event.tracking().and_then(|tracking| tracking.sender_id),
+                object_id: Some(id),
+                ..Self::default()
+            },
         }
-        Self {
-            account_id: Some(account),
-            ..Self::default()
-        }
+    }
+
+    /// Returns the ID of the object that `KIND/NAME`, or the ID of a job, refers to in `view`.
+    pub fn object_named(subject: &str, view: &View) -> Option<ObjectId> {
+        let (prefix, name) = subject.split_once('/')?;
+        let kind = if prefix == BackupSchedule::JOB_KIND {
+            Kind::BackupSchedule
+        } else {
+            Kind::ALL.into_iter().find(|kind| kind.as_str() == prefix)?
+        };
+        view.objects(kind).id(name)
     }
 }
 
 impl Event {
+    /// Returns the object of a failure that belongs to no tenant.
+    fn failed_object(&self, view: &View) -> Option<ObjectId> {
+        match self {
+            Self::GatewayDown { gateway, .. } => view.objects(Kind::Gateway).id(gateway.as_str()),
+            Self::ServiceFailed { service, .. } => view.objects(Kind::Service).id(service.as_str()),
+            Self::JobFailed { job, .. } => Attribution::object_named(job, view),
+            _ => None,
+        }
+    }
+
     /// Returns the account of an event whose [subject](Self::subject) is not an account.
     fn other_account(&self, view: &View) -> Option<ObjectId> {
         let name = match self {

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};
 
-use argosy_model::catalog::AuditSettings;
+use argosy_model::catalog::{AuditSettings, ObjectId};
 use argosy_model::identity::AccountId;
 use argosy_model::ids::Name;
 
@@ -36,8 +36,8 @@ struct Usage {
     bytes: f64,
     failure_bytes: f64,
     updated_at: Instant,
-    /// The number of failures of each type that were not written.
-    omitted: BTreeMap<&'static str, u64>,
+    /// The number of failures of each type that were not written, for each account that has had the name.
+    omitted: BTreeMap<Option<ObjectId>, BTreeMap<&'static str, u64>>,
     /// When `account-throttled` was last recorded.
     reported_at: Option<Instant>,
 }
@@ -84,8 +84,8 @@ fn cause(event: &Event) -> Option<Payer> {
 }
 
 impl Budgets {
-    /// Charges an event of `size` bytes to its account. Returns whether it is to be written.
-    pub fn admit(&mut self, event: &Event, size: usize, now: Instant) -> bool {
+    /// Charges an event of `size` bytes to its account, whose ID is `id`. Returns whether it is to be written.
+    pub fn admit(&mut self, event: &Event, id: Option<ObjectId>, size: usize, now: Instant) -> bool {
         let Some(account) = cause(event) else { return true };
         let usage = self.accounts.entry(account).or_insert_with(|| Usage {
             bytes: 0.0,
@@ -106,7 +106,7 @@ impl Budgets {
         } else if usage.failure_bytes < limits::FAILURE_BURST_BYTES {
             usage.failure_bytes += size as f64;
         } else {
-            *usage.omitted.entry(event.name()).or_default() += 1;
+            *usage.omitted.entry(id).or_default().entry(event.name()).or_default() += 1;
             return false;
         }
         true
@@ -135,18 +135,18 @@ impl Budgets {
         })
     }
 
-    /// Returns one event for each account with omitted failures, and forgets the accounts whose budgets are unused.
-    pub fn take_summaries(&mut self, now: Instant) -> Vec<Event> {
+    /// Returns the ID and an event for each account with omitted failures, and forgets the accounts whose budgets are unused.
+    pub fn take_summaries(&mut self, now: Instant) -> Vec<(Option<ObjectId>, Event)> {
         let mut events = Vec::new();
         self.accounts.retain(|Payer { account, .. }, usage| {
-            let counts = std::mem::take(&mut usage.omitted);
-            if !counts.is_empty() {
-                events.push(Event::FailuresSummarized {
+            for (id, counts) in std::mem::take(&mut usage.omitted) {
+                let event = Event::FailuresSummarized {
                     account: account.name.clone(),
                     provider: account.provider.clone(),
                     count: counts.values().sum(),
                     counts,
-                });
+                };
+                events.push((id, event));
             }
             usage.refill(self.daily_bytes, now);
             usage.bytes + usage.failure_bytes > 0.0

@@ -1012,7 +1012,7 @@ fn file_of_a_deleted_account_is_not_attributed_to_its_successor() {
             destination: None,
         };
         assert_eq!(Attribution::new(&event, &view).account_id, Some(sender));
-        let late = Attribution::for_session(&operation(FileVerb::Uploaded), &view, sender);
+        let late = Attribution::for_object(&operation(FileVerb::Uploaded), &view, sender);
         assert_eq!(late.account_id, Some(sender));
     }
 }
@@ -1082,12 +1082,17 @@ fn failures_are_summarized_and_successes_delay_only_their_cause() {
     let mut event = operation(FileVerb::Downloaded);
     let mut admitted = 0;
     for _ in 0..2000 {
-        admitted += usize::from(budgets.admit(&event, 1024, now));
+        admitted += usize::from(budgets.admit(&event, None, 1024, now));
     }
     assert_eq!(admitted, 256);
+    // Another account of the same name gets its own summary.
+    assert!(!budgets.admit(&event, Some(ObjectId::default()), 1024, now));
     assert!(matches!(
         budgets.take_summaries(now)[..],
-        [Event::FailuresSummarized { count: 1744, .. }]
+        [
+            (None, Event::FailuresSummarized { count: 1744, .. }),
+            (Some(_), Event::FailuresSummarized { count: 1, .. })
+        ]
     ));
 
     let Event::FileOperation(download) = &mut event else {
@@ -1095,10 +1100,41 @@ fn failures_are_summarized_and_successes_delay_only_their_cause() {
     };
     download.outcome = EventOutcome::Success;
     download.details.share = Some(name());
-    assert!((0..2048).all(|_| budgets.admit(&event, 1024, now)));
+    assert!((0..2048).all(|_| budgets.admit(&event, None, 1024, now)));
     let day = std::time::Duration::from_secs(86_400);
     for (is_visitor, at, delay) in [(false, now, None), (true, now, Some(day)), (true, now + day, None)] {
         let account = name().into();
         assert_eq!(budgets.delay(&budget::Payer { account, is_visitor }, at), delay);
     }
+}
+
+#[test]
+fn late_event_of_a_deleted_transfer_is_not_attributed_to_its_successor() {
+    let key = ObjectKey::new(Kind::Transfer, &name());
+    let [earlier, current] = [1, 3].map(|revision| ObjectId::new(&key, revision, UnixMillis(0)));
+    let folder = json!({"storage": "files", "path": "/a"});
+    let spec = json!({"source": folder, "destinations": [folder], "after": "archive"});
+    let transfer = Object {
+        id: current,
+        name: name(),
+        spec: Kind::Transfer.deserialize_spec(&spec).unwrap(),
+        revision: 3,
+        changed_by: String::new(),
+        changed_at: UnixMillis(0),
+    };
+    let mut view = View::default();
+    view.restore(&key, Some(&transfer)).unwrap();
+    let event = Event::TransferRecovered { transfer: name() };
+    for id in [earlier, current] {
+        let expected = Attribution {
+            object_id: Some(id),
+            ..Attribution::default()
+        };
+        assert_eq!(Attribution::for_object(&event, &view, id), expected);
+    }
+    let failure = Event::JobFailed {
+        job: "transfer/x".to_owned(),
+        reason: String::new(),
+    };
+    assert_eq!(Attribution::new(&failure, &view).object_id, Some(current));
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use argosy_events::metrics::{CounterVec, Metrics};
 use argosy_events::{Event, Journal, ReasonCode};
+use argosy_model::catalog::ObjectId;
 use argosy_model::ids::Name;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
@@ -222,14 +223,25 @@ impl LogLimiter {
     }
 
     /// Records the event that `event` builds from `reason`. An event that exceeds the rate limit is only counted.
-    pub fn record(&self, journal: &Journal, mut reason: String, event: impl FnOnce(String) -> Event) {
+    pub fn record(&self, journal: &Journal, reason: String, event: impl FnOnce(String) -> Event) {
+        self.record_for(journal, None, reason, event);
+    }
+
+    /// Like [`Self::record`], with the `subject` of [`Journal::record_for`].
+    pub fn record_for(
+        &self,
+        journal: &Journal,
+        subject: Option<ObjectId>,
+        mut reason: String,
+        event: impl FnOnce(String) -> Event,
+    ) {
         let Some(suppressed) = self.try_acquire() else {
             return journal.count(&event(reason));
         };
         if suppressed > 0 {
             reason.push_str(&format!(" ({suppressed} earlier rejections were not recorded)"));
         }
-        journal.record(event(reason));
+        journal.record_for(subject, event(reason));
     }
 
     /// Like [`Self::try_acquire`], at the time `now`.

@@ -28,7 +28,7 @@ use std::time::Duration;
 
 use argosy_events::{Event, Stage};
 use argosy_model::catalog::tables::as2_messages::{As2Message, As2Op, As2State, MessageKey};
-use argosy_model::catalog::{As2Partner, Kind, OperationalOp, Rejection, Secret, Violation};
+use argosy_model::catalog::{As2Partner, Kind, ObjectId, OperationalOp, Rejection, Secret, Violation};
 use argosy_model::ids::Name;
 use argosy_net::gateway::Gateway;
 use argosy_node::{CommitError, NodeHandle};
@@ -165,9 +165,9 @@ impl As2 {
     }
 
     /// Records `events`, and waits until they are durable, because they are evidence.
-    async fn record_durably(&self, events: Vec<Event>) -> Result<(), Error> {
+    async fn record_durably(&self, partner: ObjectId, events: Vec<Event>) -> Result<(), Error> {
         for event in events {
-            self.node.journal.record(event);
+            self.node.journal.record_for(Some(partner), event);
         }
         let synced = self.node.journal.wait_until(Stage::Synced).await;
         synced.map_err(|_| Error::Unavailable("failed to write to the audit log".into()))

@@ -114,17 +114,20 @@ impl As2 {
             let is_over = result.is_ok() || owed.since + MAX_AGE < self.node.clock.now();
             if is_over || failures == 0 {
                 let next = if is_over { "it is given up" } else { "it is tried again" };
-                self.node.journal.record(Event::As2ReceiptSent {
-                    message: As2Subject {
-                        partner: key.0.clone(),
-                        message_id: decode_text(&owed.message_id, ""),
-                        tracking_id: inbound.files.first().map(|file| file.tracking_id.clone()),
+                self.node.journal.record_for(
+                    Some(partner.id),
+                    Event::As2ReceiptSent {
+                        message: As2Subject {
+                            partner: key.0.clone(),
+                            message_id: decode_text(&owed.message_id, ""),
+                            tracking_id: inbound.files.first().map(|file| file.tracking_id.clone()),
+                        },
+                        outcome: result.map_or_else(
+                            |error| EventOutcome::Failed(ReasonCode::DeliveryFailed, format!("{error}; {next}")),
+                            |()| EventOutcome::Success,
+                        ),
                     },
-                    outcome: result.map_or_else(
-                        |error| EventOutcome::Failed(ReasonCode::DeliveryFailed, format!("{error}; {next}")),
-                        |()| EventOutcome::Success,
-                    ),
-                });
+                );
             }
             let settled = As2State::Inbound(Inbound {
                 owed: None,

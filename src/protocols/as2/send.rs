@@ -261,13 +261,16 @@ impl As2 {
         let outcome = failure.clone().map_or(EventOutcome::Success, |reason| {
             EventOutcome::Failed(ReasonCode::DeliveryFailed, reason)
         });
-        self.node.journal.record(Event::As2Sent {
-            message: subject,
-            size,
-            sha256,
-            mic: packed.mics.first().cloned().unwrap_or_default(),
-            outcome,
-        });
+        self.node.journal.record_for(
+            Some(partner.id),
+            Event::As2Sent {
+                message: subject,
+                size,
+                sha256,
+                mic: packed.mics.first().cloned().unwrap_or_default(),
+                outcome,
+            },
+        );
         self.conclude(partner, &key, reply.ok(), failure).await
     }
 
@@ -527,7 +530,7 @@ impl As2 {
             receipt: receipt.evidence.clone(),
             outcome,
         };
-        self.record_durably(vec![event]).await?;
+        self.record_durably(partner.id, vec![event]).await?;
         let decide = |current: &mut Outbound| {
             if is_news(current) {
                 current.verdict = Some(verdict.clone());

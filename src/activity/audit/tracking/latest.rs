@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use argosy_events::{Event, EventOutcome, Record, RecordedEvent, SHARE_LINK_METHOD};
-use argosy_model::catalog::Kind;
+use argosy_events::{Attribution, Event, EventOutcome, Record, RecordedEvent, SHARE_LINK_METHOD};
+use argosy_model::catalog::{Kind, ObjectId, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use rusqlite::{Connection, params};
@@ -19,7 +19,7 @@ use crate::{AuditIndex, IndexError, SearchError};
 pub enum Topic {
     /// The last delivery of each transfer, under its ID.
     Delivery,
-    /// The start of the last failure of each `node/NAME`, `job/ID` and `KIND/NAME`.
+    /// The start of the last failure of each `node/NAME`, `job/ID` and `KIND/NAME`, under its [`failure_key`].
     Failure,
     /// The last verdict of each `expected-file`. Has the event.
     Deadline,
@@ -55,9 +55,24 @@ fn sortable(time: UnixMillis) -> String {
     format!("{:020}", time.0.max(0))
 }
 
+/// Returns the name in [`Topic::Failure`] of what `subject` refers to in `view`.
+pub fn failure_key(subject: &str, view: &View) -> String {
+    let object = subject.strip_prefix("job/").unwrap_or(subject);
+    with_id(subject, Attribution::object_named(object, view))
+}
+
+fn with_id(subject: &str, id: Option<ObjectId>) -> String {
+    id.map_or_else(|| subject.to_owned(), |id| format!("{subject}/{id}"))
+}
+
 /// Returns the subjects that an event is about.
 fn subjects(RecordedEvent { event, attribution }: &RecordedEvent) -> Vec<(Topic, String)> {
-    let failure = |kind: Kind, name: &Name| vec![(Topic::Failure, format!("{kind}/{name}"))];
+    let failure = |kind: Kind, name: &Name| {
+        vec![(
+            Topic::Failure,
+            with_id(&format!("{kind}/{name}"), attribution.object_id),
+        )]
+    };
     match event {
         Event::TransferDelivered { file } => vec![(Topic::Delivery, transfer_subject(&file.transfer, attribution))],
         Event::TransferBlocked { transfer, .. } => failure(Kind::Transfer, transfer),
@@ -66,7 +81,7 @@ fn subjects(RecordedEvent { event, attribution }: &RecordedEvent) -> Vec<(Topic,
         Event::ServiceFailed { service, .. } => failure(Kind::Service, service),
         Event::HandlerFailed { handler, .. } => failure(Kind::EventHandler, handler),
         Event::PeerDown { target, .. } => vec![(Topic::Failure, format!("node/{target}"))],
-        Event::JobFailed { job, .. } => vec![(Topic::Failure, format!("job/{job}"))],
+        Event::JobFailed { job, .. } => vec![(Topic::Failure, with_id(&format!("job/{job}"), attribution.object_id))],
         Event::DeadlineMet { progress }
         | Event::DeadlineMissed { progress }
         | Event::DeadlineRecovered { progress } => vec![
@@ -181,5 +196,40 @@ impl AuditIndex {
     ) -> Result<BTreeMap<String, Latest>, SearchError> {
         self.read(move |db| select(db, Topic::DueTime, sortable(period.start)..sortable(period.end)))
             .await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use argosy_model::catalog::{Object, ObjectKey};
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn failure_is_not_inherited_with_a_name() {
+        let key = ObjectKey::new(Kind::ExpectedFile, &Name::parse("a").unwrap());
+        let spec = json!({"transfer": "pull", "cron": "0 6 * * *"});
+        let [earlier, later] = [1, 3].map(|revision| {
+            let object = Object {
+                id: ObjectId::new(&key, revision, UnixMillis(0)),
+                name: key.name.clone(),
+                spec: key.kind.deserialize_spec(&spec).unwrap(),
+                revision,
+                changed_by: String::new(),
+                changed_at: UnixMillis(0),
+            };
+            let mut view = View::default();
+            view.restore(&key, Some(&object)).unwrap();
+            view
+        });
+        let event = Event::JobFailed {
+            job: "expected-file/a".to_owned(),
+            reason: String::new(),
+        };
+        let attribution = Attribution::new(&event, &earlier);
+        let found = subjects(&RecordedEvent { event, attribution });
+        assert_eq!(found[0].1, failure_key("job/expected-file/a", &earlier));
+        assert_ne!(found[0].1, failure_key("job/expected-file/a", &later));
     }
 }

@@ -25,7 +25,7 @@ use rusqlite::{Connection, Params};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-pub use self::latest::{Latest, Topic};
+pub use self::latest::{Latest, Topic, failure_key};
 pub use self::list::{FileCursor, FileSearch};
 pub use self::movement::Movement;
 pub use self::totals::Scope;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use argosy_events::{Event, EventType, JournalExtent, JournalId, Record};
 use argosy_model::catalog::limits::MAX_DEAD_LETTERS;
 use argosy_model::catalog::tables::handler_cursors::DeadLetter;
-use argosy_model::catalog::{EventHandler, Kind, Object, ObjectKey, View};
+use argosy_model::catalog::{EventHandler, Kind, Object, ObjectId, ObjectKey, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_node::supervisor::is_set;
@@ -34,6 +34,8 @@ pub(super) struct Worker {
     engine: Arc<Engine>,
     host: Arc<dyn Host>,
     name: Name,
+    /// The ID of the handler, once it has been configured.
+    id: Option<ObjectId>,
     state: Arc<Mutex<HandlerState>>,
     /// The heads of the adopted journals that had no event since the handler's creation.
     finished: BTreeMap<JournalId, u64>,
@@ -91,6 +93,7 @@ impl Run {
 impl Worker {
     pub fn new(engine: Arc<Engine>, host: Arc<dyn Host>, name: Name, state: Arc<Mutex<HandlerState>>) -> Self {
         Self {
+            id: None,
             engine,
             host,
             name,
@@ -140,6 +143,7 @@ impl Worker {
         if position.created != created {
             return None;
         }
+        self.id = Some(handler.id);
         let kind = Kind::EventHandler;
         let name = self.name.clone();
         let mut dependencies = BTreeMap::new();
@@ -622,7 +626,7 @@ impl Worker {
     }
 
     fn record(&self, event: Event) {
-        self.engine.deps.journal.record(event);
+        self.engine.deps.journal.record_for(self.id, event);
     }
 }
 

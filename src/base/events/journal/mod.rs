@@ -215,14 +215,16 @@ impl Journal {
         self.record_for(None, event);
     }
 
-    /// Like [`record`](Self::record), for an event of a session of `account`, which can outlast that account.
-    pub fn record_for(&self, account: Option<ObjectId>, mut event: Event) {
+    /// Like [`record`](Self::record), for an event about the account, transfer or other object `subject`.
+    ///
+    /// Sessions, jobs and requests use this, because they can outlast their object.
+    pub fn record_for(&self, subject: Option<ObjectId>, mut event: Event) {
         if let Event::FileOperation(operation) = &mut event
             && operation.had_no_effect()
         {
             operation.shorten();
         }
-        self.enqueue(&event, account, false);
+        self.enqueue(&event, subject, false);
     }
 
     /// Waits until `account`, or a visitor of its share links, is within its budget and the queue has room for an event.
@@ -272,7 +274,9 @@ impl Journal {
         let summaries = self
             .shared()
             .map(|shared| shared.budgets.lock().take_summaries(Instant::now()));
-        summaries.into_iter().flatten().for_each(|event| self.record(event));
+        for (account, event) in summaries.into_iter().flatten() {
+            self.record_for(account, event);
+        }
     }
 
     /// Records `node-stopped` or `epoch-started` as the last event, which marks a clean stop, and [stops](Self::stop).
@@ -282,12 +286,12 @@ impl Journal {
         self.stop();
     }
 
-    fn enqueue(&self, event: &Event, account: Option<ObjectId>, is_last: bool) {
+    fn enqueue(&self, event: &Event, subject: Option<ObjectId>, is_last: bool) {
         self.counters.count(event);
         let Some(shared) = self.shared() else { return };
-        let body = shared.render(event, account).ok();
+        let body = shared.render(event, subject).ok();
         let size = body.as_ref().map_or(0, Vec::len) + crate::record::ENVELOPE_BYTES;
-        if !shared.budgets.lock().admit(event, size, Instant::now()) {
+        if !shared.budgets.lock().admit(event, subject, size, Instant::now()) {
             return;
         }
         // A client that floods the queue must not displace the records of file operations and changes.
@@ -499,9 +503,9 @@ impl Drop for OpenJournal {
 }
 
 impl Shared {
-    fn render(&self, event: &Event, account: Option<ObjectId>) -> serde_json::Result<Vec<u8>> {
-        let attribution = self.views.0.read().as_ref().map(|view| match account {
-            Some(account) => Attribution::for_session(event, &view(), account),
+    fn render(&self, event: &Event, subject: Option<ObjectId>) -> serde_json::Result<Vec<u8>> {
+        let attribution = self.views.0.read().as_ref().map(|view| match subject {
+            Some(id) => Attribution::for_object(event, &view(), id),
             None => Attribution::new(event, &view()),
         });
         json::render(

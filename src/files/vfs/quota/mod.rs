@@ -305,17 +305,21 @@ impl OpContext {
             let groups = access
                 .as_ref()
                 .and_then(|access| inherit::groups(access.view(), access.account()).ok());
-            self.inner.journal.record(Event::QuotaExceeded {
-                account: self.session.account().clone(),
-                provider: self.session.provider().cloned(),
-                groups: groups.into_iter().flatten().map(|group| group.name.clone()).collect(),
-                storage: refusal.folder.storage,
-                folder: refusal.folder.path.to_string(),
-                limit,
-                max,
-                used_bytes: refusal.used.bytes,
-                used_files: refusal.used.files,
-            });
+            let account = self.session.object_id(&(self.inner.view)());
+            self.inner.journal.record_for(
+                account,
+                Event::QuotaExceeded {
+                    account: self.session.account().clone(),
+                    provider: self.session.provider().cloned(),
+                    groups: groups.into_iter().flatten().map(|group| group.name.clone()).collect(),
+                    storage: refusal.folder.storage,
+                    folder: refusal.folder.path.to_string(),
+                    limit,
+                    max,
+                    used_bytes: refusal.used.bytes,
+                    used_files: refusal.used.files,
+                },
+            );
         }
         Err(VfsError::QuotaExceeded(Message::hinted(
             format!("this folder may hold {text}"),

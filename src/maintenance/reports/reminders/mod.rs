@@ -15,7 +15,7 @@ use argosy_events::prose::format_time;
 use argosy_events::{Event, EventOutcome, ReasonCode};
 use argosy_model::access::Access;
 use argosy_model::catalog::tables::quota_usage::FolderUsage;
-use argosy_model::catalog::{Kind, View};
+use argosy_model::catalog::{Kind, ObjectId, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::health::Finding;
 use argosy_model::ids::Name;
@@ -60,6 +60,8 @@ struct Reminder {
     key: String,
     kind: &'static str,
     account: Option<String>,
+    /// The object that has the credential or the quota.
+    owner_id: Option<ObjectId>,
     finding: Finding,
     /// The paragraph for the account.
     text: String,
@@ -74,7 +76,7 @@ fn threshold(created_at: Option<UnixMillis>, expires_at: UnixMillis, now: UnixMi
         .find(|days| applies && expires_at <= now + DAY * *days)
 }
 
-fn of_credential(credential: &Credential, now: UnixMillis) -> Option<Reminder> {
+fn of_credential(view: &View, credential: &Credential, now: UnixMillis) -> Option<Reminder> {
     let Credential { owner, kind, name, .. } = credential;
     let expires_at = credential.expires_at?;
     let days = threshold(credential.created_at, expires_at, now)?;
@@ -106,9 +108,11 @@ fn of_credential(credential: &Credential, now: UnixMillis) -> Option<Reminder> {
         format!("the {noun} of ")
     };
     let account = (owner.kind == Kind::Account).then(|| owner.name.to_string());
+    let owner_id = view.id_of(owner);
+    let id = owner_id.unwrap_or_default();
     let key = format!(
         "{:016x}",
-        short_hash(format!("{owner}/{kind}/{name}/{}/{days}", expires_at.0).as_bytes())
+        short_hash(format!("{owner}/{id}/{kind}/{name}/{}/{days}", expires_at.0).as_bytes())
     );
     Some(Reminder {
         finding: Finding {
@@ -132,6 +136,7 @@ fn of_credential(credential: &Credential, now: UnixMillis) -> Option<Reminder> {
         key,
         kind,
         account,
+        owner_id,
     })
 }
 
@@ -147,11 +152,13 @@ fn of_quota(
         .max(percent(used.files, limit.files))
         .filter(|percent| *percent >= QUOTA_PERCENT)?;
     let account = label.account.clone();
+    let local = account.as_deref().and_then(|name| view.account(name));
+    let owner_id = local.as_ref().map(|local| local.id);
+    let id = owner_id.unwrap_or_default();
     let key = format!(
         "{:016x}",
-        short_hash(format!("{folder}/{}/{}", limit.bytes, limit.files).as_bytes())
+        short_hash(format!("{id}/{folder}/{}/{}", limit.bytes, limit.files).as_bytes())
     );
-    let local = account.as_deref().and_then(|name| view.account(name));
     let message = format!("the folder {folder} uses {percent}% of its quota");
     let finding = match &local {
         Some(local) => Finding::about(Kind::Account, &local.name, format!("account {}: {message}", local.name)),
@@ -187,6 +194,7 @@ fn of_quota(
         key,
         kind: "quota",
         account,
+        owner_id,
     })
 }
 
@@ -227,7 +235,7 @@ impl Expiries {
             .values()
             .flatten()
             .chain(&others)
-            .filter_map(|credential| Some((credential.expires_at, of_credential(credential, now)?)))
+            .filter_map(|credential| Some((credential.expires_at, of_credential(&view, credential, now)?)))
             .collect();
         due.sort_by_key(|(expires_at, _)| *expires_at);
         self.view = view;
@@ -406,7 +414,7 @@ impl Done {
             };
             for reminder in &reminders {
                 if today.actions < MAX_DAILY && !is_done(self.times.get(&reminder.key), reminder) {
-                    node.journal.record(reminder.event.clone());
+                    node.journal.record_for(reminder.owner_id, reminder.event.clone());
                     self.times.insert(reminder.key.clone(), now);
                     today.actions += 1;
                 }
@@ -421,6 +429,9 @@ impl Done {
                 && let Some(account) = account.as_deref().and_then(|name| view.account(name))
                 && let Some(email) = account.spec.email.clone()
                 && account.spec.enabled
+                && reminders
+                    .iter()
+                    .all(|reminder| reminder.owner_id.is_none_or(|id| id == account.id))
             {
                 let keys = Vec::from_iter(reminders.iter().map(|reminder| reminder.key.clone()));
                 let outcome = match send(mail(&account.name, &email, &reminders)).await {
@@ -437,12 +448,15 @@ impl Done {
                     }
                 };
                 today.actions += 1;
-                node.journal.record(Event::ReminderSent {
-                    account: account.name.to_string(),
-                    email,
-                    reminders: keys,
-                    outcome,
-                });
+                node.journal.record_for(
+                    Some(account.id),
+                    Event::ReminderSent {
+                        account: account.name.to_string(),
+                        email,
+                        reminders: keys,
+                        outcome,
+                    },
+                );
             }
             handled += usize::from(today.actions > before);
         }

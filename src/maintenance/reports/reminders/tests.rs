@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use argosy_model::catalog::tables::quota_usage::{Amount, QuotaLabel};
-use argosy_model::catalog::{ObjectKey, Quota, StoragePath};
+use argosy_model::catalog::{ObjectKey, Quota, StoragePath, Transaction};
 use argosy_model::path::VirtualPath;
 use serde_json::json;
 
@@ -53,7 +53,7 @@ fn tokens(account: &str, count: u32) -> Vec<Reminder> {
         expires_at: Some(NOW + DAY * 3),
     };
     (0..count)
-        .map(|number| of_credential(&token(number), NOW).unwrap())
+        .map(|number| of_credential(&View::default(), &token(number), NOW).unwrap())
         .collect()
 }
 
@@ -219,4 +219,33 @@ fn one_account_does_not_fill_the_status() {
         "{other:?}"
     );
     assert!(more.message.starts_with("25 more credentials"), "{more:?}");
+}
+
+#[tokio::test]
+async fn new_account_inherits_no_reminders_with_its_name() {
+    let fixture = expiring_account().await;
+    let mut done = Done::default();
+    let quota_key = || of_quota(&fixture.node.view(), &home_with(90)).unwrap().key;
+    let earlier_key = quota_key();
+    let earlier_due = fixture.due(&mut Expiries::default());
+    assert_eq!(fixture.subjects(&mut done).await.len(), 1);
+
+    let deletion = Transaction {
+        deletes: vec![ObjectKey::new(Kind::Account, &name("alice"))],
+        ..Transaction::default()
+    };
+    fixture
+        .node
+        .propose(deletion)
+        .commit(Duration::from_secs(10))
+        .await
+        .unwrap();
+    let alice = json!({"email": "other@example.org", "expires_at": NOW + DAY * 3});
+    fixture.put(Kind::Account, "alice", alice).await;
+    assert_eq!(fixture.subjects(&mut done).await.len(), 1);
+    assert_ne!(quota_key(), earlier_key);
+    assert_eq!(
+        fixture.attempt(&mut Done::default(), &earlier_due, false).await.len(),
+        0
+    );
 }

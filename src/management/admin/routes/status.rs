@@ -5,7 +5,7 @@ use argosy_api::status::{
     ClusterState, GetStatus, NodeIdentity, NodeReport, NodeRole, NodeState, NodeStatus, RaftHealth, ServiceState,
     ServiceStatus, Severity, Status, StorageStatus, Worker,
 };
-use argosy_audit::tracking::Topic;
+use argosy_audit::tracking::{Topic, failure_key};
 use argosy_cluster::ClusterStatus;
 use argosy_model::catalog::{Object, Service, View};
 use argosy_model::health::{Finding, NodeFailure};
@@ -72,7 +72,7 @@ async fn of_cluster(call: &Call) -> Status {
     } else {
         None
     };
-    let start = |subject: &str| Some(starts.as_ref()?.get(subject)?.time);
+    let start = |subject: &str| Some(starts.as_ref()?.get(&failure_key(subject, &view))?.time);
     for node in &nodes {
         let name = &node.member.name;
         let failures = node.report.iter().flat_map(|report| &report.failures);

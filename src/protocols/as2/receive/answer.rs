@@ -104,9 +104,12 @@ impl As2 {
             code: ReasonCode::ProtocolError,
             reason,
         };
-        self.budget_of(request)
-            .events
-            .record(&self.node.journal, reason.to_string(), event);
+        self.budget_of(request).events.record_for(
+            &self.node.journal,
+            Some(request.partner.id),
+            reason.to_string(),
+            event,
+        );
     }
 
     pub(super) fn forbid(&self, request: &Incoming, reason: &str) -> Answer {
@@ -214,9 +217,12 @@ impl As2 {
             answer = self.send_once(request, receipt).await?;
         }
         for event in received_events(message, &known.inbound, None) {
-            self.budget_of(request)
-                .events
-                .record(&self.node.journal, String::new(), |_| event);
+            self.budget_of(request).events.record_for(
+                &self.node.journal,
+                Some(request.partner.id),
+                String::new(),
+                |_| event,
+            );
         }
         answer.is_failure = true;
         Ok(answer)
@@ -244,7 +250,7 @@ impl As2 {
             receipt = Some(self.build_receipt(&request.partner.spec, statement).await?);
         }
         let evidence = receipt.as_ref().map(|receipt| evidence(&receipt.entity)).transpose()?;
-        self.record_durably(received_events(message, &inbound, evidence))
+        self.record_durably(request.partner.id, received_events(message, &inbound, evidence))
             .await?;
         inbound.mark_stored();
         if inbound != known.inbound {

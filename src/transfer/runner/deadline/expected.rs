@@ -308,12 +308,13 @@ impl Job for ExpectedFileJob {
 
     fn run(&self, name: Name, lease: Lease) -> BoxFuture<'static, Result<(), JobError>> {
         let job = self.clone();
+        let id = self.node.view().id_of(&ObjectKey::new(Kind::ExpectedFile, &name));
         Box::pin(async move {
             while let Some(config) = job.config(&name) {
                 let journal = job.node.journal.clone();
                 let context = ScheduleContext {
                     state: Arc::new(lease.clone()),
-                    record: Arc::new(move |event| journal.record(event)),
+                    record: Arc::new(move |event| journal.record_for(id, event)),
                     clock: job.node.clock.clone(),
                     holidays: config.holidays.clone(),
                 };

@@ -76,6 +76,7 @@ const MARKER_PREFIX: &str = "marker/";
 const SEQUENCE_PREFIX: &str = "sequence/";
 
 /// What the transfers of a node share.
+#[derive(Clone)]
 pub struct TransferNode {
     /// The ID of the cluster.
     pub cluster: String,

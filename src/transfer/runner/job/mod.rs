@@ -12,10 +12,10 @@ use argosy_audit::tracking::FileTracker;
 use argosy_automation::actions::unsealer;
 use argosy_automation::scan::Scanners;
 use argosy_automation::script::ScriptPolicy;
-use argosy_events::Event;
 use argosy_events::metrics::{Metrics, Samples};
 use argosy_events::tracking::Tracker;
-use argosy_model::catalog::{Kind, ObjectKey, Transfer, View};
+use argosy_events::{Event, Journal};
+use argosy_model::catalog::{Kind, ObjectId, ObjectKey, Transfer, View};
 use argosy_model::ids::Name;
 use argosy_node::NodeHandle;
 use argosy_node::jobs::{Job, JobError, Lease};
@@ -133,6 +133,7 @@ impl Transfers {
 pub struct TransferJob {
     transfers: Transfers,
     node: Arc<TransferNode>,
+    journal: Journal,
 }
 
 /// What transfers need from the node.
@@ -153,16 +154,24 @@ pub struct TransferDeps<'a> {
     pub tracker: Arc<FileTracker>,
 }
 
+/// Returns the function that records the events of `transfer`.
+fn recorder(
+    journal: Journal,
+    tracker: Arc<dyn Tracker>,
+    transfer: Option<ObjectId>,
+) -> Arc<dyn Fn(Event) + Send + Sync> {
+    Arc::new(move |event: Event| {
+        tracker.observe(&event);
+        journal.record_for(transfer, event);
+    })
+}
+
 impl TransferJob {
     /// Empties the spool folder, and returns the kind of job whose runs appear in `transfers`.
     pub fn new(transfers: Transfers, deps: TransferDeps<'_>) -> io::Result<Self> {
         let node = deps.node;
         let journal = deps.node.journal.clone();
-        let tracker = deps.tracker.clone();
-        let record: Arc<dyn Fn(Event) + Send + Sync> = Arc::new(move |event| {
-            tracker.observe(&event);
-            journal.record(event);
-        });
+        let record = recorder(journal.clone(), deps.tracker.clone(), None);
         let spool_dir = deps.data_dir.join("transfer-spool");
         let pipeline = Pipeline::new(PipelineParts {
             spool_dir: spool_dir.clone(),
@@ -184,7 +193,11 @@ impl TransferJob {
             tracker: deps.tracker,
             as2: Some(deps.as2),
         });
-        Ok(Self { transfers, node })
+        Ok(Self {
+            transfers,
+            node,
+            journal,
+        })
     }
 }
 
@@ -202,7 +215,12 @@ impl Job for TransferJob {
     }
 
     fn run(&self, name: Name, lease: Lease) -> BoxFuture<'static, Result<(), JobError>> {
-        let (run, work) = TransferRun::new(self.node.clone(), name.clone(), lease.token(), Box::new(lease));
+        // The run can outlast its transfer, and another transfer can take the name.
+        let mut node = TransferNode::clone(&self.node);
+        let id = (node.views)().id_of(&ObjectKey::new(Kind::Transfer, &name));
+        node.record = recorder(self.journal.clone(), node.tracker.clone(), id);
+        node.pipeline.set_recorder(node.record.clone());
+        let (run, work) = TransferRun::new(Arc::new(node), name.clone(), lease.token(), Box::new(lease));
         let registration = Arc::new(Registration(run));
         let mut runs = self.transfers.0.lock();
         runs.retain(|_, run| run.strong_count() > 0);

@@ -42,6 +42,7 @@ const MAX_ZIP_ENTRIES: u32 = 1000;
 const MAX_RUNNING_TRANSFORMATIONS: usize = 8;
 
 /// What the steps need from the node.
+#[derive(Clone)]
 pub struct PipelineParts {
     /// A folder for the files of running steps. Its content is deleted.
     pub spool_dir: PathBuf,
@@ -155,6 +156,7 @@ impl From<TransformError> for StepError {
 }
 
 /// Runs the steps of all transfers on a node.
+#[derive(Clone)]
 pub struct Pipeline {
     parts: PipelineParts,
     spool_dir: Arc<Path>,
@@ -169,6 +171,11 @@ impl Pipeline {
             transformations: Arc::new(Semaphore::new(MAX_RUNNING_TRANSFORMATIONS)),
             parts,
         })
+    }
+
+    /// Replaces the function that records events. Clones keep theirs, and still share the limits.
+    pub fn set_recorder(&mut self, record: Arc<dyn Fn(Event) + Send + Sync>) {
+        self.parts.record = record;
     }
 
     /// Applies `steps` to `content`, and records an event for each. Dropping the future stops the work.
