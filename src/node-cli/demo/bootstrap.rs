@@ -2,7 +2,10 @@
 //!
 //! A kill or power loss can interrupt this at any point. The next start detects the existing state and continues.
 
+use argosy_api::changes::{Changed, NewSecret};
 use argosy_api::cluster::NewJoinToken;
+use argosy_api::field;
+use argosy_api::kinds::gateway;
 use argosy_api::objects::Object;
 use argosy_cli::sys;
 use argosy_crypto::host_key::{HostKeyAlgorithm, KeyPair, generate_host_key};
@@ -38,6 +41,11 @@ const SAMPLES: &[(&str, &[u8])] = samples![
     "shipments.svg",
     "welcome.txt",
 ];
+
+/// Returns the secret in the output of a `rotate` command.
+fn new_secret(response: &Value) -> Option<&str> {
+    response[field!(Changed, secrets)][0][field!(NewSecret, secret)].as_str()
+}
 
 impl Demo {
     /// Runs `init` or `join` for a node.
@@ -174,7 +182,7 @@ impl Demo {
         if !self.dir.join(TOKEN_FILE).exists() {
             // The demo was interrupted before it saved the token that `init` printed.
             let response = self.run_client(1, &["administrator", "token", "rotate", "first", "--yes"], None)?;
-            self.save_token(response["secrets"][0]["secret"].as_str())?;
+            self.save_token(new_secret(&response))?;
         }
         self.write_private_file(PASSWORD_FILE, &format!("{}\n", *password))
     }
@@ -189,11 +197,11 @@ impl Demo {
         else {
             return Ok(());
         };
-        if !gateway.spec["public_key"].is_string() || !self.data_dir(GATEWAY).join(IDENTITY_FILE).exists() {
+        if !gateway.spec[field!(gateway::Output, public_key)].is_string()
+            || !self.data_dir(GATEWAY).join(IDENTITY_FILE).exists()
+        {
             let response = self.run_client(1, &["gateway", "rotate", &name, "--yes"], None)?;
-            let token = response["secrets"][0]["secret"]
-                .as_str()
-                .ok_or(DemoError::MissingToken)?;
+            let token = new_secret(&response).ok_or(DemoError::MissingToken)?;
             self.run_client(GATEWAY, &["gateway", "enroll", "--token-stdin"], Some(token))?;
         }
         self.start(GATEWAY)?;

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use argosy_api::field;
 use argosy_api::kinds::Shown;
 use argosy_api::objects::Object;
 use argosy_cli::sys::{self, SysError};
@@ -396,7 +397,7 @@ impl Demo {
         let mut objects = self.run_client(number, &arguments, None)?;
         // `list` adds a status of its own, which is not that of an API object.
         for object in objects.as_array_mut().into_iter().flatten() {
-            object["status"] = Value::Null;
+            object[field!(Object, status)] = Value::Null;
         }
         Ok(Vec::deserialize(&objects)?)
     }

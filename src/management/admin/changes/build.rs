@@ -83,7 +83,7 @@ impl DesiredSpec {
             Self::Full(spec) => dto::build(key, spec, path, context),
             Self::Patch(patch) => {
                 let current = current_object(context.view, key)?;
-                if let Some(home) = patch.get("home") {
+                if let Some(home) = patch.get(field!(Account, home)) {
                     check_home_patch(&current.spec[field!(Account, home)], home)?;
                 }
                 let spec = merge::apply(&current.spec, patch, argosy_api::kinds::input_schema(key.kind));
@@ -99,7 +99,10 @@ impl DesiredSpec {
 fn check_home_patch(current: &Value, patch: &Value) -> Result<(), Problem> {
     let changes_storage = patch[field!(MountFields, storage)].is_string()
         && patch[field!(MountFields, storage)] != current[field!(MountFields, storage)];
-    if changes_storage && current[field!(MountFields, folder)] == "/" && patch.get("folder").is_none() {
+    if changes_storage
+        && current[field!(MountFields, folder)] == "/"
+        && patch.get(field!(MountFields, folder)).is_none()
+    {
         let reason = Message::hinted(
             "is needed, because the home would otherwise be the entire new storage",
             "give `/` if that is intended",

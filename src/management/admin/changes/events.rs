@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use argosy_api::Problem;
+use argosy_api::changes::{FieldDiff, ObjectDiff};
+use argosy_api::{Problem, field};
 use argosy_cluster::{Committed, ProposeError};
 use argosy_events::{ChangeStep, Event};
 use argosy_model::catalog::history::Record;
@@ -162,13 +163,14 @@ fn describe(record: &Record) -> Value {
     }
     let mut change = json!(change);
     for field in change
-        .get_mut("fields")
+        .get_mut(field!(ObjectDiff, fields))
         .and_then(Value::as_array_mut)
         .into_iter()
         .flatten()
     {
         if field.to_string().len() > limits::MAX_EVENT_VALUES_BYTES {
-            *field = json!({ "field": field["field"] });
+            let key = field!(FieldDiff, field);
+            *field = json!({ key: field[key] });
         }
     }
     change

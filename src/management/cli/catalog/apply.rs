@@ -5,10 +5,11 @@ use std::path::PathBuf;
 
 use argosy_api::Operation;
 use argosy_api::accounts::{self, CreateFolders};
-use argosy_api::changes::{Apply, ApplyDocument, Changed, Planned};
+use argosy_api::changes::{Apply, ApplyDocument, Changed, DesiredObject, Expected, Planned};
 use argosy_api::limits::MAX_CREATED_FOLDERS;
 use argosy_api::options::DryRun;
 use argosy_model::catalog::limits::MAX_TRANSACTION_STEPS;
+use argosy_model::catalog::{Account, Administrator, Kind};
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use clap::Args;
@@ -139,7 +140,8 @@ async fn create_folders(context: &Context, folders: &Folders) -> Result<(), CliE
 /// Applies the objects in batches, then the deletions.
 async fn apply_in_batches(context: &Context, manifest: Manifest, change: &ChangeArgs) -> Result<(), CliError> {
     let keys: BTreeSet<_> = manifest.objects.iter().map(key_of).collect();
-    let is_for_creation = |expected: &Value| expected["absent"] == true && keys.contains(&key_of(expected));
+    let is_for_creation =
+        |expected: &Value| expected[field!(Expected, absent)] == true && keys.contains(&key_of(expected));
     if !manifest.expected.iter().all(is_for_creation) {
         return Err(CliError::usage(
             "with --batched, `expected` can only require that objects of the file are absent",
@@ -194,16 +196,16 @@ async fn apply_in_batches(context: &Context, manifest: Manifest, change: &Change
 /// Returns the kind and name of an object or a precondition.
 fn key_of(object: &Value) -> (String, String) {
     let text = |field: &str| object[field].as_str().unwrap_or_default().to_owned();
-    (text("kind"), text("name"))
+    (text(field!(DesiredObject, kind)), text(field!(DesiredObject, name)))
 }
 
 /// Splits `objects` into batches. A second factor joins the batch of its account, which must never exist without it.
 fn split_into_batches(objects: Vec<Value>) -> Vec<Vec<Value>> {
-    let (factors, others): (Vec<_>, Vec<_>) = objects.into_iter().partition(|object| object["kind"] == "totp");
+    let (factors, others): (Vec<_>, Vec<_>) = objects.into_iter().partition(|object| has_kind(object, Kind::Totp));
     let accounts = others
         .iter()
         .enumerate()
-        .filter(|(_, object)| object["kind"] == "account");
+        .filter(|(_, object)| has_kind(object, Kind::Account));
     let batch_of: BTreeMap<_, _> = accounts
         .map(|(index, account)| (format!("account:{}", key_of(account).1), index / BATCH_SIZE))
         .collect();
@@ -224,9 +226,9 @@ fn name_object(error: CliError, body: &Value) -> CliError {
     let rewrite = || {
         let field = error.field.as_ref()?;
         let (index, rest) = field.path.strip_prefix("objects[")?.split_once("].")?;
-        let object = &body["objects"][index.parse::<usize>().ok()?];
-        let kind = object["kind"].as_str()?;
-        let name = object["name"].as_str()?;
+        let object = &body[field!(ApplyDocument, objects)][index.parse::<usize>().ok()?];
+        let kind = object[field!(DesiredObject, kind)].as_str()?;
+        let name = object[field!(DesiredObject, name)].as_str()?;
         Some(format!("{kind} `{name}`: `{rest}` {}", field.reason.detail))
     };
     match rewrite() {
@@ -252,17 +254,22 @@ fn batch_error(error: CliError) -> CliError {
 fn sort_by_dependency(mut remaining: Vec<Value>) -> Vec<Value> {
     let mut ordered = Vec::with_capacity(remaining.len());
     while !remaining.is_empty() {
-        let groups = names_of_kind("group", &remaining);
-        let tenants = names_of_kind("tenant", &remaining);
+        let groups = names_of_kind(Kind::Group, &remaining);
+        let tenants = names_of_kind(Kind::Tenant, &remaining);
         let is_blocked = |object: &Value| {
             let refers_to = |list: &str, pending: &BTreeSet<String>| {
-                let names = object["spec"][list].as_array().into_iter().flatten();
+                let names = object[field!(DesiredObject, spec)][list]
+                    .as_array()
+                    .into_iter()
+                    .flatten();
                 names.filter_map(Value::as_str).any(|name| pending.contains(name))
             };
-            let has_tenant = object["spec"]["tenant"]
+            let has_tenant = object[field!(DesiredObject, spec)][field!(Account, tenant)]
                 .as_str()
                 .is_some_and(|name| tenants.contains(name));
-            has_tenant || refers_to("tenants", &tenants) || refers_to("groups", &groups)
+            has_tenant
+                || refers_to(field!(Administrator, tenants), &tenants)
+                || refers_to(field!(Account, groups), &groups)
         };
         let (blocked, ready): (Vec<Value>, Vec<Value>) = remaining.into_iter().partition(is_blocked);
         if ready.is_empty() {
@@ -275,9 +282,13 @@ fn sort_by_dependency(mut remaining: Vec<Value>) -> Vec<Value> {
     ordered
 }
 
-fn names_of_kind(kind: &str, objects: &[Value]) -> BTreeSet<String> {
-    let of_kind = objects.iter().filter(|object| object["kind"] == kind);
-    let names = of_kind.filter_map(|object| object["name"].as_str());
+fn has_kind(object: &Value, kind: Kind) -> bool {
+    object[field!(DesiredObject, kind)] == kind.as_str()
+}
+
+fn names_of_kind(kind: Kind, objects: &[Value]) -> BTreeSet<String> {
+    let of_kind = objects.iter().filter(|object| has_kind(object, kind));
+    let names = of_kind.filter_map(|object| object[field!(DesiredObject, name)].as_str());
     names.map(str::to_owned).collect()
 }
 
@@ -311,9 +322,9 @@ impl Manifest {
 
     fn add_envelope(&mut self, mut map: serde_json::Map<String, Value>) -> Result<(), CliError> {
         let lists = [
-            ("objects", &mut self.objects),
-            ("deletes", &mut self.deletes),
-            ("expected", &mut self.expected),
+            (field!(ApplyDocument, objects), &mut self.objects),
+            (field!(ApplyDocument, deletes), &mut self.deletes),
+            (field!(ApplyDocument, expected), &mut self.expected),
         ];
         for (name, list) in lists {
             match map.remove(name) {

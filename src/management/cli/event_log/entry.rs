@@ -1,7 +1,9 @@
 //! The form of an event in the Event Log.
 
 use argosy_events::prose::{Audience, message};
+use argosy_events::{Fields, Severity};
 use argosy_util::text::replace_hidden;
+use serde::Deserialize;
 use serde_json::Value;
 
 /// Maximum length of each of the two strings, in UTF-16 units. Windows refuses an event of more than 61,440 bytes, which
@@ -28,12 +30,14 @@ pub struct Entry {
 impl Entry {
     /// Converts an event.
     pub fn of_event(event: &Value) -> Self {
-        let level = match event["severity"].as_str() {
-            Some("warning") => Level::Warning,
-            Some("error" | "critical") => Level::Error,
+        let level = match Severity::deserialize(&event[field!(Fields<'_>, severity)]) {
+            Ok(Severity::Warning) => Level::Warning,
+            Ok(Severity::Error | Severity::Critical) => Level::Error,
             _ => Level::Information,
         };
-        let id = event["number"].as_u64().and_then(|number| number.try_into().ok());
+        let id = event[field!(Fields<'_>, number)]
+            .as_u64()
+            .and_then(|number| number.try_into().ok());
         let mut json = to_json(event);
         if json.encode_utf16().count() > MAX_STRING_UNITS {
             let fields = event.as_object().into_iter().flatten();

@@ -2,8 +2,8 @@
 
 use std::fmt::Write;
 
-use argosy_events::csv;
 use argosy_events::summary::{address, details, plain, user};
+use argosy_events::{Fields, csv};
 use argosy_util::text::replace_hidden;
 use serde_json::Value;
 
@@ -101,10 +101,10 @@ fn escape_json(value: &Value) -> String {
 
 fn table_cells(event: &Value) -> [String; TABLE_COLUMNS.len()] {
     let cells = [
-        output::format_scalar(&event["time"]),
-        plain(&event["node"]),
-        plain(&event["event"]),
-        plain(&event["outcome"]),
+        output::format_scalar(&event[field!(Fields<'_>, time)]),
+        plain(&event[field!(Fields<'_>, node)]),
+        plain(&event[field!(Fields<'_>, event)]),
+        plain(&event[field!(Fields<'_>, outcome)]),
         user(event),
         address(event),
     ];

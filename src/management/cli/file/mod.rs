@@ -2,12 +2,12 @@
 
 mod change;
 
-use argosy_api::audit::{EventFilter, EventOrder, Order, SearchEvents};
+use argosy_api::audit::{EventFilter, EventOrder, EventPage, Order, SearchEvents};
 use argosy_api::files::{
     AccountFilter, Delivery, DueTime, GetFile, ListDeadlines, ListFiles, MAX_RESENT_FILES, Period, ResendFiles,
     ResendSelection, TrackedFile, TrackingFilter, TrackingState,
 };
-use argosy_events::EventType;
+use argosy_events::{As2Subject, EventType};
 use argosy_model::ids::Name;
 use argosy_util::error::Message;
 use argosy_util::text::{compact_size, plural};
@@ -168,8 +168,12 @@ async fn print_receipt(context: &Context, id: String, partner: Option<String>) -
             page: Default::default(),
         })
         .await?;
-    let records = found.json["events"].as_array().into_iter().flatten();
-    let mut records = records.filter(|record| partner.as_ref().is_none_or(|partner| record["partner"] == **partner));
+    let records = found.json[field!(EventPage, events)].as_array().into_iter().flatten();
+    let mut records = records.filter(|record| {
+        partner
+            .as_ref()
+            .is_none_or(|partner| record[field!(As2Subject, partner)] == **partner)
+    });
     let receipt = records.find_map(argosy_api::audit::as2_receipt);
     let receipt = receipt.ok_or_else(|| CliError::other("the audit log has no AS2 receipt for this file"))?;
     std::io::Write::write_all(&mut std::io::stdout(), &receipt).map_err(CliError::other)

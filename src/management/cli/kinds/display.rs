@@ -12,7 +12,7 @@ use argosy_model::catalog::{
 use argosy_model::clock::Clock;
 use argosy_model::health::StorageState;
 use argosy_model::schema::fields_of_other_types;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::certificate::days_until_expiry;
@@ -56,7 +56,8 @@ pub fn customize(kind: Kind, extension: &mut Extension) {
         }
         Kind::Storage => {
             extension.rows = storage_rows;
-            extension.describe = |fields| fields["nodes"] = fields[field!(Object, status)]["nodes"].take();
+            extension.describe =
+                |fields| fields["nodes"] = fields[field!(Object, status)][field!(NodeStates, nodes)].take();
             extension.add_status = |context, storages| Box::pin(add_node_states(context, Kind::Storage, storages));
         }
         _ => {}
@@ -243,12 +244,13 @@ fn describe_as2_partner(fields: &mut Value) {
 }
 
 fn describe_certificate(fields: &mut Value) {
-    fields["days_left"] = days_until_expiry(fields);
+    let days_left = days_until_expiry(fields);
+    fields["days_left"] = days_left.clone();
     let is_requested = fields[field!(certificate::Output, csr)].is_string()
         || fields[field!(certificate::Output, renewal_pending)] == true;
     let is_placeholder = fields[field!(Certificate, acme)].is_object()
         && fields[field!(certificate::Output, subject)] == fields[field!(certificate::Output, issuer)];
-    fields["state"] = json!(match (fields["days_left"].as_i64(), is_requested) {
+    fields["state"] = json!(match (days_left.as_i64(), is_requested) {
         (None, _) => "waiting for the signed certificate",
         _ if is_placeholder => "waiting for the ACME CA; services present a self-signed certificate",
         (Some(..0), _) => "expired",
@@ -282,6 +284,20 @@ fn describe_certificate(fields: &mut Value) {
     );
 }
 
+/// The status that the CLI adds to a service or storage.
+#[derive(Serialize)]
+struct NodeStates {
+    nodes: Vec<NodeState>,
+}
+
+#[derive(Serialize)]
+struct NodeState {
+    /// The fields of a [`ServiceStatus`] or [`StorageStatus`].
+    #[serde(flatten)]
+    state: Value,
+    name: String,
+}
+
 /// Sets `status.nodes` of each service or storage to its state on every node.
 async fn add_node_states(context: &Context, kind: Kind, objects: &mut [Value]) -> Result<(), CliError> {
     let cluster = context.call(GetStatus {}).await?;
@@ -301,10 +317,10 @@ async fn add_node_states(context: &Context, kind: Kind, objects: &mut [Value]) -
             {
                 fields.extend(store);
             }
-            state["name"] = json!(node.member.name);
-            state
+            let name = node.member.name.to_string();
+            NodeState { state, name }
         });
-        object[field!(Object, status)] = json!({ "nodes": nodes.collect::<Vec<_>>() });
+        object[field!(Object, status)] = json!(NodeStates { nodes: nodes.collect() });
     }
     Ok(())
 }
@@ -330,9 +346,9 @@ fn storage_rows(mut row: Value) -> Vec<Value> {
         parts.insert(1, port);
     }
     row["location"] = parts.join(if has_host { ":" } else { "/" }).into();
-    let nodes = items(&row[field!(Object, status)]["nodes"]).iter();
+    let nodes = items(&row[field!(Object, status)][field!(NodeStates, nodes)]).iter();
     let states: Vec<_> = nodes
-        .map(|node| [field!(StorageStatus, state), "name"].map(|field| format_scalar(&node[field])))
+        .map(|node| [field!(StorageStatus, state), field!(NodeState, name)].map(|field| format_scalar(&node[field])))
         .filter(|[state, _]| state != StorageState::Healthy.as_str())
         .map(|[state, node]| format!("{state} on {node}"))
         .collect();
@@ -347,17 +363,19 @@ fn storage_rows(mut row: Value) -> Vec<Value> {
 /// Returns one row for each node.
 fn service_rows(service: Value) -> Vec<Value> {
     let spec = &service[field!(Object, spec)];
-    let rows = items(&service[field!(Object, status)]["nodes"]).iter().map(|node| {
-        let overrides = &spec[field!(Service, nodes)][node["name"].as_str().unwrap_or_default()];
-        let mut row = service.clone();
-        row["port"] = json!(
-            overrides[field!(ServiceOverride, port)]
-                .as_u64()
-                .or(spec[field!(Service, port)].as_u64())
-        );
-        row["node"] = node.clone();
-        row
-    });
+    let rows = items(&service[field!(Object, status)][field!(NodeStates, nodes)])
+        .iter()
+        .map(|node| {
+            let overrides = &spec[field!(Service, nodes)][node[field!(NodeState, name)].as_str().unwrap_or_default()];
+            let mut row = service.clone();
+            row["port"] = json!(
+                overrides[field!(ServiceOverride, port)]
+                    .as_u64()
+                    .or(spec[field!(Service, port)].as_u64())
+            );
+            row["node"] = node.clone();
+            row
+        });
     rows.collect()
 }
 
@@ -369,7 +387,7 @@ fn describe_service(fields: &mut Value) {
         row
     });
     fields["overrides"] = overrides.collect();
-    fields["nodes"] = fields[field!(Object, status)]["nodes"].take();
+    fields["nodes"] = fields[field!(Object, status)][field!(NodeStates, nodes)].take();
 
     let kind = decode_type::<ServiceKind>(fields);
     let has_certificate = !items(&fields[field!(Service, tls)][field!(TlsSettings, certificates)]).is_empty();

@@ -5,6 +5,7 @@ use argosy_api::handlers::{
     ListHandlerStatus, RetryDeadLetters, TestHandler,
 };
 use argosy_api::objects::Object;
+use argosy_events::Fields;
 use argosy_model::ids::Name;
 use argosy_util::text::plural;
 use clap::{Args, Subcommand};
@@ -21,9 +22,9 @@ use crate::{Context, Run};
 const DEAD_LETTER_COLUMNS: &[ColumnOf<DeadLetter>] = &[
     ("ID", |row| json!(row.id)),
     ("FAILED", |row| json!(row.failed_at)),
-    ("EVENT", |row| json!(row.event)["event"].take()),
-    ("ACCOUNT", |row| json!(row.event)["account"].take()),
-    ("PATH", |row| json!(row.event)["path"].take()),
+    ("EVENT", |row| json!(row.event)[field!(Fields<'_>, event)].take()),
+    ("ACCOUNT", |row| json!(row.event)[field!(Fields<'_>, account)].take()),
+    ("PATH", |row| json!(row.event)[field!(Fields<'_>, path)].take()),
     ("RETRYING", |row| json!(row.retry)),
     ("ERROR", |row| json!(row.error)),
 ];
@@ -162,7 +163,7 @@ impl Selection {
 async fn test(context: &Context, name: Name) -> Result<(), CliError> {
     let test = context.call(TestHandler { name }).await?;
     let node = &test.node;
-    let id = format_scalar(&test.event["id"]);
+    let id = format_scalar(&test.event[field!(Fields<'_>, id)]);
     if test.delivered {
         return context.print(&format!("{node} delivered the sample event {id}"), &test.json);
     }

@@ -365,7 +365,7 @@ async fn object_at_revision(
 /// Prints any generated secrets, then `message` with the new revision and, with `--wait`, each node's enforcement
 /// state.
 pub fn print_result<T>(context: &Context, message: &str, changed: &Reply<Changed<T>>) -> Result<(), CliError> {
-    if changed.json["dry_run"] == true {
+    if changed.json[field!(Planned, dry_run)] == true {
         let value = serde_json::from_value(changed.json.clone()).map_err(crate::client::unexpected_response)?;
         return print_plan(
             context,

@@ -13,6 +13,7 @@ pub mod read;
 pub mod types;
 
 use argosy_api::kinds::input_schema;
+use argosy_api::objects::Object;
 use argosy_model::catalog::{ANY, Kind, TotpOwner};
 use argosy_model::ids::Name;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
@@ -392,7 +393,7 @@ pub async fn list(context: &Context, kind: Kind, filter: &ListArgs) -> Result<()
     let is_used = |field: &str| {
         objects
             .iter()
-            .map(|object| &object["spec"][field])
+            .map(|object| &object[field!(Object, spec)][field])
             .any(|value| !output::describe::is_empty(value) && *value != ANY)
     };
     columns.extend(is_used("tenant").then_some(("TENANT", "spec.tenant")));

@@ -4,7 +4,7 @@ use argosy_api::Operation;
 use argosy_api::audit::{EventFilter, EventOrder, EventPage, FollowEvents, Order, SearchEvents};
 use argosy_api::options::Resume;
 use argosy_events::prose::{self, Audience};
-use argosy_events::{EVENT_NAMES, EventType, FileVerb, Outcome, csv, summary};
+use argosy_events::{EVENT_NAMES, Event, EventType, FileVerb, Outcome, RecordedEvent, csv, summary};
 use argosy_util::text::sanitize;
 use axum::body::Body;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -133,6 +133,45 @@ impl<'a> EventRow<'a> {
         self.event.outcome == Outcome::Success.as_str()
     }
 
+    /// Returns `None` for an event that this release does not know.
+    fn decode(&self) -> Option<Event> {
+        RecordedEvent::decode(&self.record.to_string()).map(|recorded| recorded.event)
+    }
+
+    fn credential(&self) -> Option<String> {
+        match self.decode()? {
+            Event::LoginAccepted { credential, .. } => Some(credential),
+            _ => None,
+        }
+    }
+
+    /// Returns the authentication method of a login.
+    pub fn login_method(&self) -> Option<&'static str> {
+        match self.decode()? {
+            Event::LoginAccepted { method, .. }
+            | Event::LoginFailed { method, .. }
+            | Event::AdminLogin { method, .. }
+            | Event::AdminLoginFailed { method, .. } => Some(method),
+            _ => None,
+        }
+    }
+
+    /// Returns the fingerprint of the key that a failed login offered.
+    pub fn offered_key(&self) -> Option<String> {
+        match self.decode()? {
+            Event::LoginFailed { fingerprint, .. } => fingerprint,
+            _ => None,
+        }
+    }
+
+    /// Returns whether the event contains an AS2 receipt.
+    pub fn has_receipt(&self) -> bool {
+        matches!(
+            self.decode(),
+            Some(Event::As2Received { receipt: Some(_), .. } | Event::As2ReceiptReceived { .. })
+        )
+    }
+
     fn title(&self) -> String {
         prose::headline(self.record, Audience::Administrator)
     }
@@ -177,7 +216,7 @@ impl<'a> EventRow<'a> {
             after("to", target.unwrap_or_default()),
             field("size"),
             after("over", protocol),
-            after("with", text(&self.record["credential"])),
+            after("with", text(self.credential())),
             field("detail"),
             sentence(changes),
             after("attempt", field("attempts")),

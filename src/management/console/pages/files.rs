@@ -1,11 +1,13 @@
 //! The list of files, the page of one file, and the due times of expected files.
 
 use argosy_api::audit::{EventFilter, Order};
+use argosy_api::decode_field;
 use argosy_api::files::{
     AccountFilter, DueTime, DueTimes, GetFile, ListDeadlines, ListFiles, Period, ResendFiles, ResendSelection, Resends,
     TrackedFile, TrackedFiles, TrackingFilter, TrackingState,
 };
 use argosy_events::prose::{Audience, headline};
+use argosy_events::{ArrivalRoute, FileDetails};
 use argosy_util::text::{plural, visible};
 
 use super::activity::{EventRow, find, records};
@@ -112,7 +114,7 @@ async fn show(ctx: Context, Path(id): Path<String>) -> Result {
     let records = records(&events)?;
     let rows = records
         .iter()
-        .filter(|record| record["via"] != "upload")
+        .filter(|record| decode_field!(record, FileDetails, via).flatten() != Some(ArrivalRoute::Upload))
         .map(EventRow::new)
         .collect();
     render(&FilePage {

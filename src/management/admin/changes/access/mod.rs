@@ -5,8 +5,8 @@ mod safeguards;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use argosy_api::Problem;
 use argosy_api::changes::{AccessChange, AccessReview, Effect, FolderChange};
+use argosy_api::{Problem, field};
 use argosy_model::access::Access;
 use argosy_model::catalog::fields::pattern::Syntax;
 use argosy_model::catalog::inherit::RuleSet;
@@ -508,8 +508,8 @@ impl Difference<'_> {
                 "from {} to {} {} on {}",
                 hours["from"],
                 hours["to"],
-                hours["time_zone"],
-                list_text(&hours["days"])
+                hours[field!(Hours, time_zone)],
+                list_text(&hours[field!(Hours, days)])
             )
             .replace('"', "")
         };

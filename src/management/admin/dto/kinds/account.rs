@@ -30,8 +30,12 @@ impl Extension for Account {
     fn build(input: Input, request: &mut Request<'_>) -> Result<Self, Problem> {
         let has_default_folder = request.fields[field!(Account, home)][field!(MountFields, folder)].is_null();
         let default_folder = default_folder(request);
-        if let Some(home) = request.fields.get_mut("home").and_then(|home| home.as_object_mut()) {
-            home.entry("folder").or_insert(default_folder.into());
+        if let Some(home) = request
+            .fields
+            .get_mut(field!(Account, home))
+            .and_then(|home| home.as_object_mut())
+        {
+            home.entry(field!(MountFields, folder)).or_insert(default_folder.into());
         }
         let mut account: Self = request.parse()?;
         let context = request.context;
@@ -121,12 +125,12 @@ impl Extension for Account {
             }
             return;
         }
-        export.remove("tokens");
+        export.remove(field!(Input, tokens));
         if !self.tokens.is_empty() {
             export.omitted.push("tokens".to_owned());
         }
         if !state.must_change {
-            export.remove("password_must_change");
+            export.remove(field!(Input, password_must_change));
         }
     }
 

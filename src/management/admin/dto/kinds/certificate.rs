@@ -194,7 +194,7 @@ impl Extension for Certificate {
         }
         if self.self_signed.is_some() || self.acme.is_some() {
             // The chain would be out of date after the next renewal.
-            export.remove("chain");
+            export.remove(field!(Input, chain));
             let note = "its private key and chain; this cluster keeps them, and another cluster generates its own";
             return export.omitted.push(note.to_owned());
         }

@@ -2,9 +2,9 @@
 //!
 //! A request that names neither another algorithm nor a private key keeps the current key pair.
 
-use argosy_api::Problem;
 use argosy_api::kinds::Update;
 use argosy_api::kinds::host_key::{Input, Output};
+use argosy_api::{Problem, field};
 use argosy_crypto::host_key::HostKeyAlgorithm;
 use argosy_crypto::keys::line_fingerprint;
 use argosy_model::catalog::HostKey;
@@ -79,12 +79,12 @@ impl Extension for HostKey {
         export.omitted =
             vec!["private_key: a new key pair of the same type is generated where this is applied".to_owned()];
         if self.certificate.is_some() {
-            export.remove("certificate");
+            export.remove(field!(Input, certificate));
             let note = "certificate: it is valid only for this key pair; sign the new one";
             export.omitted.push(note.to_owned());
         }
         if HostKeyAlgorithm::from_name(&self.algorithm).is_none() {
-            export.remove("algorithm");
+            export.remove(field!(Input, algorithm));
         }
     }
 

@@ -2,9 +2,9 @@
 //!
 //! Only another private key replaces a private key. Another copy of the same key adds its renewals and revocations.
 
-use argosy_api::Problem;
 use argosy_api::kinds::NoFields;
 use argosy_api::kinds::pgp_key::{Algorithm, Input};
+use argosy_api::{Problem, field};
 use argosy_model::catalog::PgpKey;
 use argosy_model::clock::UnixMillis;
 use argosy_steps::openpgp::{Key, KeyAlgorithm};
@@ -20,7 +20,7 @@ impl Extension for PgpKey {
         let context = request.context;
         let current = context.view.pgp_keys.get(&request.key.name).map(|object| &object.spec);
         request.uses_current = true;
-        let tenant = request.fields.get("tenant").cloned().unwrap_or_default();
+        let tenant = request.fields.get(field!(PgpKey, tenant)).cloned().unwrap_or_default();
         let tenant = serde_json::from_value(tenant).map_err(|error| request.invalid("tenant", error.to_string()))?;
         // A patch repeats the current public key.
         let public =
@@ -94,7 +94,7 @@ impl Extension for PgpKey {
 
     fn export(&self, export: &mut Export) {
         if self.private_key.is_some() && !export.with_credentials {
-            export.remove("public_key");
+            export.remove(field!(Input, public_key));
             export.omitted = vec!["private_key: a new key pair is generated where this key does not exist".to_owned()];
         }
     }

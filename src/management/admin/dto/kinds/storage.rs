@@ -21,7 +21,7 @@ impl Extension for Storage {
         let current = request.context.view.storages.get(&request.key.name);
         let current = current.and_then(|current| current.spec.sftp()?.public_key.clone());
         // An omitted secret is kept, and null removes it.
-        let kept = if request.fields.get("private_key").is_none() {
+        let kept = if request.fields.get(field!(SftpStorage, private_key)).is_none() {
             current
         } else {
             None
@@ -44,7 +44,7 @@ impl Extension for Storage {
 
 /// Returns the key pair that the request imports or generates, if any.
 fn new_key_pair(input: &Input, request: &mut Request<'_>, has_key: bool) -> Result<Option<KeyPair>, Problem> {
-    let imported = match request.fields.get_mut("private_key") {
+    let imported = match request.fields.get_mut(field!(SftpStorage, private_key)) {
         Some(Value::String(pem)) => Some(Zeroizing::new(std::mem::take(pem))),
         _ => None,
     };

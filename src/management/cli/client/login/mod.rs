@@ -139,7 +139,7 @@ pub async fn login(global: &GlobalArgs, args: LoginArgs) -> Result<(), CliError>
     }
     let mut document = json!(session.caller);
     if !session.recovery_codes.is_empty() {
-        document["recovery_codes"] = session.recovery_codes.into();
+        document[field!(NewSession, recovery_codes)] = session.recovery_codes.into();
     }
     let message = format!(
         "signed in to profile `{}` as {}",

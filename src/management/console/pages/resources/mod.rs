@@ -6,10 +6,12 @@ mod uses;
 use std::collections::{BTreeMap, BTreeSet};
 
 use argosy_api::accounts::{CreateFolders, Folders};
-use argosy_api::field;
 use argosy_api::status::{GatewayStatus, GetStatus, NodeStatus};
+use argosy_api::{decode_field, field};
 use argosy_model::catalog::actions::EmailAction;
-use argosy_model::catalog::{Account, Certificate, EventHandler, GrantFields, MountFields};
+use argosy_model::catalog::{
+    Account, Certificate, EventHandler, GrantFields, MountFields, StorageKey, StorageKeyState,
+};
 use argosy_model::health::Coordination;
 use argosy_model::path::VirtualPath;
 use argosy_model::schema::{properties, variant};
@@ -429,6 +431,11 @@ struct FormPage<'a> {
 }
 
 impl FormPage<'_> {
+    fn is_destroyed_key(&self) -> bool {
+        let state = self.object.and_then(|key| decode_field!(key.spec, StorageKey, state));
+        state == Some(StorageKeyState::Destroyed)
+    }
+
     /// Returns whether the object is a certificate that the cluster can renew.
     fn is_renewable(&self) -> bool {
         let has_source = |object: &Object| {

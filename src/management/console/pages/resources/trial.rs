@@ -5,7 +5,7 @@ use argosy_api::diagnostics::{
     TestSmtpServer, TestStorage, UserAccess,
 };
 use argosy_api::field;
-use argosy_model::catalog::{Operation, Operations, Storage};
+use argosy_model::catalog::{Operation, Operations, SftpStorage, Storage};
 
 use crate::prelude::*;
 
@@ -24,6 +24,12 @@ pub struct Trial<'a> {
     unpinned_host_key: Option<String>,
     is_key_refused: bool,
     access: Option<UserAccess>,
+}
+
+impl Trial<'_> {
+    fn has_pinned_host_key(&self) -> bool {
+        self.spec[field!(SftpStorage, host_keys)].get(0).is_some()
+    }
 }
 
 fn permissions(names: &[String]) -> String {
