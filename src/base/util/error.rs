@@ -83,7 +83,15 @@ impl<T: Explain + ?Sized> Explain for &T {
 impl Explain for str {}
 impl Explain for String {}
 impl Explain for fmt::Arguments<'_> {}
-impl Explain for io::Error {}
+
+impl Explain for io::Error {
+    fn explain(&self) -> Message {
+        match self.get_ref().and_then(|inner| inner.downcast_ref::<Message>()) {
+            Some(message) => message.clone(),
+            None => Message::new(self.to_string()),
+        }
+    }
+}
 
 /// Returns `error` and its sources, outermost first.
 pub fn chain<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {

@@ -4,6 +4,7 @@ use std::io;
 use std::os::fd::AsFd;
 use std::sync::Arc;
 
+use argosy_util::error::Message;
 use aws_lc_rs::cipher::{AES_256, EncryptingKey, EncryptionContext, UnboundCipherKey};
 use bytes::Bytes;
 
@@ -16,7 +17,10 @@ pub const SPACE_CHECK_BYTES: u64 = 8 << 20;
 pub fn check_space(file: impl AsFd, size: u64) -> io::Result<()> {
     let disk = rustix::fs::fstatvfs(file)?;
     if disk.f_bavail.saturating_mul(disk.f_frsize) < MIN_FREE_BYTES.saturating_add(size) {
-        let message = "less than 1GiB would be free in the node's data directory; free some space";
+        let message = Message::hinted(
+            "less than 1GiB would be free in the node's data directory",
+            "free some space",
+        );
         return Err(io::Error::new(io::ErrorKind::StorageFull, message));
     }
     Ok(())
