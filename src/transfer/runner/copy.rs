@@ -238,7 +238,7 @@ fn read_spool(file: &std::fs::File, cipher: Option<&Cipher>, offset: u64, size: 
 }
 
 pub(crate) fn spool_fault(folder: &Path, error: &io::Error) -> Fault {
-    let message = format!("failed to spool the file in {}: {error}", folder.display());
+    let message = Message::caused(format_args!("failed to spool the file in {}", folder.display()), error);
     Fault::new(FaultKind::Outage, message)
 }
 
