@@ -223,7 +223,7 @@ fn administrators_of_a_tenant_decide_only_its_requests() {
             "settings set --approval-kind account",
         ],
     );
-    request(&vera, "account create other --home-storage files");
+    request(&vera, "account create victim.other --home-storage files");
     request(&anna, "account set acme --tenant none");
     let id = request(&fiona, "account set acme --description x");
     assert_eq!(frank.run("change-request list").lines().count(), 2);

@@ -9,4 +9,5 @@ mod openapi;
 mod port;
 mod roles;
 mod search;
+mod tenant_names;
 pub(super) mod tenants;

@@ -172,11 +172,11 @@ impl Victim {
             _ if method == "PUT" => vec![json!({"spec": {"tenant": VICTIM}})],
             "apply" => vec![
                 json!({"deletes": [key]}),
-                json!({"objects": [{"kind": "group", "name": "own", "spec": {"groups": [name]}}]}),
-                json!({"objects": [{"kind": "account", "name": "own", "spec": {"tenant": name}}]}),
-                json!({"objects": [{"kind": "account", "name": "own", "spec": {"home": {"storage": name}}}]}),
-                json!({"objects": [{"kind": "expected-file", "name": "own", "spec": {"account": name, "cron": "0 1 * * *"}}]}),
-                json!({"deletes": [{"kind": "group", "name": "own"}], "expected": [{"kind": "account", "name": name, "revision": 1}]}),
+                json!({"objects": [{"kind": "group", "name": "finance.own", "spec": {"groups": [name]}}]}),
+                json!({"objects": [{"kind": "account", "name": "finance.own", "spec": {"tenant": name}}]}),
+                json!({"objects": [{"kind": "account", "name": "finance.own", "spec": {"home": {"storage": name}}}]}),
+                json!({"objects": [{"kind": "expected-file", "name": "finance.own", "spec": {"account": name, "cron": "0 1 * * *"}}]}),
+                json!({"deletes": [{"kind": "group", "name": "finance.own"}], "expected": [{"kind": "account", "name": name, "revision": 1}]}),
             ],
             "rollback" => vec![
                 json!({"revision": self.revision - 1}),
@@ -283,7 +283,7 @@ fn read_stream(cluster: &Cluster, fiona: &Administrator<'_>, target: &str, senti
         .arg(cluster.nodes[0].data_dir.join("cluster/ca.crt"));
     curl.arg(format!("https://{}{target}", cluster.nodes[0].socket_addr(ADMIN_PORT)));
     let _curl = Process::start("curl", curl, &log);
-    fiona.run(&format!("group create {sentinel}"));
+    fiona.run(&format!("group create finance.{sentinel}"));
     eventually(target, limits::CLIENT, || {
         let text = std::fs::read_to_string(&log).unwrap();
         if text.contains(sentinel) { Ok(text) } else { Err(text) }
@@ -330,7 +330,7 @@ fn no_operation_reaches_or_reveals_another_tenant() {
                 } else if status >= 500 || status == 400 || operation["x-tenants"] != true && status != 403 {
                     report("has the wrong status");
                 } else if method != "PUT" && status != 404 {
-                    // Apart from a name that is taken, another's object must look like none.
+                    // Another's object must look like none.
                     let other = send(control);
                     let detail = |body: Value| body["detail"].to_string().replace(VICTIM, ABSENT);
                     if (status, detail(response.json())) != (other.status, detail(other.json())) {
@@ -427,7 +427,7 @@ fn objects_cannot_leave_their_tenant() {
         ("tenants", json!({}), "whole cluster"),
     ];
     for (plural, spec, expected) in cases {
-        let response = fiona.api.put(&format!("/api/v1/{plural}/attempt"), &spec);
+        let response = fiona.api.put(&format!("/api/v1/{plural}/finance.attempt"), &spec);
         assert!(
             (400..500).contains(&response.status) && response.text().contains(expected),
             "{spec}: {}",
@@ -436,14 +436,14 @@ fn objects_cannot_leave_their_tenant() {
     }
     fiona
         .api
-        .put("/api/v1/transfers/inside", &transfer(json!({})))
+        .put("/api/v1/transfers/finance.inside", &transfer(json!({})))
         .assert_ok();
     // A name can resolve to a private address.
     fiona
         .api
-        .put("/api/v1/storages/near", &server("localhost", false))
+        .put("/api/v1/storages/finance.near", &server("localhost", false))
         .assert_ok();
-    fiona.assert_refused("storage test near", "private");
+    fiona.assert_refused("storage test finance.near", "private");
 
     // An owner cannot break the boundary either, and moves it only where nothing is left outside.
     let owner = Administrator::with_token(&cluster, &cluster.token);
@@ -460,14 +460,14 @@ fn objects_cannot_leave_their_tenant() {
     fiona
         .api
         .put(
-            "/api/v1/transfers/inside",
+            "/api/v1/transfers/finance.inside",
             &transfer(json!({"after_script": "central"})),
         )
         .assert_ok();
     fiona.assert_refused("script delete central", "whole cluster");
-    fiona.run("account create first");
-    fiona.assert_refused("account create second", "limit of 1 accounts");
-    fiona.assert_refused("pgp-key create other --user-id x", "is taken");
+    fiona.run("account create finance.first");
+    fiona.assert_refused("account create finance.second", "limit of 1 accounts");
+    fiona.assert_refused("pgp-key create other --user-id x", "`finance.other`");
 
     let limited = Administrator::with_token(
         &cluster,
@@ -486,14 +486,14 @@ fn tenant_administrator_runs_own_transfers_within_the_limits() {
     let cluster = start();
     let fiona = Administrator::create(&cluster, "fiona", "--role operator --tenant finance");
     let owner = Administrator::with_token(&cluster, &cluster.token);
-    fiona.run("account create plain --home-storage files");
-    assert!(fiona.run("account list").contains("files:/finance/plain"));
+    fiona.run("account create finance.plain --home-storage files");
+    assert!(fiona.run("account list").contains("files:/finance/finance.plain"));
     let account = create_account(&cluster, "finance", "acme");
     let at = |path: &str| json!({"storage": "files", "path": path});
     let transfer = json!({"source": at("/finance/acme"), "destinations": [at("/finance/erp")], "after": "delete"});
     fiona
         .api
-        .put("/api/v1/transfers/erp?wait=enforced", &transfer)
+        .put("/api/v1/transfers/finance.erp?wait=enforced", &transfer)
         .assert_enforced();
     let login = Login::new(&cluster, &account, 0);
     let file = account.write_local_file(&cluster, "file", &[7; 3000]);
@@ -526,9 +526,9 @@ fn tenant_administrator_runs_own_transfers_within_the_limits() {
     let sweep = json!({"source": at("/finance/door"), "destinations": [at("/finance/loot")], "paused": true});
     fiona
         .api
-        .put("/api/v1/transfers/sweep?wait=enforced", &sweep)
+        .put("/api/v1/transfers/finance.sweep?wait=enforced", &sweep)
         .assert_ok();
-    let plan = fiona.cli("transfer run sweep --dry-run").combined();
+    let plan = fiona.cli("transfer run finance.sweep --dry-run").combined();
     assert!(!plan.contains(SECRET), "{plan}");
 
     owner.run("tenant set finance --max-size 5000B --wait");

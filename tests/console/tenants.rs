@@ -36,13 +36,14 @@ fn tenant_administrator_creates_a_partner_and_sees_nothing_else() {
     let client = Client::sign_in_as(&cluster, "fiona");
     let mut console = Console::with_session(&cluster, 0, &client);
     console.click_text("New partner");
-    console.fill("User name", "acme");
+    console.wait_until("document.querySelector('#name')?.value === 'finance.'");
+    console.fill("User name", "finance.acme");
     for text in ["Generated password", "Review", "Save"] {
         console.click_text(text);
     }
     console.wait_for_text("Created the account");
-    assert!(cluster.path("files/finance/partners/acme/inbox").is_dir());
-    console.open("/console/resources/transfers/new?name=erp&source.storage=files&source.path=/finance/partners/acme/inbox&destinations.0.storage=files&destinations.0.path=/finance/erp");
+    assert!(cluster.path("files/finance/partners/finance.acme/inbox").is_dir());
+    console.open("/console/resources/transfers/new?name=erp&source.storage=files&source.path=/finance/partners/finance.acme/inbox&destinations.0.storage=files&destinations.0.path=/finance/erp");
     for text in ["Review and save", "Save"] {
         console.click_text(text);
     }

@@ -87,9 +87,9 @@ impl From<&AuthError> for Reason {
             }
             E::AccountHours(_) | E::GroupHours(..) | E::ServiceHours(_) => ReasonCode::OutsideHours,
             E::ServiceNotInTenant | E::ServiceNotAllowed | E::ProviderNotUsed => ReasonCode::ServiceNotAllowed,
-            E::ExternalUserRefused(NoAccount::LocalName | NoAccount::UnsafeName | NoAccount::AmbiguousName) => {
-                ReasonCode::InvalidName
-            }
+            E::ExternalUserRefused(
+                NoAccount::LocalName | NoAccount::TenantPrefix | NoAccount::UnsafeName | NoAccount::AmbiguousName,
+            ) => ReasonCode::InvalidName,
             E::ExternalUserRefused(_) => ReasonCode::ProviderDenied,
             E::UnknownKey(_) | E::Key(_) | E::WrongPrincipal(_) | E::WrongSubject(_) | E::AccountMismatch => {
                 ReasonCode::UnknownKey

@@ -49,7 +49,10 @@ pub fn from_rejection(rejection: &Rejection) -> Problem {
             problem(ProblemCode::Forbidden).with_role_needed(needed)
         }
         Rejection::Forbidden(Denial::ReasonRequired) => problem(ProblemCode::ReasonRequired),
-        Rejection::Forbidden(Denial::NameTaken { .. }) => problem(ProblemCode::InUse).with_field("name"),
+        Rejection::Forbidden(Denial::NameOutsideTenant { .. }) | Rejection::Invalid(Violation::TenantName) => {
+            problem(ProblemCode::Invalid).with_field("name")
+        }
+        Rejection::Forbidden(Denial::As2NameOutsideTenant { .. }) => problem(ProblemCode::Invalid),
         Rejection::Invalid(Violation::UnknownChangeRequest { .. }) => problem(ProblemCode::NotFound),
         Rejection::Invalid(Violation::ChangeRequestClosed { .. }) => problem(ProblemCode::PreconditionFailed),
         Rejection::Forbidden(_) => problem(ProblemCode::Forbidden),

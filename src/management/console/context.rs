@@ -103,6 +103,24 @@ impl Context {
             .first()
     }
 
+    /// Returns `name` with the prefix of the administrator's only tenant, as a form proposes it for a new object.
+    pub fn prefixed(&self, name: &str) -> String {
+        let prefix = self
+            .only_tenant()
+            .map(|tenant| format!("{tenant}."))
+            .unwrap_or_default();
+        format!("{prefix}{}", name.strip_prefix(prefix.as_str()).unwrap_or(name))
+    }
+
+    /// Returns the `hint` for the name of a new object, and the rule for it if the administrator is limited to tenants.
+    pub fn name_hint(&self, hint: &str) -> String {
+        match self.only_tenant() {
+            Some(tenant) => format!("{hint} Keep “{tenant}.” in front of it."),
+            None if self.is_limited() => format!("{hint} Put the tenant’s name and a dot in front of it."),
+            None => hint.to_owned(),
+        }
+    }
+
     /// Returns whether forms ask for the tenant of an object.
     pub fn chooses_tenant(&self) -> bool {
         self.has_tenants && self.only_tenant().is_none()

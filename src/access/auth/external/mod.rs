@@ -1,7 +1,7 @@
 //! The logins of all protocols, which go either to a local account or to the chain of identity providers.
 //!
-//! The name of a local account never reaches a provider. Otherwise the first provider that knows the name decides, and
-//! one that is unavailable ends the attempt without counting it as a failure.
+//! The name of a local account, or one that a tenant owns, never reaches a provider. Otherwise the first provider that
+//! knows the name decides, and one that is unavailable ends the attempt without counting it as a failure.
 
 mod challenge;
 mod diagnose;
@@ -587,6 +587,9 @@ pub(crate) fn check_syntax(username: &str) -> Result<(), AuthError> {
 /// Checks that `username` may be sent to a provider.
 fn check_name(view: &View, username: &str, is_directory: bool) -> Result<(), AuthError> {
     check_syntax(username)?;
+    if view.prefix_owner(short_name(username, is_directory)).is_some() {
+        return Err(AuthError::ExternalUserRefused(NoAccount::TenantPrefix));
+    }
     if view.accounts.contains_ignoring_case(short_name(username, is_directory)) {
         return Err(AuthError::ExternalUserRefused(NoAccount::LocalName));
     }

@@ -9,7 +9,8 @@ use super::{
     AdminRole, AllowList, Kind, Object, ObjectId, ObjectKey, Ref, Service, Settings, Spec, StoragePath, Tenant,
     TotpOwner, View,
 };
-use crate::ids::Name;
+use crate::ids::{Name, skeleton};
+use crate::path::fold_case;
 
 /// The names of tenants.
 pub type TenantSet = BTreeSet<Name>;
@@ -93,6 +94,25 @@ impl View {
             Kind::Totp => self.tenant_of(&TotpOwner::parse(key.name.as_str())?.parent()),
             kind => self.objects(kind).tenant(key.name.as_str()),
         }
+    }
+
+    /// Returns the tenant whose prefix `TENANT.` starts `name`, in any case or imitated with characters outside ASCII.
+    pub fn prefix_owner(&self, name: &str) -> Option<&Name> {
+        if self.tenants.is_empty() {
+            return None;
+        }
+        let folded = String::from_utf8(fold_case(name.as_bytes())).ok()?;
+        if let Some(tenant) = folded.split_once('.').and_then(|(first, _)| self.tenants.get(first)) {
+            return Some(&tenant.name);
+        }
+        if name.split('.').next().is_some_and(str::is_ascii) {
+            return None;
+        }
+        [name, folded.as_str()].into_iter().find_map(|spelling| {
+            let imitated = skeleton(spelling);
+            let (first, _) = imitated.split_once('.')?;
+            self.tenants.keys().find(|tenant| skeleton(tenant.as_str()) == first)
+        })
     }
 
     /// Returns the tenant `name`, as the field `tenant` of an object has it.

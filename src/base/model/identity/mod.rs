@@ -127,6 +127,8 @@ pub enum NoAccount {
     ProviderDisabled,
     #[error("a local account has the same name, or one that looks the same")]
     LocalName,
+    #[error("the name starts with that of a tenant and a dot, so it is reserved for that tenant's accounts")]
+    TenantPrefix,
     #[error("the user is in none of the identity provider's `allowed_groups`")]
     NotInAllowedGroups,
     #[error("the user's home or a mount is outside the identity provider's `allowed_folders`")]
@@ -189,7 +191,12 @@ impl ExternalIdentity {
             return Err(NoAccount::ProviderDisabled);
         }
         let name = self.username.as_str();
-        let mut similar = view.accounts.confusable_with(name);
+        // Whether a user can log in must not depend on the names that a tenant has chosen.
+        if view.prefix_owner(name).is_some() {
+            return Err(NoAccount::TenantPrefix);
+        }
+        let confusable = view.accounts.confusable_with(name);
+        let mut similar = confusable.filter(|local| view.prefix_owner(local.as_str()).is_none());
         if view.accounts.contains_ignoring_case(name) || similar.any(|local| imitates(name, local.as_str())) {
             return Err(NoAccount::LocalName);
         }
@@ -263,6 +270,13 @@ impl ExternalIdentity {
         let backups = folders::backups_in(view, own).map(|schedule| (Kind::BackupSchedule, schedule));
         if backups.is_some() || provider.allow_nested_homes {
             return backups;
+        }
+        let folder = own.folder.fold_case();
+        for tenant in view.tenants.values() {
+            let mut on_storage = tenant.spec.folders.iter().filter(|at| at.storage == own.storage);
+            if on_storage.any(|at| at.path.fold_case().is_within(&folder)) {
+                return Some((Kind::Tenant, &tenant.name));
+            }
         }
         if let Some(account) = view
             .accounts

@@ -168,6 +168,24 @@ fn second_factor_follows_the_subject() {
 }
 
 #[test]
+fn accounts_of_a_tenant_decide_nothing_about_external_users() {
+    let mut view = view(provider("http", json!({ "home": home("/{username}") })));
+    let tenant = serde_json::from_value(json!({ "folders": [{ "storage": "files", "path": "/farm" }] })).unwrap();
+    view.tenants.insert(name("farm"), object("farm", tenant));
+    for local in ["farm.other", "farm.bob", "farm.b\u{43e}b"] {
+        view.accounts.insert(name(local), object(local, Account::default()));
+        for reserved in ["farm.bob", "FARM.bob", "f\u{430}rm.bob", "farm.bob@example.org"] {
+            assert_eq!(user(reserved, &[]).account(&view), Err(NoAccount::TenantPrefix));
+        }
+        for free in ["bob", "farrn.bob", "farmer.bob", "bob.farm"] {
+            assert_eq!(user(free, &[]).account(&view).err(), None, "{free}");
+        }
+    }
+    let occupant = ObjectKey::new(Kind::Tenant, &name("farm"));
+    assert_eq!(user("farm", &[]).account(&view), Err(NoAccount::FolderTaken(occupant)));
+}
+
+#[test]
 fn local_names_are_found_in_any_case() {
     let mut view = view(provider("http", json!({})));
     for local in ["Åsa", "ÅSA", "Åsa", "bob"] {

@@ -125,9 +125,15 @@ pub enum Denial {
     #[error("{key} must belong to one of your tenants")]
     #[hint("set its `tenant`")]
     OtherTenant { key: ObjectKey },
-    #[error("the name of {key} is taken")]
-    #[hint("choose another one")]
-    NameTaken { key: ObjectKey },
+    #[error("the name of {key} must have the form `{tenant}.NAME`")]
+    #[hint("name it `{}`", with_prefix(tenant, key.name.as_str()))]
+    NameOutsideTenant { key: ObjectKey, tenant: Name },
+    #[error("to choose the AS2 names of a partner, ours must have the form `{tenant}.NAME`")]
+    #[hint(
+        "set `local_name` to `{}`, or have an owner set both names",
+        with_prefix(tenant, local_name)
+    )]
+    As2NameOutsideTenant { local_name: String, tenant: Name },
     #[error("this change needs the approval of a second administrator")]
     #[hint("give a reason to request it")]
     ReasonRequired,
@@ -154,6 +160,16 @@ pub enum Denial {
     CredentialLocked { account: Name, credential: CredentialKind },
     #[error("account `{account}` would have too many keys or tokens")]
     TooManyCredentials { account: Name },
+}
+
+/// Returns what to suggest to an administrator of `tenant` instead of `name`.
+fn with_prefix(tenant: &Name, name: &str) -> String {
+    let rest = match name.split_once('.') {
+        Some((first, rest)) if first.eq_ignore_ascii_case(tenant.as_str()) => rest,
+        _ => name,
+    };
+    let rest = if rest.is_empty() { "NAME" } else { rest };
+    format!("{tenant}.{rest}")
 }
 
 /// A catalog-wide rule or limit that a command would violate.
@@ -286,6 +302,15 @@ pub enum Violation {
         to: ObjectKey,
         tenant: Name,
     },
+    #[error("the name of a tenant can have only the letters a to z, digits, `-` and `_`")]
+    #[hint("choose a short one such as `finance`, because the names of its objects start with it")]
+    TenantName,
+    #[error("names that start with `{tenant}.` belong to tenant `{tenant}`, but {key} would use one outside it")]
+    #[hint("choose another name, or give the object that tenant in the same change")]
+    ReservedName { key: ObjectKey, tenant: Name },
+    #[error("{by} lists {key}, which does not exist and which the new tenant could create")]
+    #[hint("remove it from that list first")]
+    ReservedNameListed { key: ObjectKey, by: ObjectKey },
     #[error("a folder of tenant `{second}` overlaps the folder {folder} of tenant `{first}`")]
     #[hint("choose folders of which neither contains the other")]
     TenantsOverlap {

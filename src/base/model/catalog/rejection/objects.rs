@@ -72,10 +72,9 @@ impl Rejection {
 impl Denial {
     fn mentions(&mut self) -> Vec<Mention<'_>> {
         match self {
-            Self::ActorDeleted { key }
-            | Self::ActorDisabled { key }
-            | Self::OtherTenant { key }
-            | Self::NameTaken { key } => vec![object(key)],
+            Self::ActorDeleted { key } | Self::ActorDisabled { key } | Self::OtherTenant { key } => vec![object(key)],
+            Self::NameOutsideTenant { key, tenant } => vec![object(key), Object(Kind::Tenant, tenant)],
+            Self::As2NameOutsideTenant { local_name: _, tenant } => vec![Object(Kind::Tenant, tenant)],
             Self::TokenDeleted { token } | Self::TokenRotated { token } | Self::TokenExpired { token } => {
                 vec![Object(Kind::ApiToken, token)]
             }
@@ -193,7 +192,10 @@ impl Violation {
                 Object(Kind::Tenant, second),
                 Folder(folder),
             ],
-            Self::InTenantFolder { key, tenant } | Self::TenantPrivateNetwork { key, tenant } => {
+            Self::ReservedNameListed { key, by } => vec![object(key), object(by)],
+            Self::ReservedName { key, tenant }
+            | Self::InTenantFolder { key, tenant }
+            | Self::TenantPrivateNetwork { key, tenant } => {
                 vec![object(key), Object(Kind::Tenant, tenant)]
             }
             Self::TenantAction { handler } => vec![Object(Kind::EventHandler, handler)],
@@ -209,6 +211,7 @@ impl Violation {
             | Self::TooManyEphemeralOps
             | Self::JobStateTooLarge
             | Self::SingletonName { kind: _ }
+            | Self::TenantName
             | Self::As2NamesTaken
             | Self::As2SharedKey
             | Self::As2MessageChanged

@@ -95,17 +95,29 @@ pub(in crate::catalog) fn check_new(before: &View, next: &View, touched: &Touche
         let Some(put) = put else { continue };
         let name = key.name.as_str();
         let known = before.objects(key.kind);
+        // The names that a tenant owns must neither reveal nor block those of others.
+        let comparable = |name: &str| match next.prefix_owner(name) {
+            Some(tenant) if key.kind.metadata().allows_tenant => format!("{tenant}\n{}", skeleton(name)),
+            _ => skeleton(name),
+        };
         let similar = match key.kind {
             _ if known.revision(name).is_some() => None,
             // The cluster chooses such names too.
             Kind::Ban | Kind::JoinToken | Kind::StorageKey | Kind::Totp => None,
-            Kind::Account => next.accounts.confusable_with(name).next().map(Name::as_str),
+            Kind::Account => next
+                .accounts
+                .confusable_with(name)
+                .map(Name::as_str)
+                .find(|other| comparable(other) == comparable(name)),
             kind => {
                 let remaining = known
                     .names(None)
                     .filter(|name| next.objects(kind).revision(name).is_some());
-                let index = || remaining.map(|name| (skeleton(name), name)).collect();
-                skeletons.entry(kind).or_insert_with(index).insert(skeleton(name), name)
+                let index = || remaining.map(|name| (comparable(name), name)).collect();
+                skeletons
+                    .entry(kind)
+                    .or_insert_with(index)
+                    .insert(comparable(name), name)
             }
         };
         if let Some(Ok(other)) = similar.map(Name::parse) {

@@ -8,6 +8,7 @@ pub(super) mod approval;
 pub(super) mod encryption;
 pub(super) mod integrity;
 mod proposal;
+mod tenant_names;
 pub(super) mod tenants;
 
 pub use proposal::{ProposalError, check_proposal};

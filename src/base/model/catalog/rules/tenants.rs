@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::tenant_names;
 use crate::catalog::actions::ActionSpec;
 use crate::catalog::apply::Touched;
 use crate::catalog::limits::MAX_TENANT_OBJECTS;
@@ -10,41 +11,40 @@ use crate::catalog::tables::quota_usage::QuotaOp;
 use crate::catalog::tables::shares::ShareOp;
 use crate::catalog::tables::totp_usage::TotpOp;
 use crate::catalog::{
-    Denial, Kind, ObjectKey, OperationalOp, Precondition, Rejection, Rights, Spec, StoragePath, Tenant, TenantSet,
-    Transaction, View, Violation, folders, inherit,
+    Denial, Kind, ObjectKey, OperationalOp, Rejection, Rights, Spec, StoragePath, Tenant, TenantSet, Transaction, View,
+    Violation, folders, inherit,
 };
 use crate::ids::Name;
 
 /// Checks that `transaction` concerns only what belongs to the tenants of `rights`. The caller has checked the role.
 ///
-/// The object of another tenant counts as missing, except that its name is taken.
+/// The result does not depend on whether somebody else has an object of a given name.
 pub(in crate::catalog) fn authorize(view: &View, rights: &Rights, transaction: &Transaction) -> Result<(), Rejection> {
     let is_own = |key: &ObjectKey| rights.covers(view.tenant_of(key).as_ref());
-    let check = |key: ObjectKey, creates: bool| -> Result<(), Rejection> {
+    let check = |key: &ObjectKey| -> Result<(), Rejection> {
+        let is_free = || key.kind != Kind::Totp && !view.contains(key.kind, &key.name);
         if !key.kind.metadata().allows_tenant {
             Err(Denial::ClosedToTenants { kind: key.kind }.into())
-        } else if is_own(&key) || key.kind != Kind::Totp && !view.contains(key.kind, &key.name) {
+        } else if is_own(key) || is_free() && rights.covers(view.prefix_owner(key.name.as_str())) {
             Ok(())
-        } else if creates && key.kind != Kind::Totp {
-            Err(Denial::NameTaken { key }.into())
         } else {
-            Err(Rejection::PreconditionFailed { key, current: None })
+            Err(Rejection::PreconditionFailed {
+                key: key.clone(),
+                current: None,
+            })
         }
     };
     for (name, spec) in &transaction.puts {
         let key = ObjectKey::new(spec.kind(), name);
-        check(key.clone(), true)?;
-        if key.kind != Kind::Totp && !rights.covers(spec.tenant()) {
-            return Err(Denial::OtherTenant { key }.into());
+        if key.kind.metadata().allows_tenant && key.kind != Kind::Totp {
+            tenant_names::authorize(view, rights, &key, spec)?;
         }
+        check(&key)?;
     }
-    for (key, expected) in &transaction.expected {
-        check(key.clone(), *expected == Precondition::Absent)?;
+    for (key, _) in &transaction.expected {
+        check(key)?;
     }
-    transaction
-        .deletes
-        .iter()
-        .try_for_each(|key| check(key.clone(), false))?;
+    transaction.deletes.iter().try_for_each(check)?;
     let is_allowed = |operation: &OperationalOp| match operation {
         OperationalOp::Handler {
             handler,
@@ -89,6 +89,7 @@ pub(in crate::catalog) fn check(before: &View, next: &View, touched: &Touched) -
     if next.tenants.is_empty() {
         return Ok(());
     }
+    tenant_names::check(before, next, touched)?;
     let mut checker = Checker {
         view: next,
         shared: BTreeMap::new(),
@@ -136,7 +137,7 @@ pub(in crate::catalog) fn check(before: &View, next: &View, touched: &Touched) -
         .try_for_each(|tenant| check_counts(before, next, tenant, touched))
 }
 
-fn member_kinds() -> impl Iterator<Item = Kind> {
+pub(super) fn member_kinds() -> impl Iterator<Item = Kind> {
     Kind::ALL
         .into_iter()
         .filter(|kind| kind.metadata().allows_tenant && *kind != Kind::Totp)

@@ -485,6 +485,7 @@ async fn edit(ctx: Context, Path((plural, name)): Path<(String, String)>) -> Res
 /// Renders the form for `object`, or for a new one, with the values that the query gives.
 async fn show(ctx: &Context, kind: Kind, object: Option<&Object>) -> Result {
     let (name, spec) = match object {
+        None if kind != Kind::Totp => (ctx.prefixed(ctx.query.get("name")), initial_spec(ctx, kind).await?),
         None => (ctx.query.get("name").to_owned(), initial_spec(ctx, kind).await?),
         Some(object) => (object.name.to_string(), object.spec.clone()),
     };

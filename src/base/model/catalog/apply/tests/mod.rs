@@ -13,6 +13,7 @@ mod rejections;
 mod self_service;
 mod shares;
 mod storage_keys;
+mod tenant_names;
 
 fn name(text: &str) -> Name {
     Name::parse(text).unwrap()
