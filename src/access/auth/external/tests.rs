@@ -6,7 +6,7 @@ use argosy_events::Event;
 use argosy_events::metrics::Metrics;
 use argosy_model::catalog::testing::object;
 use argosy_model::catalog::{
-    AllowList, Ban, BanTarget, Group, HttpProvider, LdapProvider, Service, Settings, ViewSource,
+    AllowList, Ban, BanTarget, Group, HttpProvider, LdapProvider, Service, Settings, Tenant, ViewSource,
 };
 use argosy_model::clock::Clock;
 use argosy_model::ids::SessionId;
@@ -520,4 +520,22 @@ async fn another_spelling_does_not_bypass_the_second_factor() {
             .authenticate_administrator(credential, None, client(2).peer);
         assert_eq!(signed_in.await.err(), administrator.map(AuthError::from));
     }
+}
+
+#[tokio::test]
+async fn name_of_a_tenant_never_reaches_a_provider() {
+    let fixture = Fixture::new(|_| {});
+    let mut view = View::clone(&fixture.view.lock());
+    view.tenants.insert(name("farm"), object("farm", Tenant::default()));
+    view.accounts
+        .insert(name("farm.alice"), object("farm.alice", with_password(PASSWORD)));
+    *fixture.view.lock() = Arc::new(view);
+    fixture.corp.add("farm.bob", &[]);
+    let names = (1..).zip(["farm.bob", "FARM.alice", "CORP\\farm.bob", "farm.bob@example.org"]);
+    for result in join_all(names.map(|(address, username)| fixture.log_in(address, username, PASSWORD))).await {
+        assert_eq!(result, Err(AuthError::ExternalUserRefused(NoAccount::TenantPrefix)));
+    }
+    assert_eq!(fixture.corp.take_calls(), 0);
+    let alice = fixture.log_in(9, "alice", PASSWORD).await.unwrap();
+    assert_eq!(alice.id().to_string(), "corp/alice");
 }
