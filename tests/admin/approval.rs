@@ -162,7 +162,7 @@ fn one_person_cannot_get_around_approval() {
     for line in [
         "settings set --approval-kind none",
         "administrator create another --role owner",
-        "administrator disable bert",
+        "administrator set bert --enabled false --role viewer",
         "administrator token rotate bert",
         "node join-token create",
     ] {

@@ -133,6 +133,7 @@ pub fn populate(cluster: &Cluster) -> Victim {
     let file = first_id(cluster, "files?state=delivered", "files");
 
     let vera = Administrator::create(cluster, VICTIM, "--role operator --tenant victim");
+    Administrator::create(cluster, "second-owner", "--role owner");
     cluster
         .cli(0, &words("settings set --approval-kind expected-file"), b"")
         .assert_ok();

@@ -117,6 +117,7 @@ fn empty_nodes_form_one_cluster_and_replace_themselves() {
     cluster.cli(1, &["group", "delete", "first", "--yes"], b"").assert_ok();
     for line in [
         "administrator create anna --role owner --password-stdin",
+        "administrator create bert --role owner --password-stdin",
         "settings set --approval-kind account",
     ] {
         cluster

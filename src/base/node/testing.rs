@@ -70,6 +70,8 @@ pub struct FakeCluster {
     pub prune_history_up_to: AtomicU64,
     /// The time since the last contact with a leader.
     pub leader_contact_age: Mutex<Duration>,
+    /// A committed command that this node applies only at its next linearizable read.
+    pub unapplied: Mutex<Option<Command>>,
     /// Replaces the view of the catalog.
     views: Option<ViewSource>,
 }
@@ -109,6 +111,7 @@ impl FakeCluster {
             requests: Mutex::default(),
             quorum: AtomicBool::new(views.is_none()),
             views,
+            unapplied: Mutex::default(),
             leader_contact_age: Mutex::default(),
             lose_outcomes: AtomicBool::new(false),
             lose_quorum_on_removal: AtomicBool::new(false),
@@ -258,6 +261,10 @@ impl ClusterHandle for FakeCluster {
     }
 
     fn linearize(&self, _deadline: Duration) -> BoxFuture<'_, Result<u64, ReadError>> {
+        let unapplied = self.unapplied.lock().take();
+        if let Some(command) = unapplied {
+            self.propose_now(RequestId([0xff; 16]), None, &command).unwrap();
+        }
         Box::pin(async move {
             if self.quorum.load(Ordering::SeqCst) {
                 Ok(self.state.lock().1)

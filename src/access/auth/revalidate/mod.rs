@@ -16,8 +16,6 @@ use super::lockout::bans::BanIndex;
 use super::password::session_digest;
 use super::{AuthError, certificates, client_certificates, hours};
 
-const MILLIS_PER_DAY: i64 = 24 * 3600 * 1000;
-
 /// Checks that `session` may continue on `node`, according to `view` at `now`.
 ///
 /// The account must exist, be enabled, and not be expired, banned or inactive. It must allow this address and time. The
@@ -188,25 +186,9 @@ impl<'a> AuthContext<'a> {
     /// Checks that the account was used or modified within `max_inactivity` before `timestamp`. The activity of
     /// external users is not tracked.
     fn check_inactivity(&self, account: &Object<Account>, timestamp: UnixMillis) -> Result<(), AuthError> {
-        let view = self.view;
-        let settings = view.settings.get(argosy_model::catalog::settings::SETTINGS_NAME);
-        let max_inactivity = if self.provider.is_none() {
-            settings.and_then(|settings| settings.spec.max_inactivity)
-        } else {
-            None
-        };
-        let Some(max_inactivity) = max_inactivity else {
-            return Ok(());
-        };
-        // Round up, so that an account is never rejected too early.
-        let max_days = max_inactivity.signed_millis().saturating_add(MILLIS_PER_DAY - 1) / MILLIS_PER_DAY;
-        let day_of = |time: UnixMillis| time.0.div_euclid(MILLIS_PER_DAY);
-        let last_used_day = view
-            .last_used
-            .get(&account.name)
-            .map_or(i64::MIN, |day| i64::from(day.0));
-        let last_active_day = last_used_day.max(day_of(account.changed_at));
-        if day_of(timestamp).saturating_sub(last_active_day) > max_days {
+        if self.provider.is_none()
+            && let Some(max_days) = self.view.exceeded_inactivity(account, timestamp)
+        {
             return Err(AuthError::AccountInactive(max_days));
         }
         Ok(())

@@ -9,7 +9,7 @@ use argosy_session::{NewSession, Principal, Registry};
 use super::*;
 use crate::tests::{CLIENT_IP, NOW};
 
-const DAY: i64 = MILLIS_PER_DAY;
+const DAY: i64 = 24 * 3600 * 1000;
 
 fn name(text: &str) -> Name {
     Name::parse(text).unwrap()

@@ -9,6 +9,8 @@ use super::{Account, Kind, ObjectId, SETTINGS_NAME, Settings, Spec, TenantSet, V
 use crate::clock::UnixMillis;
 use crate::ids::Name;
 
+const MILLIS_PER_DAY: i64 = 24 * 3600 * 1000;
+
 /// The identifier of an object.
 #[derive(
     Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize, schemars::JsonSchema,
@@ -153,6 +155,20 @@ impl View {
     pub fn approval_settings(&self) -> Option<&super::ApprovalSettings> {
         let approval = &self.settings.get(SETTINGS_NAME)?.spec.approval;
         (!approval.kinds.is_empty()).then_some(approval)
+    }
+
+    /// Returns `max_inactivity` in days, if the local `account` was neither used nor changed for longer before `at`.
+    pub fn exceeded_inactivity(&self, account: &Object<Account>, at: UnixMillis) -> Option<i64> {
+        let max_inactivity = self.settings.get(SETTINGS_NAME)?.spec.max_inactivity?;
+        // Round up, so that an account is never rejected too early.
+        let max_days = max_inactivity.signed_millis().saturating_add(MILLIS_PER_DAY - 1) / MILLIS_PER_DAY;
+        let day_of = |time: UnixMillis| time.0.div_euclid(MILLIS_PER_DAY);
+        let last_used_day = self
+            .last_used
+            .get(&account.name)
+            .map_or(i64::MIN, |day| i64::from(day.0));
+        let last_active_day = last_used_day.max(day_of(account.changed_at));
+        (day_of(at).saturating_sub(last_active_day) > max_days).then_some(max_days)
     }
 
     /// Explains why the view is too old to be used, if it is. `age` is called only if a limit is set.

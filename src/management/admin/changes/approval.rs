@@ -29,7 +29,10 @@ pub fn pending(id: u64) -> Problem {
 }
 
 /// Keeps one administrator from getting the secrets with which to act as another, while changes need approval.
-pub fn check_key_export(call: &Call, subject: &str) -> Result<(), Problem> {
+///
+/// The caller's role and the settings are those of the latest committed state, so an isolated node refuses.
+pub async fn check_key_export(call: &Call, subject: &str) -> Result<(), Problem> {
+    call.caller.confirm_role(call, AdminRole::Owner).await?;
     if call.caller.approval.is_from_socket || call.node.view().approval_settings().is_none() {
         return Ok(());
     }

@@ -5,10 +5,9 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 
 use argosy_model::access::Access;
-use argosy_model::catalog::tables::change_requests::Person;
 use argosy_model::catalog::{
-    Account, AdminRole, AfterDelivery, FtpSecurity, Grant, GrantScope, Kind, Listings, ObjectKey, Operations,
-    ProviderSource, Spec, StorageBackend, StoragePath, Transfer, View, folders,
+    Account, AfterDelivery, FtpSecurity, Grant, GrantScope, Kind, Listings, ObjectKey, Operations, ProviderSource,
+    Spec, StorageBackend, StoragePath, Transfer, View, folders,
 };
 use argosy_util::text::enumerate;
 use futures_util::{StreamExt, stream};
@@ -31,7 +30,7 @@ pub async fn all(api: &AdminApi, [before, after]: [&Arc<View>; 2], changed: &[Ob
 "encryption cannot be turned off again; other programs cannot read or add files, and the files are lost if the cluster and its backups are".to_owned()]),
             Kind::Storage => exposure(before, after, key),
             Kind::Transfer => competitors(after, key),
-            Kind::Settings => Some(Vec::from_iter(lone_approver(after, key))),
+            Kind::Settings => Some(Vec::from_iter(trusted_approvers(before, after))),
             _ => None,
         };
         hazards.extend(
@@ -103,28 +102,20 @@ fn homes(before: &View, after: &View, key: &ObjectKey) -> Vec<String> {
     warnings
 }
 
-/// Warns of settings under which no owner could approve the request of another.
-pub fn lone_approver(view: &View, key: &ObjectKey) -> Option<String> {
-    if key.kind != Kind::Settings {
+/// Names what is trusted without a review if approval is turned on between two views.
+pub fn trusted_approvers(before: &View, after: &View) -> Option<String> {
+    if before.approval_settings().is_some() || after.approval_settings().is_none() {
         return None;
     }
-    view.approval_settings()?;
-    let owners = view
-        .administrators
-        .values()
-        .filter(|object| object.spec.enabled && object.spec.role == AdminRole::Owner);
-    let owners = Vec::from_iter(owners.map(|owner| Person::administrator(view, &owner.name)));
-    let mut mappings = view
-        .identity_providers
-        .values()
-        .flat_map(|provider| &provider.spec.group_mappings);
-    let has_pair = mappings.any(|mapping| mapping.admin_role == Some(AdminRole::Owner))
-        || owners
-            .iter()
-            .any(|first| owners.iter().any(|second| first.is_independent_of(second)));
-    let warning = "changes need approval, but there are no two owners of whom neither has created the other; \
-                   add owners on a node with --emergency-override";
-    (!has_pair).then(|| warning.to_owned())
+    let mut warning = "approval relies on the existing administrators being different people".to_owned();
+    for provider in after.identity_providers.values() {
+        let spec = &provider.spec;
+        if spec.enabled && spec.group_mappings.iter().any(|mapping| mapping.admin_role.is_some()) {
+            let servers = spec.source.servers().join(", ");
+            warning += &format!(", and on none of them controlling `{}` at {servers}", provider.name);
+        }
+    }
+    Some(warning)
 }
 
 /// Warns of a storage that starts to be reached through a gateway without encryption.

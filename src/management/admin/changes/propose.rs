@@ -226,20 +226,19 @@ pub async fn commit_and_respond(api: &Arc<AdminApi>, caller: &Caller, change: Ch
         kind: spec.kind(),
         name: name.clone(),
     }));
+    let before = api.node.view();
     let waited_for = change.wait.map(|wait| (wait, change.transaction.clone()));
     let revision = propose(api, caller, change.transaction, change.request, change.will_retry)
         .boxed()
         .await
         .map_err(|problem| with_pending_secrets(&api.node.view(), &change.secrets, problem))?;
     let view = api.node.view();
-    let mut hazards = super::hazards::scripts(api, &caller.visible(view.clone()), &written)
+    let hazards = super::hazards::scripts(api, &caller.visible(view.clone()), &written)
         .boxed()
         .await;
-    hazards.extend(
-        written
-            .iter()
-            .filter_map(|key| Some((key.clone(), super::hazards::lone_approver(&view, key)?))),
-    );
+    if written.iter().any(|key| key.kind == Kind::Settings) {
+        warnings.extend(super::hazards::trusted_approvers(&before, &view));
+    }
     warnings.extend(
         hazards
             .iter()

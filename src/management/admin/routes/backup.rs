@@ -25,7 +25,6 @@ pub(super) fn routes() -> Vec<Route> {
 async fn create(call: Call, CreateBackup { read, options }: CreateBackup) -> Result<Response, Problem> {
     let passphrase = Passphrase::new(Zeroizing::new(options.passphrase.into_bytes()));
     let passphrase = passphrase.map_err(|_| Problem::invalid("passphrase", "is too long"))?;
-    crate::changes::approval::check_key_export(&call, "a backup")?;
     let started = start(&call, &read, passphrase).await;
     call.node.journal.record(Event::BackupRequested {
         request: call.caller.audit(&started),
@@ -44,8 +43,7 @@ async fn create(call: Call, CreateBackup { read, options }: CreateBackup) -> Res
 }
 
 async fn start(call: &Call, read: &ReadOptions, passphrase: Passphrase) -> Result<(Backup, Arc<View>), Problem> {
-    // A token that was revoked while this node was isolated must not obtain the cluster's keys.
-    call.confirm_role().await?;
+    crate::changes::approval::check_key_export(call, "a backup").await?;
     let view = read_view(call, read).await?;
     let backup = call.node.backup(passphrase, call.node.clock.now().0).await;
     Ok((backup.map_err(Problem::failed)?, view))

@@ -27,8 +27,7 @@ async fn export(call: Call, request: Export) -> Result<ExportPage, Problem> {
         return export_page(&call, &request).await;
     }
     call.caller.require_role(AdminRole::Owner)?;
-    approval::check_key_export(&call, "an export with credentials")?;
-    let page = match call.caller.confirm_role(&call, AdminRole::Owner).await {
+    let page = match approval::check_key_export(&call, "an export with credentials").await {
         Ok(()) => export_page(&call, &request).await,
         Err(problem) => Err(problem),
     };

@@ -343,6 +343,37 @@ async fn cluster_operations_confirm_callers_role() {
 }
 
 #[tokio::test]
+async fn lagging_node_gives_out_no_credentials_under_approval() {
+    for (method, path, body) in [
+        ("GET", "/api/v1/export?with_credentials=true", ""),
+        ("POST", "/api/v1/backups", r#"{"passphrase": "a long passphrase"}"#),
+    ] {
+        let node = TestNode::new();
+        let token = create_administrator(&node, "anna", "owner").await;
+        create_administrator(&node, "bert", "owner").await;
+        let mut settings = argosy_model::catalog::Settings::default();
+        settings.approval.kinds.push(Kind::Account);
+        *node.cluster.unapplied.lock() = Some(argosy_model::catalog::Command {
+            actor: argosy_node::local_user::node_actor("node-2"),
+            from: None,
+            at: node.clock.now(),
+            transaction: Transaction {
+                puts: vec![(Name::parse("cluster").unwrap(), settings.into())],
+                ..Transaction::default()
+            },
+        });
+        let request = http::Request::builder()
+            .method(method)
+            .uri(path)
+            .header("authorization", format!("Bearer {token}"))
+            .header("content-type", "application/json");
+        let origin = Origin::Remote("192.0.2.9:50000".parse().unwrap());
+        let response = node.send(request.body(body.to_owned()).unwrap(), Some(origin)).await;
+        assert_problem(&response, 403, "forbidden", "changes need approval");
+    }
+}
+
+#[tokio::test]
 async fn route_missing_from_authorization_table_never_runs() {
     use tower::ServiceExt;
     let node = TestNode::new();

@@ -1,20 +1,24 @@
 //! Stores a change that needs approval, and applies it once a second administrator has approved.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use argosy_state_machine::Change;
 
-use super::{Author, Catalog, Touched, actor_rights, authorize, prepare};
+use super::{Author, Catalog, Prepared, Touched, actor_rights, authorize, prepare};
 use crate::catalog::limits::{
     MAX_CLOSED_REQUESTS, MAX_PENDING_REQUEST_BYTES, MAX_PENDING_REQUESTS, MAX_REQUEST_SUMMARY_OBJECTS,
     REQUEST_LIFETIME, REQUEST_RETENTION,
 };
-use crate::catalog::tables::change_requests::{ChangeRequest, Person, RequestState, Verdict};
+use crate::catalog::tables::change_requests::{ChangeRequest, Issuance, Person, RequestState, Verdict};
 use crate::catalog::{
-    Actor, Command, Decision, Denial, EncodedCommand, Justification, Kind, ObjectKey, Precondition, Rejection, Spec,
-    View, Violation,
+    Actor, AdminRole, Command, Decision, Denial, EncodedCommand, IdentityProvider, Justification, Kind, ObjectKey,
+    Precondition, Rejection, Spec, View, Violation,
 };
+use crate::clock::UnixMillis;
 use crate::ids::Name;
+
+/// Maximum number of owners among whom two independent ones are sought.
+const MAX_COMPARED_OWNERS: usize = 500;
 
 impl Catalog {
     /// Stores `command`, which would lead to `next`, as a change request.
@@ -105,7 +109,7 @@ impl Catalog {
         let from = requested.from;
         let requested = requested.on_behalf_of(command);
         let (state, mut changes) = if decision.approves {
-            if person.is(&request.requester) {
+            if person.may_be(&request.requester) {
                 return Err(Denial::OwnRequest.into());
             } else if !person.is_independent_of(&request.requester) {
                 return Err(Denial::RelatedApprover {
@@ -195,6 +199,64 @@ pub(super) fn issuer(view: &View, command: &Command) -> Option<Person> {
     is_person.then(|| Person::of(view, &command.actor))
 }
 
+/// Rejects a change by `person` that turns approval on while no owner could approve the request of another.
+pub(super) fn check_approvers(
+    before: &View,
+    prepared: &Prepared,
+    person: Option<&Person>,
+    at: UnixMillis,
+) -> Result<(), Rejection> {
+    if before.approval_settings().is_some() || prepared.next.approval_settings().is_none() {
+        return Ok(());
+    }
+    // The same change may create the owners.
+    let mut next = prepared.next.clone();
+    record_issuers(before, &mut next, &prepared.touched, person);
+    let has_external_owners = next
+        .identity_providers
+        .values()
+        .any(|provider| matches!(highest_role(&provider.spec), Some((AdminRole::Owner, _))));
+    let owners = Vec::from_iter(local_owners(&next, at).into_iter().take(MAX_COMPARED_OWNERS));
+    let has_approver = |owner: &Person| owners.iter().any(|other| other.is_independent_of(owner));
+    if has_external_owners || owners.iter().any(has_approver) {
+        return Ok(());
+    }
+    Err(Violation::NoApprover.into())
+}
+
+/// Returns who is behind each password and token that has the rights of an owner at the time `at`.
+fn local_owners(view: &View, at: UnixMillis) -> BTreeSet<Person> {
+    let mut owners = BTreeSet::new();
+    for administrator in view.administrators.values() {
+        let spec = &administrator.spec;
+        if spec.enabled && spec.role == AdminRole::Owner && spec.password.is_some() {
+            owners.insert(Person::administrator(view, &administrator.name));
+        }
+    }
+    for token in view.api_tokens.values() {
+        let actor = Actor::Administrator {
+            name: token.spec.administrator.name().clone(),
+            token: token.name.clone(),
+            secret_hash: token.spec.secret_hash,
+        };
+        if actor_rights(view, &actor, at).is_ok_and(|rights| rights.may_write(Kind::Settings)) {
+            owners.insert(Person::of(view, &actor));
+        }
+    }
+    owners
+}
+
+/// Returns the highest role that a user of `provider` can have, and whether it applies to the whole cluster.
+fn highest_role(provider: &IdentityProvider) -> Option<(AdminRole, bool)> {
+    if !provider.enabled || !provider.allowed_groups.allows(|_| true) {
+        return None;
+    }
+    let mappings = provider.group_mappings.iter();
+    mappings
+        .filter_map(|mapping| Some((mapping.admin_role?, mapping.tenants.is_any())))
+        .max()
+}
+
 /// Records who has issued the credentials of administrators among `touched`, and returns the changed rows.
 pub(super) fn record_issuers(
     before: &View,
@@ -203,14 +265,16 @@ pub(super) fn record_issuers(
     person: Option<&Person>,
 ) -> Vec<Change> {
     let mut changes = Vec::new();
+    let has_approval = before.approval_settings().is_some();
     let is_relevant = |kind| matches!(kind, Kind::Administrator | Kind::ApiToken | Kind::IdentityProvider);
     for (key, put) in touched.iter().filter(|(key, _)| is_relevant(key.kind)) {
+        let mut changed_row = None;
         let is_issued = match (
             before.object(key).map(|object| object.spec),
             put.as_ref().map(|put| &put.object.spec),
         ) {
             (_, None) => {
-                changes.extend(next.change_requests.remove_issuers(key));
+                changed_row = next.change_requests.remove_issuers(key);
                 false
             }
             (Some(Spec::Administrator(old)), Some(Spec::Administrator(new))) => {
@@ -219,13 +283,26 @@ pub(super) fn record_issuers(
             (Some(Spec::ApiToken(old)), Some(Spec::ApiToken(new))) => {
                 old.secret_hash != new.secret_hash || old.administrator != new.administrator
             }
+            (Some(Spec::IdentityProvider(old)), Some(Spec::IdentityProvider(new))) => {
+                // Approving a role does not vouch for a server that one person has chosen earlier.
+                if has_approval && highest_role(new) > highest_role(&old) {
+                    changed_row = Some(next.change_requests.reissue(key));
+                }
+                old.source.servers() != new.source.servers()
+            }
             (old, Some(_)) => old.is_none(),
         };
-        // The users of one provider must be able to approve each other's requests.
-        let needed_approval = before.approval_settings().is_some() && key.kind != Kind::IdentityProvider;
-        if is_issued {
-            changes.extend(person.map(|person| next.change_requests.add_issuer(key, person, needed_approval)));
+        let issuance = if !has_approval {
+            Issuance::BeforeApproval
+        } else if key.kind == Kind::IdentityProvider {
+            Issuance::Reviewed
+        } else {
+            Issuance::UnderApproval
+        };
+        if is_issued && let Some(person) = person {
+            changed_row = Some(next.change_requests.add_issuer(key, person, issuance));
         }
+        changes.extend(changed_row);
     }
     changes
 }

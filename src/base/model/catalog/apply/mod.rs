@@ -208,6 +208,7 @@ impl Catalog {
             person: approval::issuer(&self.view, command),
             justification,
         };
+        approval::check_approvers(&self.view, &prepared, author.person.as_ref(), command.at)?;
         Ok((Outcome::Applied, self.commit(revision, command, &author, prepared)))
     }
 
@@ -363,7 +364,7 @@ fn change_objects(next: &mut View, revision: u64, command: &EncodedCommand, auth
 }
 
 /// Deletes the join tokens that have expired or whose issuer has lost access, so that restoring the issuer's access does
-/// not make them valid again.
+/// not make them valid again. Turning approval on deletes all, because a new node gets the cluster's keys.
 fn delete_invalid_join_tokens(before: &View, next: &mut View, at: UnixMillis, touched: &mut Touched) {
     let is_relevant = |key: &ObjectKey| {
         matches!(
@@ -371,12 +372,16 @@ fn delete_invalid_join_tokens(before: &View, next: &mut View, at: UnixMillis, to
             Kind::Administrator | Kind::ApiToken | Kind::JoinToken | Kind::IdentityProvider | Kind::Totp
         )
     };
-    if before.join_tokens.is_empty() || !touched.keys().any(is_relevant) {
+    if before.join_tokens.is_empty() {
+        return;
+    }
+    let starts_approval = before.approval_settings().is_none() && next.approval_settings().is_some();
+    if !starts_approval && !touched.keys().any(is_relevant) {
         return;
     }
     for (name, token) in before.join_tokens.iter() {
         // A token is invalid in `before` if the issuer's API token has expired, which this change may undo.
-        if !token.spec.is_valid(before, at) || !token.spec.is_valid(next, at) {
+        if starts_approval || !token.spec.is_valid(before, at) || !token.spec.is_valid(next, at) {
             next.join_tokens.remove(name);
             let kind = Kind::JoinToken;
             let name = name.clone();

@@ -360,6 +360,9 @@ pub enum Violation {
     TooManyChangeRequests,
     #[error("change request {id} does not exist")]
     UnknownChangeRequest { id: u64 },
+    #[error("approval cannot be turned on, because no owner could approve the request of another")]
+    #[hint("first give two owners a password or token on a node, or map a group of an identity provider to that role")]
+    NoApprover,
     #[error("change request {id} is {state}, so nothing was changed")]
     #[hint("`argosy change-request show {id}` has the details")]
     ChangeRequestClosed { id: u64, state: RequestState },

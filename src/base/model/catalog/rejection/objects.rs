@@ -217,6 +217,7 @@ impl Violation {
             | Self::As2MessageChanged
             | Self::TooManyChangeRequests
             | Self::UnknownChangeRequest { id: _ }
+            | Self::NoApprover
             | Self::ChangeRequestClosed { id: _, state: _ }
             | Self::TooManyBans
             | Self::TooManyJoinTokens

@@ -82,7 +82,7 @@ pub struct Settings {
 }
 
 /// Which changes need the approval of a second administrator. While any does, so do changes to these settings, to
-/// administrators and their tokens, to join tokens and to backup schedules.
+/// administrators and to everything else that decides who is an administrator.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ApprovalSettings {

@@ -1,9 +1,13 @@
 //! Decides which changes need the approval of a second administrator.
 
+use std::collections::BTreeSet;
+
 use crate::catalog::{
-    Account, Actor, ApprovalSettings, Command, Kind, ObjectKey, Spec, StorageKeyState, TotpOwner, View,
+    Account, Administrator, ApiToken, ApprovalSettings, Authority, Command, Gateway, Kind, ObjectKey, Settings, Spec,
+    StorageKeyState, TotpOwner, View,
 };
-use crate::ids::Name;
+use crate::clock::UnixMillis;
+use crate::x509::RevocationList;
 
 /// Returns whether the settings of `before` require approval for `command`, which leads to `next`.
 pub(in crate::catalog) fn is_required(before: &View, next: &View, command: &Command) -> bool {
@@ -12,26 +16,86 @@ pub(in crate::catalog) fn is_required(before: &View, next: &View, command: &Comm
     };
     command.transaction.keys().any(|key| {
         let [old, new] = [before, next].map(|view| view.object(&key).map(|object| object.spec));
-        let is_selected = |spec: &Option<Spec>| spec.iter().any(|spec| is_selected( settings, &key, spec));
-        let is_own_token = matches!((&old, &new), (Some(Spec::ApiToken(token)), None) if belongs_to(token.administrator.name(), &command.actor));
-        !is_own_token && !only_revokes(old.as_ref(), new.as_ref())
-            && (is_selected(&old)
-                || is_selected(&new)
-                || key.kind == Kind::Settings && next.approval_settings() != Some(settings))
+        let is_listed = old.iter().chain(&new).any(|spec| is_selected(settings, &key, spec));
+        if !is_listed && !decides_administrators(before, next, &key) {
+            return false;
+        }
+        // Any change to an account restarts its `max_inactivity`.
+        let is_enabled_account = matches!(&new, Some(Spec::Account(account)) if account.enabled);
+        let reactivates = is_enabled_account && (old == new || is_inactive(before, &key, command.at));
+        reactivates || !only_revokes(old.as_ref(), new.as_ref())
     })
 }
 
-fn belongs_to(administrator: &Name, actor: &Actor) -> bool {
-    actor
-        .credential_objects()
-        .contains(&ObjectKey::new(Kind::Administrator, administrator))
+fn is_inactive(view: &View, key: &ObjectKey, at: UnixMillis) -> bool {
+    let account = view.account(key.name.as_str());
+    account.is_some_and(|account| view.exceeded_inactivity(&account, at).is_some())
+}
+
+/// Returns whether the change to `key` can make an administrator, weaken the sign-in of one, keep the others from
+/// being notified, or yield the cluster's keys, with which anyone can be impersonated.
+fn decides_administrators(before: &View, next: &View, key: &ObjectKey) -> bool {
+    let name = &key.name;
+    match key.kind {
+        Kind::Administrator
+        | Kind::ApiToken
+        | Kind::IdentityProvider
+        | Kind::Tenant
+        | Kind::JoinToken
+        | Kind::BackupSchedule => true,
+        Kind::Totp => TotpOwner::parse(name.as_str()).is_none_or(|owner| owner.is_administrator),
+        Kind::Settings => changes_administration(&before.settings(), &next.settings()),
+        Kind::Certificate => before.settings().admin_certificate.as_deref() == Some(name),
+        Kind::SmtpServer => before.settings().mail.smtp_server.as_deref() == Some(name),
+        Kind::Storage => {
+            // A folder of a node may hold a backup, a saved token, or files that the node's user executes.
+            let root = local_root(next, key);
+            let is_new_root = root.is_some() && root != local_root(before, key);
+            let mut schedules = before.backup_schedules.values();
+            is_new_root || schedules.any(|schedule| schedule.spec.storage.name() == name)
+        }
+        // Administrators do not sign in through services, gateways or authorities. The sandbox keeps scripts from
+        // the data directory and the socket.
+        _ => false,
+    }
+}
+
+fn local_root<'a>(view: &'a View, storage: &ObjectKey) -> Option<&'a str> {
+    Some(view.storages.get(&storage.name)?.spec.posix()?.root.as_str())
+}
+
+fn changes_administration(old: &Settings, new: &Settings) -> bool {
+    old.approval != new.approval
+        || old.admin_certificate != new.admin_certificate
+        || old.admin_session_lifetime != new.admin_session_lifetime
+        || old.mfa.required_for_administrators != new.mfa.required_for_administrators
+        || old.login_delay != new.login_delay
+        || old.throttle != new.throttle
+        || old.max_staleness != new.max_staleness
+        || old.public_host != new.public_host
+        || old.mail != new.mail
 }
 
 /// Returns whether a change is of a kind that must never wait, because it stops an attack or a mistake.
 fn only_revokes(old: Option<&Spec>, new: Option<&Spec>) -> bool {
     match (old, new) {
-        (Some(Spec::Account(old)), Some(Spec::Account(new))) => {
-            *new == Account {
+        (Some(Spec::Account(old)), Some(Spec::Account(new))) => only_revokes_from_account(old, new),
+        (Some(Spec::Authority(old)), Some(Spec::Authority(new))) => only_revokes_certificates(old, new),
+        (Some(Spec::Administrator(old)), Some(Spec::Administrator(new))) => {
+            *new == Administrator {
+                enabled: old.enabled && new.enabled,
+                password: new.password.as_ref().and(old.password.clone()),
+                ..old.clone()
+            }
+        }
+        (Some(Spec::ApiToken(old)), Some(Spec::ApiToken(new))) => {
+            *new == ApiToken {
+                expires_at: old.expires_at.into_iter().chain(new.expires_at).min(),
+                ..old.clone()
+            }
+        }
+        (Some(Spec::Gateway(old)), Some(Spec::Gateway(new))) => {
+            *new == Gateway {
                 enabled: false,
                 ..old.clone()
             }
@@ -44,33 +108,71 @@ fn only_revokes(old: Option<&Spec>, new: Option<&Spec>) -> bool {
                     .until
                     .is_none_or(|until| old.until.is_some_and(|earlier| earlier <= until))
         }
-        (None, Some(Spec::Ban(_))) | (Some(Spec::JoinToken(_)), None) => true,
+        (None, Some(Spec::Ban(_))) | (Some(Spec::JoinToken(_) | Spec::ApiToken(_) | Spec::Gateway(_)), None) => true,
         _ => false,
     }
+}
+
+/// Returns the entries of `old` that are still in `new`.
+fn retained<T: Clone + PartialEq>(old: &[T], new: &[T]) -> Vec<T> {
+    old.iter().filter(|entry| new.contains(entry)).cloned().collect()
+}
+
+fn is_subset<'a, T: Ord + 'a>(part: impl IntoIterator<Item = &'a T>, all: impl IntoIterator<Item = &'a T>) -> bool {
+    let all: BTreeSet<&T> = all.into_iter().collect();
+    part.into_iter().all(|entry| all.contains(&entry))
+}
+
+fn only_revokes_from_account(old: &Account, new: &Account) -> bool {
+    let mut revoked = Account {
+        enabled: old.enabled && new.enabled,
+        keys: retained(&old.keys, &new.keys),
+        certificates: retained(&old.certificates, &new.certificates),
+        principals: retained(&old.principals, &new.principals),
+        tokens: retained(&old.tokens, &new.tokens),
+        temporary_credentials: retained(&old.temporary_credentials, &new.temporary_credentials),
+        invitation: new.invitation.as_ref().and(old.invitation.clone()),
+        ..old.clone()
+    };
+    if old.password.is_some() && new.password.is_none() {
+        revoked.password = None;
+        revoked.password_state = new.password_state.clone();
+    }
+    *new == revoked
+}
+
+fn only_revokes_certificates(old: &Authority, new: &Authority) -> bool {
+    let revoked = Authority {
+        keys: retained(&old.keys, &new.keys),
+        revoked_serials: new.revoked_serials.clone(),
+        revoked_ids: new.revoked_ids.clone(),
+        revoked_keys: new.revoked_keys.clone(),
+        crls: new.crls.clone(),
+        ..old.clone()
+    };
+    *new == revoked
+        && is_subset(&old.revoked_serials, &new.revoked_serials)
+        && is_subset(&old.revoked_ids, &new.revoked_ids)
+        && is_subset(&old.revoked_keys, &new.revoked_keys)
+        && old
+            .crls
+            .iter()
+            .all(|earlier| new.crls.iter().any(|later| extends(earlier, later)))
+}
+
+/// Returns whether `later` revokes every certificate that `earlier` does.
+fn extends(earlier: &RevocationList, later: &RevocationList) -> bool {
+    let both = earlier.metadata().zip(later.metadata());
+    both.is_some_and(|(old, new)| old.issuer_der == new.issuer_der && is_subset(&old.serials, &new.serials))
 }
 
 /// Returns whether the settings cover an object.
 fn is_selected(settings: &ApprovalSettings, key: &ObjectKey, spec: &Spec) -> bool {
     let kind = match spec {
-        Spec::Totp(_) => match TotpOwner::parse(key.name.as_str()) {
-            Some(owner) if !owner.is_administrator => Kind::Account,
-            _ => Kind::Administrator,
-        },
-        Spec::IdentityProvider(provider)
-            if provider
-                .group_mappings
-                .iter()
-                .any(|mapping| mapping.admin_role.is_some()) =>
-        {
-            Kind::Administrator
-        }
+        Spec::Totp(_) => Kind::Account,
         // Destroying and restoring a key decide which files a storage can read.
         Spec::StorageKey(storage_key) if storage_key.state != StorageKeyState::InUse => Kind::Storage,
         _ => key.kind,
     };
-    // These make an administrator, or yield the cluster's keys, with which anyone can be impersonated.
-    matches!(
-        kind,
-        Kind::Administrator | Kind::ApiToken | Kind::JoinToken | Kind::BackupSchedule
-    ) || settings.kinds.iter().any(|listed| [kind, key.kind].contains(listed))
+    settings.kinds.iter().any(|listed| [kind, key.kind].contains(listed))
 }

@@ -1,14 +1,17 @@
 //! The changes that wait for a second administrator, and what is needed to tell that this is another person.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use argosy_state_machine::{Change, CodecError};
 use serde::{Deserialize, Serialize};
 
 use super::{Row, Table};
-use crate::catalog::{Actor, AdminUser, EncodedCommand, Kind, ObjectKey, Precondition, Rights, TenantSet, View};
+use crate::catalog::{
+    Actor, AdminUser, EncodedCommand, Kind, ObjectKey, Precondition, ProviderSource, Rights, TenantSet, View,
+};
 use crate::clock::UnixMillis;
+use crate::identity::ExternalIdentity;
 use crate::ids::Name;
 
 /// Stands for everyone who uses the local socket of a node. No administrator can have this name.
@@ -28,11 +31,27 @@ impl ChangeRequests {
         Ok(self.all.restore(key, row)? || self.issuers.restore(key, row)?)
     }
 
-    /// Records that `person` has created the administrator, token or provider `key`, or has set its secret.
-    pub(crate) fn add_issuer(&mut self, key: &ObjectKey, person: &Person, needed_approval: bool) -> Change {
+    /// Records that `person` has created the administrator, token or provider `key`, or has set its secret or server.
+    pub(crate) fn add_issuer(&mut self, key: &ObjectKey, person: &Person, issuance: Issuance) -> Change {
         let mut issuers = self.issuers_of(key);
-        issuers.merge(&person.issuers);
-        *issuers.0.entry(person.name.clone()).or_default() |= needed_approval;
+        for (alias, inherited) in &person.issuers.0 {
+            let is_reviewed = issuance == Issuance::Reviewed;
+            issuers.add(alias, if is_reviewed { issuance } else { *inherited });
+        }
+        for alias in &person.aliases {
+            issuers.add(alias, issuance);
+        }
+        self.issuers.put(Issuers::key(key), issuers)
+    }
+
+    /// Treats those who set up `key` before approval was turned on as if they had issued it now.
+    pub(crate) fn reissue(&mut self, key: &ObjectKey) -> Change {
+        let mut issuers = self.issuers_of(key);
+        for issuance in issuers.0.values_mut() {
+            if *issuance == Issuance::BeforeApproval {
+                *issuance = Issuance::UnderApproval;
+            }
+        }
         self.issuers.put(Issuers::key(key), issuers)
     }
 
@@ -47,10 +66,21 @@ impl ChangeRequests {
     }
 }
 
-/// The people who may know a credential, because they or an administrator of their making issued it. The value tells
-/// whether they did so while changes needed approval.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct Issuers(BTreeMap<String, bool>);
+/// How a credential was issued, from the most to the least trusted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Issuance {
+    /// The server of a provider was chosen in a change that needed approval.
+    Reviewed,
+    /// No change needed approval yet.
+    BeforeApproval,
+    /// Changes needed approval, but no review could show who else gets the credential.
+    UnderApproval,
+}
+
+/// The aliases of the people who may know a credential, because they or an administrator of their making issued it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+struct Issuers(BTreeMap<String, Issuance>);
 
 impl Row for Issuers {
     type Key = String;
@@ -62,10 +92,19 @@ impl Issuers {
         format!("{}/{}", object.kind, object.name)
     }
 
+    fn add(&mut self, alias: &str, issuance: Issuance) {
+        let recorded = self.0.entry(alias.to_owned()).or_insert(issuance);
+        *recorded = issuance.max(*recorded);
+    }
+
     fn merge(&mut self, other: &Self) {
-        for (name, needed_approval) in &other.0 {
-            *self.0.entry(name.clone()).or_default() |= needed_approval;
+        for (alias, issuance) in &other.0 {
+            self.add(alias, *issuance);
         }
+    }
+
+    fn includes(&self, person: &Person) -> bool {
+        person.aliases.iter().any(|alias| self.0.contains_key(alias))
     }
 }
 
@@ -88,10 +127,13 @@ impl Actor {
 }
 
 /// Who is, or may be, behind a credential.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Person {
-    /// In lower case and without a provider, because a local administrator and a directory user may be the same person.
-    name: String,
+    /// The name of a local administrator, or the stable subject of an external one with the scope in which it is unique.
+    id: String,
+    /// The name, subject and e-mail address, in lower case and without a provider, because one person may be a local
+    /// administrator and a user of several providers.
+    aliases: BTreeSet<String>,
     /// The `administrator` object, if there is one.
     pub administrator: Option<Name>,
     issuers: Issuers,
@@ -106,12 +148,7 @@ impl Person {
             Actor::Session(session) => match &session.user {
                 AdminUser::Local { name, .. } => Self::administrator(view, name),
                 AdminUser::Link { issuer, .. } => Self::of(view, issuer),
-                AdminUser::External(identity) => Self {
-                    issuers: view
-                        .change_requests
-                        .issuers_of(&ObjectKey::new(Kind::IdentityProvider, &identity.provider)),
-                    ..Self::named(identity.username.as_str())
-                },
+                AdminUser::External(identity) => Self::external(view, identity),
             },
         };
         if let Actor::Administrator { token, .. } = actor {
@@ -133,17 +170,42 @@ impl Person {
         }
     }
 
+    fn external(view: &View, identity: &ExternalIdentity) -> Self {
+        let subject = &identity.subject;
+        let provider = view.identity_providers.get(&identity.provider);
+        let mut person = Self::named(identity.username.as_str());
+        person.id = match provider.map(|provider| &provider.spec.source) {
+            Some(ProviderSource::Oidc(oidc)) => format!("oidc/{} {subject}", oidc.issuer),
+            Some(ProviderSource::Ldap(_)) => format!("ldap/{subject}"),
+            // The subject is a user name, which the server may accept in any case.
+            _ => format!("provider/{}/{}", identity.provider, subject.to_lowercase()),
+        };
+        let further = identity.email.iter().chain([subject]).filter(|alias| !alias.is_empty());
+        person.aliases.extend(further.map(|alias| alias.to_lowercase()));
+        let key = ObjectKey::new(Kind::IdentityProvider, &identity.provider);
+        person.issuers = view.change_requests.issuers_of(&key);
+        person
+    }
+
     fn named(name: &str) -> Self {
+        // A server may accept one user as `NAME` and as `NAME@DOMAIN`.
+        let short = name.split_once('@').map_or(name, |(user, _)| user);
         Self {
-            name: name.to_lowercase(),
+            id: name.to_owned(),
+            aliases: BTreeSet::from([name.to_lowercase(), short.to_lowercase()]),
             administrator: None,
             issuers: Issuers::default(),
         }
     }
 
-    /// Returns whether both have the same name.
+    /// Returns whether both are certainly the same person, whatever they are called now.
     pub fn is(&self, other: &Self) -> bool {
-        self.name == other.name
+        self.id == other.id
+    }
+
+    /// Returns whether both have a name, subject or e-mail address in common.
+    pub fn may_be(&self, other: &Self) -> bool {
+        !self.aliases.is_disjoint(&other.aliases)
     }
 
     /// Returns whether neither has issued the other's credential, and nobody has issued both.
@@ -152,12 +214,13 @@ impl Person {
     pub fn is_independent_of(&self, other: &Self) -> bool {
         let own = &self.issuers.0;
         let theirs = &other.issuers.0;
-        let is_common = |(name, needed_approval): (&String, &bool)| {
-            name != SOCKET_USER && theirs.get(name).is_some_and(|also| *also || *needed_approval)
+        let is_common = |(alias, issuance): (&String, &Issuance)| {
+            let counts = |also: &Issuance| [*also, *issuance].contains(&Issuance::UnderApproval);
+            alias != SOCKET_USER && theirs.get(alias).is_some_and(counts)
         };
-        !self.is(other)
-            && !own.contains_key(&other.name)
-            && !theirs.contains_key(&self.name)
+        !self.may_be(other)
+            && !self.issuers.includes(other)
+            && !other.issuers.includes(self)
             && !own.iter().any(is_common)
     }
 }

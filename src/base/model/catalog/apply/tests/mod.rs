@@ -4,6 +4,7 @@ use super::*;
 use crate::catalog::*;
 use crate::path::VirtualPath;
 
+mod approvers;
 mod bans;
 mod crls;
 mod ephemeral;
@@ -99,7 +100,10 @@ impl Fixture {
             .encode(),
         );
         for Change { key, value } in applied.changes {
-            assert_eq!(applied.outcome, Outcome::Applied, "a rejected change wrote a row");
+            assert!(
+                !matches!(applied.outcome, Outcome::Rejected(_)),
+                "a rejected change wrote a row"
+            );
             match value {
                 Some(value) => self.rows.insert(key, value),
                 None => self.rows.remove(&key),

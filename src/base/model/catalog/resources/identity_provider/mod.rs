@@ -105,6 +105,16 @@ impl Default for ProviderSource {
 }
 
 impl ProviderSource {
+    /// Returns the URLs or addresses of the servers that decide who a user is.
+    pub fn servers(&self) -> &[String] {
+        match self {
+            Self::Ldap(ldap) => &ldap.servers,
+            Self::Http(http) => std::slice::from_ref(&http.url),
+            Self::Oidc(oidc) => std::slice::from_ref(&oidc.issuer),
+            Self::Radius(radius) => &radius.servers,
+        }
+    }
+
     /// Returns the value of the field `type`.
     pub fn type_name(&self) -> &'static str {
         match self {
