@@ -272,11 +272,17 @@ pub fn pack_bitmasks(schema: &Value, value: &mut Value) {
 }
 
 fn name_empty_allow_lists(schema: &Value, value: &mut Value) {
+    let chosen = variant(schema, value);
     match value {
         Value::Array(entries) if entries.is_empty() && is_allow_list(schema) => *value = "none".into(),
+        Value::Array(entries) => {
+            for entry in entries {
+                name_empty_allow_lists(&chosen["items"], entry);
+            }
+        }
         Value::Object(members) => {
             for (name, value) in members {
-                name_empty_allow_lists(member(schema, name).unwrap_or(&Value::Null), value);
+                name_empty_allow_lists(member(chosen, name).unwrap_or(&Value::Null), value);
             }
         }
         _ => {}

@@ -90,8 +90,8 @@ pub const MAX_SCANNED_OBJECTS: usize = 20_000;
 pub const MAX_PATCH_ATTEMPTS: u32 = 8;
 /// Maximum attempts for a PUT without `If-Match` when the object is changed concurrently.
 pub const MAX_PUT_ATTEMPTS: u32 = 3;
-/// Maximum number of changed fields reported for one object.
-pub const MAX_DIFF_FIELDS: usize = 1_000;
+/// Maximum size of the effects of a change on access, in bytes of JSON. A larger review is refused, never shortened.
+pub const MAX_REVIEW_BYTES: usize = 16 << 20;
 /// Maximum number of objects that a `catalog-changed` event lists.
 pub const MAX_EVENT_OBJECTS: usize = 100;
 /// Maximum size of the `changes` of a `catalog-changed` event, in bytes of JSON.

@@ -5,7 +5,7 @@ use argosy_api::approval::{
     Approval, ApproveChangeRequest, ChangeRequest, GetChangeRequest, ListChangeRequests, RejectChangeRequest,
     RequestFilter, RequestReview, RequestState,
 };
-use argosy_api::changes::{Action, DesiredObject};
+use argosy_api::changes::Action;
 use argosy_api::options::{ReadOptions, Wait, WriteOptions};
 use clap::Subcommand;
 use serde_json::json;
@@ -109,7 +109,8 @@ impl Run for ChangeRequestCommand {
                     timeout: None,
                 };
                 let approval = Approval {
-                    digest: digest.or(review.value.digest),
+                    // Without a complete review, the empty digest makes the approval fail.
+                    digest: Some(digest.or(review.value.digest).unwrap_or_default()),
                 };
                 let changed = context.call(ApproveChangeRequest { id, write, approval }).await?;
                 edit::print_result(context, &format!("change request {id} approved and applied"), &changed)
@@ -150,14 +151,8 @@ fn render(review: &RequestReview) -> String {
         return text + &format!("Objects: {}\n", review.request.subject());
     };
     text += &format!("Expires: {}\n\n", format_time(review.request.expires_at));
-    // An approver must also see the spec of an unknown kind, which only the JSON form has.
-    let created = Vec::from_iter(review.created.iter().map(|object| json!(object)));
     for change in plan.changes.iter().filter(|change| change.action != Action::Unchanged) {
-        let kind = json!(change.kind);
-        let object = created.iter().find(|object| {
-            object[field!(DesiredObject, kind)] == kind && object[field!(DesiredObject, name)] == change.name.as_str()
-        });
-        text += &diff::render_change(change, object.map(|object| &object[field!(DesiredObject, spec)]));
+        text += &diff::render_change(change);
     }
     text + &diff::render_access(&plan.access)
 }

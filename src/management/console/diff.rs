@@ -7,8 +7,6 @@ use argosy_model::catalog::Operation;
 use argosy_model::schema::for_display;
 use argosy_util::text::visible;
 
-use crate::form::compact_spec;
-use crate::form::draft::plain_text;
 use crate::form::labels::{choice_label, field_label};
 use crate::html::ValueExt;
 use crate::prelude::*;
@@ -35,6 +33,16 @@ pub struct FieldDiff {
 }
 
 impl FieldDiff {
+    /// Shows both values as JSON, for a difference that their usual form would hide.
+    fn exact(path: &str, before: &Value, after: &Value) -> Self {
+        let [before, after] = [before, after].map(|side| if side.is_null() { String::new() } else { visible(side) });
+        Self {
+            path: path.to_owned(),
+            before,
+            after,
+        }
+    }
+
     fn label(&self, kind: &str) -> String {
         let parts = Vec::from_iter(self.path.split('.'));
         let label = |(end, part): (usize, &&str)| {
@@ -48,49 +56,41 @@ impl FieldDiff {
 }
 
 impl ObjectDiff {
-    /// Reads one entry of a plan or revision. The API lists no fields for a created or deleted object, so they are
-    /// taken from `spec`, which may contain secrets or be null.
-    pub fn new(change: &changes::ObjectDiff, spec: &Value) -> Self {
+    /// Reads one entry of a plan or revision.
+    pub fn new(change: &changes::ObjectDiff) -> Self {
         let action = change.action;
         let mut fields = Vec::new();
         let shown = |path: &str, value: &Value| for_display(change.kind.schema(), path, value);
-        let whole = || {
-            change
-                .kind
-                .known()
-                .map_or(Value::Null, |kind| shown("", &compact_spec(*kind, spec)))
-        };
-        match action {
-            Action::Create => compare("", &Value::Null, &whole(), &mut fields),
-            Action::Delete => compare("", &whole(), &Value::Null, &mut fields),
-            Action::Update | Action::Unchanged | Action::Unknown => {}
-        }
         for field in &change.fields {
-            let path = field.field.trim_start_matches("spec.");
+            let path = field.field.strip_prefix("spec.").unwrap_or(&field.field);
+            let count = fields.len();
             compare(
                 path,
                 &shown(path, &field.before),
                 &shown(path, &field.after),
                 &mut fields,
             );
+            if fields.len() == count {
+                fields.push(FieldDiff::exact(path, &field.before, &field.after));
+            }
         }
         for path in change.secrets_changed.iter().cloned() {
             let flag = format!("{path}_set");
-            let is_removed =
-                action == Action::Delete || fields.iter().any(|field| field.path == flag && field.after != "true");
-            let (before, after) = if is_removed {
-                ("(secret)", "")
-            } else {
-                ("", "(new secret)")
+            fields.retain(|field| field.path != flag);
+            let flag = format!("spec.{flag}");
+            let state = change.fields.iter().find(|field| field.field == flag);
+            let (before, after) = match (action, state.and_then(|field| field.after.as_bool())) {
+                (Action::Delete, _) | (_, Some(false)) => ("(secret)", ""),
+                (Action::Create, _) | (_, Some(true)) => ("", "(new secret)"),
+                _ => ("", "(changed)"),
             };
             let before = before.to_owned();
             let after = after.to_owned();
             fields.push(FieldDiff { path, before, after });
         }
-        fields.retain(|field| !field.path.ends_with("_set"));
         Self {
             action,
-            warnings: change.warnings.clone(),
+            warnings: change.warnings.iter().map(visible).collect(),
             fields,
             kind: change.kind.to_string(),
             name: change.name.to_string(),
@@ -110,8 +110,12 @@ fn compare(path: &str, before: &Value, after: &Value, fields: &mut Vec<FieldDiff
         .flat_map(|side| side.keys())
         .collect();
     if !names.is_empty() && !sides.iter().any(|side| side.is_string()) {
+        let count = fields.len();
         for name in names {
             compare(&child(name), &before[name], &after[name], fields);
+        }
+        if fields.len() == count {
+            fields.push(FieldDiff::exact(path, before, after));
         }
     } else if sides.iter().flat_map(|side| side.items("")).any(Value::is_object) {
         // An allow list can be `any` or `none` on one side.
@@ -147,10 +151,17 @@ fn compare(path: &str, before: &Value, after: &Value, fields: &mut Vec<FieldDiff
                     .map(|name| Operation::parse(name).map_or(name, |operation| operation.verb())),
             )
             .join(", "),
-            Value::Array(_) => visible(side.text("")),
-            _ => plain_text(side).lines().map(visible).collect::<Vec<_>>().join("\n"),
+            Value::Array(items) if items.iter().filter_map(Value::as_str).any(needs_quotes) => visible(side),
+            Value::String(text) if text.contains('\n') => Vec::from_iter(text.split('\n').map(visible)).join("\n"),
+            Value::String(text) if text.trim().len() != text.len() => visible(side),
+            _ => visible(side.text("")),
         });
-        if !path.is_empty() && (!before.is_empty() || !after.is_empty()) {
+        if before == after {
+            // The empty lists of an added or removed entry say nothing.
+            if !before.is_empty() || sides.iter().any(|side| side.is_string()) {
+                fields.push(FieldDiff::exact(path, sides[0], sides[1]));
+            }
+        } else {
             fields.push(FieldDiff {
                 path: path.to_owned(),
                 before,
@@ -160,9 +171,34 @@ fn compare(path: &str, before: &Value, after: &Value, fields: &mut Vec<FieldDiff
     }
 }
 
+/// Returns whether an entry could be misread in a list that is separated by commas.
+fn needs_quotes(entry: &str) -> bool {
+    entry.is_empty() || entry.contains([',', '"']) || entry.trim().len() != entry.len()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_value_hides_a_difference() {
+        for (name, before, after, expected) in [
+            ("source", json!(null), json!("# PRIVATE KEY"), "# PRIVATE KEY"),
+            ("source", json!("a\nb"), json!("a\rb"), "a⟨U+000D⟩b"),
+            ("x", json!(["a", "b"]), json!(["a, b"]), r#"["a, b"]"#),
+            ("x", json!(null), json!({ "a": null }), r#"{"a":null}"#),
+            ("x", json!(null), json!([]), "[]"),
+            ("x.a_set", json!("a"), json!("b"), "b"),
+            ("password_set", json!(false), json!(true), "(new secret)"),
+        ] {
+            let change = json!({
+                "kind": "script", "name": "s", "action": "update", "secrets_changed": ["password"],
+                "fields": [{ "field": format!("spec.{name}"), "before": before, "after": after }],
+            });
+            let diff = ObjectDiff::new(&serde_json::from_value(change).unwrap());
+            assert_eq!(diff.fields[0].after, expected);
+        }
+    }
 
     #[test]
     fn removing_an_entry_does_not_show_the_others() {

@@ -23,9 +23,6 @@ use crate::diff::ObjectDiff;
 use crate::form::{form_schema, to_yaml};
 use crate::prelude::*;
 
-/// Maximum number of objects whose diff a dialog shows.
-const MAX_SHOWN_OBJECTS: usize = 50;
-
 /// Objects to write and delete in one transaction.
 pub struct Change {
     /// The label of the button that confirms.
@@ -109,7 +106,7 @@ pub struct Review {
     pub confirmation: String,
     /// Whether confirming makes a change request.
     pub needs_approval: bool,
-    /// The first of the changed objects.
+    /// The changed objects.
     pub diffs: Vec<ObjectDiff>,
     /// Consequences that the diffs do not show.
     pub warnings: BTreeSet<String>,
@@ -121,9 +118,16 @@ pub struct Review {
 }
 
 impl Review {
-    /// Describes a plan. `objects` have the specs of those that are created.
-    pub fn new(plan: &Plan, objects: &[DesiredObject]) -> Self {
-        Self::of_first(MAX_SHOWN_OBJECTS, plan, objects)
+    /// Describes a plan whose objects are already built, as in a change request or a rollback, with every field.
+    pub fn of_stored(plan: &Plan) -> Self {
+        let changed = plan.changes.iter().filter(|change| change.action != Action::Unchanged);
+        let diffs = Vec::from_iter(changed.map(ObjectDiff::new));
+        Self {
+            access: plan.access.clone(),
+            count: diffs.len(),
+            diffs,
+            ..Self::default()
+        }
     }
 
     /// Describes the dry run of an operation on one object. `change` has the texts.
@@ -138,19 +142,16 @@ impl Review {
         }
     }
 
-    /// Like [`new`](Self::new), with the diffs of `limit` objects.
-    pub fn of_first(limit: usize, plan: &Plan, objects: &[DesiredObject]) -> Self {
+    /// Describes the dry run of a form that has submitted `objects`.
+    pub fn new(plan: &Plan, objects: &[DesiredObject]) -> Self {
         let mut review = Self {
             access: plan.access.clone(),
             ..Self::default()
         };
         for change in plan.changes.iter().filter(|change| change.action != Action::Unchanged) {
             review.count += 1;
-            if review.count > limit {
-                continue;
-            }
             let Open::Known(kind) = change.kind else {
-                review.diffs.push(ObjectDiff::new(change, &Value::Null));
+                review.diffs.push(ObjectDiff::new(change));
                 continue;
             };
             let name = &change.name;
@@ -158,7 +159,7 @@ impl Review {
                 .iter()
                 .find(|object| object.kind == kind && object.name == *name);
             let spec = object.map_or(&Value::Null, |object| &object.spec);
-            let mut diff = ObjectDiff::new(change, spec);
+            let mut diff = ObjectDiff::new(change);
             review.warnings.extend(diff.warnings.drain(..).map(|warning| {
                 if plan.changes.len() > 2 {
                     format!("{kind} `{name}`: {warning}")
@@ -319,7 +320,7 @@ async fn conflict(ctx: &Context, expected: &Expected) -> Result {
             String::new()
         },
         latest,
-        diff: comparison.map(|comparison| ObjectDiff::new(&comparison.diff, &Value::Null)),
+        diff: comparison.map(|comparison| ObjectDiff::new(&comparison.diff)),
     })
 }
 

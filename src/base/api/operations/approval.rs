@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Open;
-use crate::changes::{Changed, DesiredObject, Plan};
+use crate::changes::{Changed, Plan};
 use crate::options::{Paging, ReadOptions, WriteOptions};
 
 /// The header with the reason for a change or a decision, as percent-encoded UTF-8. Every change accepts it.
@@ -96,9 +96,7 @@ pub struct RequestReview {
     pub request: ChangeRequest,
     /// What it would change now, and how that affects access.
     pub plan: Option<Plan>,
-    /// The objects that it creates, without their secrets.
-    pub created: Vec<Open<DesiredObject>>,
-    /// Identifies `plan`.
+    /// Identifies `plan`, if that is complete.
     pub digest: Option<String>,
     /// Why the caller cannot approve it.
     pub obstacle: Option<String>,

@@ -158,8 +158,6 @@ pub struct AccessReview {
     pub widens: bool,
     /// One entry for each set of users who are affected alike. Those that widen access come first.
     pub changes: Vec<AccessChange>,
-    /// The number of affected users that `changes` leaves out.
-    pub omitted: usize,
 }
 
 impl AccessReview {
@@ -179,10 +177,8 @@ impl AccessReview {
 /// The same change to the access of one or more users.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct AccessChange {
-    /// The first of them: accounts, administrators, or the users of an identity provider.
+    /// All of them: accounts, administrators, or the users of an identity provider.
     pub users: Vec<String>,
-    /// The number of further ones.
-    pub more: usize,
     /// What changes.
     pub effects: Vec<Effect>,
     /// The permissions in each folder in which they change.
@@ -190,10 +186,19 @@ pub struct AccessChange {
 }
 
 impl AccessChange {
-    /// Names the users: `acme, bob and 12 more`.
+    /// The number of users that [`Self::subject`] names.
+    const NAMED: usize = 5;
+
+    /// Names the first users: `acme, bob and 12 more`.
     pub fn subject(&self) -> String {
-        let more = (self.more > 0).then(|| format!("{} more", self.more));
-        argosy_util::text::enumerate(self.users.iter().chain(&more).map(String::as_str))
+        let count = self.further_users().len();
+        let more = (count > 0).then(|| format!("{count} more"));
+        argosy_util::text::enumerate(self.users.iter().take(Self::NAMED).chain(&more).map(String::as_str))
+    }
+
+    /// Returns the users that [`Self::subject`] only counts.
+    pub fn further_users(&self) -> &[String] {
+        self.users.get(Self::NAMED..).unwrap_or_default()
     }
 }
 
@@ -244,10 +249,10 @@ pub struct ObjectDiff {
     pub name: Name,
     /// What happens to it.
     pub action: Action,
-    /// The fields that an update changes.
+    /// The changed fields. Of a created or deleted object, those that differ from their defaults.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub fields: Vec<FieldDiff>,
-    /// The changed secrets, by their field names in a request.
+    /// The names of the changed secrets, hashes and other stored values that are never returned.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub secrets_changed: Vec<String>,
     /// Consequences that the fields do not show, each as a clause.

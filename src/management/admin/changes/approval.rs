@@ -186,8 +186,8 @@ fn send(api: &Arc<AdminApi>, recipients: BTreeSet<String>, subject: String, body
         for email in recipients {
             let mail = AccountMail {
                 to: email.clone(),
-                subject: subject.clone(),
-                body: body.clone(),
+                subject: argosy_util::text::visible(&subject),
+                body: argosy_util::text::sanitize(&body),
             };
             let sent = api.authenticator.send_mail(mail).await;
             let outcome = sent.map_or_else(

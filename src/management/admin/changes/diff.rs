@@ -1,23 +1,31 @@
-//! Compares two specs of an object field by field. Changed secrets are reported by name only.
+//! Compares two specs of an object field by field. Every stored difference is reported, secrets and hashes by name only.
 
 use std::collections::BTreeSet;
 
 use argosy_api::changes::{Action, FieldDiff, ObjectDiff};
 use argosy_model::catalog::{Administrator, ApiToken, ObjectKey, Spec, Step, USERNAME_PLACEHOLDER};
+use argosy_model::schema::retain;
 use serde_json::{Value, json};
 
-use crate::{dto, limits};
+use super::concealed;
+use crate::dto;
 
 /// Compares two specs. `None` means that the object does not exist.
 pub fn between(key: ObjectKey, before: Option<&Spec>, after: Option<&Spec>) -> ObjectDiff {
     let mut fields = Vec::new();
-    if let (Some(before), Some(after)) = (before, after) {
-        compare(
-            "spec",
-            &dto::spec_to_json(before),
-            &dto::spec_to_json(after),
-            &mut fields,
-        );
+    let mut secrets = BTreeSet::new();
+    if before != after {
+        let is_update = before.is_some() && after.is_some();
+        let [old, new] = [before, after].map(|spec| match spec {
+            Some(spec) if is_update => dto::spec_to_json(spec),
+            Some(spec) => chosen_fields(spec),
+            None => json!({}),
+        });
+        compare("spec", &old, &new, &mut fields);
+        secrets = credentials_changed(before, after);
+        let is_shown = |name: &str| old[name] != new[name] || secrets.contains(name);
+        let others = concealed::changed(key.kind, [before, after], &is_shown);
+        secrets.extend(others);
     }
     let warnings = after.map(|after| warnings(before, after)).unwrap_or_default();
     ObjectDiff {
@@ -30,9 +38,22 @@ pub fn between(key: ObjectKey, before: Option<&Spec>, after: Option<&Spec>) -> O
             _ => Action::Unchanged,
         },
         fields,
-        secrets_changed: secrets_changed(before, after),
+        secrets_changed: secrets.into_iter().collect(),
         warnings: warnings.into_iter().map(str::to_owned).collect(),
     }
+}
+
+/// Returns a spec in response form, without default values and the computed fields that only say that something is absent.
+fn chosen_fields(spec: &Spec) -> Value {
+    let schema = spec.kind().schema();
+    let mut fields = dto::spec_without_defaults(spec);
+    retain(schema, &mut fields, &|field, value| {
+        field.is_some() || (value.as_bool() != Some(false) && *value != json!([]))
+    });
+    retain(schema, &mut fields, &|field, value| {
+        *value != json!({}) || field.is_some_and(|field| field["default"].is_null())
+    });
+    fields
 }
 
 /// Returns the paths of the changed fields and secrets, without the fields that only describe a changed secret.
@@ -201,7 +222,7 @@ fn lacks_grants(spec: &Spec) -> bool {
 }
 
 fn compare(path: &str, before: &Value, after: &Value, changes: &mut Vec<FieldDiff>) {
-    if before == after || changes.len() >= limits::MAX_DIFF_FIELDS {
+    if before == after {
         return;
     }
     let (Value::Object(old), Value::Object(new)) = (before, after) else {
@@ -220,13 +241,12 @@ fn compare(path: &str, before: &Value, after: &Value, changes: &mut Vec<FieldDif
 }
 
 /// Names the credentials that are added, removed or replaced.
-fn secrets_changed(before: Option<&Spec>, after: Option<&Spec>) -> Vec<String> {
+fn credentials_changed(before: Option<&Spec>, after: Option<&Spec>) -> BTreeSet<String> {
     let credentials = |spec: Option<&Spec>| BTreeSet::from_iter(spec.map(dto::credentials).unwrap_or_default());
     let before = credentials(before);
     let after = credentials(after);
-    let names: BTreeSet<_> = before
+    before
         .symmetric_difference(&after)
         .map(|(name, _)| name.clone())
-        .collect();
-    names.into_iter().collect()
+        .collect()
 }

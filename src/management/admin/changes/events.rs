@@ -74,7 +74,10 @@ async fn catalog_changed(api: &Arc<AdminApi>, caller: &Caller, transaction: &Tra
     let first = records.clone().next().map(|(_, record)| record);
     let justification = first.map(|record| record.justification.clone()).unwrap_or_default();
     if justification.emergency_override {
-        let objects = Vec::from_iter(objects.iter().map(ToString::to_string));
+        let mut objects = Vec::from_iter(objects.iter().map(ToString::to_string));
+        if object_count > objects.len() {
+            objects.push(format!("and {} more", object_count - objects.len()));
+        }
         approval::announce_override(api, caller, revision, &objects);
     }
     // Of a large change, only some records were read.
@@ -157,11 +160,7 @@ fn list_objects(api: &AdminApi, transaction: &Transaction, revision: u64) -> Vec
 /// Describes the change to one object. It contains only what a viewer can read.
 fn describe(record: &Record) -> Value {
     let [before, after] = [&record.before, &record.after].map(|object| object.as_ref().map(|object| &object.spec));
-    let mut change = diff::between(record.key.clone(), before, after);
-    if let (None, Some(created)) = (before, after) {
-        change.fields = diff::initial_fields(created);
-    }
-    let mut change = json!(change);
+    let mut change = json!(diff::between(record.key.clone(), before, after));
     for field in change
         .get_mut(field!(ObjectDiff, fields))
         .and_then(Value::as_array_mut)

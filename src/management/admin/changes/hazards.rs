@@ -20,9 +20,9 @@ const CONCURRENT_LOOKUPS: usize = 8;
 /// An object, and a warning about it.
 pub type Hazard = (ObjectKey, String);
 
-/// Returns the warnings about the objects that were `changed` between two views.
-pub async fn all(api: &AdminApi, [before, after]: [&Arc<View>; 2], changed: &[ObjectKey]) -> Vec<Hazard> {
-    let mut hazards = scripts(api, after, changed).await;
+/// Returns the warnings that follow from two views alone, about the objects that were `changed` between them.
+pub fn of_views([before, after]: [&Arc<View>; 2], changed: &[ObjectKey]) -> Vec<Hazard> {
+    let mut hazards = Vec::new();
     for key in changed {
         let specific = match key.kind {
             Kind::Account => inherited(before, after, key),
@@ -44,6 +44,12 @@ pub async fn all(api: &AdminApi, [before, after]: [&Arc<View>; 2], changed: &[Ob
             .map(|warning| (key.clone(), warning)),
         );
     }
+    hazards
+}
+
+/// Returns the warnings that depend on what other nodes and servers respond.
+pub async fn of_servers(api: &AdminApi, [before, after]: [&Arc<View>; 2], changed: &[ObjectKey]) -> Vec<Hazard> {
+    let mut hazards = scripts(api, after, changed).await;
     let deadline = tokio::time::Instant::now() + limits::SOURCE_DEADLINE;
     let mut lookups = Vec::new();
     for key in changed.iter().filter(|key| key.kind == Kind::Transfer) {

@@ -3,6 +3,7 @@
 pub mod access;
 pub mod approval;
 pub mod build;
+mod concealed;
 pub mod diff;
 pub mod enforced;
 mod events;

@@ -9,6 +9,7 @@ use argosy_api::Problem;
 use argosy_api::changes::{Action, Changed, Plan, Planned};
 use argosy_model::catalog::{ApprovalOptions, Object, ObjectKey, Outcome, Spec, Transaction, View};
 use argosy_model::clock::UnixMillis;
+use argosy_util::crypto::sha256;
 use futures_util::FutureExt;
 
 use super::{access, hazards, propose};
@@ -97,6 +98,31 @@ pub async fn preview(api: &AdminApi, caller: &Caller, mut transaction: Transacti
 
 /// Responds with the plan of `transaction` and its consequences, without applying it.
 pub async fn dry_run(api: &AdminApi, caller: &Caller, transaction: Transaction) -> Result<Changed<Planned>, Problem> {
+    let review = review(api, caller, transaction).boxed().await?;
+    Ok(Changed {
+        revision: review.revision,
+        details: Planned {
+            dry_run: true,
+            needs_approval: review.needs_approval,
+            plan: Some(review.plan),
+            skipped: None,
+        },
+        ..Changed::default()
+    })
+}
+
+/// A plan with all its consequences.
+pub struct Review {
+    /// The plan.
+    pub plan: Plan,
+    /// Identifies all of `plan`, except for the warnings that depend on what other servers respond.
+    pub digest: String,
+    revision: u64,
+    needs_approval: bool,
+}
+
+/// Reviews `transaction` without applying it.
+pub async fn review(api: &AdminApi, caller: &Caller, transaction: Transaction) -> Result<Review, Problem> {
     let mut plan = of(&caller.visible(api.node.view()), &transaction);
     let Preview {
         before: view,
@@ -109,7 +135,22 @@ pub async fn dry_run(api: &AdminApi, caller: &Caller, transaction: Transaction) 
     let changed = plan.changes.iter().filter(|change| change.action != Action::Unchanged);
     let changed =
         Vec::from_iter(changed.filter_map(|change| Some(ObjectKey::new(*change.kind.known()?, &change.name))));
-    for (key, warning) in hazards::all(api, [&view, &after], &changed).boxed().await {
+    plan.access = access::review(api, [view.clone(), after.clone()], changed.clone()).await?;
+    add_warnings(&mut plan, hazards::of_views([&view, &after], &changed));
+    let encoded = serde_json::to_vec(&plan).map_err(Problem::internal)?;
+    let digest = hex::encode(sha256(&encoded));
+    let observed = hazards::of_servers(api, [&view, &after], &changed).boxed().await;
+    add_warnings(&mut plan, observed);
+    Ok(Review {
+        plan,
+        digest,
+        revision: view.revision,
+        needs_approval: needs_approval && !changed.is_empty(),
+    })
+}
+
+fn add_warnings(plan: &mut Plan, warnings: Vec<hazards::Hazard>) {
+    for (key, warning) in warnings {
         if let Some(change) = plan
             .changes
             .iter_mut()
@@ -118,16 +159,4 @@ pub async fn dry_run(api: &AdminApi, caller: &Caller, transaction: Transaction) 
             change.warnings.push(warning);
         }
     }
-    let needs_approval = needs_approval && !changed.is_empty();
-    plan.access = access::review(api, [view.clone(), after], changed).await?;
-    Ok(Changed {
-        revision: view.revision,
-        details: Planned {
-            dry_run: true,
-            needs_approval,
-            plan: Some(plan),
-            skipped: None,
-        },
-        ..Changed::default()
-    })
 }

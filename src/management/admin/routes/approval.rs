@@ -2,20 +2,17 @@
 
 use std::sync::Arc;
 
-use argosy_api::Open;
 use argosy_api::approval::{
     self as api, ApproveChangeRequest, GetChangeRequest, ListChangeRequests, RejectChangeRequest, RequestPage,
     RequestReview, RequestState,
 };
-use argosy_api::changes::{Action, Changed, DesiredObject, Plan};
+use argosy_api::changes::Changed;
 use argosy_api::options::{Consistency, ReadOptions};
 use argosy_api::{Problem, ProblemCode};
 use argosy_model::catalog::tables::change_requests::ChangeRequest;
 use argosy_model::catalog::{ApprovalOptions, Decision, Kind, ObjectKey, Outcome, Spec, Transaction, Violation};
 use argosy_node::local_user;
-use argosy_util::crypto::sha256;
 use futures_util::FutureExt;
-use serde_json::json;
 
 use crate::changes::approval::describe;
 use crate::changes::enforced::{self, EnforcementTarget};
@@ -23,7 +20,7 @@ use crate::changes::{plan, propose};
 use crate::request::dispatch::{Call, Route, route};
 use crate::request::options::{self, cut_page, page_size, read_view};
 use crate::security::authn::Caller;
-use crate::{dto, limits, problem};
+use crate::{limits, problem};
 
 pub(super) fn routes() -> Vec<Route> {
     vec![route(list), route(show), route(approve), route(reject)]
@@ -72,28 +69,13 @@ fn pending_transaction(call: &Call, request: &ChangeRequest) -> Option<Transacti
 }
 
 /// Plans `transaction` as far as the caller sees its effects, whether or not the caller could make it.
-async fn review(call: &Call, transaction: Transaction) -> Result<Plan, Problem> {
+async fn review(call: &Call, transaction: Transaction) -> Result<plan::Review, Problem> {
     let reader = Caller {
         actor: local_user::node_actor(&call.node.name),
         approval: ApprovalOptions::default(),
         ..call.caller.clone()
     };
-    Ok(plan::dry_run(call, &reader, transaction)
-        .boxed()
-        .await?
-        .details
-        .plan
-        .unwrap_or_default())
-}
-
-/// Identifies the effects of a plan. Warnings are left out, because they depend on other servers.
-fn digest(plan: &Plan) -> String {
-    let changes = Vec::from_iter(
-        plan.changes
-            .iter()
-            .map(|change| (&change.kind, &change.name, change.action, &change.fields)),
-    );
-    hex::encode(sha256(json!([changes, plan.access]).to_string().as_bytes()))
+    plan::review(call, &reader, transaction).boxed().await
 }
 
 fn decision(request: u64, approves: bool) -> Transaction {
@@ -125,7 +107,6 @@ async fn show(call: Call, GetChangeRequest { id, read }: GetChangeRequest) -> Re
     let mut shown = RequestReview {
         request: describe(&view, &request, call.node.clock.now()),
         plan: None,
-        created: Vec::new(),
         digest: None,
         obstacle: objection(true).map(|problem| problem.to_string()),
         can_reject: objection(false).is_none(),
@@ -137,37 +118,17 @@ async fn show(call: Call, GetChangeRequest { id, read }: GetChangeRequest) -> Re
         shown.obstacle = changed.map(|key| format!("{key} has changed since the request was made"));
         return Ok(shown);
     };
-    let plan = match review(&call, transaction.clone()).await {
-        Ok(plan) => plan,
+    match review(&call, transaction).await {
+        Ok(reviewed) => {
+            shown.plan = Some(reviewed.plan);
+            shown.digest = Some(reviewed.digest);
+        }
         Err(mut problem) => {
             shown.obstacle.get_or_insert(problem.to_string());
-            problem.members.plan.take().unwrap_or_default()
+            shown.plan = problem.members.plan.take();
         }
-    };
-    let is_created = |key: ObjectKey| {
-        let position = plan
-            .changes
-            .binary_search_by_key(&(Some(&key.kind), &key.name), |change| {
-                (change.kind.known(), &change.name)
-            });
-        position.is_ok_and(|index| plan.changes[index].action == Action::Create)
-    };
-    for (name, spec) in transaction
-        .puts
-        .iter()
-        .filter(|(name, spec)| is_created(ObjectKey::new(spec.kind(), name)))
-    {
-        shown.created.push(Open::Known(DesiredObject {
-            kind: spec.kind(),
-            name: name.clone(),
-            spec: dto::spec_without_defaults(spec),
-        }));
     }
-    Ok(RequestReview {
-        digest: Some(digest(&plan)),
-        plan: Some(plan),
-        ..shown
-    })
+    Ok(shown)
 }
 
 async fn approve(
@@ -183,12 +144,13 @@ async fn approve(
         let usable = super::rollback::check_secrets(&call, &ObjectKey::new(spec.kind(), name), spec).await;
         usable.map_err(|problem| problem.with_hint("request the change again"))?;
     }
-    if let Some(reviewed) = approval.digest
-        && transaction.keys().next().is_some()
-        && reviewed != digest(&review(&call, transaction.clone()).await?)
-    {
-        let detail = "the change would now have other effects than those that you reviewed; nothing was changed";
-        return Err(Problem::new(ProblemCode::PreconditionFailed, detail).with_hint("review it again"));
+    if transaction.keys().next().is_some() {
+        // What cannot be reviewed cannot be approved, with or without a digest.
+        let current = review(&call, transaction.clone()).await?.digest;
+        if approval.digest.is_some_and(|reviewed| reviewed != current) {
+            let detail = "the change would now have other effects than those that you reviewed; nothing was changed";
+            return Err(Problem::new(ProblemCode::PreconditionFailed, detail).with_hint("review it again"));
+        }
     }
     let new_account = match &transaction.puts[..] {
         [(name, Spec::Account(_))] if !call.view().contains(Kind::Account, name) => Some(name),

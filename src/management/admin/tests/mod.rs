@@ -11,6 +11,7 @@ mod lists;
 mod nodes;
 mod objects;
 mod patches;
+mod reviews;
 mod rollbacks;
 mod safe_changes;
 mod sign_in;

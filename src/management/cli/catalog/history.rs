@@ -2,7 +2,6 @@
 
 use argosy_api::changes::{CompareRevisions, ComparisonQuery, HistoryEntry, HistoryFilter, ListHistory};
 use argosy_api::objects::NamePattern;
-use argosy_api::objects::Object;
 use argosy_model::catalog::{Justification, Kind};
 use argosy_model::ids::Name;
 use clap::{Args, Subcommand};
@@ -144,9 +143,7 @@ async fn show_revision(context: &Context, revision: u64) -> Result<(), CliError>
     text.extend(reason.iter().map(|reason| format!("Reason: {}\n", one_line(reason))));
     text.push('\n');
     for change in &page.objects {
-        // The JSON form also has the spec of an unknown kind.
-        let after = json!(change.after);
-        text += &diff::render_change(&change.diff, after.get(field!(Object, spec)));
+        text += &diff::render_change(&change.diff);
     }
     output::emit(&text)
 }
@@ -158,7 +155,7 @@ impl Run for DiffArgs {
         let comparison = context.call(CompareRevisions { query }).await?;
         match context.format {
             Format::Table => {
-                output::emit(&(diff::render_change(&comparison.diff, None) + &diff::render_access(&comparison.access)))
+                output::emit(&(diff::render_change(&comparison.diff) + &diff::render_access(&comparison.access)))
             }
             format => output::print_value(format, &comparison.json),
         }

@@ -4,27 +4,22 @@ use std::collections::BTreeSet;
 
 use argosy_api::changes::{AccessReview, Action, FieldDiff, ObjectDiff, Planned};
 use argosy_model::schema::for_display;
+use argosy_util::text::visible;
 use serde_json::Value;
 
 use crate::output;
 
 /// Renders the change of one object as a heading followed by one line per field.
-///
-/// `after` is the resulting spec, if it is known. Its fields are listed if the object was created.
-pub fn render_change(change: &ObjectDiff, after: Option<&Value>) -> String {
+pub fn render_change(change: &ObjectDiff) -> String {
     let mut rows: Vec<(String, String)> = Vec::new();
     for FieldDiff { field, before, after } in &change.fields {
         let path = field.strip_prefix("spec.").unwrap_or(field);
         let [before, after] = [before, after].map(|value| for_display(change.kind.schema(), path, value));
+        let count = rows.len();
         diff_value(path, &before, &after, &mut rows);
-    }
-    if let (Action::Create, Some(spec)) = (change.action, after) {
-        diff_value(
-            "",
-            &Value::Null,
-            &for_display(change.kind.schema(), "", spec),
-            &mut rows,
-        );
+        if rows.len() == count {
+            rows.push((path.to_owned(), format!("{before} -> {after}")));
+        }
     }
     for secret in &change.secrets_changed {
         rows.push((secret.clone(), "(changed)".to_owned()));
@@ -41,11 +36,12 @@ pub fn render_change(change: &ObjectDiff, after: Option<&Value>) -> String {
     let mut previous_field = "";
     for (field, description) in &rows {
         let label = if field == previous_field { "" } else { field.as_str() };
-        text += &format!("    {label:<width$}  {description}\n");
+        text += &visible(format!("    {label:<width$}  {description}"));
+        text.push('\n');
         previous_field = field;
     }
     for warning in &change.warnings {
-        text += &format!("    warning: {warning}\n");
+        text += &format!("    warning: {}\n", output::one_line(warning));
     }
     output::sanitize(&text)
 }
@@ -54,7 +50,7 @@ pub fn render_change(change: &ObjectDiff, after: Option<&Value>) -> String {
 pub fn render_plan(planned: &Planned) -> String {
     let changes = planned.plan.iter().flat_map(|plan| &plan.changes);
     let (unchanged, changed): (Vec<_>, Vec<_>) = changes.partition(|change| change.action == Action::Unchanged);
-    let mut text: String = changed.into_iter().map(|change| render_change(change, None)).collect();
+    let mut text: String = changed.into_iter().map(render_change).collect();
     match (text.is_empty(), unchanged.len()) {
         (true, _) => text.push_str("No changes.\n"),
         (false, 0) => {}
@@ -89,25 +85,31 @@ pub fn render_access(review: &AccessReview) -> String {
                 .iter()
                 .map(|row| format!("    {}: {} -> {}", row.folder, row.before, row.after)),
         );
+        if !change.further_users().is_empty() {
+            lines.push(format!("    the others: {}", change.further_users().join(", ")));
+        }
     }
-    lines.extend((review.omitted > 0).then(|| format!("  {} more users are affected in other ways", review.omitted)));
-    lines
-        .iter()
-        .map(|line| output::sanitize(&line.replace('\n', " ")) + "\n")
-        .collect()
+    lines.iter().map(|line| visible(line) + "\n").collect()
 }
 
 fn diff_value(field: &str, before: &Value, after: &Value, rows: &mut Vec<(String, String)>) {
-    if before == after || (is_blank(before) && is_blank(after)) {
+    if before == after {
         return;
     }
     let empty = serde_json::Map::new();
     let lines = match (before, after) {
         (Value::Object(old), Value::Object(new)) => return diff_object(field, old, new, rows),
         // List the fields of a new object individually.
-        (Value::Null, Value::Object(new)) => return diff_object(field, &empty, new, rows),
+        (Value::Null, Value::Object(new)) if !output::describe::is_empty(after) => {
+            return diff_object(field, &empty, new, rows);
+        }
         (Value::Array(old), Value::Array(new)) => diff_list(old, new),
         (Value::Null, Value::Array(new)) => diff_list(&[], new),
+        (Value::Array(old), Value::Null) => diff_list(old, &[]),
+        (Value::String(_) | Value::Null, Value::String(_) | Value::Null) if has_lines(before) || has_lines(after) => {
+            diff_text(before, after)
+        }
+        (old, new) if format_value(old) == format_value(new) => vec![format!("{old} -> {new}")],
         (old, new) if is_blank(old) => vec![format_value(new)],
         (old, new) => vec![format!("{} -> {}", format_value(old), format_value(new))],
     };
@@ -128,18 +130,41 @@ fn diff_object(field: &str, old: &Object, new: &Object, rows: &mut Vec<(String, 
     }
 }
 
-/// Returns the removed and added items of a list. If there are none, as after reordering, returns both lists in full.
+/// Returns the removed and added items of a list, and both lists in full unless the new order follows from those.
 fn diff_list(old: &[Value], new: &[Value]) -> Vec<String> {
     let removed = old.iter().filter(|value| !new.contains(value));
-    let added = new.iter().filter(|value| !old.contains(value));
-    let removed = removed.map(|value| format!("- {}", format_value(value)));
-    let added = added.map(|value| format!("+ {}", format_value(value)));
-    let lines: Vec<_> = removed.chain(added).collect();
-    if !lines.is_empty() {
-        return lines;
+    let kept = old.iter().filter(|value| new.contains(value));
+    let added = Vec::from_iter(new.iter().filter(|value| !old.contains(value)));
+    let mut lines = Vec::from_iter(removed.map(|value| format!("- {}", format_value(value))));
+    lines.extend(added.iter().map(|value| format!("+ {}", format_value(value))));
+    if !kept.chain(added).eq(new) {
+        let format_list = |values: &[Value]| values.iter().map(format_value).collect::<Vec<_>>().join(", ");
+        lines.push(format!("{} -> {}", format_list(old), format_list(new)));
     }
-    let format_list = |values: &[Value]| values.iter().map(format_value).collect::<Vec<_>>().join(", ");
-    vec![format!("{} -> {}", format_list(old), format_list(new))]
+    lines
+}
+
+fn has_lines(value: &Value) -> bool {
+    value.as_str().is_some_and(|text| text.contains('\n'))
+}
+
+/// Returns every line of two texts, and marks those between their common start and end.
+fn diff_text(before: &Value, after: &Value) -> Vec<String> {
+    let [old, new] =
+        [before, after].map(|text| Vec::from_iter(text.as_str().into_iter().flat_map(|text| text.split('\n'))));
+    let start = old.iter().zip(&new).take_while(|(old, new)| old == new).count();
+    let backwards = old[start..].iter().rev().zip(new[start..].iter().rev());
+    let end = backwards.take_while(|(old, new)| old == new).count();
+    let mut lines = Vec::new();
+    for (mark, part) in [
+        (' ', &old[..start]),
+        ('-', &old[start..old.len() - end]),
+        ('+', &new[start..new.len() - end]),
+        (' ', &new[new.len() - end..]),
+    ] {
+        lines.extend(part.iter().map(|line| format!("{mark} {line}")));
+    }
+    lines
 }
 
 fn is_blank(value: &Value) -> bool {
@@ -152,10 +177,32 @@ fn is_blank(value: &Value) -> bool {
 }
 
 fn format_value(value: &Value) -> String {
-    if output::describe::is_empty(value) {
-        "-".to_owned()
-    } else {
-        output::describe::inline(value)
+    match value {
+        Value::Array(items) if items.is_empty() => "-".to_owned(),
+        value => output::describe::inline(&unambiguous(value)),
+    }
+}
+
+/// Replaces what the one-line form would leave out, or what could be taken for its punctuation, with its JSON.
+fn unambiguous(value: &Value) -> Value {
+    match value {
+        Value::String(text) => {
+            let has_punctuation = text.contains([',', '(', ')', '"']) || text.contains("->");
+            if has_punctuation || matches!(text.as_str(), "" | "-") || text.trim().len() != text.len() {
+                visible(value).into()
+            } else {
+                visible(text).into()
+            }
+        }
+        Value::Array(items) => items.iter().map(unambiguous).collect(),
+        Value::Object(_) if output::describe::is_empty(value) => visible(value).into(),
+        Value::Object(fields) => Value::Object(
+            fields
+                .iter()
+                .map(|(name, value)| (visible(name), unambiguous(value)))
+                .collect(),
+        ),
+        _ => value.clone(),
     }
 }
 
@@ -180,7 +227,7 @@ mod tests {
             "secrets_changed": ["password"],
         });
         assert_eq!(
-            render_change(&serde_json::from_value(change).unwrap(), None),
+            render_change(&serde_json::from_value(change).unwrap()),
             "account `alice` updated\n    \
              enabled       yes -> no\n    \
              groups        - a\n                  \
@@ -207,10 +254,26 @@ mod tests {
             "group `g` created\ngroup `x` deleted\n    warning: \u{FFFD}\n1 unchanged.\n"
         );
         assert_eq!(render(json!([unchanged])), "No changes.\n");
-        let spec = json!({ "mounts": [], "groups": ["r"] });
-        assert_eq!(
-            render_change(&serde_json::from_value(created).unwrap(), Some(&spec)),
-            "group `g` created\n    groups  + r\n"
-        );
+    }
+
+    #[test]
+    fn no_value_hides_a_difference() {
+        for (before, after, expected) in [
+            (json!("# a b"), json!("# a\nb"), "+ b\n"),
+            (json!("a\nb\nc"), json!("a\nx\rb\nc"), "+ x⟨U+000D⟩b\n"),
+            (json!("a"), json!("a\u{202e}\u{1b}"), "a -> a⟨U+202E⟩⟨U+001B⟩"),
+            (json!("a"), json!("a "), r#"a -> "a ""#),
+            (json!(["a", "b"]), json!(["b", "a", "c"]), "a, b -> b, a, c"),
+            (json!(["a"]), json!(["a", "a", "c"]), "a -> a, a, c"),
+            (json!("any"), json!(["a, b"]), r#"any -> "a, b""#),
+            (json!(null), json!({}), "{}"),
+            (json!(null), json!([]), "null -> []"),
+            (json!([]), json!([{ "a": "" }]), r#"+ {"a":""}"#),
+        ] {
+            let fields = json!([{ "field": "spec.x", "before": before, "after": after }]);
+            let change = json!({ "kind": "group", "name": "g", "action": "update", "fields": fields });
+            let text = render_change(&serde_json::from_value(change).unwrap());
+            assert!(text.contains(expected), "{text}");
+        }
     }
 }

@@ -72,10 +72,20 @@ pub fn render(format: Format, value: &Value) -> Result<String, CliError> {
     match format {
         Format::Table => Ok(describe::render(value)),
         Format::Json => serde_json::to_string_pretty(value)
-            .map(|text| text + "\n")
+            .map(|text| argosy_util::text::replace_hidden(&text, escape_in_json) + "\n")
             .map_err(|error| CliError::failed("failed to serialize the output as JSON").with_source(error)),
         Format::Yaml => Ok(yaml::to_string(value)),
     }
+}
+
+/// Escapes a character of serialized JSON, in which a line feed can only be a part of the layout.
+fn escape_in_json(character: char) -> String {
+    if character == '\n' {
+        return character.to_string();
+    }
+    let mut buffer = [0; 2];
+    let units = character.encode_utf16(&mut buffer);
+    String::from_iter(units.iter().map(|unit| format!("\\u{unit:04x}")))
 }
 
 /// Prints `message` in the table format, or `document` as JSON or YAML.
@@ -223,6 +233,14 @@ mod tests {
         ("KEYS", "spec.keys"),
         ("SOURCES", "spec.sources"),
     ];
+
+    #[test]
+    fn json_escapes_hidden_characters() {
+        let value = json!(["a\u{9b}\u{202e}\u{e0041}\n"]);
+        let text = render(Format::Json, &value).unwrap();
+        assert!(text.is_ascii(), "{text}");
+        assert_eq!(serde_json::from_str::<Value>(&text).unwrap(), value);
+    }
 
     #[test]
     fn table_is_aligned_and_sanitized() {

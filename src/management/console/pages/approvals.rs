@@ -84,12 +84,7 @@ async fn show(ctx: Context, Path(id): Path<u64>) -> Result {
             read: Default::default(),
         })
         .await?;
-    let created = Vec::from_iter(review.created.iter().filter_map(Open::known).cloned());
-    // An approver answers for every object, so none is left out.
-    let shown = review
-        .plan
-        .as_ref()
-        .map(|plan| Review::of_first(usize::MAX, plan, &created));
+    let shown = review.plan.as_ref().map(Review::of_stored);
     let Review {
         diffs,
         warnings,

@@ -71,10 +71,7 @@ struct ChangePage<'a> {
 async fn show(ctx: Context, Path(revision): Path<u64>) -> Result {
     let page = ctx.paging(PAGE_SIZE);
     let change = ctx.call(GetRevision { revision, page }).await?;
-    let diff = |object: &ObjectChange| {
-        let side = object.after.as_ref().or(object.before.as_ref()).and_then(Open::known);
-        ObjectDiff::new(&object.diff, side.map_or(&Value::Null, |side| &side.spec))
-    };
+    let diff = |object: &ObjectChange| ObjectDiff::new(&object.diff);
     let mut kinds = change.objects.iter().map(|object| object.diff.kind.known());
     render(&ChangePage {
         ctx: &ctx,
@@ -126,7 +123,7 @@ async fn undo(ctx: Context, Path(revision): Path<u64>) -> Result {
         return review::applied(&Change::new(title, "/console/changes"), &reply);
     }
     let later = ctx.call(rollback(revision, true)).await;
-    let mut review = Review::new(&plan, &[]);
+    let mut review = Review::of_stored(&plan);
     review.needs_approval = planned.details.needs_approval;
     review.notice = if changes.is_empty() {
         if with_credentials {

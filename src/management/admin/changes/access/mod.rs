@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use argosy_api::changes::{AccessChange, AccessReview, Effect, FolderChange};
-use argosy_api::{Problem, field};
+use argosy_api::{Problem, ProblemCode, field};
 use argosy_model::access::Access;
 use argosy_model::catalog::fields::pattern::Syntax;
 use argosy_model::catalog::inherit::RuleSet;
@@ -22,29 +22,72 @@ use argosy_model::path::VirtualPath;
 use argosy_util::text::enumerate;
 use serde_json::json;
 
-use crate::AdminApi;
-
-/// Maximum number of different changes that widen access, and of those that narrow it, in one review.
-const MAX_CHANGES: usize = 20;
-/// Maximum number of users that one change names.
-const MAX_NAMES: usize = 5;
-/// Maximum number of effects, and of folders, of one change.
-const MAX_LINES: usize = 100;
+use crate::{AdminApi, limits};
 
 /// Reviews the step from the first view to the second. They differ only in the objects `changed`.
 pub async fn review(api: &AdminApi, views: [Arc<View>; 2], changed: Vec<ObjectKey>) -> Result<AccessReview, Problem> {
     let permit = api.review_permits.clone().acquire_owned().await;
     let review = argosy_util::task::blocking(move || {
         let _permit = permit;
-        compare(views.each_ref(), &changed)
+        compare(views.each_ref(), &changed).finish()
     });
     review
         .await
-        .map_err(|_| Problem::internal("failed to review the change"))
+        .map_err(|_| Problem::internal("failed to review the change"))?
 }
 
-fn compare(views: [&Arc<View>; 2], changed: &[ObjectKey]) -> AccessReview {
-    let mut review = AccessReview::default();
+/// A review that is being collected.
+#[derive(Default)]
+struct Findings {
+    /// The number of local accounts whose access changes.
+    accounts: usize,
+    /// Each change, without its users, and those whom it affects.
+    users: BTreeMap<AccessChange, Vec<String>>,
+    /// The size of `users` as JSON.
+    bytes: usize,
+}
+
+impl Findings {
+    fn is_too_large(&self) -> bool {
+        self.bytes > limits::MAX_REVIEW_BYTES
+    }
+
+    fn add(&mut self, change: AccessChange, user: String) {
+        if change.effects.is_empty() || self.is_too_large() {
+            return;
+        }
+        if !self.users.contains_key(&change) {
+            self.bytes += json!(change).to_string().len();
+        }
+        self.bytes += user.len();
+        self.users.entry(change).or_default().push(user);
+    }
+
+    fn finish(self) -> Result<AccessReview, Problem> {
+        if self.is_too_large() {
+            let detail = "the change has too many different effects on access to be reviewed";
+            return Err(Problem::new(ProblemCode::TooLarge, detail).with_hint("split it into smaller changes"));
+        }
+        let entries = self.users.into_iter();
+        let mut changes = Vec::from_iter(entries.map(|(change, users)| AccessChange { users, ..change }));
+        // An exception must not be overlooked behind what happens to many.
+        changes.sort_by_cached_key(|change| {
+            (
+                !widens(&change.effects),
+                change.users.len(),
+                change.users.first().cloned(),
+            )
+        });
+        Ok(AccessReview {
+            accounts: self.accounts,
+            widens: changes.iter().any(|change| widens(&change.effects)),
+            changes,
+        })
+    }
+}
+
+fn compare(views: [&Arc<View>; 2], changed: &[ObjectKey]) -> Findings {
+    let mut review = Findings::default();
     let named = |kind| {
         BTreeSet::from_iter(
             changed
@@ -82,6 +125,9 @@ fn compare(views: [&Arc<View>; 2], changed: &[ObjectKey]) -> AccessReview {
     }
     let edited = named(Kind::Account);
     for name in candidates(Kind::Account) {
+        if review.is_too_large() {
+            break;
+        }
         let users = views.map(|view| Some(User::new(view, view.accounts.get(name)?, None)));
         let mut change = Difference {
             placeholder_for: (!edited.contains(name)).then_some(name),
@@ -102,12 +148,11 @@ fn compare(views: [&Arc<View>; 2], changed: &[ObjectKey]) -> AccessReview {
         review.accounts += usize::from(!change.effects.is_empty());
         change.add_to(&mut review, name.to_owned());
     }
-    review.changes.sort_by_key(|change| !widens(&change.effects));
     review
 }
 
 /// Compares a user in no mapped group, one in each of them, and one in all.
-fn compare_provider(review: &mut AccessReview, views: [&Arc<View>; 2], name: &str) {
+fn compare_provider(review: &mut Findings, views: [&Arc<View>; 2], name: &str) {
     let (Ok(name), Ok(anyone)) = (Name::parse(name), Name::parse(USERNAME_PLACEHOLDER)) else {
         return;
     };
@@ -304,39 +349,14 @@ struct Difference<'a> {
 }
 
 impl Difference<'_> {
-    fn add_to(mut self, review: &mut AccessReview, user: String) {
+    fn add_to(mut self, review: &mut Findings, user: String) {
         self.effects.sort_by_key(|effect| !effect.widens);
-        if let Some(next) = self.effects.get(MAX_LINES) {
-            let rest = Effect {
-                text: format!("and {} more", self.effects.len() - MAX_LINES),
-                widens: next.widens,
-            };
-            self.effects.splice(MAX_LINES.., [rest]);
-        }
-        self.folders.truncate(MAX_LINES);
-        let Self { effects, folders, .. } = self;
-        review.widens |= widens(&effects);
-        let listed = review
-            .changes
-            .iter()
-            .filter(|change| widens(&change.effects) == widens(&effects))
-            .count();
-        match review
-            .changes
-            .iter_mut()
-            .find(|change| change.effects == effects && change.folders == folders)
-        {
-            _ if effects.is_empty() => {}
-            Some(same) if same.users.len() < MAX_NAMES => same.users.push(user),
-            Some(same) => same.more += 1,
-            None if listed < MAX_CHANGES => review.changes.push(AccessChange {
-                users: vec![user],
-                more: 0,
-                effects,
-                folders,
-            }),
-            None => review.omitted += 1,
-        }
+        let change = AccessChange {
+            users: Vec::new(),
+            effects: self.effects,
+            folders: self.folders,
+        };
+        review.add(change, user);
     }
 
     fn say(&mut self, text: String, widens: bool) {
@@ -621,4 +641,21 @@ fn may_match(pattern: &Pattern, folder: &VirtualPath) -> bool {
         || !start.starts_with('/')
         || start.starts_with(&folder)
         || folder.starts_with(&start)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn review_that_is_too_large_is_refused() {
+        let mut findings = Findings {
+            bytes: limits::MAX_REVIEW_BYTES,
+            ..Findings::default()
+        };
+        let mut change = Difference::default();
+        change.can(true, "log in");
+        change.add_to(&mut findings, "acme".to_owned());
+        assert_eq!(findings.finish().unwrap_err().code, ProblemCode::TooLarge);
+    }
 }

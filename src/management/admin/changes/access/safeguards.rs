@@ -22,9 +22,17 @@ enum WeakenedBy {
 /// A kind, the dotted paths of fields, and the effect.
 #[rustfmt::skip]
 const SAFEGUARDS: &[(Kind, &str, WeakenedBy, &str)] = &[
-    (Kind::Account, "tokens", Adding, "has a new token, or one with another scope or expiry"),
+    (Kind::Account, "tokens", Adding, "has a new token, or one with another secret, scope or expiry"),
+    (Kind::Account, "password", Adding, "can now log in with a new password"),
+    (Kind::Account, "temporary_credentials", Adding, "can now log in with a new temporary credential"),
+    (Kind::Account, "invitation", Adding, "has a new invitation, whose holder can set its credentials"),
+    (Kind::Account, "email", Adding, "now gets invitations and password resets at another address"),
     (Kind::Account, "locked_credentials", Removing, "can now change more of its own credentials"),
     (Kind::ApiToken, "administrator", Adding, "can now act as its administrator"),
+    (Kind::ApiToken, "secret_hash", Adding, "has a new secret"),
+    (Kind::Administrator, "password", Adding, "can now sign in with a new password"),
+    (Kind::Ban, "network account", Removing, "no longer blocks its network or account"),
+    (Kind::Gateway, "keys.token_key", Adding, "can now be enrolled with a new token"),
     (Kind::ApiToken, "tenants", Widening, "may now work for further tenants"),
     (Kind::ApiToken, "expires_at", Removing, "may now work for longer"),
     (Kind::Authority, "keys certificates", Adding, "trusts a new CA, whose certificates can log in"),
@@ -61,9 +69,15 @@ const SAFEGUARDS: &[(Kind, &str, WeakenedBy, &str)] = &[
 
 /// Describes each safeguard of an object that the second view weakens.
 pub(super) fn weakened(views: [&View; 2], key: &ObjectKey) -> Vec<&'static str> {
-    let specs = views.map(|view| view.object(key).map_or(Value::Null, |object| object.spec.to_value()));
+    let specs = views.map(|view| match view.object(key) {
+        Some(object) => object.spec.to_value(),
+        None if key.kind == Kind::Settings => serde_json::json!(view.settings()),
+        None => Value::Null,
+    });
     // Other objects take effect through those that refer to them, or have their own entry in the review.
-    if specs[0].is_null() && key.kind != Kind::ApiToken || specs[1].is_null() && key.kind != Kind::Totp {
+    if specs[0].is_null() && key.kind != Kind::ApiToken
+        || specs[1].is_null() && !matches!(key.kind, Kind::Totp | Kind::Ban)
+    {
         return Vec::new();
     }
     let is_weakened = |path: &str, rule: &WeakenedBy| {
