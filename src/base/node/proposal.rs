@@ -101,6 +101,11 @@ impl Proposal<'_> {
         Catalog::dry_run(view, &self.command.encode())
     }
 
+    /// See [`Catalog::implied_deletes`].
+    pub fn implied_deletes(self, view: &View) -> Vec<argosy_model::catalog::ObjectKey> {
+        Catalog::implied_deletes(view, &self.command.encode())
+    }
+
     /// Proposes the change and returns its outcome. A node that is behind may not have applied it yet.
     pub async fn submit(&self, timeout: Duration) -> Result<Committed<Outcome>, ProposeError> {
         let request = self.request.ok_or_else(|| ProposeError::Unavailable {

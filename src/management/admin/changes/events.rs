@@ -160,7 +160,12 @@ fn list_objects(api: &AdminApi, transaction: &Transaction, revision: u64) -> Vec
 /// Describes the change to one object. It contains only what a viewer can read.
 fn describe(record: &Record) -> Value {
     let [before, after] = [&record.before, &record.after].map(|object| object.as_ref().map(|object| &object.spec));
-    let mut change = json!(diff::between(record.key.clone(), before, after));
+    let mut change = diff::between(record.key.clone(), before, after);
+    // The space of an event is kept for what is now in effect.
+    if after.is_none() {
+        change.fields.clear();
+    }
+    let mut change = json!(change);
     for field in change
         .get_mut(field!(ObjectDiff, fields))
         .and_then(Value::as_array_mut)

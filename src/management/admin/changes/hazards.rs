@@ -66,6 +66,24 @@ pub async fn of_servers(api: &AdminApi, [before, after]: [&Arc<View>; 2], change
     hazards
 }
 
+/// Warns of the objects on which the users of a provider depend, for a caller who sees no providers.
+pub fn used_by_providers(view: &View, changed: &[ObjectKey]) -> Vec<Hazard> {
+    let providers = view.identity_providers.values();
+    let mut pending = Vec::from_iter(providers.map(|provider| ObjectKey::new(Kind::IdentityProvider, &provider.name)));
+    let mut used = std::collections::BTreeSet::new();
+    while let Some(key) = pending.pop() {
+        if key.kind != Kind::Tenant
+            && used.insert(key.clone())
+            && let Some(object) = view.object(&key)
+        {
+            pending.extend(object.spec.references());
+        }
+    }
+    let warning = "the change also applies to users of an identity provider, who are not listed here";
+    let affected = changed.iter().filter(|key| used.contains(*key));
+    affected.map(|key| (key.clone(), warning.to_owned())).collect()
+}
+
 fn homes(before: &View, after: &View, key: &ObjectKey) -> Vec<String> {
     let (old, Some(new)) = (before.object(key), after.object(key)) else {
         return Vec::new();

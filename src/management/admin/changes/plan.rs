@@ -123,7 +123,7 @@ pub struct Review {
 
 /// Reviews `transaction` without applying it.
 pub async fn review(api: &AdminApi, caller: &Caller, transaction: Transaction) -> Result<Review, Problem> {
-    let mut plan = of(&caller.visible(api.node.view()), &transaction);
+    let mut plan = with_implied_deletes(api, caller, transaction.clone());
     let Preview {
         before: view,
         after,
@@ -137,6 +137,9 @@ pub async fn review(api: &AdminApi, caller: &Caller, transaction: Transaction) -
         Vec::from_iter(changed.filter_map(|change| Some(ObjectKey::new(*change.kind.known()?, &change.name))));
     plan.access = access::review(api, [view.clone(), after.clone()], changed.clone()).await?;
     add_warnings(&mut plan, hazards::of_views([&view, &after], &changed));
+    if caller.tenants().is_some() {
+        add_warnings(&mut plan, hazards::used_by_providers(&api.node.view(), &changed));
+    }
     let encoded = serde_json::to_vec(&plan).map_err(Problem::internal)?;
     let digest = hex::encode(sha256(&encoded));
     let observed = hazards::of_servers(api, [&view, &after], &changed).boxed().await;
@@ -147,6 +150,17 @@ pub async fn review(api: &AdminApi, caller: &Caller, transaction: Transaction) -
         revision: view.revision,
         needs_approval: needs_approval && !changed.is_empty(),
     })
+}
+
+/// Plans `transaction` together with what the catalog deletes because of it, such as the second factor of an account.
+fn with_implied_deletes(api: &AdminApi, caller: &Caller, mut transaction: Transaction) -> Plan {
+    let view = api.node.view();
+    let proposal = api.node.propose(transaction.clone());
+    let mut implied = proposal.by(caller.actor.clone(), None).implied_deletes(&view);
+    let visible = caller.visible(view);
+    implied.retain(|key| visible.contains(key.kind, &key.name));
+    transaction.deletes.extend(implied);
+    of(&visible, &transaction)
 }
 
 fn add_warnings(plan: &mut Plan, warnings: Vec<hazards::Hazard>) {

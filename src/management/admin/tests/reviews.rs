@@ -216,11 +216,31 @@ async fn plan_includes_what_the_catalog_deletes_by_itself() {
     let node = TestNode::new();
     node.put("accounts/acme", json!({})).await;
     node.put(
-        "totps/TOTPNAME",
+        "totps/account:acme",
         json!({ "secret": "GEZDGNBVGY3TQOJQGEZDGNBVGY3TQOJQ" }),
     )
     .await;
     let document = json!({ "deletes": [{ "kind": "account", "name": "acme" }] });
     let planned = apply(&node, "?dry_run=true", document).await;
     assert_eq!(planned.body["plan"]["counts"]["delete"], 2, "{}", planned.text);
+}
+
+#[tokio::test]
+async fn tenant_is_told_that_a_change_reaches_the_users_of_a_provider() {
+    let node = TestNode::new();
+    node.put("tenants/finance", json!({})).await;
+    node.put("groups/finance.staff", json!({ "tenant": "finance" })).await;
+    let provider = json!({ "type": "http", "url": "https://example.org/", "groups": ["finance.staff"] });
+    node.put("identity-providers/corp", provider).await;
+    let token = create_administrator(&node, "fiona", "operator").await;
+    node.put(
+        "administrators/fiona",
+        json!({ "role": "operator", "tenants": ["finance"] }),
+    )
+    .await;
+    let authorization = format!("authorization: Bearer {token}");
+    let body = spec(&json!({ "grants": [{ "path": "/", "allow": ["read"] }] }));
+    let path = "/api/v1/groups/finance.staff?dry_run=true";
+    let text = node.request("PUT", path, &[authorization.as_str()], &body).await.text;
+    assert!(text.contains("identity provider") && !text.contains("corp"), "{text}");
 }

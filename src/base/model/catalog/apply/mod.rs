@@ -176,6 +176,23 @@ impl Catalog {
         result.map_or_else(Outcome::Rejected, |(outcome, _)| outcome)
     }
 
+    /// Returns the objects that `command` would delete without naming them, except for join tokens that no longer work.
+    pub fn implied_deletes(view: &View, command: &EncodedCommand) -> Vec<ObjectKey> {
+        let Ok(prepared) = prepare(view, view.revision + 1, command, "") else {
+            return Vec::new();
+        };
+        let mut keys = BTreeSet::from_iter(prepared.touched.into_keys());
+        for key in command.transaction.keys() {
+            keys.remove(&key);
+        }
+        for (name, token) in view.join_tokens.iter() {
+            if !token.spec.is_valid(view, command.at) {
+                keys.remove(&ObjectKey::new(Kind::JoinToken, name));
+            }
+        }
+        keys.into_iter().collect()
+    }
+
     /// Applies a command and returns the changed rows. On error the catalog is unchanged.
     fn try_apply(&mut self, revision: u64, command: &EncodedCommand) -> Result<(Outcome, Vec<Change>), Rejection> {
         if let Some(decision) = &command.transaction.decision {
