@@ -216,7 +216,7 @@ async fn plan_includes_what_the_catalog_deletes_by_itself() {
     let node = TestNode::new();
     node.put("accounts/acme", json!({})).await;
     node.put(
-        "totps/account:acme",
+        "totp-enrollments/account:acme",
         json!({ "secret": "GEZDGNBVGY3TQOJQGEZDGNBVGY3TQOJQ" }),
     )
     .await;
