@@ -26,21 +26,25 @@ async fn propose_change(node: &NodeHandle, change: CredentialChange) -> Result<u
 
 async fn propose_and_record(node: &NodeHandle, change: CredentialChange) -> Result<(), AccountWriteError> {
     let account = change.account.clone();
+    let id = node.view().accounts.get(&account).map(|account| account.id);
     let peer = change.peer;
     let protocol = change.protocol;
     let action = change.action;
     let subject = change.subject.clone();
     match propose_change(node, change).await {
-        Ok(revision) => node.journal.record(Event::CredentialChanged {
-            groups: inherit::group_names(&node.view(), node.view().accounts.get(&account)),
-            account,
-            peer,
-            protocol,
-            change: action,
-            subject,
-            provider: None,
-            revision: Some(revision),
-        }),
+        Ok(revision) => node.journal.record_for(
+            id,
+            Event::CredentialChanged {
+                groups: inherit::group_names(&node.view(), node.view().accounts.get(&account)),
+                account,
+                peer,
+                protocol,
+                change: action,
+                subject,
+                provider: None,
+                revision: Some(revision),
+            },
+        ),
         Err(AccountWriteError::Stale) => return Err(AccountWriteError::Stale),
         Err(error) => {
             let requester = Requester {

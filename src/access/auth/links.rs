@@ -189,16 +189,20 @@ impl Authenticator {
         }
         let this = self.clone();
         spawn(async move {
+            let id = this.inner.node.view().account(&username).map(|account| account.id);
             let outcome = match this.send_reset_link(&username, &client).await {
                 Ok(()) => EventOutcome::Success,
                 Err(reason) => EventOutcome::Failed(reason.code, reason.text),
             };
-            this.inner.node.journal.record(Event::PasswordResetRequested {
-                account: sanitize_for_log(&username),
-                peer: client.peer,
-                service: client.service,
-                outcome,
-            });
+            this.inner.node.journal.record_for(
+                id,
+                Event::PasswordResetRequested {
+                    account: sanitize_for_log(&username),
+                    peer: client.peer,
+                    service: client.service,
+                    outcome,
+                },
+            );
         });
         true
     }

@@ -78,10 +78,13 @@ async fn store(node: &NodeHandle, account: &Object<Account>, hash: PasswordHash,
     };
     let transaction = Transaction::update(name.clone(), account.revision, spec.into());
     match node.propose(transaction).commit(SELF_SERVICE_TIMEOUT).await {
-        Ok(_) | Err(CommitError::NotApplied(_)) => node.journal.record(Event::PasswordRehashed {
-            account: name,
-            algorithm,
-        }),
+        Ok(_) | Err(CommitError::NotApplied(_)) => node.journal.record_for(
+            Some(account.id),
+            Event::PasswordRehashed {
+                account: name,
+                algorithm,
+            },
+        ),
         Err(error) => tracing::debug!(account = %name, %error, "failed to replace an imported password hash"),
     }
 }

@@ -4,6 +4,7 @@
 //! the same type back from [`Record::decode`].
 
 mod attribution;
+mod boundary;
 mod budget;
 pub mod counters;
 pub mod csv;

@@ -58,8 +58,8 @@ fn matches(ListSessionsRequest { filter, page, .. }: &ListSessionsRequest, row: 
 
 fn is_in(view: &View, tenants: Option<&TenantSet>, session: &Session) -> bool {
     tenants.is_none_or(|tenants| {
-        view.tenant_of(&session.account_id().object_key())
-            .is_some_and(|own| tenants.contains(&own))
+        let key = session.account_id().object_key();
+        view.tenant_of(&key).is_some_and(|own| tenants.contains(&own)) && session.object_id(view) == view.id_of(&key)
     })
 }
 

@@ -20,6 +20,9 @@ use crate::{AuditIndex, IndexError, SearchError};
 /// Number of copies and deliveries at which a page is full.
 const MAX_PAGE_DETAILS: usize = 10_000;
 
+/// An additional state in the index, for a file whose state depends on the tenant that asks.
+const CROSSED: &str = "crossed";
+
 /// The position of a file in the results, which is the same on every node. Written as `MILLISECONDS_ID`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FileCursor(i64, String);
@@ -77,8 +80,14 @@ pub(super) fn terms(row: &FileRow, file: &TrackedFile, first_name: &str) -> Stri
         for (kind, value) in keywords(file) {
             terms.add(kind, value.as_bytes());
         }
-        for id in row.tenant_ids.iter().chain(&file.sender_id) {
+        for id in row.entries.iter().map(|entry| entry.tenant_id).chain(file.sender_id) {
             terms.add("viewer", id.to_string().as_bytes());
+        }
+        if row.has_crossed() {
+            terms.add("state", CROSSED.as_bytes());
+            for entry in &row.entries {
+                terms.add_ngrams(&entry.name.to_lowercase());
+            }
         }
         terms.add("id", file.id.as_bytes());
         terms.add_ngrams(&file.name.to_lowercase());
@@ -104,11 +113,13 @@ impl FileSearch {
     /// Returns the query for `file_terms`, or `None` if any file may match.
     fn query(&self, viewer: &Viewer, name: Option<&PathPattern>) -> Option<String> {
         let term = |kind: &str, value: &str| Terms::of(|terms| terms.add(kind, value.as_bytes()));
-        let mut conditions = Vec::from_iter(
-            self.conditions()
-                .iter()
-                .map(|(kind, values)| Vec::from_iter(values.iter().map(|value| term(kind, value)))),
-        );
+        let mut conditions = Vec::new();
+        for (kind, mut values) in self.conditions() {
+            if kind == "state" && matches!(viewer, Viewer::Tenants(_)) {
+                values.push(CROSSED.to_owned());
+            }
+            conditions.push(Vec::from_iter(values.iter().map(|value| term(kind, value))));
+        }
         if let Some(ids) = viewer.ids() {
             // No ID is empty, which keeps the condition valid for an empty list.
             let ids = ids.iter().map(ToString::to_string).chain([String::new()]);
@@ -169,7 +180,7 @@ impl FileSearch {
                 if !viewer.may_see(&row) {
                     continue;
                 }
-                let Some((file, arrival)) = row.describe(db, &id)?.zip(row.arrival) else {
+                let Some((file, arrival)) = row.describe(db, &id, viewer)?.zip(row.arrival_for(viewer)) else {
                     continue;
                 };
                 let keywords = keywords(&file);
@@ -190,6 +201,10 @@ impl FileSearch {
                 }
             }
         }
+        // Otherwise `next` would show whether something that is hidden from a tenant matches.
+        if matches!(viewer, Viewer::Tenants(_)) && page.files.len() >= self.limit {
+            return Ok(page);
+        }
         Ok(TrackedFiles { next: None, ..page })
     }
 }
@@ -205,7 +220,7 @@ impl AuditIndex {
         self.wait_until_indexed().await;
         let id = id.to_lowercase();
         self.read(move |db| match FileRow::load(db, &id)? {
-            Some(row) if viewer.may_see(&row) => row.describe(db, &id),
+            Some(row) if viewer.may_see(&row) => row.describe(db, &id, &viewer),
             _ => Ok(None),
         })
         .await

@@ -1,16 +1,16 @@
 //! What the index keeps about a file, and how its state follows from that.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use argosy_events::tracking::{Delivery, DeliverySource, Download, FileCopy, Placement, TrackedFile, TrackingState};
 use argosy_events::{ArrivalRoute, Event, EventOutcome, FileVerb, Outcome, RecordedEvent, TransferredFile};
-use argosy_model::catalog::{InDoubtRule, ObjectId, StoragePath, TenantIds, TenantSet};
+use argosy_model::catalog::{InDoubtRule, ObjectId, StoragePath};
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use rusqlite::Connection;
 use serde::{Deserialize, Serialize};
 
-use super::{Stamp, select};
+use super::{Stamp, Viewer, select};
 use crate::IndexError;
 
 /// Maximum number of downloads that are kept for a file. The audit log has all of them.
@@ -93,18 +93,64 @@ fn name_of(path: &VirtualPath) -> String {
     String::from_utf8_lossy(path.file_name().unwrap_or_default()).into_owned()
 }
 
+/// The first event of a tenant about a file. For that tenant, it replaces an arrival elsewhere.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct TenantEntry {
+    pub tenant_id: ObjectId,
+    stamp: Stamp,
+    tenant: Name,
+    pub name: String,
+    storage: Option<Name>,
+    size: Option<u64>,
+}
+
+impl TenantEntry {
+    fn of(RecordedEvent { event, attribution }: &RecordedEvent, stamp: Stamp) -> Option<Self> {
+        let new = |path: &VirtualPath, storage: Option<&Name>, size: Option<u64>| {
+            Some(Self {
+                tenant_id: attribution.tenant_id?,
+                stamp,
+                tenant: attribution.tenant.clone()?,
+                name: name_of(path),
+                storage: storage.cloned(),
+                size,
+            })
+        };
+        match event {
+            Event::FileOperation(operation) => new(
+                &operation.path,
+                operation.details.storage.as_ref(),
+                operation.details.size,
+            ),
+            Event::TransferStep {
+                storage,
+                storage_path,
+                size,
+                ..
+            } => new(storage_path.as_ref()?, Some(storage), Some(*size)),
+            Event::As2Received { path, size, .. } => new(path, None, Some(*size)),
+            _ => {
+                let file = event.transferred_file()?;
+                new(&file.path, Some(&file.storage), Some(file.size))
+            }
+        }
+    }
+}
+
 /// The row of `files`. A file without an arrival, such as one that still has a temporary name, is not listed.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct FileRow {
     pub arrival: Option<Arrival>,
-    renamed: Option<(Stamp, String)>,
+    /// The last name that the sender gave it, and the tenant of that event.
+    renamed: Option<(Stamp, String, Option<ObjectId>)>,
     sha256: Option<(Stamp, String)>,
-    downloads: Vec<Download>,
-    #[serde(default, skip_serializing_if = "TenantSet::is_empty")]
-    tenants: TenantSet,
-    /// The tenants of all its events. `tenants` has their names, only for display.
-    #[serde(default, skip_serializing_if = "TenantIds::is_empty")]
-    pub tenant_ids: TenantIds,
+    /// The downloads, each with the tenant of its event.
+    downloads: Vec<(Download, Option<ObjectId>)>,
+    /// One entry for each tenant that has handled the file.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub entries: Vec<TenantEntry>,
+    /// Whether one of its events belongs to no tenant.
+    is_central: bool,
 }
 
 /// Returns the hash of the file itself. A delivery has that of the steps' output, but each step has an earlier event.
@@ -129,10 +175,18 @@ impl FileRow {
         self.arrival.as_ref()?.sender_id
     }
 
+    /// Returns whether a tenant sees only a part of what has happened to the file.
+    pub fn has_crossed(&self) -> bool {
+        self.entries.len() + usize::from(self.is_central) > 1
+    }
+
     /// Adds an event, whose key in `events` is `key`.
     pub fn add(&mut self, recorded: &RecordedEvent, stamp: Stamp, key: i64) {
-        self.tenants.extend(recorded.attribution.tenant.clone());
-        self.tenant_ids.extend(recorded.attribution.tenant_id);
+        let tenant = recorded.attribution.tenant_id;
+        self.is_central |= tenant.is_none();
+        self.entries.extend(TenantEntry::of(recorded, stamp));
+        self.entries.sort();
+        self.entries.dedup_by_key(|entry| entry.tenant_id);
         if let Some(arrival) = Arrival::of(recorded, stamp, key) {
             keep_min(&mut self.arrival, arrival);
         }
@@ -145,27 +199,56 @@ impl FileRow {
         let account = operation.user().to_string();
         let sender = recorded.event.tracking().and_then(|tracking| tracking.sender.as_ref());
         if operation.details.via == Some(ArrivalRoute::Rename) && sender == Some(&account) {
-            keep_max(&mut self.renamed, (stamp, name_of(&operation.path)));
+            keep_max(&mut self.renamed, (stamp, name_of(&operation.path), tenant));
         }
         if operation.is_complete_download()
             && let Some(location) = operation.location()
         {
-            self.downloads.push(Download {
+            let download = Download {
                 account,
                 location,
                 time: stamp.time(),
+            };
+            self.downloads.push((download, tenant));
+            self.downloads.sort_by(|(a, of_a), (b, of_b)| {
+                (&a.account, &a.location, b.time, of_a).cmp(&(&b.account, &b.location, a.time, of_b))
             });
             self.downloads
-                .sort_by(|a, b| (&a.account, &a.location, b.time).cmp(&(&b.account, &b.location, a.time)));
-            self.downloads
-                .dedup_by(|a, b| a.account == b.account && a.location == b.location);
+                .dedup_by(|(a, _), (b, _)| a.account == b.account && a.location == b.location);
             self.downloads.truncate(MAX_DOWNLOADS);
         }
     }
 
-    /// Combines the row with the copies and the passes of the file `id`.
-    pub fn describe(&self, db: &Connection, id: &str) -> Result<Option<TrackedFile>, IndexError> {
-        let Some(arrival) = &self.arrival else { return Ok(None) };
+    /// Returns the arrival as `viewer` may know it.
+    pub fn arrival_for(&self, viewer: &Viewer) -> Option<Arrival> {
+        let arrival = self.arrival.as_ref()?;
+        if viewer.covers(arrival.tenant) {
+            return Some(arrival.clone());
+        }
+        let own = self.entries.iter().filter(|entry| viewer.covers(Some(entry.tenant_id)));
+        let entry = own.min_by_key(|entry| entry.stamp)?;
+        Some(Arrival {
+            is_implied: arrival.is_implied,
+            stamp: arrival.stamp,
+            name: entry.name.clone(),
+            sender: None,
+            sender_id: None,
+            tenant: None,
+            storage: entry.storage.clone(),
+            size: entry.size.unwrap_or(arrival.size),
+            rejection: None,
+            is_batch: arrival.is_batch,
+            key: arrival.key,
+        })
+    }
+
+    /// Combines the row with the copies and the passes of the file `id`, as far as `viewer` may know them.
+    pub fn describe(&self, db: &Connection, id: &str, viewer: &Viewer) -> Result<Option<TrackedFile>, IndexError> {
+        let Some(arrival) = self.arrival_for(viewer) else {
+            return Ok(None);
+        };
+        let downloads = self.downloads.iter().filter(|(_, tenant)| viewer.covers(*tenant));
+        let downloads = Vec::from_iter(downloads.map(|(download, _)| download.clone()));
         let sql = "SELECT body FROM copies WHERE file = ? AND current_location IS NOT NULL ORDER BY placed DESC, hash LIMIT 100";
         let copies = Vec::from_iter(
             select::<Placement>(db, sql, [id])?
@@ -179,13 +262,14 @@ impl FileRow {
         )?;
         let current = passes
             .iter()
+            .filter(|pass| pass.is_visible_to(viewer))
             .filter(|pass| arrival.is_implied || !pass.is_obsolete(&passes, &copies));
         let mut deliveries: Vec<_> = current.flat_map(Pass::deliveries).collect();
         for delivery in deliveries
             .iter_mut()
             .filter(|delivery| delivery.state == TrackingState::Delivered)
         {
-            if self.downloads.iter().any(|download| {
+            if downloads.iter().any(|download| {
                 Some(&download.location) == delivery.target.as_ref() && Some(download.time) > delivery.resent_at
             }) {
                 delivery.state = TrackingState::Collected;
@@ -205,25 +289,32 @@ impl FileRow {
         {
             _ if arrival.rejection.is_some() => (TrackingState::Rejected, arrival.rejection.clone()),
             Some(delivery) => (delivery.state, delivery.reason.clone()),
-            None if !self.downloads.is_empty() => (TrackingState::Collected, None),
+            None if !downloads.is_empty() => (TrackingState::Collected, None),
             None if copies.is_empty() => (TrackingState::Deleted, None),
             None => (TrackingState::Arrived, None),
         };
+        let renamed = self.renamed.as_ref().filter(|(_, _, tenant)| viewer.covers(*tenant));
+        let entries = self.entries.iter().filter(|entry| viewer.covers(Some(entry.tenant_id)));
+        let sha256 = if viewer.covers(arrival.tenant) {
+            self.sha256.clone()
+        } else {
+            None
+        };
         Ok(Some(TrackedFile {
             id: id.to_owned(),
-            name: self.renamed.as_ref().map_or(&arrival.name, |(_, name)| name).clone(),
+            name: renamed.map_or(&arrival.name, |(_, name, _)| name).clone(),
             sender: arrival.sender.clone(),
             sender_id: arrival.sender_id,
-            tenants: self.tenants.clone(),
+            tenants: entries.map(|entry| entry.tenant.clone()).collect(),
             storage: arrival.storage.clone(),
             size: arrival.size,
-            sha256: self.sha256.clone().map(|(_, hash)| hash),
+            sha256: sha256.map(|(_, hash)| hash),
             arrived_at: arrival.stamp.time(),
             state,
             reason,
             copies,
             deliveries,
-            downloads: self.downloads.clone(),
+            downloads,
         }))
     }
 }
@@ -284,6 +375,8 @@ impl Progress {
 /// The way of one source file through one transfer.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Pass {
+    /// The tenants that the transfer had in these events. `None` stands for no tenant.
+    pub tenants: BTreeSet<Option<ObjectId>>,
     transfer: Name,
     source: StoragePath,
     size: Option<(Stamp, u64)>,
@@ -298,6 +391,7 @@ pub(super) struct Pass {
 impl Pass {
     pub fn new(transfer: &Name, source: &StoragePath) -> Self {
         Self {
+            tenants: BTreeSet::new(),
             transfer: transfer.clone(),
             source: source.clone(),
             size: None,
@@ -407,6 +501,13 @@ impl Pass {
             }
         };
         shown.map(describe).collect()
+    }
+
+    fn is_visible_to(&self, viewer: &Viewer) -> bool {
+        if self.tenants.is_empty() {
+            return viewer.covers(None);
+        }
+        self.tenants.iter().all(|tenant| viewer.covers(*tenant))
     }
 
     fn has_started(&self) -> bool {

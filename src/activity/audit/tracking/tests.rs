@@ -241,3 +241,51 @@ async fn rows_belong_to_ids_and_not_to_names() {
         .totals(Scope::Account, UnixMillis(0)..UnixMillis(i64::MAX), tenants);
     assert_eq!(totals.await.unwrap()["Acme"].arrived.files, 1);
 }
+
+#[tokio::test]
+async fn tenants_see_and_find_only_their_part_of_a_file() {
+    let id = |revision| {
+        ObjectId::new(
+            &ObjectKey::new(Kind::Tenant, &"unit".parse().unwrap()),
+            revision,
+            UnixMillis(0),
+        )
+    };
+    let node = Fixture::new();
+    let mut history = Vec::new();
+    for (step, tenant) in [("upload", 1), ("failed", 2), ("get:in", 3)] {
+        for mut event in events("file", step) {
+            event["tenant"] = json!("unit");
+            event["tenant_id"] = json!(id(tenant));
+            if tenant == 1 {
+                event["path"] = json!("/original");
+            }
+            history.push(event);
+        }
+    }
+    node.append("a", Vec::from_iter((NOW..).zip(history)));
+    node.update().await;
+    for (filter, finder) in [
+        (json!({"account": "acme"}), 1),
+        (json!({"name": "original"}), 1),
+        (json!({"state": ["arrived"]}), 1),
+        (json!({"transfer": "t"}), 2),
+        (json!({"state": ["failed"]}), 2),
+        (json!({"account": "bob"}), 3),
+        (json!({"state": ["collected"]}), 3),
+    ] {
+        for tenant in 1..=3 {
+            let search = FileSearch {
+                filter: serde_json::from_value(filter.clone()).unwrap(),
+                limit: 10,
+                ..FileSearch::default()
+            };
+            let page = node
+                .index
+                .files(Viewer::Tenants([id(tenant)].into()), search)
+                .await
+                .unwrap();
+            assert_eq!(page.files.len(), usize::from(tenant == finder), "{filter} for {tenant}");
+        }
+    }
+}

@@ -79,7 +79,7 @@ impl Recent {
             let is_outdated = if movement.is_present {
                 !is_own && new.copy.since <= known.copy.since
             } else {
-                new.tracking != known.tracking
+                new.tracking.id != known.tracking.id
             };
             if is_outdated {
                 return;

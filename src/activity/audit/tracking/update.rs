@@ -4,7 +4,7 @@ use std::collections::btree_map::{BTreeMap, Entry};
 
 use argosy_events::tracking::{PendingTransfer, TrackedFile};
 use argosy_events::{Event, FileVerb, Record};
-use argosy_model::catalog::StoragePath;
+use argosy_model::catalog::{ObjectId, StoragePath};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_util::crypto::short_hash;
@@ -13,7 +13,7 @@ use rusqlite::{Connection, OptionalExtension, params};
 use super::movement::{Movement, movements};
 use super::state::{FileRow, Pass};
 use super::totals::{self, Changes};
-use super::{Stamp, encode, latest, list, location_key, select};
+use super::{Stamp, Viewer, encode, latest, list, location_key, select};
 use crate::IndexError;
 use crate::search::limits::INDEX_BATCH_RECORDS;
 
@@ -56,6 +56,7 @@ impl<'a> Update<'a> {
     pub fn add(&mut self, record: &Record, time: UnixMillis, key: i64) -> Result<(), IndexError> {
         let Some(recorded) = record.decode() else { return Ok(()) };
         let event = &recorded.event;
+        let tenant = recorded.attribution.tenant_id;
         let stamp = Stamp::new(time, record.sequence());
         latest::add(self.db, record, &recorded, stamp, key)?;
         self.totals.add_event(&recorded, stamp.time());
@@ -65,10 +66,10 @@ impl<'a> Update<'a> {
         for id in [id].into_iter().chain(members.map(String::as_str)) {
             let file = self.file(id)?;
             file.first = file.first.min(key);
-            self.add_to_pass(id, event, stamp)?;
+            self.add_to_pass(id, event, tenant, stamp)?;
         }
         self.file(id)?.row.add(&recorded, stamp, key);
-        self.add_pending(id, event, stamp)?;
+        self.add_pending(id, event, tenant, stamp)?;
         // Whatever the clocks of two nodes say, a file is removed only after its upload.
         let order = match event {
             Event::FileOperation(upload) if upload.verb == FileVerb::Uploaded && !upload.details.copied => {
@@ -83,9 +84,17 @@ impl<'a> Update<'a> {
     }
 
     /// Notes what a transfer has done with the file `id`.
-    fn add_to_pass(&mut self, id: &str, event: &Event, stamp: Stamp) -> Result<(), IndexError> {
+    fn add_to_pass(
+        &mut self,
+        id: &str,
+        event: &Event,
+        tenant: Option<ObjectId>,
+        stamp: Stamp,
+    ) -> Result<(), IndexError> {
         if let Some(file) = event.transferred_file() {
-            self.pass(id, &file.transfer, &file.location())?.add(event, file, stamp);
+            let pass = self.pass(id, &file.transfer, &file.location())?;
+            pass.tenants.insert(tenant);
+            pass.add(event, file, stamp);
         } else if let Event::TransferStep {
             transfer,
             storage,
@@ -94,18 +103,27 @@ impl<'a> Update<'a> {
             ..
         } = event
         {
-            self.pass(id, transfer, &StoragePath::new(storage, path))?
-                .add_source(event, *size, stamp);
+            let pass = self.pass(id, transfer, &StoragePath::new(storage, path))?;
+            pass.tenants.insert(tenant);
+            pass.add_source(event, *size, stamp);
         }
         Ok(())
     }
 
     /// Notes the transfers that select the file `id` where `event` has put it.
-    fn add_pending(&mut self, id: &str, event: &Event, stamp: Stamp) -> Result<(), IndexError> {
+    fn add_pending(
+        &mut self,
+        id: &str,
+        event: &Event,
+        tenant: Option<ObjectId>,
+        stamp: Stamp,
+    ) -> Result<(), IndexError> {
         let mut add = |pending: &[PendingTransfer], source: StoragePath, size| {
             for next in pending {
-                self.pass(id, &next.transfer, &source)?
-                    .expect(&next.destinations, size, stamp);
+                let pass = self.pass(id, &next.transfer, &source)?;
+                // The event of a tenant lists only its own transfers, but any other lists those of all.
+                pass.tenants.extend(tenant.map(Some));
+                pass.expect(&next.destinations, size, stamp);
             }
             Ok(())
         };
@@ -131,7 +149,7 @@ impl<'a> Update<'a> {
             Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(entry) => {
                 let row = FileRow::load(self.db, id)?.unwrap_or_default();
-                let indexed = count(&mut self.totals, &row, row.describe(self.db, id)?, -1);
+                let indexed = count(&mut self.totals, &row, row.describe(self.db, id, &Viewer::Cluster)?, -1);
                 entry.insert(Changed {
                     row,
                     first: i64::MAX,
@@ -215,7 +233,7 @@ impl<'a> Update<'a> {
                 )?
                 .execute(params![id, hash, pass.urgency(), encode(&pass)?])?;
             }
-            let current = count(&mut self.totals, &row, row.describe(db, &id)?, 1);
+            let current = count(&mut self.totals, &row, row.describe(db, &id, &Viewer::Cluster)?, 1);
             db.prepare_cached(
                 "INSERT INTO files VALUES (?1, ?2, ?3, ?4)
                  ON CONFLICT DO UPDATE SET first = min(first, ?2), key = ?3, body = ?4",

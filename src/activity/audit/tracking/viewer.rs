@@ -10,7 +10,7 @@ pub enum Viewer {
     /// The node itself or an administrator of the whole cluster, who sees every file.
     Cluster,
     /// An administrator of these tenants, who sees the files that their accounts, transfers or AS2 partners have handled.
-    /// The admin API then removes what has happened to such a file elsewhere.
+    /// Such a file is described only by the events of these tenants. The admin API removes its copies in other folders.
     Tenants(TenantIds),
     /// An account or external user, who sees the files that it has uploaded.
     Sender(ObjectId),
@@ -20,8 +20,16 @@ impl Viewer {
     pub(super) fn may_see(&self, row: &FileRow) -> bool {
         match self {
             Self::Cluster => true,
-            Self::Tenants(own) => !own.is_disjoint(&row.tenant_ids),
+            Self::Tenants(own) => row.entries.iter().any(|entry| own.contains(&entry.tenant_id)),
             Self::Sender(account) => row.sender_id() == Some(*account),
+        }
+    }
+
+    /// Returns whether the viewer may know what follows from an event of `tenant`, or of no tenant.
+    pub(super) fn covers(&self, tenant: Option<ObjectId>) -> bool {
+        match self {
+            Self::Cluster | Self::Sender(_) => true,
+            Self::Tenants(own) => tenant.is_some_and(|tenant| own.contains(&tenant)),
         }
     }
 

@@ -504,16 +504,16 @@ impl Drop for OpenJournal {
 
 impl Shared {
     fn render(&self, event: &Event, subject: Option<ObjectId>) -> serde_json::Result<Vec<u8>> {
-        let attribution = self.views.0.read().as_ref().map(|view| match subject {
-            Some(id) => Attribution::for_object(event, &view(), id),
-            None => Attribution::new(event, &view()),
-        });
-        json::render(
-            &self.node,
-            &self.timestamps.format(self.clock.now()),
-            attribution.as_ref(),
-            event,
-        )
+        let time = self.timestamps.format(self.clock.now());
+        let Some(view) = self.views.0.read().as_ref().map(|view| view()) else {
+            return json::render(&self.node, &time, None, event);
+        };
+        let mut attribution = match subject {
+            Some(id) => Attribution::for_object(event, &view, id),
+            None => Attribution::new(event, &view),
+        };
+        let event = crate::boundary::confine(event, &mut attribution, &view);
+        json::render(&self.node, &time, Some(&attribution), &event)
     }
 
     /// Logs and counts an alteration, sets its warning, and returns its event for writing.

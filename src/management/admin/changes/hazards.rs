@@ -29,6 +29,7 @@ pub fn of_views([before, after]: [&Arc<View>; 2], changed: &[ObjectKey]) -> Vec<
             Kind::Storage if after.is_encrypted(&key.name) && !before.is_encrypted(&key.name) => Some(vec![
 "encryption cannot be turned off again; other programs cannot read or add files, and the files are lost if the cluster and its backups are".to_owned()]),
             Kind::Storage => exposure(before, after, key),
+            Kind::Tenant => Some(Vec::from_iter(closed_metrics(before, key.kind).map(str::to_owned))),
             Kind::Transfer => competitors(after, key),
             Kind::Settings => Some(Vec::from_iter(trusted_approvers(before, after))),
             _ => None,
@@ -82,6 +83,14 @@ pub fn used_by_providers(view: &View, changed: &[ObjectKey]) -> Vec<Hazard> {
     let warning = "the change also applies to users of an identity provider, who are not listed here";
     let affected = changed.iter().filter(|key| used.contains(*key));
     affected.map(|key| (key.clone(), warning.to_owned())).collect()
+}
+
+/// Warns that the first tenant, if `kind` is that of tenants, ends the scraping of metrics without a token.
+pub fn closed_metrics(before: &View, kind: Kind) -> Option<&'static str> {
+    let is_first = kind == Kind::Tenant && before.tenants.is_empty();
+    (is_first && before.settings().metrics_networks.allows_every_address()).then_some(
+        "with tenants, `/metrics` needs the API token of a viewer of the whole cluster, unless `metrics_networks` is set to the network of your monitoring",
+    )
 }
 
 fn homes(before: &View, after: &View, key: &ObjectKey) -> Vec<String> {

@@ -324,6 +324,7 @@ fn warnings(view: &View, transaction: &Transaction) -> Vec<String> {
             .object(name.as_str())
             .map(|object| object.spec);
         let warnings = super::diff::warnings(before.as_ref(), spec).into_iter();
+        let warnings = warnings.chain(super::hazards::closed_metrics(view, spec.kind()));
         warnings.map(move |warning| format!("{} `{name}`: {warning}", spec.kind()))
     });
     warnings.take(limits::MAX_WARNINGS).collect()

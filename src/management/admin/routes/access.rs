@@ -196,13 +196,17 @@ async fn create(call: Call, CreateFolders { name, folders }: CreateFolders) -> R
     call.confirm_role().await?;
     let view = current_view(&call).await?;
     let access = Access::new(view.clone(), find_account(&view, &name)?);
+    let id = view.accounts.get(&name).map(|account| account.id);
     for path in &folders.paths {
         let result = create_folder(&call, &access, path).await;
-        call.node.journal.record(Event::AccountFolderCreated {
-            request: call.caller.audit(&result),
-            owner: name.clone(),
-            path: path.clone(),
-        });
+        call.node.journal.record_for(
+            id,
+            Event::AccountFolderCreated {
+                request: call.caller.audit(&result),
+                owner: name.clone(),
+                path: path.clone(),
+            },
+        );
         result?;
     }
     Ok(folders)

@@ -152,18 +152,20 @@ async fn list(call: Call, ListDeadLetters { name, read }: ListDeadLetters) -> Re
     for (id, letter) in Vec::from_iter(view.operational.handlers.dead_letters(&name)) {
         let event = engine(&call)?.find_event(&id).await;
         let event = event.map_err(|error| Problem::internal(format!("failed to read event {id}: {error}")))?;
+        let tenants = call.tenant_ids();
+        let event = event.filter(|record| record.fields().is_ok_and(|fields| fields.is_in(tenants.as_ref())));
+        // The handler may have had no tenant at the time, and an error can quote its event.
+        let error = if event.is_none() && tenants.is_some() {
+            "the event has expired or is outside your tenants".to_owned()
+        } else {
+            letter.error
+        };
         dead_letters.push(DeadLetter {
             id,
             failed_at: letter.failed_at,
-            error: letter.error,
+            error,
             retry: letter.retry,
-            event: event
-                .filter(|record| {
-                    record
-                        .fields()
-                        .is_ok_and(|fields| fields.is_in(call.tenant_ids().as_ref()))
-                })
-                .map(|record| json!(record.to_json())),
+            event: event.map(|record| json!(record.to_json())),
         });
     }
     dead_letters.sort_by_key(|letter| letter.failed_at);

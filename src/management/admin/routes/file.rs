@@ -1,7 +1,6 @@
 //! The routes of tracked files, their counts and their deadlines. They read this node's index of the audit log.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use argosy_api::files::{
     DueTimes, FileCounts, GetFile, GetFileCounts, ListDeadlines, ListFiles, Period, Resend, ResendFiles,
@@ -84,10 +83,10 @@ async fn list(call: Call, ListFiles { filter, period, page }: ListFiles) -> Resu
         .map_err(search_failed);
     record(&call, "files", &page);
     let mut page = page?;
-    let views = [call.node.view(), call.view()];
+    let view = call.view();
     page.files
         .iter_mut()
-        .for_each(|file| redact_file(&call.caller, views.each_ref().map(Arc::as_ref), file));
+        .for_each(|file| redact_file(&call.caller, &view, file));
     Ok(TrackedFiles { gaps, ..page })
 }
 
@@ -106,7 +105,7 @@ async fn find(call: &Call, id: &str) -> Result<TrackedFile, Problem> {
         .await
         .map_err(search_failed)?;
     let mut file = file.ok_or_else(missing)?;
-    redact_file(&call.caller, [&call.node.view(), &call.view()], &mut file);
+    redact_file(&call.caller, &call.view(), &mut file);
     Ok(file)
 }
 

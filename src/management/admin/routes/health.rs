@@ -1,4 +1,4 @@
-//! `/health/live`, `/health/ready`, `/health/cluster` and `/metrics`: unauthenticated endpoints for load balancers and
+//! `/health/live`, `/health/ready`, `/health/cluster` and `/metrics`: endpoints for load balancers and
 //! metrics scrapers.
 
 use std::sync::LazyLock;
@@ -11,7 +11,7 @@ use axum::response::{IntoResponse, Response};
 use http::{StatusCode, header};
 
 use crate::request::dispatch::{Call, Route, raw_route, respond, route};
-use crate::security::authn::Origin;
+use crate::security::authn::{Credential, Origin, authenticate, parse_bearer};
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
@@ -30,8 +30,11 @@ async fn live(_: Call<Origin>, _: GetLiveness) -> Result<Liveness, Problem> {
 /// Readiness does not depend on a quorum. If it did, a load balancer would remove the surviving nodes when the quorum
 /// is lost.
 async fn ready(call: Call<Origin>, _: GetReadiness) -> Result<Response, Problem> {
-    let reasons = (call.health.ready)().reasons;
+    let mut reasons = (call.health.ready)().reasons;
     let ready = reasons.is_empty();
+    if !ready && may_be_tenant(&call) {
+        reasons = vec!["the node is not ready; `argosy status` shows why".to_owned()];
+    }
     let response = respond::<GetReadiness>(&Readiness { ready, reasons })?;
     Ok((status_code(ready), response).into_response())
 }
@@ -48,6 +51,34 @@ async fn cluster(call: Call<Origin>, _: GetClusterHealth) -> Result<Response, Pr
     Ok((status_code(status.quorum), response).into_response())
 }
 
+/// Returns whether the cluster has tenants, and no owner has set the client's address apart for monitoring.
+fn may_be_tenant(call: &Call<Origin>) -> bool {
+    let Origin::Remote(peer) = call.caller else {
+        return false;
+    };
+    let view = call.node.view();
+    let networks = view.settings().metrics_networks;
+    !view.tenants.is_empty() && (networks.allows_every_address() || !networks.allows_address(peer.ip()))
+}
+
+/// Fails unless the request has the token of an administrator of the whole cluster.
+async fn require_cluster_token(call: &Call<Origin>) -> Result<(), Problem> {
+    let refusal = |code| {
+        Problem::new(code, "the metrics name the objects of all tenants").with_hint(
+            "send the API token of a viewer of the whole cluster, or set `metrics_networks` to the network of your monitoring",
+        )
+    };
+    let credential = parse_bearer(&call.head.headers);
+    if credential == Credential::Missing {
+        return Err(refusal(ProblemCode::Unauthorized));
+    }
+    let caller = authenticate(&call.api, Some(call.caller), credential).await?;
+    if caller.tenants().is_some() || caller.must_enroll(&call.node.view()) {
+        return Err(refusal(ProblemCode::Forbidden));
+    }
+    Ok(())
+}
+
 async fn metrics(call: Call<Origin>, _: GetMetrics) -> Result<Response, Problem> {
     let networks = call.node.view().settings().metrics_networks;
     if let Origin::Remote(peer) = call.caller
@@ -57,6 +88,9 @@ async fn metrics(call: Call<Origin>, _: GetMetrics) -> Result<Response, Problem>
             ProblemCode::Forbidden,
             "this address is not in `metrics_networks` of the settings",
         ));
+    }
+    if may_be_tenant(&call) {
+        require_cluster_token(&call).await?;
     }
     let content_type = [(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
     let text = call.metrics_cache.get_or_render(|| (call.health.metrics)()).await;

@@ -108,11 +108,15 @@ async fn create(call: Call, request: CreateInvitation) -> Result<Changed<NewInvi
             EventOutcome::Failed(reason.code, reason.text)
         }
     };
-    call.node.journal.record(Event::InvitationSent {
-        account: name,
-        email,
-        outcome,
-    });
+    let id = view.accounts.get(&name).map(|account| account.id);
+    call.node.journal.record_for(
+        id,
+        Event::InvitationSent {
+            account: name,
+            email,
+            outcome,
+        },
+    );
     Ok(response)
 }
 

@@ -30,6 +30,7 @@ fn select<'a>(
     after: Option<StoragePath>,
 ) -> impl Iterator<Item = &'a Arc<FolderUsage>> {
     let account = filter.account.as_deref().and_then(|name| view.account(name));
+    let is_known = caller.tenants().is_none() || account.is_some();
     let access = account.map(|account| Access::new(view.clone(), account));
     let own = access.iter().flat_map(Access::quotas);
     let own: Vec<_> = own.map(|(mount, _)| mount.location()).collect();
@@ -37,8 +38,9 @@ fn select<'a>(
     let folders = view.operational.quotas.folders.range((from, Bound::Unbounded));
     folders.map(|(_, usage)| usage).filter(move |usage| {
         let StoragePath { storage, path } = &usage.folder;
+        let is_labeled = is_known && filter.account == usage.label.account;
         (caller.tenants().is_none() || view.is_in_tenant(&usage.folder))
-            && (filter.account.is_none() || filter.account == usage.label.account || own.contains(&usage.folder))
+            && (filter.account.is_none() || is_labeled || own.contains(&usage.folder))
             && filter.storage.as_ref().is_none_or(|wanted| wanted == storage)
             && filter.folder.as_ref().is_none_or(|wanted| path.is_within(wanted))
     })

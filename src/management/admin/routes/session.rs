@@ -1,5 +1,7 @@
 //! `/api/v1/sessions` and `/api/v1/traffic`: the active sessions on all nodes, and their traffic in the last hour.
 
+use std::collections::BTreeMap;
+
 use argosy_api::options::UnreachableNode;
 use argosy_api::usage::{
     CloseSession, ClosedSession, GetTraffic, ListSessions, Session, SessionPage, Traffic, TrafficMinute,
@@ -44,6 +46,20 @@ async fn list_sessions(call: Call, ListSessions { filter, mut page }: ListSessio
     all.sessions.sort_by(|left, right| left.id.cmp(&right.id));
     all.next = cut_page(&mut all.sessions, limit).map(|last| last.id.clone());
     Ok(all)
+}
+
+/// Counts the sessions that the caller may see, by the name of each node that responds.
+pub(super) async fn count_by_node(call: &Call) -> BTreeMap<String, usize> {
+    let mut request = ListSessionsRequest {
+        tenants: call.caller.tenants().cloned(),
+        ..ListSessionsRequest::default()
+    };
+    request.page.limit = Some(1);
+    let responses = call.node.call_all(SESSIONS, &request, limits::PEER_DEADLINE).await;
+    responses
+        .into_iter()
+        .filter_map(|response| Some((response.member.name, response.result.ok()?.count)))
+        .collect()
 }
 
 async fn close(call: Call, CloseSession { id }: CloseSession) -> Result<ClosedSession, Problem> {

@@ -22,7 +22,9 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 fn is_visible(call: &Call, view: &View, share: &Share) -> bool {
-    call.caller.tenants().is_none() || has_account(view, &share.owner().to_string())
+    // An account that was moved can still have links to the folder of its previous tenant.
+    call.caller.tenants().is_none()
+        || (has_account(view, &share.owner().to_string()) && view.is_in_tenant(&share.location))
 }
 
 async fn list(call: Call, ListShares { filter, page }: ListShares) -> Result<SharePage, Problem> {

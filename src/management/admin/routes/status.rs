@@ -24,12 +24,11 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 async fn status(call: Call, _: GetStatus) -> Result<Status, Problem> {
-    let status = of_cluster(&call).boxed().await;
-    Ok(if call.caller.tenants().is_some() {
-        tenant_status::visible(&call.view(), status)
-    } else {
-        status
-    })
+    if call.caller.tenants().is_none() {
+        return Ok(of_cluster(&call).boxed().await);
+    }
+    let (status, sessions) = tokio::join!(of_cluster(&call).boxed(), super::session::count_by_node(&call).boxed());
+    Ok(tenant_status::visible(&call.view(), status, &sessions))
 }
 
 async fn of_cluster(call: &Call) -> Status {

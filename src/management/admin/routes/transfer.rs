@@ -295,18 +295,22 @@ async fn execute_and_record(
         }
         _ => vec![None],
     };
+    let id = call.node.view().transfers.get(name).map(|transfer| transfer.id);
     let result = execute(call, name, command).await;
     for path in paths {
-        call.node.journal.record(Event::TransferRequested {
-            request: call.caller.audit(&result),
-            transfer: name.clone(),
-            action,
-            path,
-            count: match result {
-                Ok(TransferReply::Changed(count)) => Some(count),
-                _ => None,
+        call.node.journal.record_for(
+            id,
+            Event::TransferRequested {
+                request: call.caller.audit(&result),
+                transfer: name.clone(),
+                action,
+                path,
+                count: match result {
+                    Ok(TransferReply::Changed(count)) => Some(count),
+                    _ => None,
+                },
             },
-        });
+        );
     }
     result
 }

@@ -308,7 +308,12 @@ async fn run_with_deadline(request: Request, next: Next) -> Response {
     }
 }
 
-async fn authenticate(api: &AdminApi, origin: Option<Origin>, credential: Credential) -> Result<Caller, Problem> {
+/// Identifies the caller who has presented `credential`.
+pub(crate) async fn authenticate(
+    api: &AdminApi,
+    origin: Option<Origin>,
+    credential: Credential,
+) -> Result<Caller, Problem> {
     let Some(origin) = origin else {
         return Err(unauthorized());
     };

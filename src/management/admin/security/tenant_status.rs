@@ -3,6 +3,8 @@
 //! Each struct is built field by field, and never with `..`, so that a new field does not compile until it is either
 //! shown or hidden here.
 
+use std::collections::BTreeMap;
+
 use argosy_api::cluster::Member;
 use argosy_api::status::{
     Finding, NodeIdentity, NodeReport, NodeStatus, RaftHealth, ServiceStatus, Status, StorageStatus,
@@ -12,8 +14,9 @@ use argosy_model::health::NodeResources;
 
 use super::tenants::has_account;
 
-/// Returns the state of the cluster, of its nodes, and of the objects in `view`.
-pub fn visible(view: &View, status: Status) -> Status {
+/// Returns the state of the cluster, of its nodes, and of the objects in `view`. `sessions` counts theirs by node.
+pub fn visible(view: &View, status: Status, sessions: &BTreeMap<String, usize>) -> Status {
+    let local_sessions = sessions.get(status.node.name.as_str()).copied().unwrap_or_default();
     let findings = Vec::from_iter(
         status
             .findings
@@ -47,9 +50,13 @@ pub fn visible(view: &View, status: Status) -> Status {
         },
         warnings: findings.iter().map(|finding| finding.message.clone()).collect(),
         findings,
-        nodes: status.nodes.into_iter().map(|node| visible_node(view, node)).collect(),
+        nodes: status
+            .nodes
+            .into_iter()
+            .map(|node| visible_node(view, node, sessions))
+            .collect(),
         problems: Vec::new(),
-        sessions: 0,
+        sessions: local_sessions,
         workers: Vec::new(),
         gateways: Vec::new(),
     }
@@ -75,7 +82,8 @@ fn visible_finding(view: &View, finding: Finding) -> Option<Finding> {
     })
 }
 
-fn visible_node(view: &View, node: NodeStatus) -> NodeStatus {
+fn visible_node(view: &View, node: NodeStatus, sessions: &BTreeMap<String, usize>) -> NodeStatus {
+    let sessions = sessions.get(node.member.name.as_str()).copied().unwrap_or_default();
     let services = node
         .services
         .into_iter()
@@ -124,7 +132,7 @@ fn visible_node(view: &View, node: NodeStatus) -> NodeStatus {
             enforced: report.enforced,
             lag: report.lag,
             clock_offset_seconds: report.clock_offset_seconds,
-            sessions: 0,
+            sessions,
             failures: Vec::new(),
             resources: NodeResources::default(),
         }),

@@ -5,7 +5,7 @@
 
 use argosy_api::operation::{Declaration, Requirement};
 use argosy_api::{Problem, ProblemCode};
-use argosy_events::tracking::{TrackedFile, TrackingState};
+use argosy_events::tracking::TrackedFile;
 use argosy_model::catalog::{Kind, ObjectKey, Rejection, Transaction, View};
 use argosy_model::ids::Name;
 
@@ -97,47 +97,9 @@ pub fn has_account(view: &View, account: &str) -> bool {
     view.objects(Kind::Account).revision(account).is_some()
 }
 
-/// Removes what has happened to `file` outside the tenants of `caller`, who sees `visible` of the view `all`.
-pub fn redact_file(caller: &Caller, [all, visible]: [&View; 2], file: &mut TrackedFile) {
-    let Some(tenants) = caller.tenants() else { return };
-    // An object that has been deleted may have been theirs, unless other tenants have handled the file too.
-    let has_crossed = file.tenants.iter().any(|tenant| !tenants.contains(tenant));
-    let is_foreign = |kind, name: &str| {
-        let may_be_foreign = has_crossed || all.objects(kind).revision(name).is_some();
-        may_be_foreign && visible.objects(kind).revision(name).is_none()
-    };
-    // The pattern has no `..`, so that a new field does not compile until it is either shown or hidden here.
-    let TrackedFile {
-        id: _,
-        name: _,
-        size: _,
-        sha256: _,
-        arrived_at: _,
-        tenants: file_tenants,
-        sender,
-        sender_id,
-        storage,
-        state,
-        reason,
-        copies,
-        deliveries,
-        downloads,
-    } = file;
-    let count = deliveries.len();
-    file_tenants.retain(|tenant| tenants.contains(tenant));
-    if sender.take_if(|sender| is_foreign(Kind::Account, sender)).is_some() {
-        *sender_id = None;
-    }
-    storage.take_if(|storage| is_foreign(Kind::Storage, storage.as_str()));
-    copies.retain(|copy| visible.is_in_tenant(&copy.location));
-    downloads
-        .retain(|download| visible.is_in_tenant(&download.location) && !is_foreign(Kind::Account, &download.account));
-    deliveries.retain(|delivery| {
-        visible.is_in_tenant(&delivery.source.location) && !is_foreign(Kind::Transfer, delivery.transfer.as_str())
-    });
-    if deliveries.len() < count && *state != TrackingState::Rejected {
-        let urgent = deliveries.iter().min_by_key(|delivery| delivery.state);
-        *reason = urgent.and_then(|delivery| delivery.reason.clone());
-        *state = urgent.map_or(*state, |delivery| delivery.state);
+/// Removes the copies of `file` outside the tenants of `caller`, who sees `visible`. The index has left out the rest.
+pub fn redact_file(caller: &Caller, visible: &View, file: &mut TrackedFile) {
+    if caller.tenants().is_some() {
+        file.copies.retain(|copy| visible.is_in_tenant(&copy.location));
     }
 }

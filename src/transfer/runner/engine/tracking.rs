@@ -80,7 +80,12 @@ impl TransferRun {
                 placed.copy.role != LocationRole::Found || placed.tracking.is_derived_like(&derived)
             })
         {
-            return placed.map(|placed| placed.tracking);
+            let mut tracking = placed?.tracking;
+            // The sender can become a part of a file's name.
+            if let Some(tenant) = &config.spec.tenant {
+                tracking.limit_to(tenant.name(), &(self.node.views)());
+            }
+            return Some(tracking);
         }
         let mut found = self.describe(location, file.version.size, Some(&derived));
         found.destinations = config
@@ -203,7 +208,10 @@ impl TransferRun {
         is_only_source: bool,
     ) -> Result<ResendOrder, TransferError> {
         let source = &deliveries[0].source;
-        let tracking = file.tracking();
+        let mut tracking = file.tracking();
+        if let Some(tenant) = &config.spec.tenant {
+            tracking.limit_to(tenant.name(), &(self.node.views)());
+        }
         let is_unfinished = |delivery: &&Delivery| delivery.state <= TrackingState::Waiting;
         let mut event = self.describe(source.location.clone(), source.size, Some(&tracking));
         event.resend = true;
@@ -231,7 +239,8 @@ impl TransferRun {
         for key in keys {
             let row = self.ledger.file(key).await.map_err(failed)?;
             let Some(row) = row.filter(|row| {
-                row.file.tracking.as_ref() == Some(&tracking) && FileAction::Retry.applies_to(row.state())
+                row.file.tracking.as_ref().is_some_and(|own| own.id == tracking.id)
+                    && FileAction::Retry.applies_to(row.state())
             }) else {
                 continue;
             };

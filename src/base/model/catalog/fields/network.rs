@@ -33,6 +33,12 @@ impl Network {
 }
 
 impl AllowList<Network> {
+    /// Returns whether every IPv4 address or every IPv6 address is allowed.
+    pub fn allows_every_address(&self) -> bool {
+        let merged = IpNet::aggregate(&Network::to_ip_nets(self.items()));
+        self.is_any() || merged.iter().any(|network| network.prefix_len() == 0)
+    }
+
     /// Returns whether `address` is allowed. An IPv4-mapped address is treated as IPv4.
     pub fn allows_address(&self, address: IpAddr) -> bool {
         let address = address.to_canonical();

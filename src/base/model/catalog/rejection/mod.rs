@@ -329,6 +329,9 @@ pub enum Violation {
     TenantStorage { storage: Name },
     #[error("event handler `{handler}` belongs to a tenant, so its action must be `email` or `webhook`")]
     TenantAction { handler: Name },
+    #[error("{key} cannot move to another tenant, because it keeps records of its work for the current one")]
+    #[hint("delete it, and create a new one in the other tenant")]
+    MovesRecords { key: ObjectKey },
     #[error("{key} allows private addresses, but tenant `{tenant}` may not reach them")]
     #[hint("an owner can set `allow_private_network` on the tenant")]
     TenantPrivateNetwork { key: ObjectKey, tenant: Name },

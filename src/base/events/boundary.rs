@@ -1,0 +1,112 @@
+//! Keeps what is outside a tenant out of the tenant's events.
+//!
+//! This happens before an event is written, so it holds for searches, filters, event handlers and reports alike. The
+//! tracking ID still leads an administrator of the cluster to the other events of a file.
+
+use std::borrow::Cow;
+
+use argosy_model::catalog::{Kind, StoragePath, View};
+use argosy_model::ids::Name;
+
+use crate::tracking::{PendingTransfer, Tracking};
+use crate::{Attribution, Event, FileOrigin};
+
+impl Tracking {
+    /// Forgets the sender unless it is an account of `tenant`.
+    pub fn limit_to(&mut self, tenant: &Name, view: &View) {
+        let accounts = view.objects(Kind::Account);
+        let is_own = |name: &str| accounts.id(name) == self.sender_id && accounts.tenant(name).as_ref() == Some(tenant);
+        if !self.sender.as_deref().is_some_and(is_own) {
+            self.sender = None;
+            self.sender_id = None;
+        }
+    }
+}
+
+struct Boundary<'a> {
+    view: &'a View,
+    tenant: &'a Name,
+}
+
+impl Boundary<'_> {
+    fn has(&self, kind: Kind, name: &Name) -> bool {
+        self.view.objects(kind).tenant(name.as_str()).as_ref() == Some(self.tenant)
+    }
+
+    fn is_in_other_tenant(&self, location: &StoragePath) -> bool {
+        let tenant = self.view.tenants.get(self.tenant);
+        let is_own =
+            self.has(Kind::Storage, &location.storage) || tenant.is_some_and(|own| own.spec.contains(location));
+        !is_own && self.view.is_in_tenant(location)
+    }
+
+    /// Returns whether `event` is about work that its object began before it was moved into the tenant.
+    fn is_crossed_by(&self, event: &Event) -> bool {
+        let locations = match event {
+            Event::As2Received { account, .. } => return !self.has(Kind::Account, account),
+            Event::FileOperation(operation) => [operation.location(), operation.target_location()],
+            Event::TransferStep {
+                storage,
+                storage_path: Some(path),
+                ..
+            } => [Some(StoragePath::new(storage, path)), None],
+            _ => match event.transferred_file() {
+                Some(file) => [Some(file.location()), file.target_location()],
+                None => return false,
+            },
+        };
+        locations
+            .iter()
+            .flatten()
+            .any(|location| self.is_in_other_tenant(location))
+    }
+
+    fn limit_pending(&self, pending: &mut Vec<PendingTransfer>) {
+        pending.retain(|next| self.has(Kind::Transfer, &next.transfer));
+    }
+
+    fn limit_origin(&self, origin: &mut FileOrigin, attribution: &mut Attribution) {
+        let Some(mut tracking) = origin.tracking.take() else {
+            return;
+        };
+        tracking.limit_to(self.tenant, self.view);
+        attribution.account_id = tracking.sender_id;
+        *origin = FileOrigin::new(Some(&tracking), self.view);
+    }
+}
+
+/// Returns `event` as the tenant in `attribution` may read it, or removes the tenant if it may read none of it.
+pub(crate) fn confine<'a>(event: &'a Event, attribution: &mut Attribution, view: &View) -> Cow<'a, Event> {
+    let Some(tenant) = attribution.tenant.clone() else {
+        return Cow::Borrowed(event);
+    };
+    let boundary = Boundary { view, tenant: &tenant };
+    if boundary.is_crossed_by(event) {
+        attribution.tenant = None;
+        attribution.tenant_id = None;
+        return Cow::Borrowed(event);
+    }
+    let mut event = event.clone();
+    match &mut event {
+        Event::FileOperation(operation) => {
+            boundary.limit_pending(&mut operation.details.pending);
+            if let Some(tracking) = &mut operation.details.tracking {
+                tracking.limit_to(&tenant, view);
+            }
+        }
+        Event::TransferStep { origin, .. } => boundary.limit_origin(origin, attribution),
+        Event::FileFound { file }
+        | Event::TransferDelivered { file }
+        | Event::TransferCompleted { file, .. }
+        | Event::TransferSkipped { file, .. }
+        | Event::TransferRetrying { file, .. }
+        | Event::TransferFailed { file, .. }
+        | Event::TransferInDoubt { file, .. }
+        | Event::TransferResending { file, .. } => {
+            boundary.limit_pending(&mut file.pending);
+            boundary.limit_origin(&mut file.origin, attribution);
+        }
+        _ => {}
+    }
+    Cow::Owned(event)
+}
