@@ -10,4 +10,5 @@ mod port;
 mod roles;
 mod search;
 mod tenant_names;
+mod tenant_privacy;
 pub(super) mod tenants;

@@ -62,6 +62,8 @@ networkPolicy: true
 serviceMonitor:
   enabled: false
   labels: {}
+  # A Secret whose key `token` is the API token of a viewer, for a cluster with tenants.
+  tokenSecret: ""
   # The certificate is from the cluster's own CA, which does not exist before the installation.
   tlsConfig:
     insecureSkipVerify: true

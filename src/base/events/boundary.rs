@@ -4,12 +4,17 @@
 //! tracking ID still leads an administrator of the cluster to the other events of a file.
 
 use std::borrow::Cow;
+use std::time::Duration;
 
-use argosy_model::catalog::{Kind, StoragePath, View};
+use argosy_model::catalog::{Kind, ObjectKey, StoragePath, View};
+use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 
 use crate::tracking::{PendingTransfer, Tracking};
 use crate::{Attribution, Event, FileOrigin};
+
+/// How long a request to a storage or a mail server can outlast the object for which it was made.
+const MAX_EVENT_DELAY: Duration = Duration::from_secs(300);
 
 impl Tracking {
     /// Forgets the sender unless it is an account of `tenant`.
@@ -61,6 +66,30 @@ impl Boundary<'_> {
             .any(|location| self.is_in_other_tenant(location))
     }
 
+    /// Returns whether `event`, whose source knows only a name, may be about a deleted object of that name.
+    fn may_be_of_predecessor(&self, event: &Event, now: UnixMillis) -> bool {
+        let key = match event {
+            // Links end with their account.
+            Event::ShareDenied { share, account, .. }
+            | Event::ShareMailed { share, account, .. }
+            | Event::ShareConfirmed { share, account, .. }
+                if self.view.operational.shares.all().get(share).is_none() =>
+            {
+                ObjectKey::new(Kind::Account, account)
+            }
+            Event::AccountThrottled { account, .. } => ObjectKey::new(Kind::Account, account),
+            Event::StorageUnhealthy { storage, .. }
+            | Event::StorageBanner { storage, .. }
+            | Event::FileUndecryptable { storage, .. } => ObjectKey::new(Kind::Storage, storage),
+            _ => return false,
+        };
+        let may_be_new = self
+            .view
+            .object(&key)
+            .is_some_and(|object| now < object.changed_at + MAX_EVENT_DELAY);
+        may_be_new && self.view.deleted.contains(&key)
+    }
+
     fn limit_pending(&self, pending: &mut Vec<PendingTransfer>) {
         pending.retain(|next| self.has(Kind::Transfer, &next.transfer));
     }
@@ -76,12 +105,17 @@ impl Boundary<'_> {
 }
 
 /// Returns `event` as the tenant in `attribution` may read it, or removes the tenant if it may read none of it.
-pub(crate) fn confine<'a>(event: &'a Event, attribution: &mut Attribution, view: &View) -> Cow<'a, Event> {
+pub(crate) fn confine<'a>(
+    event: &'a Event,
+    attribution: &mut Attribution,
+    view: &View,
+    now: UnixMillis,
+) -> Cow<'a, Event> {
     let Some(tenant) = attribution.tenant.clone() else {
         return Cow::Borrowed(event);
     };
     let boundary = Boundary { view, tenant: &tenant };
-    if boundary.is_crossed_by(event) {
+    if boundary.is_crossed_by(event) || boundary.may_be_of_predecessor(event, now) {
         attribution.tenant = None;
         attribution.tenant_id = None;
         return Cow::Borrowed(event);

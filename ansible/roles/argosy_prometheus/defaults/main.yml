@@ -3,3 +3,4 @@
 argosy_prometheus_scrape_interval: 15s
 argosy_prometheus_alertmanagers: []
 argosy_prometheus_extra_ca: ""
+argosy_prometheus_token_file: ""

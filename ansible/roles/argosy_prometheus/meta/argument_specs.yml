@@ -13,6 +13,10 @@ argument_specs:
         type: list
         elements: str
         default: []
+      argosy_prometheus_token_file:
+        description: A file on the Prometheus host with the API token of a viewer, for a cluster with tenants.
+        type: str
+        default: ""
       argosy_prometheus_extra_ca:
         description: The CA of a custom certificate on the admin port, in PEM format.
         type: str

@@ -16,5 +16,9 @@ spec:
   endpoints:
     - port: admin
       scheme: https
+      {{- with .Values.serviceMonitor.tokenSecret }}
+      authorization:
+        credentials: { name: {{ quote . }}, key: token }
+      {{- end }}
       tlsConfig: {{- toYaml .Values.serviceMonitor.tlsConfig | nindent 8 }}
 {{- end }}

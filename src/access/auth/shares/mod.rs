@@ -393,6 +393,9 @@ impl Authenticator {
     /// Resolves once `transaction` has been applied on this node. Records `event` even if the future is dropped.
     async fn commit_share(&self, transaction: Transaction, event: Option<Event>) -> Result<(), ShareCommitError> {
         let node = self.inner.node.clone();
+        let owner = event
+            .as_ref()
+            .and_then(|event| argosy_events::Attribution::new(event, &node.view()).account_id);
         let task = argosy_util::task::spawn(async move {
             let proposal = node.propose(transaction).at_lower_bound();
             let committed = proposal.submit(SELF_SERVICE_TIMEOUT).await;
@@ -401,7 +404,7 @@ impl Authenticator {
                 return Err(ShareCommitError::Rejected(Box::new(rejection)));
             }
             if let Some(event) = event {
-                node.journal.record(event);
+                node.journal.record_for(owner, event);
             }
             let applied = node.applied(committed.revision, SELF_SERVICE_TIMEOUT).await;
             applied.map_err(|error| ShareCommitError::Unavailable(error.to_string()))

@@ -512,7 +512,7 @@ impl Shared {
             Some(id) => Attribution::for_object(event, &view, id),
             None => Attribution::new(event, &view),
         };
-        let event = crate::boundary::confine(event, &mut attribution, &view);
+        let event = crate::boundary::confine(event, &mut attribution, &view, self.clock.now());
         json::render(&self.node, &time, Some(&attribution), &event)
     }
 

@@ -46,6 +46,11 @@ impl Tombstones {
         }
     }
 
+    /// Returns whether one of the retained deletions is that of `key`.
+    pub fn contains(&self, key: &ObjectKey) -> bool {
+        self.entries.iter().any(|(_, deleted)| deleted == key)
+    }
+
     /// Iterates over the deletions after `revision` with their revisions, newest first. Returns `None` if some of them
     /// are not retained.
     pub fn since(&self, revision: u64) -> Option<impl Iterator<Item = &(u64, ObjectKey)>> {

@@ -99,13 +99,16 @@ async fn test_smtp_server(call: Call, TestSmtpServer { name, options }: TestSmtp
 
 async fn test_as2_partner(call: Call, TestAs2Partner { name }: TestAs2Partner) -> Result<TestReport, Problem> {
     call.confirm_role().await?;
-    find(&current_view(&call).await?.as2_partners, &name)?;
+    let id = find(&current_view(&call).await?.as2_partners, &name)?.id;
     let mut report = (call.as2_tester)(name.clone()).await;
     report.node = call.node.name.clone();
-    call.node.journal.record(Event::As2PartnerTested {
-        request: audit(&call, &report),
-        partner: name,
-    });
+    call.node.journal.record_for(
+        Some(id),
+        Event::As2PartnerTested {
+            request: audit(&call, &report),
+            partner: name,
+        },
+    );
     Ok(report)
 }
 
@@ -113,6 +116,7 @@ async fn test_storage(call: Call, TestStorage { name, mut options }: TestStorage
     call.confirm_role().await?;
     let view = view_with(&call, Kind::Storage, &name, options.spec.take()).await?;
     let storage = find(&view.storages, &name)?;
+    let id = storage.id;
     let write = options.write;
     if write && storage.spec.read_only {
         return Err(Problem::invalid("write", "cannot be used with a read-only storage"));
@@ -122,11 +126,14 @@ async fn test_storage(call: Call, TestStorage { name, mut options }: TestStorage
     }
     let mut test = (call.storage_tester)(storage, options).await;
     test.report.node = call.node.name.clone();
-    call.node.journal.record(Event::StorageTested {
-        request: audit(&call, &test.report),
-        storage: name,
-        write,
-    });
+    call.node.journal.record_for(
+        Some(id),
+        Event::StorageTested {
+            request: audit(&call, &test.report),
+            storage: name,
+            write,
+        },
+    );
     Ok(test)
 }
 

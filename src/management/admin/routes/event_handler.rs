@@ -133,10 +133,13 @@ async fn test(call: Call, TestHandler { name }: TestHandler) -> Result<HandlerTe
     let handler = find(&view.event_handlers, &name)?;
     let (sample, result) = engine(&call)?.test(&handler, view, unsealer(call.node.clone())).await;
     let result = result.map_err(Problem::failed);
-    call.node.journal.record(Event::HandlerTested {
-        request: call.caller.audit(&result),
-        handler: name,
-    });
+    call.node.journal.record_for(
+        Some(handler.id),
+        Event::HandlerTested {
+            request: call.caller.audit(&result),
+            handler: name,
+        },
+    );
     Ok(HandlerTest {
         node: call.node.name.clone(),
         delivered: result.is_ok(),

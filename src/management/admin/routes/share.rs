@@ -60,16 +60,20 @@ async fn revoke(call: Call, RevokeShare { name }: RevokeShare) -> Result<Revisio
     let share = share
         .filter(|share| is_visible(&call, &call.view(), share))
         .ok_or_else(missing)?;
+    let owner = call.node.view().id_of(&share.owner().object_key());
     let revoke = OperationalOp::Share(ShareOp::Revoke(share.id.clone()));
     let revision = propose::commit_operations(&call, &call.caller, vec![revoke]).await?;
-    call.node.journal.record(Event::ShareRevoked {
-        share: share.id.clone(),
-        provider: share.owner().provider,
-        requester: Requester {
-            account: Some(share.account.clone()),
-            ..call.caller.requester()
+    call.node.journal.record_for(
+        owner,
+        Event::ShareRevoked {
+            share: share.id.clone(),
+            provider: share.owner().provider,
+            requester: Requester {
+                account: Some(share.account.clone()),
+                ..call.caller.requester()
+            },
+            path: share.path.clone(),
         },
-        path: share.path.clone(),
-    });
+    );
     Ok(Revision { revision })
 }

@@ -73,6 +73,7 @@ async fn list(call: Call, ListFolder { name, query }: ListFolder) -> Result<Fold
     if call.caller.tenants().is_some() && !view.is_in_tenant(&location) {
         return way_to_tenants(&view, &location);
     }
+    let id = storage.id;
     let folder = path.to_string();
     let listing = timeout(
         limits::FOLDER_DEADLINE,
@@ -85,11 +86,14 @@ async fn list(call: Call, ListFolder { name, query }: ListFolder) -> Result<Fold
             ErrorKind::NotFound => Problem::new(ProblemCode::NotFound, format!("the folder {folder} does not exist")),
             _ => Problem::failed(format!("failed to list {folder}: {error}")),
         });
-    call.node.journal.record(Event::StorageListed {
-        request: call.caller.audit(&listing),
-        storage: name,
-        folder,
-    });
+    call.node.journal.record_for(
+        Some(id),
+        Event::StorageListed {
+            request: call.caller.audit(&listing),
+            storage: name,
+            folder,
+        },
+    );
     listing
 }
 

@@ -4,6 +4,7 @@ use argosy_api::transfers::{
     FileAction, FilePage, FileState, MAX_FILES, PlannedFile, RecordedFile, TransferCommand, TransferError,
     TransferPlan, TransferReply, TransferReport,
 };
+use argosy_model::catalog::{Kind, ObjectKey, StoragePath};
 use argosy_model::path::VirtualPath;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -157,11 +158,22 @@ impl TransferRun {
         } else {
             None
         };
+        let view = (self.node.views)();
+        let tenant = view.tenant_of(&ObjectKey::new(Kind::Transfer, &self.name));
+        let visible = tenant.map(|tenant| view.for_tenants(&[tenant].into()));
         let mut files = Vec::new();
         for key in keys.into_iter().take(limit) {
             let Some(row) = self.ledger.file(key).await.map_err(failed)? else {
                 continue;
             };
+            // The record may be from before the transfer, or the folder, changed its tenant.
+            let location = StoragePath::new(&row.file.storage, &row.file.path);
+            if visible
+                .as_ref()
+                .is_some_and(|own| !own.is_in_tenant(&location) && view.is_in_tenant(&location))
+            {
+                continue;
+            }
             let queue = &self.queue;
             let delay = queue
                 .retry_at(key)
