@@ -73,7 +73,7 @@ impl Boundary<'_> {
             Event::ShareDenied { share, account, .. }
             | Event::ShareMailed { share, account, .. }
             | Event::ShareConfirmed { share, account, .. }
-                if self.view.operational.shares.all().get(share).is_none() =>
+                if !self.view.operational.shares.all().contains_key(share) =>
             {
                 ObjectKey::new(Kind::Account, account)
             }
@@ -143,4 +143,62 @@ pub(crate) fn confine<'a>(
         _ => {}
     }
     Cow::Owned(event)
+}
+
+#[cfg(test)]
+mod tests {
+    use argosy_model::catalog::{Object, ObjectId};
+    use argosy_model::path::VirtualPath;
+    use serde_json::json;
+
+    use super::*;
+    use crate::TransferredFile;
+
+    #[test]
+    fn freed_name_and_moved_transfer_reveal_nothing() {
+        let name = |text: &str| Name::parse(text).unwrap();
+        let at = |path: &str| json!({"storage": "files", "path": path});
+        let id =
+            |kind, text: &str, revision| ObjectId::new(&ObjectKey::new(kind, &name(text)), revision, UnixMillis(0));
+        let transfer =
+            json!({"tenant": "a", "source": at("/a/in"), "destinations": [at("/a/out")], "after": "archive"});
+        let mut view = View::default();
+        for (kind, text, spec) in [
+            (Kind::Tenant, "a", json!({"folders": [at("/a")]})),
+            (Kind::Tenant, "b", json!({"folders": [at("/b")]})),
+            (Kind::Account, "own", json!({"tenant": "a"})),
+            (Kind::Account, "other", json!({"tenant": "b"})),
+            (Kind::Transfer, "t", transfer),
+        ] {
+            let object = Object {
+                id: id(kind, text, 2),
+                name: name(text),
+                spec: kind.deserialize_spec(&spec).unwrap(),
+                revision: 2,
+                changed_by: String::new(),
+                changed_at: UnixMillis(0),
+            };
+            view.restore(&ObjectKey::new(kind, &object.name), Some(&object))
+                .unwrap();
+        }
+        for (sender, revision, path, has_tenant, has_sender) in [
+            ("own", 2, "/a/in/f", true, true),
+            ("own", 1, "/a/in/f", true, false),
+            ("other", 2, "/a/in/f", true, false),
+            ("other", 2, "/b/f", false, true),
+        ] {
+            let sender_id = id(Kind::Account, sender, revision);
+            let tracking = Tracking::generate(UnixMillis(0), sender.to_owned(), Some(sender_id));
+            let location = StoragePath::new(&name("files"), &VirtualPath::parse(path.as_bytes()).unwrap());
+            let mut file = TransferredFile::new(name("t"), location, 1);
+            *file.origin = FileOrigin::new(tracking.as_ref(), &view);
+            let event = Event::FileFound { file };
+            let mut attribution = Attribution::new(&event, &view);
+            let event = confine(&event, &mut attribution, &view, UnixMillis(0));
+            let text = serde_json::to_string(&event).unwrap();
+            assert_eq!(attribution.tenant_id.is_some(), has_tenant, "{text}");
+            assert_eq!(attribution.account_id.is_some(), has_sender, "{text}");
+            assert_eq!(text.contains(sender), has_sender, "{text}");
+        }
+    }
 }
