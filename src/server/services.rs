@@ -6,6 +6,7 @@ use std::sync::Arc;
 use argosy_auth::lockout::bans::{BanEntry, BanIndex, BanIndexCache};
 use argosy_certificates::expiry::ExpiryMonitor;
 use argosy_model::clock::UnixMillis;
+use argosy_model::ingress::Ingress;
 use argosy_net::tls::SharedSecret;
 use argosy_net::{BanCheck, ListenerContext, ListenerCounters};
 use argosy_node::NodeHandle;
@@ -108,7 +109,11 @@ pub fn ban_check(node: &NodeHandle, find: fn(&BanIndex, IpAddr, UnixMillis) -> O
 
 /// Builds the check for addresses that a gateway has stated.
 pub fn gateway_ban_check(node: &NodeHandle) -> BanCheck {
-    ban_check_in(BanIndexCache::for_gateways(), node.clone(), BanIndex::address_ban)
+    ban_check_in(
+        BanIndexCache::new(Ingress::Gateway),
+        node.clone(),
+        BanIndex::address_ban,
+    )
 }
 
 fn ban_check_in(

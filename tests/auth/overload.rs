@@ -22,7 +22,7 @@ fn create_service<'a>(cluster: &'a Cluster, kind: &str) -> Service<'a> {
 }
 
 /// Builds a command that logs in with a real client.
-fn client(kind: &str, login: &Login) -> Command {
+pub fn client(kind: &str, login: &Login) -> Command {
     let server = login.server;
     let url = match kind {
         "sftp" => return login.sftp_with(&["LogLevel=INFO"], None),
@@ -42,7 +42,7 @@ pub fn idle_connections(sources: &[Ipv4Addr], count: usize, server: SocketAddr) 
     sources.map(|source| connect_from(source, server)).collect()
 }
 
-fn count(cluster: &Cluster, series: &str, labels: &str, service: &Service<'_>) -> f64 {
+pub fn count(cluster: &Cluster, series: &str, labels: &str, service: &Service<'_>) -> f64 {
     let name = &service.name;
     metric(
         cluster,

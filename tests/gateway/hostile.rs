@@ -163,7 +163,8 @@ fn gateway_reaches_only_published_services_and_earns_no_trust() {
         let mut control = attacker.control(GatewayStatement::default()).await;
         let config = serde_json::to_value(control.messages.recv().await).unwrap();
         let port = json!({"number": 7021, "max_connections": 20_000, "max_connections_per_address": 1_000});
-        let expected = json!({"address": gateway.address, "services": {"ftp": port}, "bans": []});
+        let expected =
+            json!({"address": gateway.address, "services": {"ftp": port}, "bans": [], "client_networks": "any"});
         assert_eq!(config["config"], expected);
 
         for to in ["admin", "peer", "sftp", &inside.name]
@@ -223,12 +224,22 @@ fn gateway_reaches_only_published_services_and_earns_no_trust() {
                 .starts_with("220")
         );
 
+        // It also enforces the client networks, for sessions too.
+        change_settings(json!({"mfa": {"required_for": []}}));
+        let (mut inside, reply) = log_in(connect("10.1.0.1").await.unwrap(), &account.name, &account.password).await;
+        assert!(reply.starts_with("230"), "{reply}");
+        cli(&cluster, "gateway set dmz-1 --client-network 0.0.0.0/0 --wait").assert_ok();
+        let _ = inside.0.read_to_end(&mut Vec::new()).await;
+        for claimed in ["10.1.0.1", "::ffff:10.1.0.1", "2001:db8::1"] {
+            assert!(connect(claimed).await.is_none(), "{claimed}");
+        }
+
         let mut tunnel = connect("203.0.113.1").await.unwrap();
         assert!(exchange(&mut tunnel, "").await.starts_with("220"));
         cli(&cluster, "gateway delete dmz-1 --yes --wait").assert_ok();
         assert_eq!(exchange(&mut tunnel, "NOOP").await, "");
     });
-    assert_eq!(events(&cluster, "login-accepted").len(), 1);
+    assert_eq!(events(&cluster, "login-accepted").len(), 2);
 }
 
 #[test]

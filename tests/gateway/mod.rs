@@ -1,6 +1,7 @@
 //! Real gateways between real clients and a cluster.
 
 mod hostile;
+mod protections;
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};

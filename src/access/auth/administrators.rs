@@ -100,7 +100,11 @@ impl Authenticator {
         let code = Code::NotNeeded;
         let credential = AdminCredential::Password { username, password };
         self.throttle_administrator(Attempt { credential, code, peer }).await?;
-        let hashed = self.inner.pool.hash(peer.ip(), Zeroizing::new(new.into())).await;
+        let hashed = self
+            .inner
+            .pool
+            .hash(self.ingress(), peer.ip(), Zeroizing::new(new.into()))
+            .await;
         let hashed = hashed.ok_or(AuthError::Busy)?;
         hashed.map_err(|error| AuthError::PasswordChangeFailed(error.to_string()))
     }
@@ -206,7 +210,7 @@ impl Authenticator {
                 let fits = password.len() <= MAX_PASSWORD_BYTES;
                 let bytes = Zeroizing::new(if fits { password.into() } else { Vec::new() });
                 let hash = stored.as_ref().unwrap_or(&inner.dummy_hash).clone();
-                match inner.pool.verify(client_ip, bytes, hash).await {
+                match inner.pool.verify(throttle.ingress, client_ip, bytes, hash).await {
                     VerifyResult::Busy => return Err(AuthError::Busy),
                     result => fits && result == VerifyResult::Match,
                 }

@@ -45,6 +45,7 @@ use std::time::Duration;
 use argosy_crypto::keys;
 use argosy_model::catalog::{RequiredAuth, View, inherit};
 use argosy_model::ids::Name;
+use argosy_model::ingress::{Ingress, PerIngress};
 use argosy_node::NodeHandle;
 use argosy_session::{Credential, Principal};
 use argosy_util::error::Explain;
@@ -343,7 +344,7 @@ struct Inner {
     second_factors: totp::SecondFactors,
     /// Writes self-service credential changes to the catalog.
     account_writer: Arc<dyn AccountWriter>,
-    password_resets: links::PasswordResets,
+    password_resets: PerIngress<links::PasswordResets>,
     /// For each account, the start of its rate limit window and the number of self-service changes since then.
     self_service_counts: self_service::HourlyCounts<Name>,
     shares: shares::ShareState,
@@ -368,7 +369,7 @@ impl Authenticator {
                 dummy_hash: dummy_hash.0,
                 second_factors: totp::SecondFactors::new(&node),
                 account_writer: deps.account_writer,
-                password_resets: links::PasswordResets::new(),
+                password_resets: PerIngress::from_fn(|_| links::PasswordResets::new()),
                 shares: shares::ShareState::new(),
                 self_service_counts: self_service::HourlyCounts::new(limits::MAX_SELF_SERVICE_CHANGES),
                 node,
@@ -384,6 +385,11 @@ impl Authenticator {
             inner: self.inner.clone(),
             throttle: self.inner.gateway_throttle.clone(),
         }
+    }
+
+    /// Returns how the clients of this authenticator reach the node.
+    pub fn ingress(&self) -> Ingress {
+        self.throttle.ingress
     }
 
     /// Fails if this node has had no contact with a confirmed leader for too long. Every authentication method calls
@@ -514,7 +520,11 @@ impl Authenticator {
                 // An oversized password also costs one hash, computed over empty input.
                 let fits = password.len() <= limits::MAX_PASSWORD_BYTES;
                 let bytes = Zeroizing::new(if fits { password.as_bytes().to_vec() } else { Vec::new() });
-                match inner.pool.verify(client_ip, bytes, hash.clone()).await {
+                match inner
+                    .pool
+                    .verify(throttle.ingress, client_ip, bytes, hash.clone())
+                    .await
+                {
                     VerifyResult::Match => fits,
                     VerifyResult::Mismatch => false,
                     // Only password changes can fill the queue. The client has learned that its password is not the

@@ -183,7 +183,7 @@ impl Authenticator {
         let is_exempt = self
             .throttle
             .is_allowlisted(&self.inner.node.view().settings(), client.peer.ip());
-        let requests = &self.inner.password_resets.by_address;
+        let requests = &self.inner.password_resets[self.ingress()].by_address;
         if !is_exempt && !requests.try_count(&network, self.inner.node.clock.now()) {
             return false;
         }
@@ -208,7 +208,7 @@ impl Authenticator {
     }
 
     async fn send_reset_link(&self, username: &str, client: &LinkClient) -> Result<(), Reason> {
-        let resets = &self.inner.password_resets;
+        let resets = &self.inner.password_resets[self.ingress()];
         let view = self.inner.node.view();
         let now = self.inner.node.clock.now();
         let account = view.account(username);
@@ -372,7 +372,12 @@ impl Authenticator {
                 Err(_) => return Err(unavailable()),
             }
             let bytes = Zeroizing::new(input.password.as_bytes().to_vec());
-            let hash = self.inner.pool.hash(client_ip, bytes).await.ok_or_else(unavailable)?;
+            let hash = self
+                .inner
+                .pool
+                .hash(self.ingress(), client_ip, bytes)
+                .await
+                .ok_or_else(unavailable)?;
             let previous = account.spec.password.as_ref();
             let now = self.inner.node.clock.now();
             change.spec.password = Some(hash.map_err(|error| policy_error(&[error.to_string()]))?);

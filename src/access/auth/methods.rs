@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use argosy_crypto::keys;
 use argosy_model::catalog::{RequiredAuth, View, inherit};
 use argosy_model::ids::Name;
+use argosy_model::ingress::Ingress;
 use argosy_session::{CertifiedKey, CloseReason, Credential, Principal, Session};
 use russh::keys::{Certificate, PublicKey};
 
@@ -155,7 +156,7 @@ impl Authenticator {
 
     pub(super) fn auth_context<'a>(&self, view: &'a View, service: &'a Name, client_ip: IpAddr) -> AuthContext<'a> {
         let mut context = AuthContext::new(view, service, client_ip, self.inner.node.clock.now());
-        context.through_gateway = self.throttle.is_for_gateways;
+        context.through_gateway = self.ingress() == Ingress::Gateway;
         context
     }
 }

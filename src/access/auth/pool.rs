@@ -8,6 +8,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use argosy_model::catalog::PasswordHash;
+use argosy_model::ingress::{Ingress, PerIngress};
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::oneshot;
 use zeroize::Zeroizing;
@@ -47,7 +48,6 @@ struct Queue {
     waiting: HashMap<FailureKey, VecDeque<Job>>,
     rotation: VecDeque<FailureKey>,
     count: usize,
-    closed: bool,
 }
 
 impl Queue {
@@ -79,9 +79,34 @@ impl Queue {
     }
 }
 
+/// The queues of direct clients and of gateways, which take turns.
+#[derive(Default)]
+struct Queues {
+    by_ingress: PerIngress<Queue>,
+    last_served: Ingress,
+    closed: bool,
+}
+
+impl Queues {
+    fn push(&mut self, ingress: Ingress, client_ip: IpAddr, job: Job) -> bool {
+        self.by_ingress[ingress].push(client_ip, job)
+    }
+
+    fn pop(&mut self) -> Option<Job> {
+        let other = match self.last_served {
+            Ingress::Direct => Ingress::Gateway,
+            Ingress::Gateway => Ingress::Direct,
+        };
+        if self.by_ingress[other].count > 0 {
+            self.last_served = other;
+        }
+        self.by_ingress[self.last_served].pop()
+    }
+}
+
 #[derive(Default)]
 struct Shared {
-    queue: Mutex<Queue>,
+    queue: Mutex<Queues>,
     job_available: Condvar,
 }
 
@@ -103,9 +128,15 @@ impl HashPool {
     }
 
     /// Verifies `password` against `hash` on a pool thread.
-    pub(super) async fn verify(&self, client_ip: IpAddr, password: Zeroizing<Vec<u8>>, hash: String) -> VerifyResult {
+    pub(super) async fn verify(
+        &self,
+        ingress: Ingress,
+        client_ip: IpAddr,
+        password: Zeroizing<Vec<u8>>,
+        hash: String,
+    ) -> VerifyResult {
         let (reply, receiver) = oneshot::channel();
-        if !self.submit(client_ip, password, Work::Verify { hash, reply }) {
+        if !self.submit(ingress, client_ip, password, Work::Verify { hash, reply }) {
             return VerifyResult::Busy;
         }
         match receiver.await {
@@ -118,29 +149,31 @@ impl HashPool {
     /// Hashes a new password on a pool thread. Returns `None` if the queue is full.
     pub(super) async fn hash(
         &self,
+        ingress: Ingress,
         client_ip: IpAddr,
         password: Zeroizing<Vec<u8>>,
     ) -> Option<Result<PasswordHash, PasswordHashError>> {
-        self.hash_with_salt(client_ip, password, None).await
+        self.hash_with_salt(ingress, client_ip, password, None).await
     }
 
     /// Like [`hash`](Self::hash), but uses `salt` if it is given.
     pub(super) async fn hash_with_salt(
         &self,
+        ingress: Ingress,
         client_ip: IpAddr,
         password: Zeroizing<Vec<u8>>,
         salt: Option<Vec<u8>>,
     ) -> Option<Result<PasswordHash, PasswordHashError>> {
         let (reply, receiver) = oneshot::channel();
-        if !self.submit(client_ip, password, Work::Hash { salt, reply }) {
+        if !self.submit(ingress, client_ip, password, Work::Hash { salt, reply }) {
             return None;
         }
         receiver.await.ok()
     }
 
-    fn submit(&self, client_ip: IpAddr, password: Zeroizing<Vec<u8>>, work: Work) -> bool {
+    fn submit(&self, ingress: Ingress, client_ip: IpAddr, password: Zeroizing<Vec<u8>>, work: Work) -> bool {
         let mut queue = self.shared.queue.lock();
-        let accepted = queue.push(client_ip, Job { password, work });
+        let accepted = queue.push(ingress, client_ip, Job { password, work });
         drop(queue);
         if accepted {
             self.shared.job_available.notify_one();
@@ -235,7 +268,12 @@ mod tests {
     fn worker_survives_panicking_job() {
         let shared = Shared::default();
         for name in ["panics", "next"] {
-            assert!(shared.queue.lock().push([10, 0, 0, 1].into(), job(name)));
+            assert!(
+                shared
+                    .queue
+                    .lock()
+                    .push(Ingress::Direct, [10, 0, 0, 1].into(), job(name))
+            );
         }
         let started = Mutex::new(Vec::new());
         worker_loop(&shared, |job| {
@@ -270,5 +308,16 @@ mod tests {
             queue.push([10, 1, (number / 256) as u8, (number % 256) as u8].into(), job("x"));
         }
         assert_eq!(queue.count, MAX_QUEUED_JOBS);
+    }
+
+    #[test]
+    fn gateways_neither_fill_the_queue_of_direct_clients_nor_get_ahead_of_them() {
+        let mut queues = Queues::default();
+        for number in 0..MAX_QUEUED_JOBS {
+            assert!(queues.push(Ingress::Gateway, [10, 0, 0, number as u8].into(), job("relayed")));
+        }
+        assert!(queues.push(Ingress::Direct, [10, 0, 0, 1].into(), job("direct")));
+        let order: Vec<String> = std::iter::from_fn(|| queues.pop()).map(name_of).take(4).collect();
+        assert_eq!(order, ["relayed", "direct", "relayed", "relayed"]);
     }
 }

@@ -50,7 +50,12 @@ impl Authenticator {
         spawn(async move {
             let Reservation(this, username) = &reservation;
             let salt = password::rehash_salt(&imported);
-            let Some(Ok(hash)) = this.inner.pool.hash_with_salt(client_ip, password, Some(salt)).await else {
+            let Some(Ok(hash)) = this
+                .inner
+                .pool
+                .hash_with_salt(this.ingress(), client_ip, password, Some(salt))
+                .await
+            else {
                 return;
             };
             let account = this.inner.node.view().accounts.get(username.as_str());

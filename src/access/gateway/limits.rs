@@ -31,7 +31,8 @@ pub const OUTAGE: Duration = Duration::from_secs(5);
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time allowed for committing the key of a new gateway.
 pub const ENROLLMENT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum number of unauthenticated connections on a gateway's port for nodes.
+/// Maximum number of unauthenticated connections on a gateway's port for nodes. The addresses from which nodes have
+/// connected have as many again.
 pub const MAX_HANDSHAKES: u32 = 4096;
 /// Maximum number of those from one address.
 pub const MAX_HANDSHAKES_PER_ADDRESS: u32 = 1024;
@@ -44,7 +45,7 @@ pub const SEARCH_INTERVAL: Duration = Duration::from_millis(250);
 pub const OFFER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of clients of one service that are being offered. The others wait in order.
 pub const MAX_OFFERS: usize = 128;
-/// Maximum number of those from one address, so that it cannot make other addresses wait.
+/// Maximum number of those from one IPv4 address or IPv6 /48, so that it cannot make other addresses wait.
 pub const MAX_OFFERS_PER_ADDRESS: usize = 32;
 /// Maximum wait of a client before it is offered.
 pub const QUEUE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -52,6 +53,10 @@ pub const QUEUE_TIMEOUT: Duration = Duration::from_secs(20);
 pub const MAX_OPENING_TUNNELS: usize = 512;
 /// Maximum number of connections on a passive port that wait for their FTP session.
 pub const MAX_PASSIVE_CONNECTIONS: usize = 8;
+/// Maximum number of connections that are being offered for a passive port that is open to every address.
+pub const MAX_PASSIVE_OFFERS: u32 = 32;
+/// Maximum number of those from one address.
+pub const MAX_PASSIVE_OFFERS_PER_ADDRESS: u32 = 4;
 /// Time after which an unused passive port is closed.
 pub const PASSIVE_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time that a gateway allows for a DNS lookup, and again for connecting to a server.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
+use argosy_model::catalog::{AllowList, Network};
 use argosy_model::health::GatewayStatement;
 use argosy_model::ids::Name;
 use argosy_net::gateway::{PassiveRequest, Target};
@@ -72,6 +73,9 @@ pub struct Config {
     pub services: BTreeMap<Name, Port>,
     /// The networks that cannot connect.
     pub bans: Vec<IpNet>,
+    /// The networks from which the nodes take clients.
+    #[serde(default)]
+    pub client_networks: AllowList<Network>,
 }
 
 /// The port of a published service.

@@ -13,6 +13,7 @@ pub mod events;
 pub mod health;
 pub mod identity;
 pub mod ids;
+pub mod ingress;
 #[cfg(feature = "injected-bugs")]
 pub mod injected_bugs;
 pub mod openapi;

@@ -58,7 +58,7 @@ impl Budget {
     }
 }
 
-/// The budgets of a node.
+/// The budgets of a node for direct clients, or for those of gateways.
 pub struct Budgets {
     partners: Mutex<HashMap<Name, Arc<Budget>>>,
     /// Those of the strangers who have a request in progress.

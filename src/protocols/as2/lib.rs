@@ -30,6 +30,7 @@ use argosy_events::{Event, Stage};
 use argosy_model::catalog::tables::as2_messages::{As2Message, As2Op, As2State, MessageKey};
 use argosy_model::catalog::{As2Partner, Kind, ObjectId, OperationalOp, Rejection, Secret, Violation};
 use argosy_model::ids::Name;
+use argosy_model::ingress::PerIngress;
 use argosy_net::gateway::Gateway;
 use argosy_node::{CommitError, NodeHandle};
 use argosy_util::crypto::sha256;
@@ -62,7 +63,7 @@ pub struct As2 {
     node: NodeHandle,
     spool_dir: Arc<Path>,
     gateway: GatewaySource,
-    budgets: Budgets,
+    budgets: PerIngress<Budgets>,
     attempts: Arc<Attempts>,
 }
 
@@ -73,7 +74,7 @@ impl As2 {
             node,
             spool_dir: spool_dir.into(),
             gateway,
-            budgets: Budgets::default(),
+            budgets: PerIngress::default(),
             attempts: Arc::default(),
         })
     }

@@ -105,7 +105,7 @@ impl As2 {
                 at: inbound.received_at,
             };
             let send = async {
-                let budget = self.budgets.partner(&partner.name);
+                let budget = self.budgets[inbound.ingress].partner(&partner.name);
                 let _permit = budget.owed_receipts.acquire().await;
                 self.post_receipt(&partner, &owed.url, self.build_receipt(&partner.spec, statement).await?)
                     .await

@@ -12,6 +12,7 @@ use argosy_model::catalog::tables::shares::Share;
 use argosy_model::catalog::{Network, Object, Service, ViewSource, inherit};
 use argosy_model::clock::Clock;
 use argosy_model::ids::{Name, SessionId};
+use argosy_model::ingress::Ingress;
 use argosy_model::x509::ClientCertificate;
 use argosy_net::tls::SharedSecret;
 use argosy_net::{AdmissionPolicy, LogLimiter, PermitLimits};
@@ -122,6 +123,11 @@ impl ServiceContext {
             authenticator: self.authenticator.for_gateways(),
             ..self.clone()
         }
+    }
+
+    /// Returns how the clients reach the node.
+    pub fn ingress(&self) -> Ingress {
+        self.authenticator.ingress()
     }
 
     /// Returns the current settings of a service, or `None` if it has been removed.

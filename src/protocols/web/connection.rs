@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use argosy_model::catalog::{ClientCertificates, HttpSettings, Object, Service};
+use argosy_model::ingress::PerIngress;
 use argosy_model::x509::ClientCertificate;
 use argosy_net::http::{LingeringStream, RequestLimiter, RequestPool};
 use argosy_net::limits::{DISCARD_IDLE_TIMEOUT, DRAINED_IDLE_TIMEOUT, MAX_DISCARD_TIME};
@@ -36,7 +37,10 @@ use super::response::{self, Response};
 use super::{HttpService, account_api, as2, dav, files, pages, web_session};
 
 /// The request slots of all HTTP services on this node.
-static REQUEST_POOL: RequestPool = RequestPool::new();
+static REQUEST_POOLS: PerIngress<RequestPool> = PerIngress {
+    direct: RequestPool::new(),
+    gateway: RequestPool::new(),
+};
 
 /// State shared by all requests on one connection.
 pub struct Connection {
@@ -170,6 +174,7 @@ pub async fn serve(service: Arc<HttpService>, settings: Arc<Object<Service>>, ac
     };
     let activity = Arc::new(Activity::default());
     let login_deadline = Mutex::new(accepted_at + service.node.timeouts.login);
+    let request_pool = &REQUEST_POOLS[service.node.ingress()];
     let connection = Arc::new(Connection {
         login_client: argosy_auth::LoginClient {
             service: service.name.clone(),
@@ -185,7 +190,7 @@ pub async fn serve(service: Arc<HttpService>, settings: Arc<Object<Service>>, ac
         peer,
         certificate,
         activity: activity.clone(),
-        limiter: RequestLimiter::new(&REQUEST_POOL, Some(permit)),
+        limiter: RequestLimiter::new(request_pool, Some(permit)),
         accepted_credentials: Mutex::new(None),
         failures: AtomicU32::new(0),
         login_deadline,

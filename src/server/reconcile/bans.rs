@@ -130,6 +130,7 @@ mod tests {
                     until: until.map(UnixMillis),
                     automatic: false,
                     services_only: false,
+                    gateways_only: false,
                 },
                 revision,
                 id: Default::default(),

@@ -493,7 +493,8 @@ impl Authenticator {
     /// Returns the key under which an answer is cached. An answer about an SSH key serves only its own connection.
     fn request_key(&self, attempt: &LoginAttempt, purpose: &str, secret: &str) -> [u8; 32] {
         let port = matches!(attempt.credential, LoginCredential::SshKey { .. }).then(|| attempt.peer.port());
-        let origin = format!("{purpose}/{}/{}/{port:?}", attempt.service, attempt.peer.ip());
+        let ingress = self.ingress() as u8;
+        let origin = format!("{purpose}/{ingress}/{}/{}/{port:?}", attempt.service, attempt.peer.ip());
         self.inner.password_cache.tag(&attempt.username, &origin, secret)
     }
 

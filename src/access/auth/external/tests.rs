@@ -287,6 +287,7 @@ async fn lockout_and_bans_cover_every_spelling_and_spare_the_provider() {
         until: None,
         automatic: false,
         services_only: false,
+        gateways_only: false,
     };
     view.bans.insert(name("ban"), object("ban", ban));
     *fixture.view.lock() = Arc::new(view);

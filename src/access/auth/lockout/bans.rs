@@ -10,6 +10,7 @@ use std::sync::Arc;
 use argosy_model::catalog::{Ban, BanTarget, Memo, Network, Object, ObjectMap, Settings, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
+use argosy_model::ingress::Ingress;
 use argosy_session::Session;
 use ipnet::IpNet;
 
@@ -68,13 +69,23 @@ pub struct BanIndex {
 }
 
 impl BanIndex {
-    /// Indexes all bans in `view`.
+    /// Indexes the bans in `view` that apply to direct clients.
     pub fn new(view: &View) -> Self {
+        Self::for_ingress(view, Ingress::Direct)
+    }
+
+    fn for_ingress(view: &View, ingress: Ingress) -> Self {
         let mut index = Self {
             allow: view.settings().throttle.exempt_networks,
             ..Self::default()
         };
+        if ingress == Ingress::Gateway {
+            index.allow.clear();
+        }
         for object in view.bans.values() {
+            if object.spec.gateways_only && ingress == Ingress::Direct {
+                continue;
+            }
             let entry = BanEntry::new(object);
             match &object.spec.target {
                 BanTarget::Account(account) => index.accounts.entry(account.clone()).or_default().push(entry),
@@ -150,14 +161,14 @@ impl BanIndex {
 #[derive(Debug, Default)]
 pub struct BanIndexCache {
     pub(crate) memo: Memo<(ObjectMap<Ban>, ObjectMap<Settings>), BanIndex>,
-    ignores_allowlist: bool,
+    ingress: Ingress,
 }
 
 impl BanIndexCache {
-    /// Creates a cache for addresses that a gateway has stated, to which the allowlist does not apply.
-    pub fn for_gateways() -> Self {
+    /// Creates a cache for the clients of `ingress`. The allowlist does not apply to those of gateways.
+    pub fn new(ingress: Ingress) -> Self {
         Self {
-            ignores_allowlist: true,
+            ingress,
             ..Self::default()
         }
     }
@@ -167,8 +178,7 @@ impl BanIndexCache {
         self.memo.get_or_compute(
             |(bans, settings)| bans.ptr_eq(&view.bans) && settings.ptr_eq(&view.settings),
             || {
-                let mut index = BanIndex::new(view);
-                index.allow.retain(|_| !self.ignores_allowlist);
+                let index = BanIndex::for_ingress(view, self.ingress);
                 ((view.bans.clone(), view.settings.clone()), index)
             },
         )
@@ -189,6 +199,7 @@ mod tests {
                 until: until.map(UnixMillis),
                 automatic,
                 services_only: false,
+                gateways_only: false,
             },
             revision: 1,
             id: Default::default(),

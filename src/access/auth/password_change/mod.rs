@@ -175,7 +175,7 @@ impl Authenticator {
             self.authorize_password_change(&principal, &context)
                 .map_err(PasswordChangeError::Auth)?;
             let bytes = Zeroizing::new(new.as_bytes().to_vec());
-            let hashed = self.inner.pool.hash(client_ip, bytes).await;
+            let hashed = self.inner.pool.hash(self.ingress(), client_ip, bytes).await;
             let hash = hashed
                 .ok_or_else(|| unavailable("the password hashing queue is full"))?
                 .map_err(|reason| PasswordChangeError::Policy(vec![reason.to_string()]))?;
@@ -230,7 +230,12 @@ impl Authenticator {
         if violations.is_empty() {
             for hash in password_policy::recent_hashes(policy, &account.spec) {
                 let bytes = Zeroizing::new(new.as_bytes().to_vec());
-                match self.inner.pool.verify(client_ip, bytes, hash.0.clone()).await {
+                match self
+                    .inner
+                    .pool
+                    .verify(self.ingress(), client_ip, bytes, hash.0.clone())
+                    .await
+                {
                     VerifyResult::Mismatch => {}
                     VerifyResult::Match => {
                         violations.push(password_policy::reuse_violation(policy));

@@ -73,6 +73,14 @@ pub fn revalidate_with_bans(
             "the service is no longer published on gateway `{gateway}`"
         )));
     }
+    if let Some(name) = &session.gateway
+        && let Some(gateway) = view.gateways.get(name)
+        && !gateway.spec.client_networks.may_report(client_ip.into())
+    {
+        return Err(revoked(format!(
+            "{client_ip} is not in the client networks of gateway `{name}`"
+        )));
+    }
     if !service.spec.is_enabled_on(node) {
         return Err(CloseReason::ServiceDisabled);
     }

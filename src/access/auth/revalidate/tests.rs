@@ -200,6 +200,7 @@ fn ban_closes_session_until_it_expires() {
                 until: until.map(UnixMillis),
                 automatic: false,
                 services_only: false,
+                gateways_only: false,
             };
             view.bans.insert(name("b"), object("b", spec));
         }

@@ -365,7 +365,7 @@ impl Authenticator {
             let _slot = slot;
             let fits = password.len() <= MAX_PASSWORD_BYTES;
             let bytes = Zeroizing::new(if fits { password.as_bytes().to_vec() } else { Vec::new() });
-            let verified = inner.pool.verify(client_ip, bytes, hash).await;
+            let verified = inner.pool.verify(throttle.ingress, client_ip, bytes, hash).await;
             let error = match (throttle.lockout(&name, client_ip, AuthMethod::Password), verified) {
                 (Some(Lockout::Immediate(error) | Lockout::AfterVerification(error)), _) => error,
                 (None, VerifyResult::Busy) => return Err(AuthError::Busy),
@@ -385,7 +385,11 @@ impl Authenticator {
             let message = format!("The password must have 1 to {MAX_PASSWORD_BYTES} bytes");
             return Err(SelfServiceError::Invalid(Message::new(message)));
         }
-        let hashed = self.inner.pool.hash(client_ip, Zeroizing::new(password.into())).await;
+        let hashed = self
+            .inner
+            .pool
+            .hash(self.ingress(), client_ip, Zeroizing::new(password.into()))
+            .await;
         let busy = || SelfServiceError::Unavailable(Message::hinted("The server is busy", "try again"));
         hashed.and_then(Result::ok).ok_or_else(busy)
     }

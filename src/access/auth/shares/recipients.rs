@@ -8,6 +8,7 @@ use argosy_events::{Event, EventOutcome, ReasonCode};
 use argosy_model::catalog::tables::shares::{Share, ShareTarget};
 use argosy_model::clock::UnixMillis;
 use argosy_model::identity::{AccountId, effective_account};
+use argosy_model::ingress::PerIngress;
 use argosy_util::error::Message;
 
 use argosy_util::address::client_network;
@@ -34,8 +35,8 @@ pub(super) struct MailLimits {
     links: HourlyCounts<AccountId>,
     codes_by_account: HourlyCounts<AccountId>,
     mails_by_code: HourlyCounts<String>,
-    attempts_by_network: HourlyCounts<(String, IpAddr)>,
-    attempts: HourlyCounts<String>,
+    attempts_by_network: PerIngress<HourlyCounts<(String, IpAddr)>>,
+    attempts: PerIngress<HourlyCounts<String>>,
     pending: Semaphore,
 }
 
@@ -45,8 +46,8 @@ impl MailLimits {
             links: HourlyCounts::new(MAX_SHARE_MAILS),
             codes_by_account: HourlyCounts::new(MAX_CODES_PER_ACCOUNT),
             mails_by_code: HourlyCounts::new(MAX_MAILS_PER_CODE),
-            attempts_by_network: HourlyCounts::new(MAX_CODE_ATTEMPTS),
-            attempts: HourlyCounts::new(MAX_TOTAL_CODE_ATTEMPTS),
+            attempts_by_network: PerIngress::from_fn(|_| HourlyCounts::new(MAX_CODE_ATTEMPTS)),
+            attempts: PerIngress::from_fn(|_| HourlyCounts::new(MAX_TOTAL_CODE_ATTEMPTS)),
             pending: Semaphore::new(MAX_PENDING_CODES),
         }
     }
@@ -228,10 +229,9 @@ impl Authenticator {
         let now = self.inner.node.clock.now();
         let is_confirmed = challenge.code != NO_CODE
             && now < challenge.expires_at
-            && limits
-                .attempts_by_network
+            && limits.attempts_by_network[self.ingress()]
                 .try_count(&(challenge.code.clone(), client_network(peer.ip()).addr()), now)
-            && limits.attempts.try_count(&challenge.code, now)
+            && limits.attempts[self.ingress()].try_count(&challenge.code, now)
             && verify_slices_are_equal(challenge.code.as_bytes(), code.as_bytes()).is_ok();
         if is_confirmed {
             self.inner.node.journal.record(Event::ShareConfirmed {

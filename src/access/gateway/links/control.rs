@@ -167,6 +167,7 @@ fn config(view: &View, gateway: &Object<Gateway>, now: UnixMillis) -> Config {
         address: gateway.spec.service_address,
         services: services.collect(),
         bans: bans.collect(),
+        client_networks: gateway.spec.client_networks.clone(),
     }
 }
 
@@ -245,7 +246,9 @@ impl Control {
     fn accept(self: &Arc<Self>, links: &Arc<Links>, link: &Arc<Link>, offer: Offer) -> Option<()> {
         let peer = canonical(offer.client);
         let name = &link.gateway.name;
-        if !is_possible_client(peer.ip(), self.is_local) {
+        let view = link.node.view();
+        let networks = &view.gateways.get(name)?.spec.client_networks;
+        if !is_possible_client(peer.ip(), self.is_local) || !networks.may_report(peer.ip().into()) {
             return None;
         }
         let permit = link.opening.clone().try_acquire_owned().ok()?;

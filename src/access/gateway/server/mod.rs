@@ -75,6 +75,8 @@ pub struct Server {
     tls: Arc<rustls::ServerConfig>,
     proof: Vec<u8>,
     nodes: Nodes,
+    /// The addresses from which nodes have authenticated.
+    node_addresses: Mutex<HashSet<IpAddr>>,
     /// The addresses of the nodes whose tunnels need no large buffer.
     near_nodes: Mutex<HashSet<IpAddr>>,
     ports: Ports,
@@ -98,6 +100,7 @@ impl Server {
             tls: tls::server_config(&key, identity.node_key).map_err(io::Error::other)?,
             proof: identity.proof,
             nodes: Nodes::default(),
+            node_addresses: Mutex::default(),
             near_nodes: Mutex::default(),
             ports: Ports::default(),
             passive_ports: PassivePorts::default(),
@@ -132,20 +135,27 @@ impl Server {
     }
 
     async fn accept_nodes(self: Arc<Self>, listener: TcpListener) {
-        let handshakes = Arc::new(Slots::default());
+        // Separate, because a busy node has more handshakes than each address of a flood, and would be evicted first.
+        let of_nodes = Arc::new(Slots::default());
+        let of_strangers = Arc::new(Slots::default());
         let limits = PermitLimits {
             total: MAX_HANDSHAKES,
             per_address: MAX_HANDSHAKES_PER_ADDRESS,
         };
         loop {
             let (socket, from) = self.accept(&listener).await;
+            let is_known = self.node_addresses.lock().contains(&from.ip());
+            let handshakes = if is_known { &of_nodes } else { &of_strangers };
             let Ok(slot) = handshakes.take(from.ip(), limits) else {
                 continue;
             };
             let this = self.clone();
             tokio::spawn(async move {
                 // Boxed, so that a tunnel does not keep the memory of its handshake.
-                let request = timeout(HANDSHAKE_TIMEOUT, this.read_request(socket)).boxed().await;
+                let request = tokio::select! {
+                    request = timeout(HANDSHAKE_TIMEOUT, this.read_request(socket)).boxed() => request,
+                    () = slot.evicted() => return,
+                };
                 drop(slot);
                 match request.unwrap_or_else(|elapsed| Err(elapsed.into())) {
                     Ok(Some((tunnel, Request::Control(node)))) => this.serve_node(node, tunnel).boxed().await,
@@ -189,6 +199,7 @@ impl Server {
         let started = Instant::now();
         let from = socket.peer_addr()?.ip();
         let mut tunnel = tls::accept(self.tls.clone(), socket).await?;
+        self.node_addresses.lock().insert(from.to_canonical());
         if started.elapsed() < NEAR_HANDSHAKE {
             self.near_nodes.lock().insert(from);
         }
@@ -268,7 +279,7 @@ impl Server {
         if wire::send(&mut tunnel.0, &reply).await.is_ok()
             && let Ok(server) = server
         {
-            relay::run(server, Box::new(tunnel), &self.data_slots, &self.metrics).await;
+            relay::run(server, Box::new(tunnel), &self.data_slots, None, &self.metrics).await;
         }
     }
 }

@@ -7,6 +7,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use argosy_net::PermitLimits;
 use argosy_net::gateway::PassiveRequest;
 use argosy_util::crypto::random;
 use ipnet::IpNet;
@@ -15,8 +16,9 @@ use tokio::net::TcpListener;
 use tokio::time::timeout;
 
 use super::nodes::{Candidates, LinkId};
+use super::slots::Slots;
 use super::{Server, relay};
-use crate::limits::PASSIVE_IDLE_TIMEOUT;
+use crate::limits::{MAX_PASSIVE_OFFERS, MAX_PASSIVE_OFFERS_PER_ADDRESS, PASSIVE_IDLE_TIMEOUT};
 
 /// The open passive ports, with their reservations.
 #[derive(Default)]
@@ -31,6 +33,20 @@ struct Reservation {
 }
 
 impl Reservation {
+    /// A reservation for one network needs no limits, because its first connection uses it up.
+    fn offer_limits(&self) -> PermitLimits {
+        match self.clients {
+            Some(_) => PermitLimits {
+                total: u32::MAX,
+                per_address: u32::MAX,
+            },
+            None => PermitLimits {
+                total: MAX_PASSIVE_OFFERS,
+                per_address: MAX_PASSIVE_OFFERS_PER_ADDRESS,
+            },
+        }
+    }
+
     fn overlaps(&self, other: &Self) -> bool {
         let both = self.clients.zip(other.clients);
         both.is_none_or(|(own, other)| own.contains(&other) || other.contains(&own))
@@ -99,6 +115,7 @@ impl Server {
 
     /// Accepts connections until the port is idle and has no reservation.
     async fn accept_data(self: Arc<Self>, listener: TcpListener, address: SocketAddr) {
+        let offers = Arc::new(Slots::default());
         loop {
             let Ok((socket, client)) = timeout(PASSIVE_IDLE_TIMEOUT, self.accept(&listener)).await else {
                 let mut ports = self.passive_ports.0.lock();
@@ -110,13 +127,20 @@ impl Server {
                 return drop(listener);
             };
             let _ = socket.set_zero_linger();
-            if !self.ports.is_banned(client.ip())
-                && let Some(Reservation { link, id, .. }) = self.passive_ports.take(address, client.ip())
+            if self.ports.refusal(client.ip()).is_none()
+                && let Some(reservation) = self.passive_ports.take(address, client.ip())
+                && let Ok(slot) = offers.take(client.ip(), reservation.offer_limits())
             {
                 let this = self.clone();
                 tokio::spawn(async move {
-                    if let Some(tunnel) = this.nodes.offer(Candidates::Reserved(link, id), client, address).await {
-                        relay::run(socket, tunnel, &this.data_slots, &this.metrics).await;
+                    let node = Candidates::Reserved(reservation.link, reservation.id);
+                    let tunnel = tokio::select! {
+                        tunnel = this.nodes.offer(node, client, address) => tunnel,
+                        () = slot.evicted() => None,
+                    };
+                    drop(slot);
+                    if let Some(tunnel) = tunnel {
+                        relay::run(socket, tunnel, &this.data_slots, None, &this.metrics).await;
                     }
                 });
             }

@@ -41,13 +41,21 @@ struct Applied {
 }
 
 impl Ports {
-    pub(super) fn is_banned(&self, address: IpAddr) -> bool {
+    /// Returns why no node would take a client at `address`, as a label for the metrics.
+    pub(super) fn refusal(&self, address: IpAddr) -> Option<&'static str> {
         let applied = self.applied.lock();
+        if let Some(config) = &applied.config
+            && !config.client_networks.may_report(address.into())
+        {
+            return Some("source");
+        }
         let mut networks = applied
             .lengths
             .iter()
             .filter_map(|length| IpNet::new(address, *length).ok());
-        networks.any(|network| applied.bans.contains(&network.trunc()))
+        networks
+            .any(|network| applied.bans.contains(&network.trunc()))
+            .then_some("banned")
     }
 
     /// Returns whether services are published, but none of their ports could be opened.
@@ -147,12 +155,15 @@ impl Server {
             let (socket, client) = self.accept(&listener).await;
             // A client must never take a failure for the end of the data.
             let _ = socket.set_zero_linger();
+            if let Some(reason) = self.ports.refusal(client.ip()) {
+                self.reject(&service, client, reason);
+                continue;
+            }
             match self
                 .ports
                 .limits(&service)
                 .map(|limits| slots.take(client.ip(), limits))
             {
-                _ if self.ports.is_banned(client.ip()) => self.reject(&service, client, "banned"),
                 Some(Ok(slot)) => drop(tokio::spawn(self.clone().serve_client(
                     service.clone(),
                     socket,
@@ -175,11 +186,18 @@ impl Server {
             let _turn = timeout(QUEUE_TIMEOUT, turn).await.ok()?;
             self.nodes.offer(Candidates::Any(&service), client, local).await
         };
-        let Some(tunnel) = offer.boxed().await else {
+        let tunnel = tokio::select! {
+            tunnel = offer.boxed() => tunnel,
+            () = slot.evicted() => return self.reject(&service, client, "evicted"),
+        };
+        let Some(tunnel) = tunnel else {
             return self.reject(&service, client, "no-node");
         };
         self.metrics.accepted.with([service.as_str()]).add(1);
-        relay::run(socket, tunnel, &slot.slots, &self.metrics).await;
+        tokio::select! {
+            () = relay::run(socket, tunnel, &slot.slots, Some(&slot), &self.metrics) => {}
+            () = slot.evicted() => self.reject(&service, client, "evicted"),
+        }
     }
 
     fn reject(&self, service: &Name, client: SocketAddr, reason: &str) {

@@ -18,7 +18,7 @@ use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::time::{Instant, timeout};
 
 use super::health::GatewayMetrics;
-use super::slots::Slots;
+use super::slots::{Slot, Slots};
 use crate::limits::{BUFFER_BYTES, CHUNK_BYTES, FAILURE_GRACE, SLOW_RATE, SLOW_TIME, STALL_TIMEOUT};
 use crate::tls::limit_unsent;
 
@@ -29,7 +29,14 @@ enum Failure {
 }
 
 /// Relays until the node closes the tunnel or either side fails. `slots` limits the connections that are stalled.
-pub(super) async fn run(mut outside: TcpStream, mut tunnel: Box<Tunnel>, slots: &Slots, metrics: &GatewayMetrics) {
+/// `slot` becomes active with the first data from outside.
+pub(super) async fn run(
+    mut outside: TcpStream,
+    mut tunnel: Box<Tunnel>,
+    slots: &Slots,
+    slot: Option<&Slot>,
+    metrics: &GatewayMetrics,
+) {
     let _counted = metrics.count_connection();
     let inside = tunnel.tcp().clone();
     // From here on both sockets are reset when they are closed, also if this process is killed.
@@ -45,7 +52,7 @@ pub(super) async fn run(mut outside: TcpStream, mut tunnel: Box<Tunnel>, slots: 
     let is_orderly = {
         let (from_outside, to_outside) = outside.split();
         let (from_node, to_node) = tokio::io::split(&mut tunnel.0);
-        let mut inbound = pin!(copy_inbound(from_outside, to_node, &inside, &metrics.inbound));
+        let mut inbound = pin!(copy_inbound(from_outside, to_node, &inside, slot, &metrics.inbound));
         let mut outbound = pin!(copy_outbound(from_node, to_outside, &inside, slots, metrics));
         tokio::select! {
             biased;
@@ -67,6 +74,7 @@ async fn copy_inbound(
     outside: ReadHalf<'_>,
     mut to_node: impl AsyncWrite + Unpin,
     inside: &TcpStream,
+    mut slot: Option<&Slot>,
     bytes: &Counter,
 ) -> Failure {
     loop {
@@ -75,7 +83,13 @@ async fn copy_inbound(
         }
         // Unlike `read`, this continues after a short read, which is where urgent data begins.
         let mut chunk = Vec::with_capacity(CHUNK_BYTES);
-        match outside.try_read_buf(&mut chunk) {
+        let read = outside.try_read_buf(&mut chunk);
+        if !chunk.is_empty()
+            && let Some(slot) = slot.take()
+        {
+            slot.set_active();
+        }
+        match read {
             Ok(0) => break,
             Ok(_) if write(&mut to_node, chunk, bytes).await.is_err() => return Failure::Destination,
             Err(error) if error.kind() != io::ErrorKind::WouldBlock => return Failure::Source,

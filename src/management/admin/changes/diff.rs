@@ -145,6 +145,10 @@ fn absent_limits(spec: &Spec) -> Vec<&'static str> {
                 ),
             ],
         ),
+        Spec::Gateway(gateway) => {
+            let is_open = gateway.client_networks.is_any();
+            return Vec::from_iter(is_open.then_some("the gateway can now report every client address"));
+        }
         Spec::Group(group) => (&group.allowed_networks, &*group.restrictions, Vec::new()),
         Spec::Administrator(Administrator { tenants, .. }) | Spec::ApiToken(ApiToken { tenants, .. }) => {
             return Vec::from_iter(tenants.is_any().then_some("it is no longer limited to tenants"));

@@ -7,6 +7,7 @@ mod concealed;
 pub mod diff;
 pub mod enforced;
 mod events;
+mod gateway_claims;
 mod hazards;
 pub mod history;
 pub mod merge;

@@ -233,9 +233,10 @@ pub async fn commit_and_respond(api: &Arc<AdminApi>, caller: &Caller, change: Ch
         .await
         .map_err(|problem| with_pending_secrets(&api.node.view(), &change.secrets, problem))?;
     let view = api.node.view();
-    let hazards = super::hazards::scripts(api, &caller.visible(view.clone()), &written)
+    let mut hazards = super::hazards::scripts(api, &caller.visible(view.clone()), &written)
         .boxed()
         .await;
+    hazards.extend(super::gateway_claims::hazards(&before, &view, &written));
     if written.iter().any(|key| key.kind == Kind::Settings) {
         warnings.extend(super::hazards::trusted_approvers(&before, &view));
     }

@@ -296,6 +296,7 @@ mod tests {
                 until: None,
                 automatic,
                 services_only: false,
+                gateways_only: false,
             })
         };
         let rolled_back = |old, now| target(&key(Kind::Ban), old, now, true).spec;

@@ -80,6 +80,7 @@ async fn create_auto_ban(node: &TestNode, number: usize) -> u64 {
         until: Some(node.clock.now()),
         automatic: true,
         services_only: false,
+        gateways_only: false,
     };
     let transaction = Transaction {
         puts: vec![(Name::parse(&format!("auto-{number}")).unwrap(), Spec::Ban(ban))],

@@ -67,7 +67,7 @@ fn main_fields(kind: Kind, spec: &Value) -> &'static str {
         (Kind::Settings, _) => "organization public_host time_zone mail",
         (Kind::Administrator, _) => "role password email enabled",
         (Kind::ApiToken, _) => "administrator expires_at",
-        (Kind::Gateway, _) => "address service_address passive_address weights enabled",
+        (Kind::Gateway, _) => "address service_address passive_address client_networks weights enabled",
         (Kind::Tenant, _) => "description folders folders.storage folders.path",
         (Kind::HostKey, _) => "algorithm",
         (Kind::PgpKey, _) => "user_id algorithm valid_for public_key private_key passphrase",

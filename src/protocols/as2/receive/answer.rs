@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use argosy_events::{As2Subject, Event, ReasonCode};
 use argosy_model::catalog::tables::as2_messages::{As2Op, As2State, Inbound, OwedReceipt};
+use argosy_model::ingress::Ingress;
 use argosy_util::task::spawn;
 use argosy_util::text::excerpt;
 use bytes::Bytes;
@@ -78,14 +79,14 @@ fn logged_id(id: &[u8]) -> String {
 impl As2 {
     pub(super) fn budget_of(&self, request: &Incoming) -> Arc<Budget> {
         if request.is_known_sender {
-            self.budgets.partner(&request.partner.name)
+            self.budgets[request.ingress].partner(&request.partner.name)
         } else {
-            self.budgets.strangers.clone()
+            self.budgets[request.ingress].strangers.clone()
         }
     }
 
     /// Records why a request that names no partner is refused. `message_id` may be empty.
-    pub fn record_anonymous_rejection(&self, peer: SocketAddr, message_id: &[u8], reason: String) {
+    pub fn record_anonymous_rejection(&self, ingress: Ingress, peer: SocketAddr, message_id: &[u8], reason: String) {
         let event = |reason| Event::As2Rejected {
             partner: None,
             message_id: logged_id(message_id),
@@ -93,7 +94,10 @@ impl As2 {
             code: ReasonCode::ProtocolError,
             reason,
         };
-        self.budgets.strangers.events.record(&self.node.journal, reason, event);
+        self.budgets[ingress]
+            .strangers
+            .events
+            .record(&self.node.journal, reason, event);
     }
 
     pub(super) fn record_rejection(&self, request: &Incoming, reason: impl ToString) {

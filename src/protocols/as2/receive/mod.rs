@@ -14,6 +14,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use argosy_model::ingress::Ingress;
 use argosy_util::connection::describe;
 use argosy_util::error::Message;
 use argosy_util::task::blocking;
@@ -80,7 +81,7 @@ async fn retry_conflicts<T, F: Future<Output = Result<T, Error>>>(attempt: impl 
 
 impl As2 {
     /// Finds the partner that a request names, or returns the answer.
-    pub fn identify(&self, fields: &HeaderMap, peer: SocketAddr) -> Result<Incoming, Answer> {
+    pub fn identify(&self, fields: &HeaderMap, ingress: Ingress, peer: SocketAddr) -> Result<Incoming, Answer> {
         let headers = Headers::from_http(fields);
         let message_id = request::message_id(fields);
         // In a receipt, pyas2lib quotes a name twice.
@@ -95,13 +96,17 @@ impl As2 {
                 excerpt(&from, 128),
                 excerpt(&to, 128)
             );
-            self.record_anonymous_rejection(peer, &message_id, reason);
+            self.record_anonymous_rejection(ingress, peer, &message_id, reason);
             return Err(Answer::plain(StatusCode::FORBIDDEN, text));
         };
         let request = Incoming {
-            is_known_sender: view.operational.as2_messages.has_sent_from(&partner.name, peer.ip()),
+            is_known_sender: view
+                .operational
+                .as2_messages
+                .has_sent_from(&partner.name, ingress, peer.ip()),
             partner: partner.clone(),
             headers,
+            ingress,
             peer,
             message_id,
             forbidden: None,
@@ -136,10 +141,9 @@ impl As2 {
     ) -> Result<Spooled, Error> {
         let partner = &request.partner;
         let mut share = if request.is_known_sender {
-            self.budgets.share_of_partner(partner)
+            self.budgets[request.ingress].share_of_partner(partner)
         } else {
-            self.budgets
-                .share_of_stranger(request.peer.ip(), &partner.spec, &self.node.view())
+            self.budgets[request.ingress].share_of_stranger(request.peer.ip(), &partner.spec, &self.node.view())
         };
         let mut limit = MAX_RECOGNIZED_RECEIPT_BYTES;
         if request.forbidden.is_none() {

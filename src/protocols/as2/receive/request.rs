@@ -6,6 +6,7 @@ use std::sync::Arc;
 use argosy_model::catalog::tables::as2_messages::MessageKey;
 use argosy_model::catalog::{As2Digest, As2Partner, Object};
 use argosy_model::clock::UnixMillis;
+use argosy_model::ingress::Ingress;
 use http::HeaderMap;
 
 use crate::digest::{Digest, NamedDigest};
@@ -27,6 +28,7 @@ pub(super) fn message_id(headers: &HeaderMap) -> Vec<u8> {
 pub struct Incoming {
     pub(super) partner: Arc<Object<As2Partner>>,
     pub(super) headers: Headers,
+    pub(super) ingress: Ingress,
     pub(super) peer: SocketAddr,
     pub(super) message_id: Vec<u8>,
     /// Why the client may send receipts, but no files.

@@ -147,6 +147,7 @@ impl Store<'_> {
         let mut inbound = Inbound {
             received_at: self.as2.node.clock.now(),
             peer: request.peer.ip(),
+            ingress: request.ingress,
             account: self.session.account().clone(),
             fingerprint: self.message.payload.fingerprint(),
             files: Vec::new(),

@@ -4,6 +4,7 @@ use argosy_model::catalog::View;
 use argosy_model::catalog::tables::as2_messages::{As2Op, As2State, Inbound};
 use argosy_model::catalog::testing::object;
 use argosy_model::ids::Name;
+use argosy_model::ingress::Ingress;
 
 use super::*;
 use crate::receive::attempts::Attempts;
@@ -171,6 +172,7 @@ fn receive(view: &mut View, name: &str, id: &str, message: &[u8]) -> Result<bool
     let inbound = Inbound {
         received_at: now(),
         peer: [192, 0, 2, 1].into(),
+        ingress: Ingress::Gateway,
         account: partner.name.clone(),
         fingerprint: payload.fingerprint(),
         files: Vec::new(),
@@ -222,9 +224,10 @@ fn signature_and_wrapped_key_are_bound_to_their_first_message() {
 
     let acme = Name::parse("acme").unwrap();
     let messages = &mut view.operational.as2_messages;
-    assert!(messages.has_sent_from(&acme, [192, 0, 2, 1].into()));
+    assert!(!messages.has_sent_from(&acme, Ingress::Direct, [192, 0, 2, 1].into()));
+    assert!(messages.has_sent_from(&acme, Ingress::Gateway, [192, 0, 2, 1].into()));
     messages.remove_partner(&acme, now(), &mut Vec::new());
-    assert!(!messages.has_sent_from(&acme, [192, 0, 2, 1].into()));
+    assert!(!messages.has_sent_from(&acme, Ingress::Gateway, [192, 0, 2, 1].into()));
     assert_eq!(receive(view, "acme", "1", &first), Err(Refusal::TooOld(now())));
     assert_eq!(receive(view, "acme", "3", &signed_at(FILE, now() + DAY)), Ok(true));
 }

@@ -59,7 +59,12 @@ pub async fn handle(connection: &Arc<Connection>, as2: &Arc<As2>, head: &Parts, 
 /// Records the refusal of a request that has not reached `argosy-as2`.
 pub fn record_rejection(connection: &Connection, reason: &str) {
     if let Some(as2) = &connection.service.as2 {
-        as2.record_anonymous_rejection(connection.peer, b"", reason.to_owned());
+        as2.record_anonymous_rejection(
+            connection.service.node.ingress(),
+            connection.peer,
+            b"",
+            reason.to_owned(),
+        );
     }
 }
 
@@ -79,7 +84,7 @@ pub fn record_if_misdirected(connection: &Connection, head: &Parts, response: &R
 }
 
 async fn receive(connection: &Arc<Connection>, as2: &Arc<As2>, head: &Parts, body: &mut Incoming) -> Response {
-    let mut request = match as2.identify(&head.headers, connection.peer) {
+    let mut request = match as2.identify(&head.headers, connection.service.node.ingress(), connection.peer) {
         Ok(request) => request,
         Err(answer) => return answer.response.map(response::full_body),
     };

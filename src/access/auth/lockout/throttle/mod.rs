@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use argosy_model::catalog::{Settings, View, ViewSource, inherit};
 use argosy_model::clock::{Clock, UnixMillis};
+use argosy_model::ingress::Ingress;
 use argosy_session::slots::LeaderError;
 use argosy_util::task::spawn;
 use futures_util::future::BoxFuture;
@@ -95,17 +96,17 @@ pub(crate) struct Throttle {
     /// When this node started counting.
     started_at: UnixMillis,
     leader: Arc<dyn FailureReporter>,
-    /// Whether a gateway states the addresses.
-    pub(crate) is_for_gateways: bool,
-    failures: Arc<FailureCounters>,
+    /// The clients whose failures it counts.
+    pub(crate) ingress: Ingress,
+    failures: FailureCounters,
     /// Recent successful logins, by account and address.
     recent_logins: Mutex<BoundedMap<(String, IpAddr), RecentLogin>>,
     /// Failed attempts, and whether the password matched.
-    failed_attempts: Arc<Mutex<BoundedMap<AttemptId, bool>>>,
-    slots: Arc<AttemptSlots>,
+    failed_attempts: Mutex<BoundedMap<AttemptId, bool>>,
+    slots: AttemptSlots,
     /// Separate slots for identity providers, so that a slow provider delays no local account.
-    external_slots: Arc<AttemptSlots>,
-    radius: Arc<radius::RadiusLimits>,
+    external_slots: AttemptSlots,
+    radius: radius::RadiusLimits,
     bans: BanIndexCache,
 }
 
@@ -116,29 +117,23 @@ impl Throttle {
             started_at: clock.now(),
             clock,
             leader,
-            is_for_gateways: false,
-            failures: Arc::default(),
+            ingress: Ingress::Direct,
+            failures: FailureCounters::default(),
             recent_logins: Mutex::new(BoundedMap::new(MAX_RECENT_LOGINS)),
-            failed_attempts: Arc::new(Mutex::new(BoundedMap::new(MAX_REMEMBERED_ATTEMPTS))),
-            slots: Arc::default(),
-            external_slots: Arc::default(),
-            radius: Arc::default(),
+            failed_attempts: Mutex::new(BoundedMap::new(MAX_REMEMBERED_ATTEMPTS)),
+            slots: AttemptSlots::default(),
+            external_slots: AttemptSlots::default(),
+            radius: radius::RadiusLimits::default(),
             bans: BanIndexCache::default(),
         }
     }
 
-    /// Returns a throttle with the same counts, for addresses that a gateway has stated. It ignores the allowlist, and
-    /// the logins of clients that have connected directly.
+    /// Returns a throttle for the addresses that gateways report. It shares nothing with this one, and ignores the
+    /// allowlist.
     pub(crate) fn for_gateways(&self) -> Self {
         Self {
-            started_at: self.started_at,
-            is_for_gateways: true,
-            failures: self.failures.clone(),
-            failed_attempts: self.failed_attempts.clone(),
-            slots: self.slots.clone(),
-            external_slots: self.external_slots.clone(),
-            radius: self.radius.clone(),
-            bans: BanIndexCache::for_gateways(),
+            ingress: Ingress::Gateway,
+            bans: BanIndexCache::new(Ingress::Gateway),
             ..Self::new(self.views.clone(), self.clock.clone(), self.leader.clone())
         }
     }
@@ -146,7 +141,7 @@ impl Throttle {
     /// Returns whether `client_ip` is exempt from delays and bans.
     pub(crate) fn is_allowlisted(&self, settings: &Settings, client_ip: IpAddr) -> bool {
         let mut networks = settings.throttle.exempt_networks.iter();
-        !self.is_for_gateways && networks.any(|network| network.contains(&client_ip.to_canonical()))
+        self.ingress == Ingress::Direct && networks.any(|network| network.contains(&client_ip.to_canonical()))
     }
 
     /// Returns the ban index for `view`. It is rebuilt only when the bans change.
@@ -362,6 +357,7 @@ impl Throttle {
             }
         };
         let report = FailureReport {
+            ingress: self.ingress,
             started_at: self.started_at,
             address: Some(FailureCount {
                 key: client_ip,
@@ -466,6 +462,7 @@ impl Throttle {
             return;
         }
         let report = FailureReport {
+            ingress: self.ingress,
             started_at: self.started_at,
             address: None,
             account: Some(FailureCount {

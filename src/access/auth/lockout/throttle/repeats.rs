@@ -62,6 +62,7 @@ impl Throttle {
             return;
         }
         let report = FailureReport {
+            ingress: self.ingress,
             started_at: self.started_at,
             address: None,
             account: None,

@@ -370,7 +370,7 @@ async fn leader_reuses_ban_index() {
     let (cluster, nodes) = cluster(10, 0);
     let fail_and_get_index = async || {
         nodes[0].record_failure("alice", CLIENT_IP).await;
-        cluster.aggregator.lock().bans.memo.peek().unwrap()
+        cluster.aggregator.lock().bans.direct.memo.peek().unwrap()
     };
     let first = fail_and_get_index().await;
     assert!(Arc::ptr_eq(&first, &fail_and_get_index().await));
@@ -447,6 +447,7 @@ async fn automatic_account_ban_does_not_lock_out_owner() {
         target: argosy_model::catalog::BanTarget::Account(Name::parse("alice").unwrap()),
         reason: String::new(),
         services_only: false,
+        gateways_only: false,
         until: None,
         automatic: false,
     };
@@ -588,6 +589,7 @@ fn aggregator_handles_reordering_restarts_and_expiry() {
     let aggregator = FailureAggregator::default();
     let start = Instant::now();
     let report = |started_at, failures, login_succeeded| FailureReport {
+        ingress: Ingress::Direct,
         started_at: UnixMillis(started_at),
         address: Some(FailureCount {
             key: CLIENT_IP,
@@ -616,5 +618,28 @@ fn aggregator_handles_reordering_restarts_and_expiry() {
         let now = start + window * after;
         let totals = aggregator.record(node, &report(started_at, failures, login_succeeded), now);
         assert_eq!(totals.address, expected, "node {node}: {failures}");
+    }
+}
+
+#[tokio::test]
+async fn failures_through_gateways_do_not_affect_direct_clients() {
+    let administrator = format!("{}root", crate::administrators::LOCKOUT_PREFIX);
+    let share = format!("{}link", crate::shares::LOCKOUT_PREFIX);
+    for has_leader in [true, false] {
+        for (per_address, per_account, name) in [(6, 0, "alice"), (0, 6, "alice"), (0, 6, share.as_str())] {
+            let (cluster, nodes) = cluster(per_address, per_account);
+            cluster.status.lock().has_leader = has_leader;
+            let direct = &nodes[0];
+            let relayed = direct.for_gateways();
+            let allowed = fail_until_blocked(&[&relayed], name, CLIENT_IP).await;
+            assert!(allowed <= 6, "{name}: {allowed}");
+            let _held = relayed.reserve_slot(name, CLIENT_IP).await.unwrap();
+            for user in [name, administrator.as_str()] {
+                assert_eq!(direct.lockout(user, CLIENT_IP, AuthMethod::Password), None);
+                assert_eq!(direct.delay(user, CLIENT_IP), Duration::ZERO);
+                assert!(direct.reserve_slot(user, CLIENT_IP).await.is_some());
+            }
+            assert_eq!(fail_until_blocked(&[direct], name, CLIENT_IP).await, allowed);
+        }
     }
 }

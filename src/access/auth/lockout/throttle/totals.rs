@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use argosy_model::catalog::{Ban, BanTarget, Settings, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
+use argosy_model::ingress::{Ingress, PerIngress};
 use argosy_util::address::client_network;
 use argosy_util::crypto::sha256;
 use ipnet::IpNet;
@@ -36,6 +37,9 @@ pub struct FailureCount<T> {
 /// It contains the node's current counts, not increments, so a new leader recovers them from the next report.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailureReport {
+    /// The clients that the counts are about.
+    #[serde(default)]
+    pub ingress: Ingress,
     /// The node's start time. Its counts reset on every restart.
     pub started_at: UnixMillis,
     /// The count for the client address.
@@ -159,22 +163,24 @@ impl NodeCount {
     }
 }
 
+/// The counts for each key, by node ID.
+type CountTable = BoundedMap<FailureKey, BTreeMap<u64, NodeCount>>;
+
 /// The leader's record of the failed logins that each node has reported.
 #[derive(Debug)]
 pub struct FailureAggregator {
-    table: Mutex<BoundedMap<FailureKey, BTreeMap<u64, NodeCount>>>,
-    attempts: Mutex<BoundedMap<AttemptId, ()>>,
+    table: PerIngress<Mutex<CountTable>>,
+    attempts: PerIngress<Mutex<BoundedMap<AttemptId, ()>>>,
     /// The existing bans. The index is cached because every failed login needs it.
-    pub(super) bans: BanIndexCache,
+    pub(super) bans: PerIngress<BanIndexCache>,
 }
 
 impl Default for FailureAggregator {
     fn default() -> Self {
         Self {
-            table: Mutex::new(BoundedMap::new(MAX_FAILURE_COUNTERS)),
-            attempts: Mutex::new(BoundedMap::new(MAX_REMEMBERED_ATTEMPTS)),
-            // Nodes report an address on the allowlist only if a gateway has stated it.
-            bans: BanIndexCache::for_gateways(),
+            table: PerIngress::from_fn(|_| Mutex::new(BoundedMap::new(MAX_FAILURE_COUNTERS))),
+            attempts: PerIngress::from_fn(|_| Mutex::new(BoundedMap::new(MAX_REMEMBERED_ATTEMPTS))),
+            bans: PerIngress::from_fn(BanIndexCache::new),
         }
     }
 }
@@ -182,7 +188,7 @@ impl Default for FailureAggregator {
 impl FailureAggregator {
     /// Records a report from the node `node_id` and returns the totals.
     pub fn record(&self, node_id: u64, report: &FailureReport, now: Instant) -> FailureTotals {
-        let mut table = self.table.lock();
+        let mut table = self.table[report.ingress].lock();
         let mut sum = |key: FailureKey, failures: u32, settled: u32| {
             let mut by_node = table.remove(&key).unwrap_or_default();
             by_node.retain(|_, count| now.duration_since(count.reported_at) < FAILURE_WINDOW);
@@ -209,7 +215,7 @@ impl FailureAggregator {
         let account = account.or(outside);
         let (account, account_delaying) = account.map_or((0, 0), |(key, failures)| sum(key, failures, report.settled));
         let is_repeated = report.attempt.is_some_and(|id| {
-            let mut attempts = self.attempts.lock();
+            let mut attempts = self.attempts[report.ingress].lock();
             let is_known = attempts.get(&id).is_some();
             attempts.insert(id, ());
             is_known
@@ -237,7 +243,7 @@ impl FailureAggregator {
     /// Records that `bans` were created because of `report`. Restarts counting for their targets and flags them in
     /// `totals` for the reporting node.
     pub fn settle(&self, bans: &[(Name, Ban)], report: &FailureReport, totals: &mut FailureTotals) {
-        let mut table = self.table.lock();
+        let mut table = self.table[report.ingress].lock();
         for (_, ban) in bans {
             let key = match &ban.target {
                 BanTarget::Network(network) => {
@@ -275,22 +281,25 @@ impl FailureAggregator {
         totals: &FailureTotals,
         now: UnixMillis,
     ) -> Vec<(Name, Ban)> {
-        let index = self.bans.get(view);
+        let index = self.bans[report.ingress].get(view);
         let settings = view.settings();
         let throttle = &settings.throttle;
         let is_over_limit = |total: u32, limit: u32| limit > 0 && total >= limit;
         let until = Some(UnixMillis(now.0.saturating_add(throttle.ban_duration.signed_millis())));
+        let gateways_only = report.ingress == Ingress::Gateway;
+        let stem = if gateways_only { "auto-gateway" } else { "auto" };
         let ban = |target, reason| Ban {
             target,
             reason,
             until,
             automatic: true,
             services_only: false,
+            gateways_only,
         };
         let mut bans = Vec::new();
         if let Some(count) = &report.address
             && index.address_ban(count.key, now).is_none()
-            && let Some((name, network, reason)) = network_over_limit(count.key, totals, &settings)
+            && let Some((name, network, reason)) = network_over_limit(stem, count.key, totals, &settings)
             && index
                 .password_ban(count.key, now)
                 .is_none_or(|ban| ban.is_wide_prefix && !is_wide_prefix(&network))
@@ -302,7 +311,7 @@ impl FailureAggregator {
             && (view.account(&count.key).is_some() || view.identity_providers.values().any(|known| known.spec.enabled))
             && let Ok(account) = Name::parse(&count.key)
             && index.account_ban(&count.key, now).is_none()
-            && let Some(name) = account_ban_name(&account)
+            && let Some(name) = account_ban_name(stem, &account)
         {
             let reason = format!("{} failed logins within {} s", totals.account, FAILURE_WINDOW.as_secs());
             bans.push((name, ban(BanTarget::Account(account), reason)));
@@ -315,13 +324,18 @@ impl FailureAggregator {
 ///
 /// Only one network is banned at a time. If a wider prefix has also reached its limit, its next failure from another
 /// network triggers that ban.
-fn network_over_limit(client_ip: IpAddr, totals: &FailureTotals, settings: &Settings) -> Option<(Name, IpNet, String)> {
+fn network_over_limit(
+    stem: &str,
+    client_ip: IpAddr,
+    totals: &FailureTotals,
+    settings: &Settings,
+) -> Option<(Name, IpNet, String)> {
     const BLOCKED: &str = "passwords and new AS2 senders are blocked";
     let is_over_limit = |total: u32, limit: u32| limit > 0 && total >= limit;
     if is_over_limit(totals.address, settings.throttle.max_failures_per_address) {
         let network = client_network(client_ip);
         let address = network.addr();
-        let name = Name::parse(&format!("auto-address-{address}")).ok()?;
+        let name = Name::parse(&format!("{stem}-address-{address}")).ok()?;
         let failures = totals.address;
         let seconds = FAILURE_WINDOW.as_secs();
         return Some((
@@ -333,7 +347,7 @@ fn network_over_limit(client_ip: IpAddr, totals: &FailureTotals, settings: &Sett
     let mut prefixes = totals.prefixes.iter();
     let count = prefixes.find(|count| is_over_limit(count.failures, count.key.max_failures(settings)))?;
     let network = count.key.network;
-    let name = Name::parse(&format!("auto-network-{}-{}", network.addr(), network.prefix_len())).ok()?;
+    let name = Name::parse(&format!("{stem}-network-{}-{}", network.addr(), network.prefix_len())).ok()?;
     let failures = count.failures;
     let seconds = window_seconds(settings);
     let reason = format!("{failures} failed logins or AS2 messages within {seconds} s from several subnets; {BLOCKED}");
@@ -341,12 +355,12 @@ fn network_over_limit(client_ip: IpAddr, totals: &FailureTotals, settings: &Sett
 }
 
 /// Returns the name for an account's automatic ban. Uses a digest of the account name if the result would be too long.
-fn account_ban_name(account: &Name) -> Option<Name> {
-    let plain = format!("auto-account-{account}");
+fn account_ban_name(stem: &str, account: &Name) -> Option<Name> {
+    let plain = format!("{stem}-account-{account}");
     Name::parse(&plain)
         .or_else(|_| {
             let hex = hex::encode(sha256(account.as_str().as_bytes()));
-            Name::parse(&format!("auto-account-{hex}"))
+            Name::parse(&format!("{stem}-account-{hex}"))
         })
         .ok()
 }

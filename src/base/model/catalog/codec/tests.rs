@@ -241,6 +241,7 @@ pub fn one_of_each() -> Vec<Object<Spec>> {
                 until: Some(UnixMillis(7)),
                 automatic: true,
                 services_only: false,
+                gateways_only: false,
             }),
         ),
         (
@@ -251,6 +252,7 @@ pub fn one_of_each() -> Vec<Object<Spec>> {
                 until: None,
                 automatic: false,
                 services_only: false,
+                gateways_only: false,
             }),
         ),
         (

@@ -26,6 +26,28 @@ pub struct NetworkError;
 impl Explain for NetworkError {}
 
 impl Network {
+    /// Returns whether the network lies within a private, shared or link-local range (RFC 1918, 3927, 4193, 4291, 6598).
+    pub fn is_private(&self) -> bool {
+        let range_prefix = match self.0.addr() {
+            IpAddr::V4(address) => match address.octets() {
+                [10, ..] => 8,
+                [100, 64..=127, ..] => 10,
+                [172, 16..=31, ..] => 12,
+                [192, 168, ..] | [169, 254, ..] => 16,
+                _ => return false,
+            },
+            IpAddr::V6(address) if address.is_unique_local() => 7,
+            IpAddr::V6(address) if address.is_unicast_link_local() => 10,
+            IpAddr::V6(_) => return false,
+        };
+        self.0.prefix_len() >= range_prefix
+    }
+
+    /// Returns whether the two networks have an address in common.
+    pub fn overlaps(&self, other: &Self) -> bool {
+        self.0.contains(&other.0) || other.0.contains(&self.0)
+    }
+
     /// Converts a list of networks to [`IpNet`] values.
     pub fn to_ip_nets(networks: &[Self]) -> Vec<IpNet> {
         networks.iter().map(|network| network.0).collect()
@@ -37,6 +59,12 @@ impl AllowList<Network> {
     pub fn allows_every_address(&self) -> bool {
         let merged = IpNet::aggregate(&Network::to_ip_nets(self.items()));
         self.is_any() || merged.iter().any(|network| network.prefix_len() == 0)
+    }
+
+    /// Returns whether a gateway with these `client_networks` may report an address in `network`. Only a private entry
+    /// covers private addresses, so that `0.0.0.0/0` stands for the Internet.
+    pub fn may_report(&self, network: Network) -> bool {
+        self.allows(|entry| entry.overlaps(&network) && (entry.is_private() || !network.is_private()))
     }
 
     /// Returns whether `address` is allowed. An IPv4-mapped address is treated as IPv4.
@@ -73,6 +101,12 @@ impl TryFrom<String> for Network {
 impl From<IpNet> for Network {
     fn from(network: IpNet) -> Self {
         Self(network)
+    }
+}
+
+impl From<IpAddr> for Network {
+    fn from(address: IpAddr) -> Self {
+        Self(IpNet::from(address.to_canonical()))
     }
 }
 
@@ -114,6 +148,29 @@ mod tests {
             ("10.0.0.0/8", "10.0.0.0/8"),
         ] {
             assert_eq!(text.parse::<Network>().unwrap().to_string(), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn only_a_private_entry_lets_a_gateway_report_private_addresses() {
+        for (entry, reported, expected) in [
+            ("0.0.0.0/0", "203.0.113.1", true),
+            ("0.0.0.0/0", "172.32.0.1", true),
+            ("0.0.0.0/0", "172.31.0.1", false),
+            ("0.0.0.0/0", "::ffff:10.0.0.1", false),
+            ("10.0.0.0/7", "10.0.0.1", false),
+            ("::/0", "fd00::1", false),
+            ("10.9.0.0/16", "10.9.0.1", true),
+            ("10.9.0.0/16", "10.0.0.0/8", true),
+            ("10.9.0.0/16", "10.8.0.1", false),
+            ("10.9.0.0/16", "203.0.113.1", false),
+        ] {
+            let list = AllowList::Only(vec![entry.parse::<Network>().unwrap()]);
+            assert_eq!(
+                list.may_report(reported.parse().unwrap()),
+                expected,
+                "{reported} in {entry}"
+            );
         }
     }
 }

@@ -23,6 +23,8 @@ pub struct Ban {
     pub automatic: bool,
     /// Whether administrators are exempt.
     pub services_only: bool,
+    /// Whether it is an automatic ban that applies only to the clients of gateways.
+    pub gateways_only: bool,
 }
 
 /// The network or account that a ban applies to.
@@ -56,6 +58,9 @@ struct BanFields {
     /// Whether the cluster created the ban because of failed logins.
     #[schemars(extend("readOnly" = true, "x-filter" = true))]
     automatic: bool,
+    /// Whether the failed logins came through gateways, so that the ban does not affect direct clients.
+    #[schemars(extend("readOnly" = true))]
+    gateways_only: bool,
 }
 
 impl TryFrom<BanFields> for Ban {
@@ -70,6 +75,7 @@ impl TryFrom<BanFields> for Ban {
             until: fields.until,
             automatic: fields.automatic,
             services_only: fields.services_only,
+            gateways_only: fields.automatic && fields.gateways_only,
         })
     }
 }
@@ -87,6 +93,7 @@ impl From<Ban> for BanFields {
             until: ban.until,
             automatic: ban.automatic,
             services_only: ban.services_only,
+            gateways_only: ban.gateways_only,
         }
     }
 }
@@ -118,19 +125,22 @@ impl Ban {
     }
 
     /// Returns the automatic bans to evict because there are too many: those that expire first, except the ones that
-    /// `revision` created.
+    /// `revision` created. Of the bans for gateways and the others, the more numerous go first, so that neither can
+    /// displace the other.
     pub(crate) fn excess(bans: &ObjectMap<Self>, revision: u64) -> Vec<Name> {
         if bans.len() <= MAX_AUTOMATIC_BANS {
             return Vec::new();
         }
         let expiry = |ban: &Self| ban.until.map_or(i64::MAX, |until| until.0);
+        let for_gateways = bans.values().filter(|ban| ban.spec.gateways_only).count();
+        let is_in_minority = |ban: &Self| ban.gateways_only != (for_gateways > MAX_AUTOMATIC_BANS / 2);
         let automatic = bans.values().filter(|ban| ban.spec.automatic);
         let mut automatic: Vec<_> = automatic
-            .map(|ban| (expiry(&ban.spec), ban.revision, &ban.name))
+            .map(|ban| (is_in_minority(&ban.spec), expiry(&ban.spec), ban.revision, &ban.name))
             .collect();
         let excess = automatic.len().saturating_sub(MAX_AUTOMATIC_BANS);
         automatic.sort_unstable();
-        let older = automatic.into_iter().filter(|(_, created, _)| *created < revision);
+        let older = automatic.into_iter().filter(|(_, _, created, _)| *created < revision);
         older.take(excess).map(|(.., name)| name.clone()).collect()
     }
 }

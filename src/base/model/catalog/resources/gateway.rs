@@ -8,8 +8,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
 
-use crate::catalog::limits::MAX_OVERRIDES;
-use crate::catalog::{FieldError, KindMetadata, PassiveAddress, Resource, Secret, Spec};
+use crate::catalog::limits::{MAX_NETWORKS, MAX_OVERRIDES};
+use crate::catalog::{AllowList, FieldError, KindMetadata, Network, PassiveAddress, Resource, Secret, Spec};
 use crate::clock::UnixMillis;
 use crate::ids::Name;
 
@@ -35,6 +35,10 @@ pub struct Gateway {
     /// The address to announce for passive FTP data connections: an IPv4 address, a host name, or `connection` for the
     /// address that the client connected to. Set it if a firewall translates the gateway's address.
     pub passive_address: PassiveAddress,
+    /// The networks in which the gateway may report clients. 0.0.0.0/0 and ::/0 cover only public addresses; a private
+    /// network needs its own entry.
+    #[schemars(length(max = MAX_NETWORKS))]
+    pub client_networks: AllowList<Network>,
     /// The share of new connections that each node gets, by node name, from 0 to 1000. The default is 1. A node with 0
     /// gets clients only when no other is ready.
     #[schemars(extend("maxProperties" = MAX_OVERRIDES))]

@@ -14,6 +14,7 @@ use crate::catalog::Violation;
 use crate::catalog::limits::PURGE_BATCH_SIZE;
 use crate::clock::UnixMillis;
 use crate::ids::Name;
+use crate::ingress::{Ingress, PerIngress};
 use crate::path::VirtualPath;
 
 /// An older signature is refused.
@@ -80,24 +81,25 @@ struct Sender {
     /// The latest time of a signature that has been forgotten.
     forgotten_until: Option<UnixMillis>,
     /// The addresses, or IPv6 networks, from which new messages were stored, and roughly when that was last.
-    addresses: Vec<(IpAddr, UnixMillis)>,
+    addresses: PerIngress<Vec<(IpAddr, UnixMillis)>>,
 }
 
 impl Sender {
     /// An address that is in use is never displaced, because an attacker can relay messages from many.
-    fn record_address(&mut self, address: IpAddr, at: UnixMillis) {
+    fn record_address(&mut self, ingress: Ingress, address: IpAddr, at: UnixMillis) {
+        let addresses = &mut self.addresses[ingress];
         let network = client_network(address).addr();
-        if let Some((_, seen_at)) = self.addresses.iter_mut().find(|(known, _)| *known == network) {
+        if let Some((_, seen_at)) = addresses.iter_mut().find(|(known, _)| *known == network) {
             if *seen_at + ADDRESS_REFRESH < at {
                 *seen_at = at;
             }
             return;
         }
-        if self.addresses.len() == MAX_ADDRESSES {
-            self.addresses.retain(|(_, seen_at)| at < *seen_at + RETENTION);
+        if addresses.len() == MAX_ADDRESSES {
+            addresses.retain(|(_, seen_at)| at < *seen_at + RETENTION);
         }
-        if self.addresses.len() < MAX_ADDRESSES {
-            self.addresses.push((network, at));
+        if addresses.len() < MAX_ADDRESSES {
+            addresses.push((network, at));
         }
     }
 }
@@ -114,6 +116,8 @@ pub struct Inbound {
     pub received_at: UnixMillis,
     /// The address of its first request.
     pub peer: IpAddr,
+    /// How that request reached the node.
+    pub ingress: Ingress,
     /// The account as which its files are uploaded.
     pub account: Name,
     /// A hash of the names and contents of its files.
@@ -266,11 +270,11 @@ impl As2Messages {
     }
 
     /// Returns whether a new message of `partner` has been stored from `address`.
-    pub fn has_sent_from(&self, partner: &Name, address: IpAddr) -> bool {
+    pub fn has_sent_from(&self, partner: &Name, ingress: Ingress, address: IpAddr) -> bool {
         let network = client_network(address).addr();
         self.senders
             .get(partner)
-            .is_some_and(|sender| sender.addresses.iter().any(|(known, _)| *known == network))
+            .is_some_and(|sender| sender.addresses[ingress].iter().any(|(known, _)| *known == network))
     }
 
     /// Returns whether a signature of this time may have been accepted from `partner`, and is no longer remembered.
@@ -312,7 +316,7 @@ impl As2Messages {
         if let Some(As2State::Inbound(inbound)) = &operation.state
             && inbound.is_stored
         {
-            sender.record_address(inbound.peer, inbound.received_at);
+            sender.record_address(inbound.ingress, inbound.peer, inbound.received_at);
         }
         let own = self.by_age.get(partner).cloned().unwrap_or_default();
         for (index, (time, id)) in own.iter().enumerate().take(PURGE_BATCH_SIZE) {

@@ -45,6 +45,7 @@ const SAFEGUARDS: &[(Kind, &str, WeakenedBy, &str)] = &[
       "may now admit other users"),
     (Kind::IdentityProvider, "require_message_authenticator", Becoming("false"), "now accepts responses that can be forged"),
     (Kind::IdentityProvider, "allowed_folders", Adding, "can now give its users further folders"),
+    (Kind::Gateway, "client_networks", Widening, "may now report further client addresses"),
     (Kind::Scanner, "on_failure", Becoming(r#""accept""#), "now accepts files that could not be scanned"),
     (Kind::Service, "user_authorities tls.authorities", Adding, "trusts a new CA, whose certificates can log in"),
     (Kind::Service, "allowed_networks", Widening, "may now accept further addresses"),

@@ -22,6 +22,7 @@ fn allow_lists() -> Vec<(Kind, &'static str, Value, Empty)> {
     let mut lists = vec![
         (Kind::Administrator, "/tenants", name(), IsRefused),
         (Kind::ApiToken, "/tenants", name(), IsRefused),
+        (Kind::Gateway, "/client_networks", network(), AllowsNothing),
         (Kind::IdentityProvider, "/allowed_groups", name(), AllowsNothing),
         (Kind::IdentityProvider, "/group_mappings/0/tenants", name(), IsRefused),
         (Kind::Service, "/accounts", name(), AllowsNothing),
@@ -45,6 +46,7 @@ fn minimal(kind: Kind) -> Value {
     match kind {
         Kind::Administrator => json!({ "role": "operator" }),
         Kind::ApiToken => json!({ "administrator": "anna" }),
+        Kind::Gateway => json!({ "address": "10.0.9.5:7500" }),
         Kind::IdentityProvider => json!({ "type": "http", "url": "https://example.org/",
             "group_mappings": [{ "external": "staff", "admin_role": "operator" }] }),
         Kind::Service => json!({ "port": 22, "host_keys": ["main"] }),

@@ -8,6 +8,7 @@ fn ban(until: i64, automatic: bool) -> Spec {
         until: Some(UnixMillis(until)),
         automatic,
         services_only: false,
+        gateways_only: false,
     })
 }
 
@@ -112,4 +113,19 @@ fn dry_run_evicts_automatic_bans_like_real_change() {
     };
     let view = fixture.catalog.view(fixture.revision);
     assert_eq!(Catalog::dry_run(&view, &command.encode()), Outcome::Applied);
+}
+
+#[test]
+fn bans_for_gateways_do_not_displace_others() {
+    let mut fixture = Fixture::new();
+    let mut flood = put_max_bans("gateway-", true);
+    for (_, spec) in &mut flood.puts {
+        if let Spec::Ban(ban) = spec {
+            ban.gateways_only = true;
+        }
+    }
+    for change in [flood, put("direct", ban(500, true)), put("later", ban(600, true))] {
+        assert_eq!(fixture.apply_as_root(change), Outcome::Applied);
+    }
+    assert!(fixture.catalog.view.bans.contains_key(&name("direct")));
 }
