@@ -5,7 +5,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use super::{HOSTILE_PATH, HOSTILE_USER, parse_json};
-use crate::support::{Account, Cluster, Login, concurrent_guard, eventually, limits};
+use crate::support::{Account, Cluster, Login, concurrent_guard, eventually, limits, process};
 
 /// Tries to leave the sandbox, and fails with the names of the attempts that succeed.
 const ESCAPE: &str = r#"#!/usr/bin/python3
@@ -17,7 +17,6 @@ attempts = {
     "list the data directory": lambda: os.listdir(data),
     "write to it": lambda: open(f"{data}/new", "w"),
     "truncate in it": lambda: os.truncate(f"{data}/argosy.toml", 0),
-    "change its mode": lambda: os.chmod(data, 0o777),
     "move it": lambda: os.rename(data, "data"),
     "hard link": lambda: os.link(f"{data}/cluster/node.key", "key"),
     "symbolic link": lambda: (os.symlink(data, "link"), open("link/cluster/node.key")),
@@ -41,10 +40,31 @@ for name, attempt in attempts.items():
         escaped.append(name)
     except (OSError, MemoryError):
         pass
+os.chmod(data, 0o777)
+assert os.stat(data).st_mode & 0o777 != 0o777
 socket.socketpair()
 open(f"{files}/allowed", "w")
 sys.exit(str(escaped) if escaped else 0)
 "#;
+
+#[test]
+fn script_changes_no_metadata_and_ordinary_tools_work() {
+    let _guard = concurrent_guard();
+    let files = tempfile::tempdir().unwrap();
+    let work = tempfile::tempdir().unwrap();
+    let readable = files.path().join("readable");
+    let hidden = files.path().join("hidden");
+    std::fs::write(&readable, "old").unwrap();
+    std::fs::write(&hidden, "old").unwrap();
+    let sandbox = json!({"readable": [readable], "writable": [work.path()], "denied": [], "max_memory": 1 << 30});
+    let mut command = process::command("sh");
+    command.current_dir(work.path());
+    command.args(["-c", r#"exec "$@" 9>>"$0""#]).arg(&hidden);
+    command.args([env!("CARGO_BIN_EXE_argosy"), "__script-sandbox"]);
+    command.arg(sandbox.to_string());
+    command.args(["/usr/bin/python3", "-"]).arg(&readable).arg(&hidden);
+    process::run(command, include_bytes!("script_metadata.py")).assert_ok();
+}
 
 #[test]
 fn script_runs_in_sandbox_only_where_enabled() {

@@ -2,6 +2,7 @@
 
 mod processes;
 pub mod sandbox;
+mod syscalls;
 
 use std::ffi::OsString;
 use std::io;

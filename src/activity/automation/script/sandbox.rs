@@ -3,15 +3,14 @@
 //! Restricting a child between `fork` and `exec` needs `unsafe`, so the node starts its own executable again with
 //! [`SUBCOMMAND`]. That process restricts itself and then executes the interpreter.
 //!
-//! Landlock limits access to files and to other processes. A seccomp filter denies what Landlock does not cover, or
+//! Landlock limits access to files and to other processes. Seccomp filters deny what Landlock does not cover, or
 //! covers only on recent kernels. If either cannot be applied, the script does not run.
 
-use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{self, Read};
-use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -25,9 +24,6 @@ use nix::libc;
 use rustix::fs::{FileType, MemfdFlags, Mode, OFlags, SealFlags};
 use rustix::process::{Resource, Rlimit};
 use rustix::thread::{CapabilitySet, CapabilitySets};
-use seccompiler::{
-    BpfProgram, SeccompAction, SeccompCmpArgLen, SeccompCmpOp, SeccompCondition, SeccompFilter, SeccompRule,
-};
 use serde::{Deserialize, Serialize};
 
 /// The first argument of the `argosy` executable that selects [`main`].
@@ -58,34 +54,6 @@ const SYSTEM_PATHS: [&str; 13] = [
     "/sbin",
     "/sys/devices/system/cpu",
     "/usr",
-];
-
-/// System calls that fail with `EPERM`.
-const DENIED_SYSCALLS: &[libc::c_long] = &[
-    // Changes to a file by path, which Landlock does not restrict. Those that take an open file remain available.
-    #[cfg(target_arch = "x86_64")]
-    libc::SYS_chmod,
-    #[cfg(target_arch = "x86_64")]
-    libc::SYS_chown,
-    #[cfg(target_arch = "x86_64")]
-    libc::SYS_lchown,
-    libc::SYS_fchmodat,
-    libc::SYS_fchownat,
-    libc::SYS_setxattr,
-    libc::SYS_lsetxattr,
-    libc::SYS_removexattr,
-    libc::SYS_lremovexattr,
-    libc::SYS_truncate,
-    // fchmodat2, setxattrat, removexattrat and file_setattr, which have the same numbers on every architecture.
-    452,
-    463,
-    466,
-    469,
-    // io_uring performs operations without their system calls.
-    libc::SYS_io_uring_setup,
-    // A process that left the process group would survive the timeout.
-    libc::SYS_setpgid,
-    libc::SYS_setsid,
 ];
 
 /// The restrictions of one run.
@@ -137,6 +105,7 @@ fn execute(arguments: &[OsString]) -> Result<Infallible, SandboxError> {
         return Err(SandboxError::Usage);
     };
     let sandbox: Sandbox = serde_json::from_slice(sandbox.as_bytes()).map_err(|_| SandboxError::Usage)?;
+    close_inherited()?;
     let memory_file = sandbox.memory_file.map(receive_file).transpose()?;
     // This path also works in child processes that close their descriptors.
     let path = memory_file
@@ -144,7 +113,9 @@ fn execute(arguments: &[OsString]) -> Result<Infallible, SandboxError> {
         .map(|file| format!("/proc/{}/fd/{}", std::process::id(), file.as_raw_fd()));
     restrict_files(&sandbox)?;
     restrict_resources(&sandbox).map_err(io::Error::from)?;
-    restrict_syscalls()?;
+    for filter in super::syscalls::filters()? {
+        seccompiler::apply_filter(&filter)?;
+    }
     let variables = std::env::vars_os().filter_map(|(name, value)| {
         let name = name.as_bytes().strip_prefix(VARIABLE_PREFIX.as_bytes())?;
         Some((OsStr::from_bytes(name).to_owned(), value))
@@ -157,6 +128,21 @@ fn execute(arguments: &[OsString]) -> Result<Infallible, SandboxError> {
         .exec();
     let interpreter = interpreter.clone();
     Err(SandboxError::Execute { interpreter, error })
+}
+
+/// Closes the descriptors that the node has itself inherited. Landlock does not apply to files that are already open.
+fn close_inherited() -> io::Result<()> {
+    let mut descriptors = Vec::new();
+    for entry in std::fs::read_dir("/proc/self/fd")? {
+        let name = entry?.file_name();
+        descriptors.extend(name.to_str().and_then(|name| name.parse::<RawFd>().ok()));
+    }
+    descriptors.retain(|descriptor| *descriptor > libc::STDERR_FILENO);
+    for descriptor in descriptors {
+        // Fails for the descriptor of the listing, which is already closed.
+        let _ = nix::unistd::close(descriptor);
+    }
+    Ok(())
 }
 
 /// Moves `size` bytes from the standard input to a read-only file in memory, which the script inherits.
@@ -254,30 +240,4 @@ fn restrict_resources(sandbox: &Sandbox) -> rustix::io::Result<()> {
         inheritable: CapabilitySet::empty(),
     };
     rustix::thread::set_capabilities(None, none)
-}
-
-fn restrict_syscalls() -> Result<(), SandboxError> {
-    let argument = |index, comparison, value: libc::c_int| {
-        let condition = SeccompCondition::new(index, SeccompCmpArgLen::Dword, comparison, value.unsigned_abs().into())?;
-        SeccompRule::new(vec![condition]).map(|rule| vec![rule])
-    };
-    let mut rules: BTreeMap<_, _> = DENIED_SYSCALLS.iter().map(|number| (*number, Vec::new())).collect();
-    // The admin socket trusts the node's user, and Landlock restricts connections to it only on the newest kernels.
-    rules.insert(libc::SYS_socket, argument(0, SeccompCmpOp::Eq, libc::AF_UNIX)?);
-    // A pair of datagram sockets can send to any other, such as that of syslog or systemd. `SOCK_RAW` has this bit too.
-    let has_datagram_bit = SeccompCmpOp::MaskedEq(libc::SOCK_DGRAM.unsigned_abs().into());
-    rules.insert(libc::SYS_socketpair, argument(1, has_datagram_bit, libc::SOCK_DGRAM)?);
-    // The resource limits of other processes.
-    rules.insert(libc::SYS_prlimit64, argument(0, SeccompCmpOp::Ne, 0)?);
-    if cfg!(target_arch = "x86_64") {
-        // The x32 ABI offers the same calls with this bit set. The filter kills a process that uses any other ABI.
-        let x32 = rules
-            .clone()
-            .into_iter()
-            .map(|(number, rules)| (number | 0x4000_0000, rules));
-        rules.extend(x32);
-    }
-    let denial = SeccompAction::Errno(libc::EPERM.unsigned_abs());
-    let filter = SeccompFilter::new(rules, SeccompAction::Allow, denial, std::env::consts::ARCH.try_into()?)?;
-    Ok(seccompiler::apply_filter(&BpfProgram::try_from(filter)?)?)
 }
