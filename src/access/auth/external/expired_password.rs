@@ -7,7 +7,7 @@ use zeroize::Zeroizing;
 
 use super::LoginClient;
 use crate::limits::MAX_PASSWORD_BYTES;
-use crate::provider::Provider;
+use crate::provider::{Provider, is_sendable_password};
 use crate::{AuthError, Authenticator, PasswordChangeContext, PasswordChangeError, PasswordOutcome};
 
 fn refusal(violation: &str) -> PasswordChangeError {
@@ -50,9 +50,9 @@ impl Authenticator {
         };
         self.authorize_password_change(&principal, &context)
             .map_err(PasswordChangeError::Auth)?;
-        if new.is_empty() || new.len() > MAX_PASSWORD_BYTES || new.contains(['\0', '\n', '\r']) {
+        if new.len() > MAX_PASSWORD_BYTES || !is_sendable_password(&new) {
             return Err(refusal(&format!(
-                "must be one line of at most {MAX_PASSWORD_BYTES} bytes"
+                "must be one line of printable text, with at most {MAX_PASSWORD_BYTES} bytes"
             )));
         }
         self.count_self_service_change(&principal.account)

@@ -35,7 +35,7 @@ use crate::limits::{
 use crate::lockout::throttle::{AuthMethod, Lockout};
 use crate::provider::{
     DirectoryEntry, ExternalIdentity, LoginAttempt, LoginCredential, Provider, ProviderClient, ProviderError,
-    ReasonCode, Trace,
+    ReasonCode, Trace, is_sendable_name,
 };
 use crate::totp::{TotpUser, has_provider_rule};
 use crate::{AuthError, Authenticator, PasswordOutcome};
@@ -339,15 +339,7 @@ impl Authenticator {
         if let Some(canonical) = self.inner.canonical_names.lock().get(&spelling(attempt)) {
             return canonical.as_str().to_lowercase();
         }
-        let has_domains = |provider: &Arc<ProviderClient>| {
-            is_directory(provider)
-                || provider
-                    .object
-                    .spec
-                    .radius()
-                    .is_some_and(|radius| radius.domain.is_some())
-        };
-        let has_directory = chain.iter().any(has_domains);
+        let has_directory = chain.iter().any(|provider| is_directory(provider));
         short_name(&attempt.username, has_directory).to_lowercase()
     }
 
@@ -524,8 +516,10 @@ impl Authenticator {
     }
 }
 
+/// Returns whether `user@domain` can be the same user to the provider as `user`.
 fn is_directory(provider: &ProviderClient) -> bool {
-    matches!(provider.object.spec.source, ProviderSource::Ldap(_))
+    let spec = &provider.object.spec;
+    matches!(spec.source, ProviderSource::Ldap(_)) || spec.radius().is_some_and(|radius| radius.domain.is_some())
 }
 
 pub(crate) fn is_radius(view: &View, name: &Name) -> bool {
@@ -579,7 +573,8 @@ pub(crate) fn short_name(username: &str, is_directory: bool) -> &str {
 
 /// Checks that `username` is a valid name, with or without `DOMAIN\`.
 pub(crate) fn check_syntax(username: &str) -> Result<(), AuthError> {
-    if username.contains("..") || username.splitn(2, '\\').any(|part| Name::parse(part).is_err()) {
+    let is_valid = username.splitn(2, '\\').all(|part| Name::parse(part).is_ok());
+    if !is_valid || username.contains("..") || !is_sendable_name(username) {
         return Err(AuthError::InvalidName);
     }
     Ok(())

@@ -263,6 +263,38 @@ async fn first_provider_that_knows_the_name_decides() {
 }
 
 #[tokio::test]
+async fn input_that_would_change_on_the_way_reaches_no_provider() {
+    let fixture = &Fixture::new(|_| {});
+    #[rustfmt::skip]
+    let names = [
+        "@example.org", "alice@", "CORP\\", "CORP\\@example.org", "alice @example.org", "ann  lee", "ann\u{a0}lee",
+        "\u{ff41}lice", "\u{212a}ate", "ali\u{34f}ce", "ali\u{1806}ce", "alice\u{fffd}",
+    ];
+    let refusals = (1..).zip(names).map(|(address, username)| async move {
+        let login = fixture.log_in(address, username, PASSWORD).await;
+        assert_eq!(login, Err(AuthError::InvalidName), "{username:?}");
+    });
+    join_all(refusals).await;
+    // Logins, challenges, second factors and tests all send through this client.
+    let provider = fixture.authenticator.provider(&name("corp")).unwrap();
+    for password in [
+        "",
+        "\0",
+        "secret\0",
+        "\0secret",
+        "secret\n",
+        " ",
+        "\u{ad}\u{3000}",
+        "secret\u{fffd}",
+    ] {
+        let attempt = client(1).attempt("alice", LoginCredential::Password(Zeroizing::new(password.to_owned())));
+        let answer = provider.authenticate(&attempt, &Trace::default()).await;
+        assert!(matches!(answer, Err(ProviderError::Denied { .. })), "{password:?}");
+    }
+    assert_eq!(fixture.corp.take_calls() + fixture.portal.take_calls(), 0);
+}
+
+#[tokio::test]
 async fn lockout_and_bans_cover_every_spelling_and_spare_the_provider() {
     let fixture = Fixture::new(|_| {});
     let spellings = ["Alice", "CORP\\alice", "alice@example.org", "alice.alias"];

@@ -248,6 +248,9 @@ impl ProviderClient {
 
 impl Provider for ProviderClient {
     fn authenticate<'a>(&'a self, attempt: &'a LoginAttempt, trace: &'a Trace) -> ProviderFuture<'a, ExternalIdentity> {
+        if let Err(refusal) = super::input::check(attempt) {
+            return Box::pin(std::future::ready(Err(refusal)));
+        }
         Box::pin(self.call(move |provider| async move { provider.authenticate(attempt, trace).await }))
     }
 

@@ -1,6 +1,7 @@
 //! The interface to identity providers. `argosy-identity` implements it for LDAP, HTTP, OpenID Connect and RADIUS.
 
 mod client;
+mod input;
 mod monitor;
 
 use std::fmt::Display;
@@ -17,6 +18,8 @@ use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 pub use self::client::{ProviderClient, ProviderFactory, Providers};
+pub(crate) use self::input::is_sendable_name;
+pub use self::input::is_sendable_password;
 pub use self::monitor::ProviderMonitor;
 use crate::limits::MAX_TRACE_STEPS;
 

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::{fmt, io};
 
+use argosy_auth::provider::is_sendable_password;
 use argosy_model::catalog::{LdapServer, LdapTransport};
 use argosy_net::dial::{self, Stream};
 use argosy_util::text::excerpt;
@@ -218,11 +219,11 @@ impl Connection {
         Ok(Self::new(stream.map_err(LdapError::Handshake)?))
     }
 
-    /// Performs a simple bind. An empty password, which servers may accept as anonymous (RFC 4513, 5.1.2), is not sent.
+    /// Performs a simple bind. One that a server may accept as anonymous (RFC 4513, 5.1) is not sent.
     pub async fn bind(&mut self, dn: &str, password: &str) -> Result<Outcome, LdapError> {
-        if password.is_empty() {
+        if dn.trim().is_empty() || !is_sendable_password(password) {
             let code = code::INVALID_CREDENTIALS;
-            let message = "the password is empty".to_owned();
+            let message = "the name or the password is blank, or the password is not printable text".to_owned();
             return Ok(Outcome { code, message });
         }
         let password = Zeroizing::new(encode(tag::CONTEXT_0, password.as_bytes()));

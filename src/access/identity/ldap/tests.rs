@@ -75,7 +75,7 @@ async fn bad_responses_are_errors() {
 
 #[tokio::test]
 async fn empty_password_fails_even_if_the_server_would_accept_it() {
-    for (password, code) in [("", 49), ("secret", 0)] {
+    for (password, code) in [("", 49), ("\0", 49), (" ", 49), ("secret", 0)] {
         assert_eq!(
             replying(&done(0x61, 0)).bind("uid=a", password).await.unwrap().code,
             code

@@ -134,5 +134,6 @@ fn find<'a>(claims: &'a ClaimSet, path: &str) -> Option<&'a Value> {
 
 fn short_text(value: Option<&Value>) -> Option<String> {
     let text = value?.as_str()?;
-    (1..=MAX_CLAIM_BYTES).contains(&text.len()).then(|| text.to_owned())
+    let is_printable = !text.trim().is_empty() && !text.contains(char::is_control);
+    (is_printable && text.len() <= MAX_CLAIM_BYTES).then(|| text.to_owned())
 }
