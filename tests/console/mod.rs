@@ -15,6 +15,7 @@ mod operations;
 mod approval;
 mod as2;
 mod everyday;
+mod links;
 mod resources;
 mod review;
 mod tenants;
@@ -129,6 +130,15 @@ impl Console {
     #[track_caller]
     fn open(&mut self, path: &str) {
         self.browser.navigate(&format!("{}{path}", self.origin));
+    }
+
+    /// Opens a generated form, and enters the fields that the query of `path` names by their dotted paths.
+    #[track_caller]
+    fn open_and_edit(&mut self, path: &str) {
+        self.open(path);
+        self.wait_until("document.readyState === 'complete'");
+        self.evaluate(include_str!("edit_form.js"));
+        self.wait_until("!document.querySelector('#editing')");
     }
 
     /// Waits for a visible element that matches `selector` and has `text`, and marks it with `data-found`. An open dialog

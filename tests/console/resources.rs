@@ -264,7 +264,7 @@ fn newcomer_creates_a_storage_a_transfer_and_a_mail_handler() {
     console.assert_accessible();
     assert_eq!(object(&cluster, "storages/acme")["spec"]["password_set"], true);
 
-    console.open("/console/resources/transfers/new?name=push&source.storage=files&back=/console/changes");
+    console.open_and_edit("/console/resources/transfers/new?name=push&source.storage=files&back=/console/changes");
     console.click_text("Steps");
     console.click_text("Add step");
     console.fill("Type", "zip");

@@ -155,7 +155,7 @@ fn review_shows_consequences() {
         ("storages/files?scanner=check", "will not run the script check, so every scan"),
     ];
     for (form, warning) in cases {
-        console.open(&format!("/console/resources/{form}"));
+        console.open_and_edit(&format!("/console/resources/{form}"));
         console.click_text("Review and save");
         console.wait_for_text(warning);
     }
@@ -192,7 +192,7 @@ fn failed_tests_and_unused_storages_leave_the_cluster_healthy() {
             "The test failed",
         ),
     ] {
-        console.open(&format!("/console/resources/{form}"));
+        console.open_and_edit(&format!("/console/resources/{form}"));
         console.click_text("Test");
         console.wait_for_text(result);
         assert_eq!(

@@ -43,7 +43,7 @@ fn tenant_administrator_creates_a_partner_and_sees_nothing_else() {
     }
     console.wait_for_text("Created the account");
     assert!(cluster.path("files/finance/partners/finance.acme/inbox").is_dir());
-    console.open("/console/resources/transfers/new?name=erp&source.storage=files&source.path=/finance/partners/finance.acme/inbox&destinations.0.storage=files&destinations.0.path=/finance/erp");
+    console.open_and_edit("/console/resources/transfers/new?name=finance.erp&source.storage=files&source.path=/finance/partners/finance.acme/inbox&destinations.0.storage=files&destinations.0.path=/finance/erp");
     for text in ["Review and save", "Save"] {
         console.click_text(text);
     }

@@ -32,6 +32,18 @@ const RECIPES: [Recipe; 6] = [
         name: "database", events: &[], fields: "action.type=database" },
 ];
 
+/// Returns the dotted paths and values that the recipe `name` fills in.
+pub fn fields(name: &str) -> Fields {
+    let Some(recipe) = RECIPES.iter().find(|recipe| recipe.name == name) else {
+        return Fields::default();
+    };
+    let mut fields = Fields::parse(recipe.fields);
+    for event in recipe.events {
+        fields.0.push(("filter.events".to_owned(), event.name().to_owned()));
+    }
+    fields
+}
+
 /// Returns the route.
 pub fn routes() -> Router {
     Router::new().route("/console/recipes", get(show))
@@ -55,13 +67,9 @@ impl RecipesPage<'_> {
     }
 
     fn href(&self, recipe: &Recipe) -> String {
-        let events = Vec::from_iter(recipe.events.iter().map(|event| ("filter.events", event.name())));
         let form = url(
-            &format!(
-                "/console/resources/event-handlers/new?name={}&{}",
-                recipe.name, recipe.fields
-            ),
-            &events,
+            "/console/resources/event-handlers/new",
+            &[("name", recipe.name), ("recipe", recipe.name)],
         );
         if self.needs_mail_server(recipe) {
             url("/console/resources/smtp-servers/new?name=mail", &[("back", &form)])

@@ -99,7 +99,12 @@ pub(super) async fn set_credentials(connection: &Connection, head: &Parts, body:
     let node = &connection.service.node;
     let client = client(connection);
     let token = field(&fields, "token");
-    let key = field(&fields, "key");
+    // A link must not propose a key, which would be saved together with the password.
+    let key = if is_safe_method(&head.method) {
+        String::new()
+    } else {
+        field(&fields, "key")
+    };
     let Some(link) = node.authenticator.open_link(&token, &client) else {
         let text = "It has expired or has already been used. Ask for a new one.";
         return message_page(connection, StatusCode::NOT_FOUND, "This link no longer works", text);

@@ -164,6 +164,9 @@ async fn invitation_expires_and_asks_for_the_required_credentials() {
     invite(-1000);
     assert_eq!(open(&fixture, &token).await, 404);
     invite(3_600_000);
+    let page = get(&fixture, &format!("{PATH}?token={token}&key=planted"), "").await;
+    assert_eq!(page.status, 200);
+    assert!(!page.text().contains("planted"));
     assert_eq!(open(&fixture, &format!("{token}A")).await, 404);
     assert_eq!(submit(&fixture, &token, NEW_PASSWORD).await.status, 422);
     let key = super::account_api::KEY.replace('+', "%2B").replace(' ', "+");

@@ -35,8 +35,6 @@ const MAX_OPTIONS: usize = 20;
 const MAX_SEARCH_REQUESTS: usize = 6;
 /// Maximum number of values in a submitted form and its draft. Each can become several kilobytes of controls.
 const MAX_FORM_VALUES: usize = 20_000;
-/// Maximum number of values that a URL fills in.
-const MAX_PREFILLED_VALUES: usize = 100;
 
 /// Returns the routes.
 pub fn routes() -> Router {
@@ -371,7 +369,7 @@ impl FormState {
         let tabs = builder.build(&form_schema(self.kind, &self.draft), &self.draft);
         let chosen = || {
             tabs.iter()
-                .position(|tab| ctx.form.is("tab", tab.label) || ctx.query.is("tab", tab.label))
+                .position(|tab| ctx.form.is("tab", tab.label) || (self.exists() && ctx.query.is("tab", tab.label)))
         };
         let current = tabs
             .iter()
@@ -482,7 +480,22 @@ async fn edit(ctx: Context, Path((plural, name)): Path<(String, String)>) -> Res
     show(&ctx, kind, Some(&ctx.object(kind, &name).await?)).await
 }
 
-/// Renders the form for `object`, or for a new one, with the values that the query gives.
+/// Returns what a link fills into the form of a new object.
+///
+/// Anyone can send a link to an administrator, so it sets only fields that the form shows at once and that grant nothing.
+fn linked_fields(kind: Kind, query: &Fields) -> Fields {
+    let paths: &[&str] = match kind {
+        Kind::EventHandler => return super::recipes::fields(query.get("recipe")),
+        Kind::ExpectedFile => &["account", "transfer"],
+        Kind::ReportSchedule => &["report"],
+        Kind::Storage => &["type"],
+        _ => &[],
+    };
+    let given = query.0.iter().filter(|(path, _)| paths.contains(&path.as_str()));
+    Fields(given.cloned().collect())
+}
+
+/// Renders the form for `object` as it is stored, or for a new one.
 async fn show(ctx: &Context, kind: Kind, object: Option<&Object>) -> Result {
     let (name, spec) = match object {
         None if kind != Kind::Totp => (ctx.prefixed(ctx.query.get("name")), initial_spec(ctx, kind).await?),
@@ -490,12 +503,14 @@ async fn show(ctx: &Context, kind: Kind, object: Option<&Object>) -> Result {
         Some(object) => (object.name.to_string(), object.spec.clone()),
     };
     let schema = form_schema(kind, &spec);
-    let prefilled = ctx
-        .query
+    let linked = match object {
+        None => linked_fields(kind, &ctx.query),
+        Some(_) => Fields::default(),
+    };
+    let prefilled = linked
         .0
-        .iter()
-        .take(MAX_PREFILLED_VALUES)
-        .map(|(path, value)| (format!("spec.{path}"), value.clone()));
+        .into_iter()
+        .map(|(path, value)| (format!("spec.{path}"), value));
     let draft = Submission::from_iter(prefilled).apply(&schema, &spec);
     let state = FormState {
         kind,
