@@ -167,7 +167,8 @@ impl Content {
             .map_err(failed)?;
         check_space(&file, 0).map_err(failed)?;
         // A file that is too large must not hold up the others.
-        check_space(&file, self.size).map_err(|error| Fault::new(FaultKind::Failed, failed(error)))?;
+        let needed = self.size.saturating_add(stored.run.reserved_disk_bytes());
+        check_space(&file, needed).map_err(|error| Fault::new(FaultKind::Failed, failed(error)))?;
         let cipher = stored.run.new_cipher().await?;
         let mut reader = self.open(PrefixHash::default()).await?;
         reader.spool(file, folder, cipher).await
@@ -273,13 +274,14 @@ impl Reader {
         let unencrypted = |error: VfsError| Fault::new(FaultKind::Outage, error);
         let mut file = tokio::fs::File::from_std(file);
         let mut encryptor = cipher.clone().map(|cipher| Encryptor::new(cipher, 0));
+        let reserved = self.content.file().map_or(0, |stored| stored.run.reserved_disk_bytes());
         let mut unchecked = 0;
         let mut next = self.next_or_continue().await;
         while let Ok(Some(mut data)) = next {
             unchecked += data.len() as u64;
             if unchecked >= SPACE_CHECK_BYTES {
                 unchecked = 0;
-                check_space(&file, 0).map_err(failed)?;
+                check_space(&file, reserved).map_err(failed)?;
             }
             if let Some(encryptor) = &mut encryptor {
                 data = encryptor.update(&data).map_err(unencrypted)?.into();

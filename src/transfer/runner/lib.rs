@@ -8,3 +8,4 @@ pub mod job;
 pub mod schedule;
 pub mod select;
 pub mod steps;
+mod tenants;

@@ -8,13 +8,13 @@ use argosy_events::Record;
 use argosy_events::prose::{self, Audience};
 use argosy_events::tracking::Tracker;
 use argosy_model::catalog::actions::EmailAction;
-use argosy_model::catalog::{Account, FieldError, Kind, Object, View, ViewSource};
+use argosy_model::catalog::{Account, FieldError, Kind, Object, ObjectKey, View, ViewSource};
 use argosy_model::ids::Name;
 use futures_util::future::BoxFuture;
 use serde_json::{Map, Value};
 
 use super::{Action, ActionContext, ActionError, BatchPolicy, batch_id};
-use crate::mail::{Mail, MailError, Mailer, SEND_TIMEOUT};
+use crate::mail::{Mail, MailError, Mailer, SEND_TIMEOUT, tenants};
 use crate::template::{Escaping, Template};
 
 /// Maximum number of events in one message.
@@ -50,6 +50,9 @@ pub(super) async fn build(spec: &EmailAction, context: &ActionContext) -> Result
         content: Content::new(spec).map_err(ActionError::temporary)?,
         rate: RateLimit::new(spec.max_messages_per_hour, Instant::now()),
         handler: context.handler.clone(),
+        tenant: context
+            .view
+            .tenant_of(&ObjectKey::new(Kind::EventHandler, &context.handler)),
         failures: 0,
         views: context.views.clone(),
         tracker: context.tracker.clone(),
@@ -81,6 +84,7 @@ fn account_to_inform(record: &Record, view: &View) -> Option<Arc<Object<Account>
 struct Email {
     spec: EmailAction,
     handler: Name,
+    tenant: Option<Name>,
     mailer: Mailer,
     content: Content,
     rate: RateLimit,
@@ -154,6 +158,13 @@ impl Email {
         if audience == Audience::Account {
             mail = mail.signed(&(self.views)().settings());
         }
+        if let Some(tenant) = &self.tenant
+            && !tenants::admit(tenant, mail.to.len(), Instant::now())
+        {
+            return Err(ActionError::temporary(
+                "the tenant has sent too much mail; delivery continues later",
+            ));
+        }
         let result = self.mailer.send(&mail).await;
         match &result {
             Ok(()) => self.failures = 0,
@@ -185,7 +196,9 @@ impl Action for Email {
     }
 
     fn delay(&self) -> Duration {
-        self.rate.delay(Instant::now())
+        let now = Instant::now();
+        let of_tenant = self.tenant.as_ref().map(|tenant| tenants::delay(tenant, now));
+        self.rate.delay(now).max(of_tenant.unwrap_or_default())
     }
 
     fn deliver<'a>(&'a mut self, events: &'a [Record]) -> BoxFuture<'a, Result<(), ActionError>> {

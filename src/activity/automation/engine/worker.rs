@@ -513,7 +513,9 @@ impl Worker {
             .take(count)
             .filter(|entry| !entry.is_retry)
             .count();
-        new == 0 || listed + new <= MAX_DEAD_LETTERS
+        let tenant_room = self.host.view().tenant_dead_letter_room(&self.name);
+        let fits_tenant = tenant_room.is_none_or(|room| uncommitted + new <= room);
+        new == 0 || fits_tenant && listed + new <= MAX_DEAD_LETTERS
     }
 
     /// Turns the first `count` events into dead letters. If the list is full, only the audit log names them.

@@ -4,6 +4,7 @@
 //! were injected before STARTTLS, reads lines of any length, and cannot take a `ClientConfig`.
 
 mod oauth;
+pub mod tenants;
 
 use std::io;
 use std::net::IpAddr;

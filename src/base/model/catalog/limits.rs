@@ -127,6 +127,12 @@ pub const MAX_DEAD_LETTERS: usize = 1_000;
 pub const MAX_TENANT_FOLDERS: usize = 50;
 /// Maximum number of objects of a tenant besides its accounts, such as groups and transfers.
 pub const MAX_TENANT_OBJECTS: usize = 5_000;
+/// Maximum stored size to which a tenant can grow one object, in bytes.
+pub const MAX_TENANT_OBJECT_BYTES: usize = 256 * 1024;
+/// The size with which a smaller object counts in its tenant's budget, because it also has indexes, jobs and history.
+pub const MIN_TENANT_OBJECT_BYTES: usize = 2 * 1024;
+/// How full a table of the whole cluster can be before tenants can add nothing to it, in percent.
+pub const MAX_TENANT_FILL_PERCENT: usize = 75;
 /// Maximum length of each list of a tenant's services and shared objects, and of an administrator's tenants.
 pub const MAX_TENANT_REFERENCES: usize = 200;
 /// Maximum length of the reason for a change, in characters.

@@ -271,6 +271,10 @@ macro_rules! registry {
             pub change_requests: $crate::catalog::tables::change_requests::ChangeRequests,
             /// The history of automatic bans, of which less is retained, is complete after this revision.
             pub ban_history_complete_after: u64,
+            /// The stored size of the objects of each tenant.
+            pub tenant_sizes: $crate::catalog::TenantSizes,
+            /// The part of the history that counts towards the budgets of tenants.
+            pub tenant_history: $crate::catalog::history::TenantHistory,
             /// Recently deleted objects.
             pub deleted: Tombstones,
         }

@@ -103,9 +103,16 @@ pub async fn revision_records(api: &AdminApi, rights: &Rights, revision: u64) ->
         } else {
             ""
         };
+        let mut gaps = view.tenant_history.complete_after();
+        let tenant_note = if gaps.any(|(tenant, last)| revision <= last && rights.covered_at(&view, Some(tenant), last))
+        {
+            ", or only objects of a tenant whose history no longer reaches back to it"
+        } else {
+            ""
+        };
         let detail = format!(
             "revision {revision} changed no object, or only a revocation list or a user's own credentials that have \
-             since been replaced{ban_note}"
+             since been replaced{ban_note}{tenant_note}"
         );
         return Err(Problem::new(ProblemCode::NotFound, detail));
     }
@@ -149,6 +156,32 @@ pub type ChangedObjects = BTreeMap<ObjectKey, ChangedObject>;
 
 /// Returns the [`visible`] objects changed after `revision`. If `only` is not empty, other objects are ignored.
 pub async fn changed_since(
+    api: &AdminApi,
+    rights: &Rights,
+    revision: u64,
+    only: &[ObjectKey],
+) -> Result<ChangedObjects, Problem> {
+    let changes = retained_changes(api, rights, revision, only).await?;
+    let view = api.node.view();
+    for (tenant, oldest) in view.tenant_history.complete_after() {
+        let may_lack_changes = |key: &ObjectKey| {
+            let recorded = changes.get(key).into_iter();
+            let mut versions = recorded.flat_map(|changed| changed.original.iter().chain(&changed.deleted));
+            let is_own = view.tenant_of(key).as_ref() == Some(tenant)
+                || versions.any(|object| object.spec.tenant() == Some(tenant));
+            is_own && view.revision_of(key).is_none_or(|last| last > revision)
+        };
+        let is_incomplete = revision < oldest && rights.covered_at(&view, Some(tenant), oldest);
+        if is_incomplete && (only.is_empty() || only.iter().any(may_lack_changes)) {
+            let detail = format!("the history of tenant `{tenant}` reaches back only to revision {oldest}");
+            let problem = Problem::new(ProblemCode::Gone, detail).with_oldest(oldest);
+            return Err(problem.with_hint("use a later revision, or select objects that the tenant has not changed"));
+        }
+    }
+    Ok(changes)
+}
+
+async fn retained_changes(
     api: &AdminApi,
     rights: &Rights,
     revision: u64,

@@ -191,18 +191,20 @@ impl Downloads {
         created.map_err(|error| spool_fault(&self.folder, &error))
     }
 
-    /// Waits until `size` bytes fit beside the other downloads. Returns `None` if they do not even fit alone.
-    pub(super) async fn reserve(&self, file: &File, size: u64) -> Option<Reservation<'_>> {
+    /// Waits until `size` bytes fit beside the other downloads, and leave `spare` bytes.
+    /// Returns `None` if they do not even fit alone.
+    pub(super) async fn reserve(&self, file: &File, size: u64, spare: u64) -> Option<Reservation<'_>> {
+        let needed = size.saturating_add(spare);
         loop {
             let has_finished = self.has_finished.notified();
-            check_space(file, size).ok()?;
+            check_space(file, needed).ok()?;
             {
                 let mut state = self.state.lock();
                 #[cfg(test)]
                 if state.has_no_space {
                     return None;
                 }
-                if state.reserved_bytes == 0 || check_space(file, state.reserved_bytes + size).is_ok() {
+                if state.reserved_bytes == 0 || check_space(file, state.reserved_bytes + needed).is_ok() {
                     state.reserved_bytes += size;
                     return Some(Reservation { downloads: self, size });
                 }

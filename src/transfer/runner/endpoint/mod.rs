@@ -32,6 +32,7 @@ use self::loops::OutputPlaces;
 pub use self::source::{Disposal, SourcePath};
 pub(crate) use self::stored::StoredFile;
 use crate::copy::Throttle;
+use crate::tenants::{RESERVED_DISK_BYTES, TransferTenant};
 
 /// Maximum number of folders that a run remembers having created or checked.
 const MAX_KNOWN_FOLDERS: usize = 1024;
@@ -49,6 +50,7 @@ pub struct EndpointContext {
     aside_key: OnceLock<hmac::Key>,
     spool_dir: PathBuf,
     downloads: Downloads,
+    tenant: Mutex<Option<Arc<TransferTenant>>>,
     pub(crate) throttle: Throttle,
     /// Encrypts the copies on the node's disk, if the transfer has an encrypted storage.
     encryption: Mutex<Option<EncryptedBackend>>,
@@ -74,6 +76,7 @@ impl EndpointContext {
             outputs: Mutex::default(),
             spool_dir,
             downloads: Downloads::new(undelivered_dir),
+            tenant: Mutex::default(),
             throttle: Throttle::default(),
             encryption: Mutex::default(),
             resumable: Mutex::default(),
@@ -97,6 +100,20 @@ impl EndpointContext {
     /// Sets the storage whose keys encrypt the copies on the node's disk.
     pub fn set_encryption(&self, encryption: Option<EncryptedBackend>) {
         *self.encryption.lock() = encryption;
+    }
+
+    /// Sets the tenant whose limits apply to the copies.
+    pub(crate) fn set_tenant(&self, tenant: Option<Arc<TransferTenant>>) {
+        *self.tenant.lock() = tenant;
+    }
+
+    /// Returns the free space on the node's disk that is reserved for other transfers.
+    pub(crate) fn reserved_disk_bytes(&self) -> u64 {
+        if self.tenant.lock().is_some() {
+            RESERVED_DISK_BYTES
+        } else {
+            0
+        }
     }
 
     /// Returns the cipher of a new copy on the node's disk, if it needs one.

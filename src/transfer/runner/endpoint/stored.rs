@@ -107,8 +107,15 @@ impl StoredFile {
         if self.is_read_once() {
             self.check_version().await?;
         }
+        let tenant = self.run.tenant.lock().clone();
+        if let Some(tenant) = tenant {
+            tenant.admit_download(self.version.size).await?;
+        }
         let (handle, file) = downloads.create().await?;
-        let Some(_space) = downloads.reserve(&handle, self.version.size).await else {
+        let Some(_space) = downloads
+            .reserve(&handle, self.version.size, self.run.reserved_disk_bytes())
+            .await
+        else {
             return self.download_to_shared_storage(content).await;
         };
         let cipher = self.run.new_cipher().await?;

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use argosy_delivery::{Fault, FaultKind};
-use argosy_model::catalog::{NameTemplate, OverwriteRule, Pattern, StoragePath, Transfer, TransferDestination, View};
+use argosy_model::catalog::{
+    Budget, NameTemplate, OverwriteRule, Pattern, StoragePath, Transfer, TransferDestination, View,
+};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
@@ -18,6 +20,7 @@ use super::ledger::CopyAddress;
 use crate::endpoint::{Disposal, MAX_NAME_ATTEMPTS, numbered};
 use crate::schedule::{ScheduleContext, StateError};
 use crate::select::{NameContext, NameError, Namer, Selector, SelectorContext, SourceFile, resolve_name};
+use crate::tenants::TransferTenant;
 
 /// A destination with its templates compiled.
 pub(super) struct Route {
@@ -66,6 +69,9 @@ pub(super) struct Config {
     pub schedule: ScheduleContext,
     /// Limits the files whose content is moving. It is closed when the transfer is edited.
     pub slots: Arc<Semaphore>,
+    pub tenant: Option<Arc<TransferTenant>>,
+    /// The transfer's part of its tenant's budget for records.
+    pub max_record_bytes: Option<usize>,
     regex: Option<Pattern>,
 }
 
@@ -94,6 +100,13 @@ pub(super) fn revisions(view: &View, name: &Name) -> Vec<u64> {
     let used = serde_json::json!([spec.time_zone(), view.settings().temporary_names, archive]);
     revisions.push(short_hash(used.to_string().as_bytes()));
     revisions
+}
+
+/// Divides a tenant's budget for records among its transfers.
+fn max_record_bytes(view: &View, spec: &Transfer) -> Option<usize> {
+    let budget = view.budget(spec.tenant.as_deref()?, Budget::RecordBytes);
+    let own = view.transfers.values().filter(|other| other.spec.tenant == spec.tenant);
+    Some(budget / own.count().max(1))
 }
 
 fn name_fault(error: NameError) -> Fault {
@@ -143,6 +156,16 @@ impl Config {
             .find(|name| encryption.is_none() || view.is_encrypted(name))
             .cloned();
         run.endpoints.set_encryption(encryption);
+        let tenant = spec.tenant.as_deref().map(|name| {
+            Arc::new(TransferTenant {
+                name: name.clone(),
+                limits: run.node.pipeline.tenants.clone(),
+                views: run.node.views.clone(),
+                undelivered_dir: run.node.undelivered_dir.clone(),
+                copy_storage: copy_storage.as_ref().and_then(|storage| run.endpoint(&view, storage)),
+            })
+        });
+        run.endpoints.set_tenant(tenant.clone());
         let schedule = ScheduleContext {
             state: run.ledger.clone(),
             record: run.node.record.clone(),
@@ -160,6 +183,8 @@ impl Config {
             schedule,
             selector,
             slots: Arc::new(Semaphore::new(slots.max(1) as usize)),
+            tenant,
+            max_record_bytes: max_record_bytes(&view, &spec),
             regex,
             spec,
         }))

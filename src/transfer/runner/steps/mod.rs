@@ -33,6 +33,7 @@ use zeroize::Zeroizing;
 
 use self::spool::{CHUNK_BYTES, Spool, SpoolFile};
 use self::transform::{StoredKey, Transformation};
+use crate::tenants::{RESERVED_DISK_BYTES, TenantLimits, tenant_of};
 
 /// The level of Deflate compression in ZIP archives.
 const ZIP_LEVEL: u32 = 6;
@@ -161,6 +162,7 @@ pub struct Pipeline {
     parts: PipelineParts,
     spool_dir: Arc<Path>,
     transformations: Arc<Semaphore>,
+    pub(crate) tenants: Arc<TenantLimits>,
 }
 
 impl Pipeline {
@@ -169,6 +171,7 @@ impl Pipeline {
         Ok(Self {
             spool_dir: spool::prepare_folder(&parts.spool_dir)?,
             transformations: Arc::new(Semaphore::new(MAX_RUNNING_TRANSFORMATIONS)),
+            tenants: Arc::default(),
             parts,
         })
     }
@@ -201,9 +204,11 @@ impl Pipeline {
     ) -> Result<StepOutputs, StepError> {
         let run = Run::new(self, source, [0; 32]);
         let spool = run.spool.clone();
+        let tenant_permit = self.tenants.transformations.acquire(run.tenant).await;
         let permit = self.transformations.clone().acquire_owned().await;
         let write = move || {
             let _permit = permit;
+            let _tenant_permit = tenant_permit;
             let mut output = spool.create()?;
             let inputs = files.iter().map(|(name, modified, input)| {
                 let modified = modified.to_timestamp();
@@ -303,6 +308,7 @@ enum ScriptRole<'a> {
 struct Run<'a> {
     pipeline: &'a Pipeline,
     source: StepInput<'a>,
+    tenant: Option<&'a Name>,
     sha256: [u8; 32],
     spool: Spool,
     /// Blocking work fails once this is dropped.
@@ -318,7 +324,9 @@ impl<'a> Run<'a> {
             .get(source.transfer)
             .into_iter()
             .flat_map(|transfer| transfer.spec.storages());
+        let tenant = tenant_of(source.view, source.transfer.as_str());
         let spool = Spool {
+            reserved_bytes: if tenant.is_some() { RESERVED_DISK_BYTES } else { 0 },
             is_encrypted: storages
                 .chain([source.storage])
                 .any(|storage| source.view.is_encrypted(storage)),
@@ -328,6 +336,7 @@ impl<'a> Run<'a> {
         Self {
             pipeline,
             source: *source,
+            tenant,
             sha256,
             spool,
             _running: running,
@@ -414,11 +423,13 @@ impl<'a> Run<'a> {
     async fn transform(&self, step: &Step, files: Vec<StepOutput>) -> Result<(Vec<StepOutput>, String), StepError> {
         let public_keys = self.keys(transform::public_keys(step), false).await?;
         let private_keys = self.keys(step.private_keys(), true).await?;
+        let tenant_permit = self.pipeline.tenants.transformations.acquire(self.tenant).await;
         let permit = self.pipeline.transformations.clone().acquire_owned().await;
         let spool = self.spool.clone();
         let step = step.clone();
         let work = move || {
             let _permit = permit;
+            let _tenant_permit = tenant_permit;
             Transformation::new(spool, &public_keys, &private_keys)?.run(&step, files)
         };
         blocking(work).await?
@@ -454,6 +465,7 @@ impl<'a> Run<'a> {
     }
 
     async fn scan(&self, name: &Name, file: &StepOutput) -> Result<(), StepError> {
+        let _permit = self.pipeline.tenants.scans.acquire(self.tenant).await;
         let parts = &self.pipeline.parts;
         let view = self.source.view;
         let scanner = view.scanners.get(name).ok_or_else(|| missing(Kind::Scanner, name))?;
@@ -500,6 +512,7 @@ impl<'a> Run<'a> {
 
     /// Runs a script, and returns the file as it is afterwards.
     async fn script(&self, name: &Name, file: &StepOutput, role: ScriptRole<'_>) -> Result<StepOutput, StepError> {
+        let _permit = self.pipeline.tenants.scripts.acquire(self.tenant).await;
         let delivered = if let ScriptRole::AfterDelivery(lines) = role {
             Some(lines)
         } else {

@@ -36,6 +36,8 @@ pub(super) struct Spool {
     pub folder: Arc<Path>,
     pub run: Weak<()>,
     pub is_encrypted: bool,
+    /// The free space that is reserved for other transfers.
+    pub reserved_bytes: u64,
 }
 
 impl Spool {
@@ -195,7 +197,7 @@ impl SpoolWriter {
     }
 
     fn check_space(&self) -> io::Result<()> {
-        check_space(&self.output.get_ref().file, 0)
+        check_space(&self.output.get_ref().file, self.spool.reserved_bytes)
     }
 
     fn write_checked(&mut self, bytes: &[u8]) -> io::Result<usize> {

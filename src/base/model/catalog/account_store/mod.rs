@@ -108,6 +108,13 @@ impl Accounts {
         self.by_tenant.get(tenant).map_or(0, OrdMap::len)
     }
 
+    /// Returns whether the account `name` belongs to `tenant`, without decoding it.
+    pub(super) fn belongs_to(&self, name: &Name, tenant: &Name) -> bool {
+        self.by_tenant
+            .get(tenant)
+            .is_some_and(|rows| rows.contains_key(name_bytes(name)))
+    }
+
     /// Returns the accounts of `tenants`, for reading only. Takes constant time for one tenant.
     pub(super) fn of_tenants(&self, tenants: &TenantSet) -> Self {
         let by_tenant: OrdMap<Name, OrdMap<AccountRow, u64>> = tenants

@@ -72,14 +72,16 @@ impl Catalog {
             objects: keys.iter().take(MAX_REQUEST_SUMMARY_OBJECTS).cloned().collect(),
             object_count: keys.len(),
             tenants: versions.collect(),
+            charged_to: super::budgets::requesting_tenants(view, next, command),
             stored_state: RequestState::Pending,
             verdict: None,
             reviewed: reviewed_objects(view, command),
             command: String::from_utf8_lossy(&command.to_bytes()).into_owned(),
         };
+        changes.extend(super::budgets::admit_request(view, &mut requests, &request)?);
         changes.push(requests.put(revision, request));
         self.view.change_requests.all = requests;
-        Ok(changes)
+        Ok(super::final_rows(changes))
     }
 
     /// Closes a change request, and applies it if `decision` approves.

@@ -4,6 +4,7 @@
 //! preconditions and `rules::integrity`.
 
 mod approval;
+mod budgets;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -13,7 +14,7 @@ use argosy_state_machine::{
     Applied, ApplyContext, Change, CodecError, RestoreError, StateMachine, StoredRow, TokenRedemption, interlaced,
 };
 
-use super::history::{self, HistoryRetention, Record};
+use super::history::{self, ChargedRevision, HistoryRetention, Record, RetentionClass};
 use super::rules::{self, integrity};
 use super::tables::change_requests::Person;
 use super::tables::handler_cursors::Creation;
@@ -105,6 +106,7 @@ impl StateMachine for Catalog {
             } else if !(catalog.view.last_used.restore(key, row)?
                 || catalog.view.ephemeral.restore(key, row)?
                 || catalog.view.change_requests.restore(key, row)?
+                || catalog.view.tenant_history.restore(key, row)?
                 || catalog.view.operational.restore(key, row)?)
             {
                 let key = codec::parse_row_key(key)?;
@@ -116,10 +118,12 @@ impl StateMachine for Catalog {
                     });
                 }
                 catalog.view.objects_mut(key.kind).store(&object, row);
+                catalog.view.tenant_sizes.set(&key, object.spec.tenant(), row.len());
                 catalog.replace_row(&key, Some(row));
             }
         }
-        catalog.view.deleted = Tombstones::starting_after(catalog.history.latest_revision());
+        let latest_of_tenants = catalog.view.tenant_history.latest_revision();
+        catalog.view.deleted = Tombstones::starting_after(catalog.history.latest_revision().max(latest_of_tenants));
         Ok(catalog)
     }
 
@@ -277,7 +281,9 @@ impl Catalog {
     ) -> Vec<Change> {
         let requested_deletes: BTreeSet<_> = command.transaction.deletes.iter().collect();
         let mut changes = Vec::with_capacity(touched.len());
-        for (key, put) in touched {
+        let is_charged = budgets::is_history_charged(before, &self.view, command, &touched);
+        let mut charged = ChargedRevision::default();
+        for (position, (key, put)) in (0_u32..).zip(touched) {
             let (after, row) = put.map(|put| (put.object, put.row)).unzip();
             let previous_row = self.replace_row(&key, row.as_ref());
             let previous_row = previous_row.or_else(|| before.objects(key.kind).row(key.name.as_str()));
@@ -291,16 +297,31 @@ impl Catalog {
                 after,
                 key,
             };
+            // The only such change that an administrator of tenants can make is a new password.
+            let class = if record.key.kind == Kind::Administrator && budgets::actor_tenants(before, command).is_some() {
+                RetentionClass::SelfService
+            } else {
+                record.retention_class(command, &requested_deletes)
+            };
             let history = Change {
-                key: self
-                    .history
-                    .add(&record, record.retention_class(command, &requested_deletes)),
+                key: if is_charged && class == RetentionClass::Regular {
+                    history::row_key(revision, history::FIRST_TENANT_INDEX + position)
+                } else {
+                    self.history.add(&record, class)
+                },
                 value: Some(codec::encode_record(&record, previous_row.as_deref(), row.as_deref()).into()),
             };
+            if is_charged {
+                charged.add(budgets::tenants_of(before, &self.view, &record.key), &history);
+            }
             let key = codec::row_key(&record.key);
             changes.push([history, Change { key, value: row }]);
         }
-        interlaced(changes).flatten().chain(self.history.prune()).collect()
+        let retention = self
+            .view
+            .tenant_history
+            .advance(&mut self.history, before, revision, charged);
+        interlaced(changes).flatten().chain(final_rows(retention)).collect()
     }
 
     /// Records the day on which each account was last used.
@@ -340,10 +361,16 @@ fn prepare(view: &View, revision: u64, command: &EncodedCommand, author: &str) -
     }
     let ephemeral = change_ephemeral(&mut next, command, &touched)?;
     let operational = change_operational(view, &mut next, revision, command, &touched)?;
-    // A row may have changed several times, and only its final value is stored.
-    let rows = BTreeMap::from_iter(ephemeral.into_iter().chain(operational).map(|row| (row.key, row.value)));
-    let rows = rows.into_iter().map(|(key, value)| Change { key, value }).collect();
+    budgets::check_objects(view, &mut next, command, &touched)?;
+    budgets::check_account_tables(&next, command)?;
+    let rows = final_rows(ephemeral.into_iter().chain(operational));
     Ok(Prepared { next, touched, rows })
+}
+
+/// Returns only the final value of each row, which may have changed several times.
+fn final_rows(changes: impl IntoIterator<Item = Change>) -> Vec<Change> {
+    let rows = BTreeMap::from_iter(changes.into_iter().map(|row| (row.key, row.value)));
+    rows.into_iter().map(|(key, value)| Change { key, value }).collect()
 }
 
 /// Performs the deletes and puts of `command` on `next`, and evicts excess automatic bans.
@@ -515,7 +542,9 @@ fn change_operational(
         ));
     }
     for operation in &command.transaction.operational {
-        next.operational.apply(operation, revision, command.at, &mut changes)?;
+        let operation = budgets::limit_dead_letters(next, operation)?;
+        next.operational.apply(&operation, revision, command.at, &mut changes)?;
+        budgets::trim_as2_messages(next, &operation, &mut changes);
     }
     Ok(changes)
 }

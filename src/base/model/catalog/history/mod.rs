@@ -2,11 +2,15 @@
 //!
 //! Rows are written when a command is applied. They are stored on disk, not in memory, and `admin` reads them.
 
+mod tenants;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use argosy_state_machine::Change;
 
+pub(super) use self::tenants::ChargedRevision;
+pub use self::tenants::TenantHistory;
 use super::{Actor, Authority, Command, Justification, Object, ObjectKey, Spec, limits};
 use crate::clock::UnixMillis;
 use crate::x509::RevocationList;
@@ -135,6 +139,8 @@ pub fn parse_row_key(key: &[u8]) -> Option<(u64, u32)> {
     Some((u64::from_be_bytes(*revision), u32::from_be_bytes(index)))
 }
 
+/// The first row index of the changes that would be regular, but are retained by [`TenantHistory`].
+pub(super) const FIRST_TENANT_INDEX: u32 = 1 << 29;
 /// The first row index of [`RetentionClass::SelfService`] rows. The lower bits are a hash of the object's name, because
 /// a node that starts reads only the keys of the history.
 const FIRST_SELF_SERVICE_INDEX: u32 = 1 << 30;
@@ -195,7 +201,7 @@ impl HistoryRetention {
         } else if index >= FIRST_SELF_SERVICE_INDEX {
             self.self_service.insert((revision, index));
             self.self_service_by_index.insert((index, revision));
-        } else {
+        } else if index < FIRST_TENANT_INDEX {
             *self.revisions.entry(revision).or_default() += 1;
         }
     }
@@ -275,6 +281,14 @@ impl HistoryRetention {
             value: None,
         };
         pruned.into_iter().map(removal).collect()
+    }
+
+    /// Returns the oldest regular revision if earlier ones may have been deleted, and otherwise 0.
+    fn start(&self) -> u64 {
+        if self.revisions.len() < self.max_revisions {
+            return 0;
+        }
+        self.revisions.first_key_value().map_or(0, |(revision, _)| *revision)
     }
 
     /// Returns the revision of the latest change, or 0 if there is none.

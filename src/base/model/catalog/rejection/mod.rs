@@ -341,6 +341,19 @@ pub enum Violation {
     #[error("tenant `{tenant}` has reached its limit of {MAX_TENANT_OBJECTS} objects besides accounts")]
     #[hint("delete some")]
     TooManyTenantObjects { tenant: Name },
+    #[error("tenant `{tenant}` would exceed its budget of {max} {budget}")]
+    #[hint("remove what is no longer needed; most budgets grow with the tenant's `max_accounts`")]
+    TenantBudget {
+        tenant: Name,
+        budget: super::Budget,
+        max: usize,
+    },
+    #[error("the cluster has no room for more {budget} of tenants")]
+    #[hint("try again when some have expired")]
+    ReservedForCluster { budget: super::Budget },
+    #[error("{key} would take {bytes} bytes, and an object of a tenant can have {max}")]
+    #[hint("shorten its lists and texts")]
+    TenantObjectTooLarge { key: ObjectKey, bytes: usize, max: usize },
     #[error("another AS2 partner has the same `local_name` and `partner_name`")]
     #[hint("change one of them")]
     As2NamesTaken,

@@ -200,6 +200,12 @@ impl Violation {
             }
             Self::MovesRecords { key } => vec![object(key)],
             Self::TenantAction { handler } => vec![Object(Kind::EventHandler, handler)],
+            Self::TenantBudget {
+                tenant,
+                budget: _,
+                max: _,
+            } => vec![Object(Kind::Tenant, tenant)],
+            Self::TenantObjectTooLarge { key, bytes: _, max: _ } => vec![object(key)],
             Self::TooManyTenantAccounts { tenant, max: _ } | Self::TooManyTenantObjects { tenant } => {
                 vec![Object(Kind::Tenant, tenant)]
             }
@@ -228,6 +234,7 @@ impl Violation {
             | Self::TotpCodeUsed
             | Self::TooManyAccountShares
             | Self::TooManyShares
+            | Self::ReservedForCluster { budget: _ }
             | Self::ShareRevoked
             | Self::ShareUsedUp
             | Self::DuplicateLock

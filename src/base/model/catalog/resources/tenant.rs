@@ -31,7 +31,7 @@ pub struct Tenant {
     pub shared: SharedObjects,
     /// Let its remote storages and webhooks allow private and loopback addresses.
     pub allow_private_network: bool,
-    /// Maximum number of accounts.
+    /// Maximum number of accounts. The tenant's budgets, such as the size of its configuration, grow with it.
     #[default(10_000)]
     #[schemars(range(max = 1_000_000))]
     pub max_accounts: u32,

@@ -330,6 +330,27 @@ impl As2Messages {
         Ok(())
     }
 
+    /// If the selected partners have more than `max` rows together, forgets the oldest of the one that has most.
+    pub(crate) fn trim(&mut self, max: usize, is_selected: impl Fn(&Name) -> bool, changes: &mut Vec<Change>) {
+        if self.all.len() <= max {
+            return;
+        }
+        let by_age = self.by_age.clone();
+        let selected = Vec::from_iter(by_age.iter().filter(|(partner, _)| is_selected(partner)));
+        let total: usize = selected.iter().map(|(_, rows)| rows.len()).sum();
+        let Some((partner, rows)) = selected.into_iter().max_by_key(|(_, rows)| rows.len()) else {
+            return;
+        };
+        let known = self.senders.get(partner).cloned().unwrap_or_default();
+        let mut sender = known.clone();
+        for (_, id) in rows.iter().take(total.saturating_sub(max).min(PURGE_BATCH_SIZE)) {
+            changes.push(self.forget(&(partner.clone(), id.clone()), &mut sender));
+        }
+        if sender != known {
+            changes.push(self.senders.put(partner.clone(), sender));
+        }
+    }
+
     fn forget(&mut self, key: &MessageKey, sender: &mut Sender) -> Change {
         if let Some(As2State::Binding(binding)) = self.get(key).map(|message| &message.state) {
             sender.forgotten_until = sender.forgotten_until.max(binding.signed_at);

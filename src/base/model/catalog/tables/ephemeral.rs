@@ -140,6 +140,16 @@ impl EphemeralState {
         self.locks.get(&token)
     }
 
+    /// Returns all locks, including expired ones.
+    pub(crate) fn all_locks(&self) -> &Table<Lock, Arc<Lock>> {
+        &self.locks
+    }
+
+    /// Returns all revoked web sessions.
+    pub(crate) fn all_revoked_sessions(&self) -> &Table<RevokedSession> {
+        &self.revoked_sessions
+    }
+
     /// Returns whether the web session was revoked by signing out.
     pub fn is_signed_out(&self, session: u128) -> bool {
         self.revoked_sessions.contains_key(&session)

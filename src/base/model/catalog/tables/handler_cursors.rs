@@ -89,6 +89,12 @@ impl HandlerCursors {
         self.dead_letters.get(handler).cloned().unwrap_or_default()
     }
 
+    /// Counts the dead letters of the selected handlers.
+    pub(crate) fn count_dead_letters(&self, is_selected: impl Fn(&Name) -> bool) -> usize {
+        let selected = self.dead_letters.iter().filter(|(handler, _)| is_selected(handler));
+        selected.map(|(_, letters)| letters.len()).sum()
+    }
+
     /// Adds the state of a handler that has been put, unless it has some.
     pub(crate) fn create(&mut self, handler: &Name, created: Creation, changes: &mut Vec<Change>) {
         if !self.positions.contains_key(handler) {

@@ -282,6 +282,12 @@ impl Shares {
         ids.filter_map(|id| self.by_id.get(id))
     }
 
+    /// Counts the links of the selected accounts.
+    pub(crate) fn count(&self, is_selected: impl Fn(&AccountId) -> bool) -> usize {
+        let selected = self.by_account.iter().filter(|(account, _)| is_selected(account));
+        selected.map(|(_, ids)| ids.len()).sum()
+    }
+
     /// Applies `operation` at the time `now`. Creating a link also removes some that have expired.
     pub(crate) fn apply(
         &mut self,

@@ -113,7 +113,7 @@ impl<'a> Attempt<'a> {
             record: FileRecord::new(details, earlier),
             source,
             outputs: OutputFiles::default(),
-            slot: Slot::new(config.slots.clone(), file.version.size),
+            slot: Slot::new(config.slots.clone(), config.tenant.clone(), file.version.size),
             file,
             has_noted_outage: AtomicBool::new(false),
         }

@@ -8,11 +8,13 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::engine::queue::Progress;
+use crate::tenants::{TenantPermit, TransferTenant};
 
 enum SlotState {
     Free,
     Taken {
         _permit: OwnedSemaphorePermit,
+        _tenant_permit: Option<TenantPermit>,
     },
     /// An edit came before the file's turn.
     Refused,
@@ -20,6 +22,7 @@ enum SlotState {
 
 pub(super) struct Slot {
     slots: Arc<Semaphore>,
+    tenant: Option<Arc<TransferTenant>>,
     file_size: u64,
     state: Mutex<SlotState>,
     /// What the status shows.
@@ -27,9 +30,10 @@ pub(super) struct Slot {
 }
 
 impl Slot {
-    pub(super) fn new(slots: Arc<Semaphore>, file_size: u64) -> Self {
+    pub(super) fn new(slots: Arc<Semaphore>, tenant: Option<Arc<TransferTenant>>, file_size: u64) -> Self {
         Self {
             slots,
+            tenant,
             file_size,
             state: Mutex::new(SlotState::Free),
             progress: Arc::default(),
@@ -41,14 +45,30 @@ impl Slot {
         if matches!(*self.state.lock(), SlotState::Taken { .. }) {
             return Ok(());
         }
-        let Ok(permit) = self.slots.clone().acquire_owned().await else {
+        let Some(taken) = self.acquire().await else {
             *self.state.lock() = SlotState::Refused;
             return Err(Fault::new(FaultKind::Outage, "the transfer was changed or paused"));
         };
-        *self.state.lock() = SlotState::Taken { _permit: permit };
+        *self.state.lock() = taken;
         self.progress.size.store(self.file_size, Ordering::Relaxed);
         self.progress.is_moving.store(true, Ordering::Relaxed);
         Ok(())
+    }
+
+    /// Returns `None` if the transfer is edited first.
+    async fn acquire(&self) -> Option<SlotState> {
+        let permit = self.slots.clone().acquire_owned().await.ok()?;
+        let mut tenant_permit = None;
+        if let Some(tenant) = &self.tenant {
+            tenant_permit = tenant.limits.files.acquire(Some(&tenant.name)).await;
+            if self.slots.is_closed() {
+                return None;
+            }
+        }
+        Some(SlotState::Taken {
+            _permit: permit,
+            _tenant_permit: tenant_permit,
+        })
     }
 
     pub(super) fn release(&self) {

@@ -281,6 +281,11 @@ impl Files {
                 "`strict_order` makes the files wait for one that has failed or is in doubt; retry or skip it",
             );
         }
+        if config.max_record_bytes.is_some_and(|max| self.record_bytes >= max) {
+            return Some(
+                "the records of kept and failed files take the transfer's part of the tenant's budget; remove such files from the source",
+            );
+        }
         let reason = "the records of kept and failed files take 1GiB; remove such files from the source";
         (self.record_bytes >= MAX_RECORD_BYTES).then_some(reason)
     }

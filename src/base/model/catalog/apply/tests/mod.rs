@@ -6,6 +6,7 @@ use crate::path::VirtualPath;
 
 mod approvers;
 mod bans;
+mod budgets;
 mod crls;
 mod ephemeral;
 mod join_tokens;

@@ -3,14 +3,14 @@ use crate::catalog::limits::MAX_SHARES_PER_ACCOUNT;
 use crate::catalog::tables::shares::{Share, ShareOp, SharePolicy, ShareTarget};
 use crate::units::TimeSpan;
 
-fn only(operation: OperationalOp) -> Transaction {
+pub(super) fn only(operation: OperationalOp) -> Transaction {
     Transaction {
         operational: vec![operation],
         ..Transaction::default()
     }
 }
 
-fn share(id: &str, expires_at: i64) -> Share {
+pub(super) fn share(id: &str, expires_at: i64) -> Share {
     Share {
         id: name(id),
         token_hash: [0; 32],

@@ -1,0 +1,203 @@
+use serde_json::json;
+
+use super::shares::{only, share};
+use super::*;
+use crate::catalog::tables::as2_messages::{As2Messages, As2Op, As2State};
+use crate::catalog::tables::handler_cursors::HandlerOp;
+use crate::catalog::tables::shares::ShareOp;
+
+/// Returns a catalog with the tenant `unit`, its operator and its only account `unit.a`.
+fn small_tenant() -> Fixture {
+    let mut fixture = Fixture::new();
+    for (kind, text, spec) in [
+        (Kind::Tenant, "unit", json!({"max_accounts": 1})),
+        (
+            Kind::Administrator,
+            "olga",
+            json!({"role": "operator", "tenants": ["unit"]}),
+        ),
+        (Kind::ApiToken, "t", json!({"administrator": "olga"})),
+        (Kind::Account, "unit.a", json!({"tenant": "unit"})),
+        (Kind::Account, "alice", json!({})),
+    ] {
+        let spec = kind.deserialize_spec(&spec).unwrap();
+        assert_eq!(fixture.apply_as_root(put(text, spec)), Outcome::Applied);
+    }
+    fixture
+}
+
+fn operator() -> Actor {
+    Actor::Administrator {
+        name: name("olga"),
+        token: name("t"),
+        secret_hash: [0; 32],
+    }
+}
+
+fn put_group(number: usize, bytes: usize) -> Transaction {
+    let group = Group {
+        tenant: Some(name("unit").into()),
+        description: "x".repeat(bytes),
+        ..Group::default()
+    };
+    put(&format!("unit.g{number}"), Spec::Group(group))
+}
+
+fn put_account(bytes: usize, enabled: bool) -> Transaction {
+    let account = Account {
+        tenant: Some(name("unit").into()),
+        description: "x".repeat(bytes),
+        enabled,
+        ..Account::default()
+    };
+    put("unit.a", Spec::Account(account))
+}
+
+fn over(fixture: &Fixture, budget: Budget) -> Outcome {
+    let tenant = name("unit");
+    let max = fixture.catalog.view.budget(&tenant, budget);
+    Outcome::Rejected(Violation::TenantBudget { tenant, budget, max }.into())
+}
+
+/// Checks that exactly as many changes succeed as `budget` allows.
+#[track_caller]
+fn use_up(fixture: &mut Fixture, actor: &Actor, budget: Budget, change: impl Fn(usize) -> Transaction) {
+    let max = fixture.catalog.view.budget(&name("unit"), budget);
+    for number in 0..max {
+        assert_eq!(fixture.apply_as(actor.clone(), change(number)), Outcome::Applied);
+    }
+    let outcome = fixture.apply_as(actor.clone(), change(max));
+    assert_eq!(outcome, over(fixture, budget));
+}
+
+#[test]
+fn full_tenant_can_shrink_and_disable_but_not_grow() {
+    let mut fixture = small_tenant();
+    assert!(matches!(
+        fixture.apply_as(operator(), put_group(0, limits::MAX_TENANT_OBJECT_BYTES)),
+        Outcome::Rejected(Rejection::Invalid(Violation::TenantObjectTooLarge { .. }))
+    ));
+    assert_eq!(fixture.apply_as(operator(), put_account(5_000, true)), Outcome::Applied);
+    assert_eq!(fixture.apply_as_root(put_group(0, 1_200_000)), Outcome::Applied);
+    let full = over(&fixture, Budget::ObjectBytes);
+    for (change, expected) in [
+        (put_group(1, 0), &full),
+        (put_account(5_100, false), &full),
+        (put_account(5_000, false), &Outcome::Applied),
+        (put_group(0, 1_100_000), &Outcome::Applied),
+        (delete(Kind::Group, "unit.g0"), &Outcome::Applied),
+        (put_group(1, 0), &Outcome::Applied),
+    ] {
+        assert_eq!(&fixture.apply_as(operator(), change), expected);
+    }
+    fixture.check_restored();
+}
+
+#[test]
+fn edits_of_a_tenant_displace_only_its_own_history() {
+    let mut fixture = small_tenant();
+    let of_others = fixture.catalog.history.clone();
+    for edit in 0..30 {
+        assert_eq!(
+            fixture.apply_as(operator(), put_account(200_000 + edit, true)),
+            Outcome::Applied
+        );
+    }
+    assert!(fixture.rows.values().map(|row| row.len()).sum::<usize>() < 1_300_000);
+    assert_eq!(fixture.catalog.history, of_others);
+    let gaps = Vec::from_iter(fixture.catalog.view.tenant_history.complete_after());
+    assert_eq!(gaps, [(&name("unit"), fixture.revision - 2)]);
+    assert!(
+        fixture
+            .rows
+            .contains_key(&history::row_key(fixture.revision - 1, history::FIRST_TENANT_INDEX))
+    );
+    fixture.check_restored();
+}
+
+#[test]
+fn share_links_and_locks_of_a_tenant_leave_room_for_others() {
+    let link = |account: &str, number: usize| {
+        let mut link = share(&format!("{account}{number}"), 200);
+        link.account = name(account);
+        only(OperationalOp::Share(ShareOp::Create(Box::new(link))))
+    };
+    let lock = |account: &str, number: usize| Transaction {
+        ephemeral_ops: vec![EphemeralOp::Acquire(Lock {
+            token: number as u128,
+            location: share("any", 0).location,
+            infinite: false,
+            exclusive: false,
+            account: name(account).into(),
+            owner: String::new(),
+            until: UnixMillis(200),
+        })],
+        ..Transaction::default()
+    };
+    let mut fixture = small_tenant();
+    use_up(&mut fixture, &root(), Budget::Shares, |number| link("unit.a", number));
+    use_up(&mut fixture, &root(), Budget::Locks, |number| lock("unit.a", number));
+    let revoke = only(OperationalOp::Share(ShareOp::Revoke(name("unit.a0"))));
+    for change in [link("alice", 0), lock("alice", 10_000), revoke] {
+        assert_eq!(fixture.apply_as_root(change), Outcome::Applied);
+    }
+}
+
+#[test]
+fn handlers_of_a_tenant_are_limited_and_share_their_dead_letters() {
+    let mut fixture = small_tenant();
+    let spec = json!({"tenant": "unit", "action": {"type": "webhook", "url": "https://example.org/"}});
+    let spec = Kind::EventHandler.deserialize_spec(&spec).unwrap();
+    use_up(&mut fixture, &operator(), Budget::Handlers, |number| {
+        put(&format!("unit.h{number}"), spec.clone())
+    });
+    use_up(&mut fixture, &operator(), Budget::DeadLetters, |number| {
+        only(OperationalOp::Handler {
+            handler: name(&format!("unit.h{}", number % 2)),
+            change: HandlerOp::Retry(vec![number.to_string()]),
+        })
+    });
+}
+
+#[test]
+fn change_requests_of_a_tenant_leave_room_for_others() {
+    let mut fixture = small_tenant();
+    let full = over(&fixture, Budget::RequestBytes);
+    let mut request = |actor: Actor, number: usize| {
+        let mut transaction = put_group(number, 200_000);
+        transaction.approval.reason = Some("needed".to_owned());
+        let command = Command {
+            from: None,
+            actor,
+            at: UnixMillis(100),
+            transaction,
+        };
+        let view = fixture.catalog.view.clone();
+        let stored = fixture
+            .catalog
+            .store_request(100 + number as u64, &command.encode(), &view);
+        stored.map_or_else(Outcome::Rejected, |_| Outcome::Requested)
+    };
+    for number in 0..5 {
+        assert_eq!(request(operator(), number), Outcome::Requested);
+    }
+    assert_eq!(request(operator(), 5), full);
+    assert_eq!(request(root(), 6), Outcome::Requested);
+}
+
+#[test]
+fn busiest_as2_partner_of_a_tenant_forgets_first() {
+    let mut messages = As2Messages::default();
+    let keys = [("other", "1"), ("quiet", "1"), ("busy", "1"), ("busy", "2")];
+    let keys = keys.map(|(partner, id)| (name(partner), id.to_owned()));
+    for key in &keys {
+        let operation = As2Op {
+            key: key.clone(),
+            expected: None,
+            state: Some(As2State::Outbound(Default::default())),
+        };
+        messages.apply(&operation, 1, UnixMillis(0), &mut Vec::new()).unwrap();
+    }
+    messages.trim(2, |partner| partner.as_str() != "other", &mut Vec::new());
+    assert_eq!(keys.map(|key| messages.get(&key).is_some()), [true, true, false, true]);
+}

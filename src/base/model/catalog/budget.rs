@@ -1,0 +1,126 @@
+//! How much of the cluster's shared resources a tenant can use. `apply::budgets` enforces what is replicated.
+
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+
+use super::limits::{MAX_LOCKS, MAX_REVOKED_SESSIONS, MAX_SHARES, MIN_TENANT_OBJECT_BYTES};
+use super::{Kind, ObjectKey, View};
+use crate::ids::Name;
+
+/// A resource of which each tenant has a limited amount. The amount grows with its `max_accounts`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Budget {
+    /// The stored size of its objects.
+    ObjectBytes,
+    /// The size of the history of its administrators' changes, and separately of its users' own.
+    HistoryBytes,
+    /// The number of its pending change requests.
+    Requests,
+    /// Their size.
+    RequestBytes,
+    /// The share links of its accounts.
+    Shares,
+    /// Their WebDAV locks.
+    Locks,
+    /// Their revoked web sessions.
+    SignOuts,
+    /// Its event handlers, each of which has a queue and a connection on every node.
+    Handlers,
+    /// Their listed dead letters.
+    DeadLetters,
+    /// The sum of `max_connections` of its storages.
+    Connections,
+    /// The rows for the messages of its AS2 partners, of which a message has up to three.
+    As2Rows,
+    /// The size of the records of its transfers.
+    RecordBytes,
+}
+
+impl Budget {
+    fn amount(self, max_accounts: u32) -> usize {
+        let scaled = |base: usize, each: usize| base.saturating_add(each.saturating_mul(max_accounts as usize));
+        match self {
+            Self::ObjectBytes => scaled(1 << 20, 4 << 10),
+            Self::HistoryBytes => scaled(1 << 20, 4 << 10).min(64 << 20),
+            Self::Requests => 200,
+            Self::RequestBytes => scaled(1 << 20, 4 << 10).min(16 << 20),
+            Self::Shares => scaled(200, 20).min(MAX_SHARES / 5),
+            Self::Locks => scaled(500, 20).min(MAX_LOCKS / 5),
+            Self::SignOuts => scaled(5_000, 20).min(MAX_REVOKED_SESSIONS / 5),
+            Self::Handlers => scaled(20, 1).min(200),
+            Self::DeadLetters => scaled(1_000, 1).min(10_000),
+            Self::Connections => scaled(256, 8).min(4_096),
+            Self::As2Rows => scaled(6_000, 300).min(450_000),
+            Self::RecordBytes => scaled(4 << 20, 256 << 10).min(2 << 30),
+        }
+    }
+}
+
+impl std::fmt::Display for Budget {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Self::ObjectBytes => "bytes of configuration",
+            Self::HistoryBytes => "bytes of history",
+            Self::Requests => "pending change requests",
+            Self::RequestBytes => "bytes of pending change requests",
+            Self::Shares => "share links",
+            Self::Locks => "locks",
+            Self::SignOuts => "revoked web sessions",
+            Self::Handlers => "event handlers",
+            Self::DeadLetters => "dead letters",
+            Self::Connections => "connections, which is the sum of `max_connections` of its storages",
+            Self::As2Rows => "records of AS2 messages",
+            Self::RecordBytes => "bytes of transfer records",
+        })
+    }
+}
+
+impl View {
+    /// Returns how much of `budget` the tenant can use.
+    pub fn budget(&self, tenant: &Name, budget: Budget) -> usize {
+        budget.amount(self.tenants.get(tenant).map_or(0, |tenant| tenant.spec.max_accounts))
+    }
+
+    /// Returns how many more dead letters the tenant of `handler` can have listed, if it has a tenant.
+    pub fn tenant_dead_letter_room(&self, handler: &Name) -> Option<usize> {
+        let tenant_of = |name: &Name| self.tenant_of(&ObjectKey::new(Kind::EventHandler, name));
+        let tenant = tenant_of(handler)?;
+        let is_own = |name: &Name| tenant_of(name).as_ref() == Some(&tenant);
+        let listed = self.operational.handlers.count_dead_letters(is_own);
+        Some(self.budget(&tenant, Budget::DeadLetters).saturating_sub(listed))
+    }
+}
+
+/// The stored size of the objects of tenants. It is derived from their rows. Cloning is O(1).
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct TenantSizes {
+    objects: OrdMap<ObjectKey, (Name, usize)>,
+    totals: OrdMap<Name, usize>,
+}
+
+impl TenantSizes {
+    /// Returns what counts towards [`Budget::ObjectBytes`].
+    pub fn total(&self, tenant: &Name) -> usize {
+        self.totals.get(tenant).copied().unwrap_or(0)
+    }
+
+    /// Records the tenant of an object and the length of its row.
+    pub(super) fn set(&mut self, key: &ObjectKey, tenant: Option<&Name>, bytes: usize) {
+        self.remove(key);
+        if let Some(tenant) = tenant {
+            let bytes = bytes.max(MIN_TENANT_OBJECT_BYTES);
+            self.objects.insert(key.clone(), (tenant.clone(), bytes));
+            *self.totals.entry(tenant.clone()).or_default() += bytes;
+        }
+    }
+
+    pub(super) fn remove(&mut self, key: &ObjectKey) {
+        if let Some((tenant, bytes)) = self.objects.remove(key) {
+            let rest = self.totals.remove(&tenant).unwrap_or(0).saturating_sub(bytes);
+            if rest > 0 {
+                self.totals.insert(tenant, rest);
+            }
+        }
+    }
+}
