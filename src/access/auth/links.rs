@@ -45,6 +45,8 @@ pub const PATH: &str = "/set-credentials";
 
 /// A plain-text message to the owner of an account.
 pub struct AccountMail {
+    /// The tenant towards whose limit it counts.
+    pub tenant: Option<Name>,
     /// The recipient's address.
     pub to: String,
     /// The subject.
@@ -240,7 +242,14 @@ impl Authenticator {
             account.name
         );
         let subject = "Reset your password".to_owned();
-        self.send_mail(AccountMail { to, subject, body }).await
+        let tenant = account.spec.tenant.as_deref().cloned();
+        self.send_mail(AccountMail {
+            tenant,
+            to,
+            subject,
+            body,
+        })
+        .await
     }
 
     /// Returns the account's e-mail address if `client` may reset its password.

@@ -464,6 +464,7 @@ mod revalidation {
             .register(
                 SessionId(1),
                 NewSession {
+                    tenant: None,
                     principal: Principal::local(name, credential),
                     service: Name::parse("sftp").unwrap(),
                     protocol: "sftp",

@@ -40,6 +40,13 @@ pub fn is_reserved_for_others(own: usize, total: usize, max: usize) -> bool {
     total >= max - max / 10 && own > total / 2
 }
 
+/// Like [`is_reserved_for_others`] for all accounts of a tenant together, with the last 5% of `max`. No tenant can use
+/// the last 2%.
+pub fn is_reserved_outside_tenant(own: usize, total: usize, max: usize) -> bool {
+    let reserve = if own > total / 2 { max / 20 } else { max / 50 };
+    total >= max - reserve
+}
+
 /// Identifies a browser's web session, which is valid on every node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WebSessionId {
@@ -58,6 +65,8 @@ pub struct Session {
     pub principal: Principal,
     /// The result of [`Principal::id`].
     account_id: AccountId,
+    /// The tenant towards whose limits the session counts.
+    pub tenant: Option<Name>,
     /// The result of [`Self::object_id`].
     object_id: OnceLock<ObjectId>,
     /// The latest version of [`Principal::external`].
@@ -254,6 +263,8 @@ impl Session {
 /// The parameters of a new session.
 #[derive(Debug)]
 pub struct NewSession {
+    /// The account's tenant.
+    pub tenant: Option<Name>,
     /// The authenticated account and its credential.
     pub principal: Principal,
     /// The service's name.
@@ -375,9 +386,11 @@ impl Registry {
         }
         let mut service_sessions = 0;
         let mut own = 0;
+        let mut of_tenant = 0;
         for session in live.values().filter(|session| session.service == new.service) {
             service_sessions += 1;
             own += usize::from(is_own(session));
+            of_tenant += usize::from(session.tenant == new.tenant);
         }
         let max_service_sessions = new.max_service_sessions as usize;
         if service_sessions >= max_service_sessions {
@@ -386,12 +399,17 @@ impl Registry {
         if new.max_account_sessions.is_none() && is_reserved_for_others(own, service_sessions, max_service_sessions) {
             return Err(SessionLimitError::ReservedForOthers);
         }
+        // A tenant sets `max_sessions` itself, so that is no exemption here.
+        if new.tenant.is_some() && is_reserved_outside_tenant(of_tenant, service_sessions, max_service_sessions) {
+            return Err(SessionLimitError::Service);
+        }
         let session = Arc::new(Session {
             id,
             account_id,
             identity_version: AtomicU64::new(0),
             identity: new.principal.external.clone().map(Mutex::new),
             principal: new.principal,
+            tenant: new.tenant,
             service: new.service,
             protocol: new.protocol,
             requested_protocol: OnceLock::new(),
@@ -506,6 +524,21 @@ mod tests {
         drop(first);
         assert!(registry.register(SessionId(5), new("alice", Some(1), 2)).is_ok());
         assert_eq!(registry.count(), 1);
+    }
+
+    #[test]
+    fn accounts_of_a_tenant_leave_sessions_for_others() {
+        let registry = Arc::new(Registry::default());
+        let mut held = Vec::new();
+        for (tenant, total) in [(Some("a"), 95), (Some("b"), 98), (None, 100)] {
+            for _ in 0..100 {
+                let mut session = new("alice", Some(1_000), 100);
+                session.tenant = tenant.map(|tenant| Name::parse(tenant).unwrap());
+                let id = SessionId(held.len() as u128);
+                held.extend(registry.register(id, session).ok());
+            }
+            assert_eq!(held.len(), total);
+        }
     }
 
     #[test]

@@ -9,6 +9,7 @@ use super::{Credential, NewSession, Principal};
 /// Returns the parameters of an SFTP password session of `alice`, with limits high enough for many sessions.
 pub fn new() -> NewSession {
     NewSession {
+        tenant: None,
         principal: Principal::local(
             Name::parse("alice").unwrap(),
             Credential::Password { hash_digest: [0; 32] },

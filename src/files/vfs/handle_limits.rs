@@ -6,8 +6,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use argosy_model::identity::AccountId;
-use argosy_model::ids::SessionId;
-use argosy_session::{Session, is_reserved_for_others};
+use argosy_model::ids::{Name, SessionId};
+use argosy_session::{Session, is_reserved_for_others, is_reserved_outside_tenant};
 use argosy_storage::posix::raise_descriptor_limit;
 use argosy_util::error::Message;
 use parking_lot::{Mutex, MutexGuard};
@@ -25,6 +25,7 @@ pub(super) struct HandleLimiter {
 struct Counts {
     by_session: HashMap<SessionId, usize>,
     by_account: HashMap<AccountId, usize>,
+    by_tenant: HashMap<Name, usize>,
     total: usize,
 }
 
@@ -33,6 +34,7 @@ pub(super) struct OpenSlot {
     limiter: Arc<HandleLimiter>,
     session: SessionId,
     account: AccountId,
+    tenant: Option<Name>,
     descriptors: usize,
 }
 
@@ -57,10 +59,15 @@ impl HandleLimiter {
 
     /// Acquires a permit, or fails with [`VfsError::Busy`] if a limit is reached.
     pub(super) fn acquire(self: &Arc<Self>, session: &Session) -> Result<OpenSlot, VfsError> {
-        self.acquire_for(session.id, session.account_id())
+        self.acquire_for(session.id, session.account_id(), session.tenant.as_ref())
     }
 
-    fn acquire_for(self: &Arc<Self>, session: SessionId, account: &AccountId) -> Result<OpenSlot, VfsError> {
+    fn acquire_for(
+        self: &Arc<Self>,
+        session: SessionId,
+        account: &AccountId,
+        tenant: Option<&Name>,
+    ) -> Result<OpenSlot, VfsError> {
         let mut counts = self.lock();
         if counts.total >= self.max_total {
             return Err(VfsError::Busy(Message::hinted(
@@ -75,6 +82,13 @@ impl HandleLimiter {
                 "close some first",
             )));
         }
+        let tenant_count = tenant.map(|tenant| counts.by_tenant.get(tenant).copied().unwrap_or_default());
+        if tenant_count.is_some_and(|own| is_reserved_outside_tenant(own, counts.total, self.max_total)) {
+            return Err(VfsError::Busy(Message::hinted(
+                "too many files are open on this node",
+                "try again later",
+            )));
+        }
         let count = counts.by_session.entry(session).or_default();
         if *count >= MAX_OPEN_FILES_PER_SESSION {
             return Err(VfsError::Busy(Message::hinted(
@@ -84,12 +98,16 @@ impl HandleLimiter {
         }
         *count += 1;
         *counts.by_account.entry(account.clone()).or_default() += 1;
+        if let Some(tenant) = tenant {
+            *counts.by_tenant.entry(tenant.clone()).or_default() += 1;
+        }
         counts.total += 1;
         drop(counts);
         Ok(OpenSlot {
             limiter: self.clone(),
             session,
             account: account.clone(),
+            tenant: tenant.cloned(),
             descriptors: 1,
         })
     }
@@ -107,6 +125,9 @@ impl OpenSlot {
         self.descriptors += count;
         let mut counts = self.limiter.lock();
         counts.total += count;
+        if let Some(tenant) = &self.tenant {
+            *counts.by_tenant.entry(tenant.clone()).or_default() += count;
+        }
         *counts.by_account.entry(self.account.clone()).or_default() += count;
     }
 }
@@ -115,6 +136,14 @@ impl Drop for OpenSlot {
     fn drop(&mut self) {
         let mut counts = self.limiter.lock();
         counts.total -= self.descriptors;
+        if let Some(tenant) = &self.tenant
+            && let Some(count) = counts.by_tenant.get_mut(tenant)
+        {
+            *count -= self.descriptors;
+            if *count == 0 {
+                counts.by_tenant.remove(tenant);
+            }
+        }
         if let Some(account_count) = counts.by_account.get_mut(&self.account) {
             *account_count -= self.descriptors;
             if *account_count == 0 {
@@ -141,7 +170,7 @@ mod tests {
     }
 
     fn acquire_as(limiter: &Arc<HandleLimiter>, session: u128, account: &str) -> Result<OpenSlot, VfsError> {
-        limiter.acquire_for(SessionId(session), &account.parse().unwrap())
+        limiter.acquire_for(SessionId(session), &account.parse().unwrap(), None)
     }
 
     #[test]

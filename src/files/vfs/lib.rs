@@ -154,6 +154,8 @@ struct Inner {
     confirmed_downloads: after_download::ConfirmedDownloads,
     /// Keeps an account from filling the queue of a scanner.
     scan_permits: argosy_session::permits::AccountPermits,
+    /// The same for all accounts of a tenant, under the tenant's name.
+    tenant_scan_permits: argosy_session::permits::AccountPermits,
     /// Held while a quarantine is measured and added to.
     quarantine_lock: tokio::sync::Mutex<()>,
 }
@@ -216,6 +218,7 @@ impl Vfs {
                 recent_uploads: Default::default(),
                 confirmed_downloads: Default::default(),
                 scan_permits: Default::default(),
+                tenant_scan_permits: Default::default(),
                 quarantine_lock: Default::default(),
             }),
             protocol: None,

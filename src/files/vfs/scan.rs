@@ -239,6 +239,20 @@ impl SealedUpload<'_> {
             ))
         };
         let _permit = permit.await.ok_or_else(busy)?;
+        let _tenant_permit = match &self.context.session.tenant {
+            Some(tenant) => {
+                let key = tenant.clone().into();
+                let max = 2 * spec.max_concurrent_scans as usize;
+                let permit = self
+                    .context
+                    .inner
+                    .tenant_scan_permits
+                    .acquire(&key, max, spec.timeout.0)
+                    .await;
+                Some(permit.ok_or_else(busy)?)
+            }
+            None => None,
+        };
         let read_error = OnceLock::new();
         let content = self
             .content()

@@ -188,6 +188,7 @@ impl ServiceContext {
         let current_limit = view.services.get(service).map(|service| service.spec.max_sessions);
         let id = random().map_err(AuthError::Random)?;
         let new = NewSession {
+            tenant: view.tenant_of(&principal.id().object_key()),
             principal,
             service: service.clone(),
             protocol,

@@ -74,6 +74,7 @@ fn at(seconds: u64) -> UnixMillis {
 fn revalidate_with(view: &View, certified: &CertifiedKey, now: u64) -> Result<(), String> {
     let registry = Arc::new(Registry::default());
     let new = NewSession {
+        tenant: None,
         principal: Principal::local(name("alice"), Credential::Certificate(Box::new(certified.clone()))),
         service: name("sftp"),
         protocol: "sftp",

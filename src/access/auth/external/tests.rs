@@ -463,6 +463,7 @@ async fn recheck_updates_or_closes_sessions() {
     let cookie = principals[0].external.clone().unwrap();
     let sessions = principals.into_iter().zip(0..).map(|(principal, id)| {
         let new = NewSession {
+            tenant: None,
             principal,
             service: name("files"),
             protocol: "sftp",

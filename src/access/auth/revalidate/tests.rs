@@ -35,6 +35,7 @@ fn check(now: UnixMillis, change: impl FnOnce(&mut View), expected: Option<&str>
         .insert(name("sftp"), object("sftp", Service::sftp(22, Vec::new())));
     change(&mut view);
     let new = NewSession {
+        tenant: None,
         gateway: None,
         principal: Principal::local(
             name("alice"),

@@ -78,6 +78,7 @@ impl Harness {
 
     fn session(&self, principal: Principal) -> argosy_session::RegisteredSession {
         let new = NewSession {
+            tenant: None,
             principal,
             service: service(),
             protocol: "http",

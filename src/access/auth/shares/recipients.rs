@@ -126,6 +126,7 @@ impl Authenticator {
         );
         let send = |to: &String| {
             self.send_mail(AccountMail {
+                tenant: owner.spec.tenant.as_deref().cloned(),
                 to: to.clone(),
                 subject: format!("{} {action}", share.account),
                 body: body.clone(),
@@ -198,11 +199,13 @@ impl Authenticator {
         );
         let this = self.clone();
         let share = share.clone();
+        let tenant = self.inner.node.view().tenant_of(&share.owner().object_key());
         let to = email.clone();
         spawn(async move {
             let result = match this.inner.shares.mail.pending.try_acquire() {
                 Ok(_permit) => {
                     this.send_mail(AccountMail {
+                        tenant,
                         to: to.clone(),
                         subject: "Your confirmation code".to_owned(),
                         body,

@@ -103,6 +103,7 @@ pub(super) async fn announce_request(api: &Arc<AdminApi>, caller: &Caller, id: u
         .collect();
     send(
         api,
+        request.charged_to.first().cloned(),
         recipients,
         format!("Change request {id} from {}", request.requested_by),
         body,
@@ -137,6 +138,7 @@ pub(super) async fn announce_decision(api: &Arc<AdminApi>, caller: &Caller, id: 
     let recipients = addresses(&view, &|administrator| Some(&administrator.name) == requester).collect();
     send(
         api,
+        request.charged_to.first().cloned(),
         recipients,
         format!("Change request {id} was {}", summary.state),
         body,
@@ -159,6 +161,7 @@ pub(super) fn announce_override(api: &Arc<AdminApi>, caller: &Caller, revision: 
     let owners = addresses(&view, &|administrator| administrator.spec.role == AdminRole::Owner);
     send(
         api,
+        None,
         owners.chain(view.settings().approval.notify).collect(),
         format!("Emergency override by {caller}"),
         body,
@@ -177,7 +180,7 @@ fn addresses<'a>(view: &'a View, test: &'a dyn Fn(&Object<Administrator>) -> boo
 }
 
 /// Sends one message to each recipient in the background, if there is a mail server.
-fn send(api: &Arc<AdminApi>, recipients: BTreeSet<String>, subject: String, body: String) {
+fn send(api: &Arc<AdminApi>, tenant: Option<Name>, recipients: BTreeSet<String>, subject: String, body: String) {
     if api.node.view().settings().mail.smtp_server.is_none() {
         return;
     }
@@ -185,6 +188,7 @@ fn send(api: &Arc<AdminApi>, recipients: BTreeSet<String>, subject: String, body
     argosy_util::task::spawn(async move {
         for email in recipients {
             let mail = AccountMail {
+                tenant: tenant.clone(),
                 to: email.clone(),
                 subject: argosy_util::text::visible(&subject),
                 body: argosy_util::text::sanitize(&body),

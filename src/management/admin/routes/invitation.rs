@@ -86,6 +86,7 @@ async fn create(call: Call, request: CreateInvitation) -> Result<Changed<NewInvi
     };
 
     let mail = AccountMail {
+        tenant: account.spec.tenant.as_deref().cloned(),
         to: email.clone(),
         subject: "Set up your file transfer account".to_owned(),
         body: format!(

@@ -285,7 +285,7 @@ pub struct ChangeRequest {
     pub tenants: Option<TenantSet>,
     /// The tenants towards whose budgets it counts. Empty if an administrator of the whole cluster has made it.
     #[serde(default, skip_serializing_if = "TenantSet::is_empty")]
-    pub(crate) charged_to: TenantSet,
+    pub charged_to: TenantSet,
     /// The state as it was last stored. See [`Self::state`].
     pub(crate) stored_state: RequestState,
     /// The decision, if there is one.
