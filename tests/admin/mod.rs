@@ -9,6 +9,7 @@ mod openapi;
 mod port;
 mod roles;
 mod search;
+pub(super) mod tenant_budgets;
 mod tenant_names;
 mod tenant_privacy;
 pub(super) mod tenants;

@@ -1,4 +1,4 @@
-//! One account does its worst while another partner works.
+//! One account, or one tenant's administrator, does its worst while others work.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -7,9 +7,10 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::admin::events::read_journal;
+use crate::admin::{tenant_budgets, tenants};
 use crate::support::background::BackgroundClient;
 use crate::support::client::python_command;
-use crate::support::{Account, Cluster, Login, Service, eventually, exclusive_guard, limits};
+use crate::support::{Account, Administrator, Cluster, Login, Service, eventually, exclusive_guard, limits, process};
 
 const MIB: u64 = 1 << 20;
 const TIMEOUT: Duration = Duration::from_secs(180);
@@ -115,5 +116,71 @@ fn hostile_account_does_not_hurt_another_partner() {
         println!("journal: {journal}, Raft: {raft}, backup: {}", size(&backup));
         assert!(journal < budget + 2 * MIB && raft < 64 * MIB);
     }
+    cluster.assert_no_panics();
+}
+
+#[test]
+#[ignore = "full: runs alone"]
+fn hostile_tenant_does_not_hurt_another_tenant_or_the_owner() {
+    const BUDGET: u64 = 2 * MIB;
+    let _guard = exclusive_guard();
+    let cluster = tenant_budgets::start(BUDGET);
+    let other = Administrator::create(&cluster, "victim-operator", "--role operator --tenant victim");
+    let owner = Administrator::with_token(&cluster, &cluster.token);
+    owner.run("tenant set finance --max-accounts 2");
+    let command = tenant_budgets::attack(&cluster, &other, BUDGET, 45);
+    let mut partner = Account::new(&cluster);
+    partner.name = "victim.partner".to_owned();
+    partner.home = cluster.path("files/victim/partner");
+    partner.spec["tenant"] = json!(tenants::VICTIM);
+    partner.spec["home"]["folder"] = json!("/victim/partner");
+    partner.put(&cluster, 0);
+    let _victim = tenants::populate(&cluster);
+    let local = partner.write_local_file(&cluster, "order", b"an order");
+    let login = Login::new(&cluster, &partner, 0);
+    let revision = other
+        .api
+        .put("/api/v1/groups/victim.first", &json!({}))
+        .assert_ok()
+        .revision();
+
+    let mut rounds = 0;
+    let output = std::thread::scope(|scope| {
+        let attack = scope.spawn(move || process::run_with_timeout(command, b"", 2 * TIMEOUT));
+        // More rounds would use up the other tenant's own budget.
+        while !attack.is_finished() && rounds < 300 {
+            for (administrator, name) in [(&other, "victim.busy"), (&owner, "central")] {
+                let spec = json!({"password": format!("a long enough passphrase {rounds}")});
+                let api = &administrator.api;
+                api.put(&format!("/api/v1/accounts/{name}?dry_run=true"), &spec)
+                    .assert_ok();
+                api.put(&format!("/api/v1/accounts/{name}"), &spec).assert_ok();
+                api.get("/api/v1/events?limit=10").assert_ok();
+                api.get("/api/v1/files?limit=10").assert_ok();
+            }
+            login
+                .sftp(&format!("put {} /hush-{rounds}", local.display()))
+                .assert_ok();
+            rounds += 1;
+        }
+        attack.join().unwrap().assert_ok()
+    });
+    println!("{rounds} rounds; {}", output.combined());
+    assert!(rounds >= 3);
+
+    other.api.get(&format!("/api/v1/history/{revision}")).assert_ok();
+    tenant_budgets::assert_within_budget(&cluster, BUDGET);
+    let backup = cluster.path("backup");
+    let arguments = [
+        "backup",
+        "create",
+        backup.to_str().unwrap(),
+        "--backup-passphrase-file",
+        "-",
+    ];
+    cluster.cli(0, &arguments, b"a long enough passphrase").assert_ok();
+    assert!(size(&backup) < 8 * MIB, "{}", size(&backup));
+    let raft = size(&cluster.nodes[0].data_dir.join("cluster"));
+    assert!(raft < 64 * MIB, "{raft}");
     cluster.assert_no_panics();
 }

@@ -67,6 +67,7 @@ codes! {
     TooManyWatchers = 429 "Too many open watches",
     TooManyConnections = 503 "Too many connections",
     TooManySearches = 429 "Too many concurrent searches",
+    OverBudget = 429 "Over budget",
     Internal = 500 "Internal server error",
     Unavailable = 503 "Cluster unavailable; nothing was changed",
     NotConfirmed = 503 "Current state cannot be confirmed",

@@ -112,7 +112,7 @@ impl Event {
 
     /// Returns the object that the event is about. An event that is not listed here belongs to no tenant.
     #[rustfmt::skip]
-    fn subject(&self) -> Option<(Kind, &str)> {
+    pub(crate) fn subject(&self) -> Option<(Kind, &str)> {
         Some(match self {
             Self::FileOperation(operation) if operation.details.provider.is_none() => (Kind::Account, operation.account.as_str()),
             Self::CatalogChanged { tenant, .. }

@@ -1,4 +1,4 @@
-//! Limits what one account can add to a node's journal.
+//! Limits what one account, tenant or administrator can add to a node's journal.
 //!
 //! Failures that changed nothing are counted instead of written once the account has caused too many. Other events are
 //! always written, so the account is slowed down instead.
@@ -6,10 +6,11 @@
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};
 
-use argosy_model::catalog::{AuditSettings, ObjectId};
+use argosy_model::catalog::{AuditSettings, Kind, ObjectId};
 use argosy_model::identity::AccountId;
 use argosy_model::ids::Name;
 
+use crate::party::Party;
 use crate::{Event, SHARE_LINK_METHOD, limits};
 
 const SECONDS_PER_DAY: f64 = 86_400.0;
@@ -20,6 +21,49 @@ pub(crate) struct Budgets {
     /// The budget of each account. It is refilled in a day.
     pub daily_bytes: u64,
     accounts: HashMap<Payer, Usage>,
+    pools: HashMap<Pool, Usage>,
+}
+
+/// A budget that several accounts, transfers or administrators use together.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(crate) enum Pool {
+    /// The accounts of a tenant, and the visitors of their links.
+    Accounts(ObjectId),
+    /// The transfers of a tenant.
+    Transfers(ObjectId),
+    /// Requests to the admin API.
+    Requests(Party),
+}
+
+impl Pool {
+    /// Returns the pool that pays for `event`, which belongs to `tenant` and was recorded in a request by `party`.
+    pub fn of(event: &Event, tenant: Option<ObjectId>, party: Option<Party>) -> Option<Self> {
+        if let Some(party) = party {
+            return Some(Self::Requests(party));
+        }
+        let tenant = tenant?;
+        if cause(event).is_some() || matches!(event, Event::SessionEnded { .. } | Event::FailuresSummarized { .. }) {
+            return Some(Self::Accounts(tenant));
+        }
+        matches!(event.subject(), Some((Kind::Transfer, _))).then_some(Self::Transfers(tenant))
+    }
+
+    fn daily_bytes(&self, account_budget: u64) -> u64 {
+        let factor = match self {
+            Self::Accounts(_) | Self::Transfers(_) => limits::TENANT_BUDGETS,
+            Self::Requests(_) => limits::REQUEST_BUDGETS,
+        };
+        (account_budget as f64 * factor) as u64
+    }
+}
+
+/// How much of a party's budget in the audit log a request may use.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Allowance {
+    /// The budget.
+    Ordinary,
+    /// As much again, for signing in and revoking access.
+    Reserve,
 }
 
 /// Who has a budget.
@@ -43,6 +87,28 @@ struct Usage {
 }
 
 impl Usage {
+    fn new(now: Instant) -> Self {
+        Self {
+            bytes: 0.0,
+            failure_bytes: 0.0,
+            updated_at: now,
+            omitted: BTreeMap::new(),
+            reported_at: None,
+        }
+    }
+
+    /// Returns the time until no more than `allowance` is used, or `None` if that is so now.
+    fn delay(&mut self, daily_bytes: u64, allowance: Allowance, now: Instant) -> Option<Duration> {
+        self.refill(daily_bytes, now);
+        let budget = daily_bytes as f64;
+        let allowed = match allowance {
+            Allowance::Ordinary => budget,
+            Allowance::Reserve => 2.0 * budget,
+        };
+        let seconds = (self.bytes - allowed) / budget * SECONDS_PER_DAY;
+        (seconds > 0.0).then(|| Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX))
+    }
+
     fn refill(&mut self, daily_bytes: u64, now: Instant) {
         let seconds = now.saturating_duration_since(self.updated_at).as_secs_f64();
         self.bytes = (self.bytes - seconds * daily_bytes as f64 / SECONDS_PER_DAY).max(0.0);
@@ -56,6 +122,7 @@ impl Default for Budgets {
         Self {
             daily_bytes: AuditSettings::default().account_budget(),
             accounts: HashMap::new(),
+            pools: HashMap::new(),
         }
     }
 }
@@ -87,13 +154,7 @@ impl Budgets {
     /// Charges an event of `size` bytes to its account, whose ID is `id`. Returns whether it is to be written.
     pub fn admit(&mut self, event: &Event, id: Option<ObjectId>, size: usize, now: Instant) -> bool {
         let Some(account) = cause(event) else { return true };
-        let usage = self.accounts.entry(account).or_insert_with(|| Usage {
-            bytes: 0.0,
-            failure_bytes: 0.0,
-            updated_at: now,
-            omitted: BTreeMap::new(),
-            reported_at: None,
-        });
+        let usage = self.accounts.entry(account).or_insert_with(|| Usage::new(now));
         usage.refill(self.daily_bytes, now);
         // A login also pays for the event at the end of its session.
         let size = if matches!(event, Event::LoginAccepted { .. }) {
@@ -115,10 +176,21 @@ impl Budgets {
     /// Returns the time until `payer` is within its budget again, or `None` if it is.
     pub fn delay(&mut self, payer: &Payer, now: Instant) -> Option<Duration> {
         let usage = self.accounts.get_mut(payer)?;
-        let budget = self.daily_bytes as f64;
-        usage.refill(self.daily_bytes, now);
-        let seconds = (usage.bytes - budget) / budget * SECONDS_PER_DAY;
-        (seconds > 0.0).then(|| Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX))
+        usage.delay(self.daily_bytes, Allowance::Ordinary, now)
+    }
+
+    /// Charges a written event of `size` bytes to `pool`.
+    pub fn charge(&mut self, pool: Pool, size: usize, now: Instant) {
+        let daily_bytes = pool.daily_bytes(self.daily_bytes);
+        let usage = self.pools.entry(pool).or_insert_with(|| Usage::new(now));
+        usage.refill(daily_bytes, now);
+        usage.bytes += size as f64;
+    }
+
+    /// Like [`Self::delay`], for a pool.
+    pub fn pool_delay(&mut self, pool: &Pool, allowance: Allowance, now: Instant) -> Option<Duration> {
+        let daily_bytes = pool.daily_bytes(self.daily_bytes);
+        self.pools.get_mut(pool)?.delay(daily_bytes, allowance, now)
     }
 
     /// Returns the event that announces the delays of `payer`, unless there was one recently.
@@ -137,6 +209,10 @@ impl Budgets {
 
     /// Returns the ID and an event for each account with omitted failures, and forgets the accounts whose budgets are unused.
     pub fn take_summaries(&mut self, now: Instant) -> Vec<(Option<ObjectId>, Event)> {
+        self.pools.retain(|pool, usage| {
+            usage.refill(pool.daily_bytes(self.daily_bytes), now);
+            usage.bytes > 0.0
+        });
         let mut events = Vec::new();
         self.accounts.retain(|Payer { account, .. }, usage| {
             for (id, counts) in std::mem::take(&mut usage.omitted) {

@@ -53,9 +53,20 @@ pub(super) fn render(
     Ok(json)
 }
 
-/// Returns at most [`limits::MAX_TEXT_BYTES`] bytes of `text`.
+/// Returns the start of `text` that takes at most [`limits::MAX_TEXT_BYTES`] bytes in JSON.
 pub(super) fn truncate(text: &str) -> &str {
-    &text[..text.floor_char_boundary(limits::MAX_TEXT_BYTES)]
+    let mut size = 0;
+    for (index, character) in text.char_indices() {
+        size += match character {
+            '"' | '\\' | '\n' | '\r' | '\t' => 2,
+            _ if character < ' ' => "\\u0000".len(),
+            _ => character.len_utf8(),
+        };
+        if size > limits::MAX_TEXT_BYTES {
+            return &text[..index];
+        }
+    }
+    text
 }
 
 /// Writes at most [`limits::MAX_TEXT_BYTES`] bytes of `text`.

@@ -17,6 +17,7 @@ mod journal;
 mod json;
 pub mod limits;
 pub mod metrics;
+pub mod party;
 pub mod prose;
 mod reason;
 mod record;
@@ -31,6 +32,7 @@ pub mod verify;
 
 pub use argosy_model::events::{Outcome, Severity};
 pub use attribution::Attribution;
+pub use budget::Allowance;
 pub use counters::Counters;
 pub use decode::RecordedEvent;
 pub use event::{EVENT_NAMES, Event, EventType, PresentedCertificate, SHARE_LINK_METHOD};

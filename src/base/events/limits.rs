@@ -50,6 +50,11 @@ pub const MAX_FAILED_PATH_BYTES: usize = 512;
 /// An event counts towards its account's budget once for each started multiple of this size, so that very long paths
 /// use it up sooner.
 pub const ORDINARY_EVENT_BYTES: usize = 2048;
+/// The budget of all accounts of a tenant, and that of all its transfers, in budgets of one account. An account and the
+/// visitors of its links have two, so they cannot stop the other accounts.
+pub const TENANT_BUDGETS: f64 = 3.0;
+/// The budget for the requests of a party, in budgets of one account. The reserve is as large again.
+pub const REQUEST_BUDGETS: f64 = 0.25;
 /// Time that an operation waits for its account's budget before it fails.
 pub const MAX_THROTTLE_WAIT: Duration = Duration::from_secs(20);
 /// Minimum time between two `account-throttled` events of one account.

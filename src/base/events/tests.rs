@@ -1109,6 +1109,49 @@ fn failures_are_summarized_and_successes_delay_only_their_cause() {
 }
 
 #[test]
+fn tenants_and_parties_have_separate_pools() {
+    use crate::budget::{Allowance, Budgets, Pool};
+    let tenant = Some(ObjectId::default());
+    let party = Some(crate::party::Party::Tenants([name()].into()));
+    let download = operation(FileVerb::Downloaded);
+    let recovered = Event::TransferRecovered { transfer: name() };
+    assert_eq!(Pool::of(&download, None, None), None);
+    assert_eq!(Pool::of(&Event::QuorumLost, tenant, None), None);
+
+    let mut budgets = Budgets::default();
+    let now = std::time::Instant::now();
+    budgets.daily_bytes = 4000;
+    for (event, party, size) in [
+        (&download, None, 12_000),
+        (&recovered, None, 12_000),
+        (&recovered, party, 1000),
+    ] {
+        let pool = Pool::of(event, tenant, party).unwrap();
+        for expected in [[false, false], [true, false], [true, true]] {
+            budgets.charge(pool.clone(), size, now);
+            let is_over = |allowance| budgets.pool_delay(&pool, allowance, now).is_some();
+            assert_eq!(
+                [Allowance::Ordinary, Allowance::Reserve].map(is_over),
+                expected,
+                "{pool:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn text_is_truncated_by_its_encoded_size() {
+    for character in ["a", "é", "\"", "\u{1}"] {
+        let text = character.repeat(2 * limits::MAX_TEXT_BYTES);
+        let size = serde_json::to_string(crate::json::truncate(&text)).unwrap().len() - 2;
+        assert!(
+            (limits::MAX_TEXT_BYTES - 5..=limits::MAX_TEXT_BYTES).contains(&size),
+            "{size}"
+        );
+    }
+}
+
+#[test]
 fn late_event_of_a_deleted_transfer_is_not_attributed_to_its_successor() {
     let key = ObjectKey::new(Kind::Transfer, &name());
     let [earlier, current] = [1, 3].map(|revision| ObjectId::new(&key, revision, UnixMillis(0)));

@@ -21,6 +21,7 @@ use tower::ServiceExt;
 use super::limits;
 use super::request::body_drain;
 use super::security::authn::Origin;
+use super::security::budgets::ConnectionPlace;
 
 /// The request slots of the admin API. They are separate from those of the file services.
 static REQUEST_POOL: RequestPool = RequestPool::new();
@@ -48,12 +49,14 @@ pub async fn serve<S>(
     let observed_activity = activity.clone();
     let shutdown = ShutdownSignal(stop.clone());
     let limiter = RequestLimiter::new(&REQUEST_POOL, permit);
+    let place = ConnectionPlace::default();
     let service = service_fn(move |mut request: http::Request<Incoming>| {
         // The request counts as in flight until its response body has been sent or dropped.
         let in_flight = activity.start_request();
         request.extensions_mut().insert(origin);
         request.extensions_mut().insert(shutdown.clone());
         request.extensions_mut().insert(limiter.clone());
+        request.extensions_mut().insert(place.clone());
         let router = router.clone();
         limiter.clone().serve(request, move |request| async move {
             if let Ok(id) = crate::request::options::request_id(request.headers()) {

@@ -29,6 +29,7 @@ use argosy_api::Problem;
 use argosy_audit::{AuditIndex, SearchError};
 use argosy_automation::engine::Engine;
 use argosy_automation::scan::Scanners;
+use argosy_events::party::SharedLimit;
 use argosy_model::health::{Finding, Readiness};
 use argosy_net::BanCheck;
 use argosy_net::tls::SharedSecret;
@@ -36,7 +37,6 @@ use argosy_node::NodeHandle;
 use argosy_node::supervisor::WorkerStatus;
 use argosy_session::Registry;
 use futures_util::future::BoxFuture;
-use tokio::sync::Semaphore;
 
 use self::metrics_cache::MetricsCache;
 use self::routes::access::AccountFiles;
@@ -108,8 +108,10 @@ pub struct AdminApi {
     tokens: security::authn::TokenIndex,
     pub(crate) token_throttle: TokenThrottle,
     access_log: security::access_log::AccessLog,
-    pub(crate) hash_permits: Arc<Semaphore>,
-    pub(crate) review_permits: Arc<Semaphore>,
+    pub(crate) hash_permits: SharedLimit,
+    pub(crate) review_permits: SharedLimit,
+    pub(crate) verification_permits: SharedLimit,
+    budgets: security::budgets::Budgets,
 }
 
 impl AdminApi {
@@ -132,8 +134,10 @@ impl AdminApi {
             tokens: security::authn::TokenIndex::default(),
             token_throttle: TokenThrottle::default(),
             access_log: security::access_log::AccessLog::default(),
-            hash_permits: Arc::new(Semaphore::new(limits::MAX_CONCURRENT_HASHES)),
-            review_permits: Arc::new(Semaphore::new(limits::MAX_CONCURRENT_REVIEWS)),
+            hash_permits: SharedLimit::new(limits::MAX_CONCURRENT_HASHES, 1),
+            review_permits: SharedLimit::new(limits::MAX_CONCURRENT_REVIEWS, 1),
+            verification_permits: SharedLimit::new(limits::MAX_CONCURRENT_VERIFICATIONS, 1),
+            budgets: security::budgets::Budgets::default(),
         })
     }
 

@@ -74,6 +74,25 @@ pub const MAX_HEADER_BYTES: usize = 64 * 1024;
 /// Time that requests in flight get to complete when the node shuts down.
 pub const DRAIN_DEADLINE: Duration = Duration::from_secs(5);
 
+/// Maximum concurrent connections of one party.
+pub const MAX_CONNECTIONS_PER_PARTY: usize = 64;
+/// Size of the shared limit on requests in progress. Those of owners are not counted.
+pub const MAX_REQUESTS: usize = 512;
+/// Maximum requests of one party that are being received, handled or answered.
+pub const MAX_REQUESTS_PER_PARTY: usize = 16;
+/// Time that a further request waits for one of those to finish.
+pub const REQUEST_QUEUE_DEADLINE: Duration = Duration::from_secs(10);
+/// Number of requests other than reads that a party can make without being slowed down.
+pub const WRITE_BURST: usize = 1_000;
+/// Rate at which that allowance returns.
+pub const WRITES_PER_SECOND: usize = 5;
+/// Size of the changes that a party can propose in quick succession. Revocations have as much again.
+pub const CHANGE_BURST_BYTES: usize = 4 * MAX_BODY_BYTES;
+/// Rate at which that allowance returns.
+pub const CHANGE_BYTES_PER_SECOND: usize = 64 * 1024;
+/// Maximum concurrent verifications. Each reads the whole audit log of every node.
+pub const MAX_CONCURRENT_VERIFICATIONS: usize = 3;
+
 /// Number of objects per page if no `limit` is given.
 pub const DEFAULT_PAGE_SIZE: usize = 1_000;
 
@@ -82,7 +101,7 @@ pub const FOLDER_DEADLINE: Duration = Duration::from_secs(10);
 /// Time allowed for looking up the sources of the transfers in a dry run.
 pub const SOURCE_DEADLINE: Duration = Duration::from_secs(5);
 /// Maximum number of changes whose effect on access is computed at the same time.
-pub const MAX_CONCURRENT_REVIEWS: usize = 2;
+pub const MAX_CONCURRENT_REVIEWS: usize = 3;
 /// Maximum number of objects scanned for one page. A selective filter can therefore produce short pages.
 pub const MAX_SCANNED_OBJECTS: usize = 20_000;
 
@@ -137,7 +156,7 @@ pub const MAX_DELAYED_REJECTIONS: usize = 64;
 /// Maximum number of passwords to hash and keys to generate in one change. Each can take most of a second of CPU time.
 pub const MAX_HASHES_PER_CHANGE: usize = 100;
 /// Maximum number of changes whose passwords are hashed concurrently.
-pub const MAX_CONCURRENT_HASHES: usize = 2;
+pub const MAX_CONCURRENT_HASHES: usize = 3;
 
 /// Time for redeeming the grant of a single sign-on, which includes typing a code.
 pub const GRANT_LIFETIME: TimeSpan = TimeSpan::mins(3);

@@ -16,7 +16,9 @@ pub fn reason_code(problem: &Problem) -> ReasonCode {
         Banned => ReasonCode::Banned,
         NotFound | Gone => ReasonCode::NotFound,
         InUse | PreconditionFailed | RequestReused => ReasonCode::Conflict,
-        TooLarge | TooManyFailures | TooManyWatchers | TooManySearches | TooManyConnections => ReasonCode::Limit,
+        TooLarge | TooManyFailures | TooManyWatchers | TooManySearches | TooManyConnections | OverBudget => {
+            ReasonCode::Limit
+        }
         Malformed | MethodNotAllowed | UnsupportedMediaType | Invalid | MissingReference | NestedHomes => {
             ReasonCode::Invalid
         }

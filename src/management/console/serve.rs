@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use argosy_api::Operation;
 use argosy_api::login::WhoAmI;
 use argosy_model::catalog::Rights;
 use axum::body::{Body, to_bytes};
@@ -103,6 +104,13 @@ async fn run(ctx: &mut Context, pages: Router, mut parts: Parts, body: Body) -> 
         ctx.node = caller.node;
         ctx.quorum = caller.quorum;
     }
+    // An unread response counts among the requests of the caller's party, which so limits its forms in memory too.
+    let _place = if is_read || is_public || ctx.rights.role == AdminRole::Owner {
+        None
+    } else {
+        let request = WhoAmI {}.to_request();
+        Some(ctx.send(&request).await?)
+    };
     if !is_read {
         ctx.form = read_form(
             body,

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::{fmt, io};
 
 use argosy_events::filter::{self, Filter, FilterError};
+use argosy_events::party::SharedPermit;
 use argosy_events::{JournalId, JournalStore, Record};
 use argosy_util::task::blocking;
-use tokio::sync::OwnedSemaphorePermit;
 
 use super::{IndexError, SearchError, concerns, limits};
 use crate::{CompletenessSource, MissingEvents};
@@ -58,7 +58,7 @@ pub struct Follower {
     filter: Arc<Filter>,
     cursor: FollowCursor,
     expired: u64,
-    _permit: OwnedSemaphorePermit,
+    _permit: SharedPermit,
 }
 
 impl Follower {
@@ -67,7 +67,7 @@ impl Follower {
         completeness: CompletenessSource,
         filter: Filter,
         after: Option<FollowCursor>,
-        permit: OwnedSemaphorePermit,
+        permit: SharedPermit,
     ) -> Result<Self, SearchError> {
         blocking(move || {
             let is_resuming = after.is_some();

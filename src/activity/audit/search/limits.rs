@@ -20,7 +20,9 @@ pub const EXPIRY_INTERVAL: Duration = Duration::from_secs(5);
 pub const COMPACTION_PAGES: u32 = 1_000;
 
 /// Maximum concurrent searches on one node.
-pub const MAX_SEARCHES: u32 = 4;
+pub const MAX_SEARCHES: usize = 4;
+/// Maximum number of those for one party.
+pub const MAX_SEARCHES_PER_PARTY: usize = 1;
 /// Time that a search waits for the index to catch up with the journals.
 pub const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time that a search waits for one of the others to finish.
@@ -35,7 +37,9 @@ pub const MAX_PAGE_BYTES: usize = 4 * 1024 * 1024;
 pub const CANDIDATE_BATCH: usize = 256;
 
 /// Maximum concurrent followers on one node.
-pub const MAX_FOLLOWERS: usize = 16;
+pub const MAX_FOLLOWERS: usize = 32;
+/// Maximum number of those for one party.
+pub const MAX_FOLLOWERS_PER_PARTY: usize = 4;
 /// Maximum number of records of one journal that a follower reads at once.
 pub const FOLLOW_BATCH_RECORDS: usize = 500;
 /// Maximum size of those records, in bytes.

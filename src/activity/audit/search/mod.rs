@@ -18,12 +18,13 @@ use std::time::Instant;
 
 use argosy_events::filter::Filter;
 use argosy_events::metrics::{Counter, Metrics};
+use argosy_events::party::SharedLimit;
 use argosy_events::{JournalExtent, JournalStore};
 use argosy_util::error::explained;
 use argosy_util::task::blocking;
 use parking_lot::Mutex;
 use rusqlite::{Connection, OpenFlags};
-use tokio::sync::{Notify, Semaphore, oneshot, watch};
+use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::timeout;
 
 pub use self::database::IndexError;
@@ -76,8 +77,8 @@ pub struct AuditIndex {
     version: AtomicU64,
     /// Makes the writer skip its delay.
     urgent: Notify,
-    searches: Arc<Semaphore>,
-    followers: Arc<Semaphore>,
+    searches: SharedLimit,
+    followers: SharedLimit,
     failures: Counter,
     rebuilds: Counter,
 }
@@ -108,8 +109,8 @@ impl AuditIndex {
             is_postponed: AtomicBool::new(false),
             version: AtomicU64::new(0),
             urgent: Notify::new(),
-            searches: Arc::new(Semaphore::new(limits::MAX_SEARCHES as usize)),
-            followers: Arc::new(Semaphore::new(limits::MAX_FOLLOWERS)),
+            searches: SharedLimit::new(limits::MAX_SEARCHES, limits::MAX_SEARCHES_PER_PARTY),
+            followers: SharedLimit::new(limits::MAX_FOLLOWERS, limits::MAX_FOLLOWERS_PER_PARTY),
             failures: metrics.counter(
                 "argosy_audit_index_failures_total",
                 "Failures to update or read the search index.",
@@ -172,7 +173,7 @@ impl AuditIndex {
     async fn update(self: &Arc<Self>) -> Result<bool, IndexError> {
         if self.needs_rebuild.load(Ordering::SeqCst) {
             // The files must not be replaced under an open connection.
-            let searches = self.searches.clone().acquire_many_owned(limits::MAX_SEARCHES).await;
+            let searches = self.searches.acquire_all().await;
             let index = self.clone();
             blocking(move || {
                 let _searches = searches;
@@ -297,8 +298,8 @@ impl AuditIndex {
         if self.is_postponed.load(Ordering::SeqCst) {
             self.wait_until_indexed().await;
         }
-        let Ok(Ok(permit)) = timeout(limits::QUEUE_TIMEOUT, self.searches.clone().acquire_owned()).await else {
-            return Err(SearchError::Busy(limits::MAX_SEARCHES as usize));
+        let Ok(permit) = timeout(limits::QUEUE_TIMEOUT, self.searches.acquire()).await else {
+            return Err(SearchError::Busy(self.searches.available_to_caller()));
         };
         if self.needs_rebuild.load(Ordering::SeqCst) || self.positions.borrow().is_none() {
             return Err(SearchError::NotReady);
@@ -350,8 +351,8 @@ impl AuditIndex {
 
     /// Starts to follow the journals: at `after`, or else at the filter's `since`, or else at their current ends.
     pub async fn follow(&self, filter: Filter, after: Option<FollowCursor>) -> Result<Follower, SearchError> {
-        let permit = self.followers.clone().try_acquire_owned();
-        let permit = permit.map_err(|_| SearchError::Busy(limits::MAX_FOLLOWERS))?;
+        let permit = self.followers.try_acquire();
+        let permit = permit.ok_or_else(|| SearchError::Busy(self.followers.available_to_caller()))?;
         Follower::start(self.store.clone(), self.completeness.clone(), filter, after, permit).await
     }
 }

@@ -5,6 +5,7 @@
 
 mod writer;
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::{File, TryLockError};
 use std::io;
@@ -12,16 +13,18 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
 
-use argosy_model::catalog::{ObjectId, ViewSource};
+use argosy_model::catalog::{Kind, ObjectId, View, ViewSource};
 use argosy_model::clock::Clock;
 use argosy_model::identity::AccountId;
+use argosy_model::ids::Name;
 use parking_lot::{Condvar, Mutex, MutexGuard, RwLock};
 use tokio::sync::Notify;
 
 use self::writer::Writer;
-use crate::budget::Budgets;
+use crate::budget::{Allowance, Budgets, Pool};
 use crate::counters::Counters;
 use crate::metrics::Metrics;
+use crate::party::{self, Party};
 use crate::segments::Alteration;
 use crate::store::Extents;
 use crate::timestamp::TimestampFormatter;
@@ -227,7 +230,8 @@ impl Journal {
         self.enqueue(&event, subject, false);
     }
 
-    /// Waits until `account`, or a visitor of its share links, is within its budget and the queue has room for an event.
+    /// Waits until `account`, or a visitor of its share links, is within its budget and that of its tenant, and the
+    /// queue has room for an event.
     ///
     /// # Errors
     /// Fails if that would take longer than [`limits::MAX_THROTTLE_WAIT`].
@@ -236,7 +240,15 @@ impl Journal {
         let payer = crate::budget::Payer { account, is_visitor };
         let Some(shared) = self.shared() else { return Ok(()) };
         let started = Instant::now();
-        let delay = |now| shared.budgets.lock().delay(&payer, now);
+        let tenant = match payer.account.provider {
+            None => shared.tenant_of(Kind::Account, &payer.account.name),
+            Some(_) => None,
+        };
+        let delay = |now: Instant| {
+            let mut budgets = shared.budgets.lock();
+            let pooled = tenant.and_then(|id| budgets.pool_delay(&Pool::Accounts(id), Allowance::Ordinary, now));
+            budgets.delay(&payer, now).max(pooled)
+        };
         if delay(started).is_some() {
             self.counters.throttled.add(1);
             let event = shared.budgets.lock().report_delay(&payer, started);
@@ -253,6 +265,33 @@ impl Journal {
             let _ = self.wait_until(Stage::Written).await;
         }
         Ok(())
+    }
+
+    /// Returns whether the requests of `party` are within `allowance`.
+    pub fn admits_request(&self, party: &Party, allowance: Allowance) -> bool {
+        // A change of the budget applies to the next request.
+        let view = self.shared().and_then(Shared::view);
+        if let Some(view) = view {
+            self.set_account_budget(view.audit_settings().account_budget());
+        }
+        self.admits(&Pool::Requests(party.clone()), allowance)
+    }
+
+    /// Returns whether `transfer` may start more files. Only the transfers of tenants have a budget.
+    pub fn admits_transfer(&self, transfer: &Name) -> bool {
+        let tenant = self
+            .shared()
+            .and_then(|shared| shared.tenant_of(Kind::Transfer, transfer));
+        tenant.is_none_or(|id| self.admits(&Pool::Transfers(id), Allowance::Ordinary))
+    }
+
+    fn admits(&self, pool: &Pool, allowance: Allowance) -> bool {
+        let Some(shared) = self.shared() else { return true };
+        let delay = shared.budgets.lock().pool_delay(pool, allowance, Instant::now());
+        if delay.is_some() {
+            self.counters.throttled.add(1);
+        }
+        delay.is_none()
     }
 
     /// Gives later events their [`Attribution`], as `view` has it when they are recorded. It is released by [`Self::stop`].
@@ -289,10 +328,15 @@ impl Journal {
     fn enqueue(&self, event: &Event, subject: Option<ObjectId>, is_last: bool) {
         self.counters.count(event);
         let Some(shared) = self.shared() else { return };
-        let body = shared.render(event, subject).ok();
+        let (attribution, confined) = shared.attribute(event, subject);
+        let body = shared.render(&confined, attribution.as_ref()).ok();
         let size = body.as_ref().map_or(0, Vec::len) + crate::record::ENVELOPE_BYTES;
         if !shared.budgets.lock().admit(event, subject, size, Instant::now()) {
             return;
+        }
+        let tenant = attribution.and_then(|attribution| attribution.tenant_id);
+        if let Some(pool) = Pool::of(event, tenant, party::current()) {
+            shared.budgets.lock().charge(pool, size, Instant::now());
         }
         // A client that floods the queue must not displace the records of file operations and changes.
         let is_large = body.as_ref().is_some_and(|body| body.len() > limits::LARGE_EVENT_BYTES);
@@ -503,17 +547,39 @@ impl Drop for OpenJournal {
 }
 
 impl Shared {
-    fn render(&self, event: &Event, subject: Option<ObjectId>) -> serde_json::Result<Vec<u8>> {
-        let time = self.timestamps.format(self.clock.now());
-        let Some(view) = self.views.0.read().as_ref().map(|view| view()) else {
-            return json::render(&self.node, &time, None, event);
+    fn view(&self) -> Option<Arc<View>> {
+        self.views.0.read().as_ref().map(|view| view())
+    }
+
+    fn tenant_of(&self, kind: Kind, name: &Name) -> Option<ObjectId> {
+        let view = self.view()?;
+        if view.tenants.is_empty() {
+            return None;
+        }
+        let tenant = view.objects(kind).tenant(name.as_str())?;
+        view.tenants.get(&tenant).map(|tenant| tenant.id)
+    }
+
+    /// Returns the objects that `event` belongs to, and the event as their tenant may read it.
+    fn attribute<'a>(&self, event: &'a Event, subject: Option<ObjectId>) -> (Option<Attribution>, Cow<'a, Event>) {
+        let Some(view) = self.view() else {
+            return (None, Cow::Borrowed(event));
         };
         let mut attribution = match subject {
             Some(id) => Attribution::for_object(event, &view, id),
             None => Attribution::new(event, &view),
         };
-        let event = crate::boundary::confine(event, &mut attribution, &view, self.clock.now());
-        json::render(&self.node, &time, Some(&attribution), &event)
+        let confined = crate::boundary::confine(event, &mut attribution, &view, self.clock.now());
+        (Some(attribution), confined)
+    }
+
+    fn render(&self, event: &Event, attribution: Option<&Attribution>) -> serde_json::Result<Vec<u8>> {
+        json::render(
+            &self.node,
+            &self.timestamps.format(self.clock.now()),
+            attribution,
+            event,
+        )
     }
 
     /// Logs and counts an alteration, sets its warning, and returns its event for writing.

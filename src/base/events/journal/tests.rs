@@ -297,7 +297,10 @@ fn untrusted_text_cannot_forge_line() {
     let [record] = read_chain(dir.path()).try_into().unwrap();
     let fields = record.fields().unwrap();
     assert_eq!(fields.event, "node-stopped");
-    assert_eq!(fields.reason.unwrap().len(), limits::MAX_TEXT_BYTES);
+    assert_eq!(
+        serde_json::to_string(&fields.reason.unwrap()).unwrap().len(),
+        limits::MAX_TEXT_BYTES + 2
+    );
 }
 
 /// Returns a store whose journal has 500 records, a second apart, on each of three days.

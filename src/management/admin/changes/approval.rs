@@ -185,7 +185,7 @@ fn send(api: &Arc<AdminApi>, tenant: Option<Name>, recipients: BTreeSet<String>,
         return;
     }
     let api = api.clone();
-    argosy_util::task::spawn(async move {
+    argosy_events::party::spawn(async move {
         for email in recipients {
             let mail = AccountMail {
                 tenant: tenant.clone(),

@@ -129,12 +129,7 @@ pub async fn build(
             format!("the change was rejected and nothing was changed: {error}"),
         )
     })?;
-    let permit = api
-        .hash_permits
-        .clone()
-        .acquire_owned()
-        .await
-        .map_err(Problem::internal)?;
+    let permit = api.hash_permits.acquire().await;
     let worker = api.clone();
     let caller = caller.clone();
     let built = argosy_util::task::blocking(move || {

@@ -19,7 +19,7 @@ use zeroize::Zeroizing;
 use super::enforced;
 use super::enforced::EnforcementTarget;
 use crate::security::authn::Caller;
-use crate::security::tenants;
+use crate::security::{budgets, tenants};
 use crate::{AdminApi, dto, limits, problem};
 
 /// Identifies a request and its content, so that a retry can be recognized.
@@ -61,8 +61,7 @@ impl RequestFingerprint {
                 body_hash,
             });
         }
-        let permit = api.hash_permits.clone().acquire_owned().await;
-        let permit = permit.map_err(|_| Problem::internal("the node is shutting down"))?;
+        let permit = api.hash_permits.acquire().await;
         let hashed = argosy_util::task::blocking(move || {
             let _permit = permit;
             argosy_crypto::slow_hash(&text, &id.0).map_err(|error| format!("failed to hash the request: {error}"))
@@ -177,9 +176,10 @@ async fn propose(
     check_safety(api, caller, &transaction)
         .await
         .map_err(|problem| problem.with_request(request.original_id.to_string()))?;
+    budgets::admit_change(api, &transaction)?;
     let api = api.clone();
     let caller = caller.clone();
-    let task = argosy_util::task::spawn(async move {
+    let task = argosy_events::party::spawn(async move {
         let before = api.node.view();
         let result = api
             .node

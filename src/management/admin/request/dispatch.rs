@@ -21,7 +21,7 @@ use super::extract;
 use crate::changes::propose::RequestFingerprint;
 use crate::request::{etag, options};
 use crate::security::authn::{Caller, guard};
-use crate::security::tenants;
+use crate::security::{budgets, tenants};
 use crate::{AdminApi, problem};
 
 /// The context of an authorized request. It dereferences to the API.
@@ -180,11 +180,11 @@ pub async fn run_to_completion<T: Send + 'static>(
             "it is not known whether the operation completed",
         )
     };
-    argosy_util::task::spawn(work).await.map_err(unknown)?
+    argosy_events::party::spawn(work).await.map_err(unknown)?
 }
 
 impl Route {
-    /// Cancels the operation when the client disconnects. Its handler must pass any effect to [`run_to_completion`].
+    /// Cancels the operation when an owner disconnects. Its handler must pass any effect to [`run_to_completion`].
     #[must_use]
     pub fn cancellable(mut self) -> Self {
         self.runs_to_completion = false;
@@ -196,6 +196,13 @@ impl Route {
         if let Some(caller) = head.extensions.get_mut::<Caller>() {
             tenants::check_operation(caller, self.declaration, kind)?;
             options::read_approval(&head.headers, caller)?;
+        }
+        if let Some(party) = argosy_events::party::current() {
+            let allowance = budgets::allowance(self.declaration, (self.declaration.requirement)(kind));
+            budgets::check_audit(&api, Some(&party), allowance)?;
+            if self.declaration.method != "GET" {
+                api.budgets.pace_write(&party).await;
+            }
         }
         let (parts, body) = extract::parts(self.declaration, kind, &mut head, body).await?;
         if let Some(caller) = head.extensions.get::<Caller>() {

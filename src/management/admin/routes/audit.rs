@@ -15,7 +15,7 @@ use argosy_audit::inventory::{INVENTORY_ROUTE, Inventory, READ_ROUTE, ReadReques
 use argosy_cluster::NodeId;
 use argosy_events::verify::files::ChunkReader;
 use argosy_events::verify::{JournalCopy, Report};
-use argosy_events::{AuditWarning, Event, JournalId};
+use argosy_events::{AuditWarning, Event, JournalId, party};
 use argosy_model::catalog::tables::checkpoints::CommittedJournals;
 use argosy_node::peers::MemberResponse;
 use axum::body::Body;
@@ -23,7 +23,6 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use http::header;
-use tokio::sync::Semaphore;
 
 use crate::request::dispatch::{Call, Route, raw_route, route};
 use crate::{AdminApi, limits};
@@ -35,9 +34,6 @@ const READ_TIMEOUT: Duration = Duration::from_secs(15);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 /// Time that the removal of a node waits for it to report the end of its journal.
 const COLLECT_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// Verifications run one at a time, because each reads the whole audit log of every node.
-static VERIFICATION: Semaphore = Semaphore::const_new(1);
 
 pub(super) fn routes() -> Vec<Route> {
     vec![route(status), raw_route(verify), raw_route(export)]
@@ -135,7 +131,8 @@ async fn verify(Call { api, caller, .. }: Call, VerifyAudit { query }: VerifyAud
         operation: "verify",
         query: journal.as_ref().map(|id| format!("journal={id}")).unwrap_or_default(),
     });
-    let chunks = stream::unfold(Some(Box::pin(verify_cluster(api, journal))), |work| async {
+    let work = party::scope(caller.party(), verify_cluster(api, journal));
+    let chunks = stream::unfold(Some(Box::pin(work)), |work| async {
         let mut work = work?;
         Some(match tokio::time::timeout(HEARTBEAT_INTERVAL, &mut work).await {
             Ok(report) => (
@@ -150,7 +147,7 @@ async fn verify(Call { api, caller, .. }: Call, VerifyAudit { query }: VerifyAud
 
 /// Verifies the copies on all reachable members. Dropping the future ends the verification.
 async fn verify_cluster(api: Arc<AdminApi>, only: Option<JournalId>) -> io::Result<Report> {
-    let _permit = VERIFICATION.acquire().await.map_err(io::Error::other)?;
+    let _permit = api.verification_permits.acquire().await;
     // What is expected of the journals is determined before their files are listed, and what has expired afterwards.
     let committed = api.node.view().operational.journals.clone();
     let mut ends = Inventories::collect(&api, false).await.ends(&committed);

@@ -11,7 +11,7 @@ use argosy_api::{Problem, ProblemCode};
 use argosy_audit::tracking::{FileCursor, FileSearch, Viewer};
 use argosy_events::filter::Filter;
 use argosy_events::prose::format_time;
-use argosy_events::{Event, FileOrigin};
+use argosy_events::{Allowance, Event, FileOrigin};
 use argosy_model::catalog::Kind;
 use argosy_model::clock::UnixMillis;
 use argosy_model::health::Finding;
@@ -23,6 +23,7 @@ use super::events::{invalid_filter, record, search_failed};
 use crate::AdminApi;
 use crate::request::dispatch::{Call, Route, route, run_to_completion};
 use crate::request::options::{self, page_size};
+use crate::security::budgets;
 use crate::security::tenants::redact_file;
 
 const HOUR_MILLIS: i64 = 3_600_000;
@@ -133,6 +134,12 @@ async fn resend_one(call: &Call, selection: &ResendSelection, id: String) -> Res
         name: id.clone(),
         ..Resend::default()
     };
+    // Each file of the request has its own event.
+    if let Err(problem) = budgets::check_audit(call, call.caller.party().as_ref(), Allowance::Ordinary) {
+        reply.error = Some(problem.detail.clone());
+        reply.hint = problem.hint.clone();
+        return reply;
+    }
     let mut tracking = None;
     let result = async {
         let file = find(call, &id).await?;

@@ -33,7 +33,7 @@ async fn usage(call: Call, GetStorageUsage { name }: GetStorageUsage) -> Result<
             .ok()
             .flatten();
     }
-    let permit = call.review_permits.clone().acquire_owned().await;
+    let permit = call.review_permits.acquire().await;
     let search = argosy_util::task::blocking(move || {
         let _permit = permit;
         let mut counts = BTreeMap::<Kind, usize>::new();

@@ -5,6 +5,7 @@
 use std::collections::HashMap;
 use std::net::IpAddr;
 
+use argosy_events::party::{self, Party};
 use argosy_events::{Event, Journal};
 use argosy_model::catalog::Actor;
 use argosy_model::clock::UnixMillis;
@@ -19,7 +20,8 @@ use crate::limits;
 pub struct AccessLog {
     /// The time of the last login event for each client.
     logins: Mutex<HashMap<Client, UnixMillis>>,
-    denials: LogLimiter,
+    /// One limiter for each party, so that none can hide the denials of another.
+    denials: Mutex<HashMap<Option<Party>, LogLimiter>>,
 }
 
 #[derive(PartialEq, Eq, Hash)]
@@ -58,16 +60,23 @@ impl AccessLog {
         }
         logins.insert(client, now);
         drop(logins);
-        journal.record(Event::AdminLogin {
+        let event = Event::AdminLogin {
             requester: caller.requester(),
             method,
             role: caller.rights.role.as_str(),
-        });
+        };
+        party::sync_scope(caller.party(), || journal.record(event));
     }
 
     /// Records that `caller` was not authorized to make `request`, subject to a rate limit.
     pub(super) fn record_denial(&self, journal: &Journal, caller: &Caller, request: String, reason: String) {
-        self.denials
+        let mut denials = self.denials.lock();
+        if denials.len() >= limits::MAX_RECENT_LOGINS {
+            denials.clear();
+        }
+        denials
+            .entry(caller.party())
+            .or_default()
             .record(journal, reason, |reason| Event::AdminRequestDenied {
                 requester: caller.requester(),
                 request,

@@ -9,7 +9,8 @@ use std::sync::Arc;
 use argosy_api::operation::Requirement;
 use argosy_api::{Problem, ProblemCode};
 use argosy_crypto::TOKEN_PREFIX;
-use argosy_events::{AdminRequest, Event, EventOutcome, ReasonCode, Requester};
+use argosy_events::party::{self, Party};
+use argosy_events::{AdminRequest, Allowance, Event, EventOutcome, ReasonCode, Requester};
 use argosy_model::catalog::apply::actor_rights;
 use argosy_model::catalog::{
     Actor, AdminRole, ApiToken, ApprovalOptions, Denial, Kind, Memo, ObjectMap, Rights, TenantSet, View,
@@ -19,13 +20,17 @@ use argosy_model::ids::Name;
 use argosy_net::http::RequestLimiter;
 use argosy_node::local_user;
 use argosy_util::crypto::sha256;
+use axum::body::Body;
 use axum::extract::{MatchedPath, Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
 use http::{HeaderMap, HeaderValue, header};
+use http_body_util::BodyExt;
 
+use super::budgets::{self, ConnectionPlace};
 use super::session::SESSION_PREFIX;
 use super::{route_authz, session};
+use crate::request::dispatch::run_to_completion;
 use crate::{AdminApi, limits, problem};
 
 /// The service name of the admin API in events and metrics.
@@ -106,6 +111,11 @@ impl Caller {
     /// Returns the tenants to which the caller is limited.
     pub fn tenants(&self) -> Option<&TenantSet> {
         self.rights.tenants.as_ref()
+    }
+
+    /// Returns whose budget the caller uses, or `None` for an owner.
+    pub fn party(&self) -> Option<Party> {
+        Party::of(self, &self.rights)
     }
 
     /// Fails if the caller may change no object of `kind`.
@@ -225,12 +235,11 @@ pub async fn guard(State(api): State<Arc<AdminApi>>, request: Request, next: Nex
         let origin = request.extensions().get::<Origin>().copied();
         let credential = parse_bearer(request.headers());
         let caller = authenticate(&api, origin, credential).await;
-        if let (Ok(caller), Some(limiter)) = (&caller, request.extensions().get::<Arc<RequestLimiter>>()) {
-            limiter.set_authenticated(caller);
-        }
         match caller {
             Err(problem) => problem::to_response(problem),
-            Ok(caller) => run_as(&api, caller, requirement, request, next).await,
+            Ok(caller) => run_within_budget(api, caller, requirement, request, next)
+                .await
+                .unwrap_or_else(problem::to_response),
         }
     };
     let headers = response.headers_mut();
@@ -239,6 +248,43 @@ pub async fn guard(State(api): State<Arc<AdminApi>>, request: Request, next: Nex
         .entry(header::CACHE_CONTROL)
         .or_insert(HeaderValue::from_static("no-store"));
     response
+}
+
+/// Runs a request, and charges what it uses to the caller's party.
+async fn run_within_budget(
+    api: Arc<AdminApi>,
+    caller: Caller,
+    requirement: Option<Option<Requirement>>,
+    request: Request,
+    next: Next,
+) -> Result<Response, Problem> {
+    let limiter = request.extensions().get::<Arc<RequestLimiter>>().cloned();
+    let Some(party) = caller.party() else {
+        if let Some(limiter) = limiter {
+            limiter.set_authenticated(&caller);
+        }
+        return Ok(run_as(&api, caller, requirement, request, next).await);
+    };
+    // A connection that is refused remains unauthenticated, so it can be evicted.
+    if let Some(place) = request.extensions().get::<ConnectionPlace>() {
+        api.budgets.admit_connection(&party, place)?;
+    }
+    if let Some(limiter) = limiter {
+        limiter.set_authenticated(&party);
+    }
+    let permit = api.budgets.admit_request(&party).await?;
+    // Work that has been started may not be cancellable, so a client that disconnects does not get its place back.
+    let work = party::scope(Some(party.clone()), async move {
+        budgets::check_audit(&api, Some(&party), Allowance::Reserve)?;
+        let response = run_as(&api, caller, requirement, request, next).await;
+        // The body holds the place until it has been sent. Unlike `map_frame`, `map_err` preserves its length.
+        let hold_place = move |error: axum::Error| {
+            let _guard = &permit;
+            error
+        };
+        Ok::<_, Problem>(response.map(|body| Body::new(body.map_err(hold_place))))
+    });
+    run_to_completion(work).await
 }
 
 /// Authorizes and runs the request of an authenticated caller. Records a denial, whether by this check or the handler.
@@ -264,6 +310,10 @@ async fn run_as(
     if let Some(problem) =
         problem.filter(|problem| matches!(problem.code, ProblemCode::Forbidden | ProblemCode::EnrollmentRequired))
     {
+        // Denials must not use up the reserve.
+        if let Err(over_budget) = budgets::check_audit(api, caller.party().as_ref(), Allowance::Ordinary) {
+            return problem::to_response(over_budget);
+        }
         let request = format!("{method} {}", uri.path());
         api.access_log
             .record_denial(&api.node.journal, &caller, request, problem.to_string());

@@ -2,6 +2,7 @@
 
 pub mod access_log;
 pub mod authn;
+pub(crate) mod budgets;
 pub mod route_authz;
 pub mod session;
 pub mod tenant_status;

@@ -67,6 +67,8 @@ use crate::steps::Pipeline;
 const ARRIVAL_BATCH: usize = 16;
 /// Interval at which a transfer that selects files by date looks at the clock.
 const DATE_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval at which a transfer checks whether its tenant is within its budget in the audit log again.
+const BUDGET_INTERVAL: Duration = Duration::from_secs(1);
 /// How long it continues with the files of the previous date.
 const MAX_DATE_OVERLAP: Duration = Duration::from_secs(600);
 /// The key of the secret that authenticates the names of files that are set aside.
@@ -96,6 +98,8 @@ pub struct TransferNode {
     pub undelivered_dir: PathBuf,
     /// Records an event.
     pub record: Arc<dyn Fn(Event) + Send + Sync>,
+    /// Has the budgets of tenants.
+    pub journal: argosy_events::Journal,
     /// Knows the tracking IDs and the senders of files.
     pub tracker: Arc<dyn Tracker>,
     /// Sends AS2 messages.
@@ -317,7 +321,8 @@ impl TransferRun {
     ) -> Result<Infallible, StateError> {
         loop {
             let now = Instant::now();
-            while let Some((key, work)) = self.queue.start_next(config) {
+            let is_admitted = self.node.journal.admits_transfer(&self.name);
+            while is_admitted && let Some((key, work)) = self.queue.start_next(config) {
                 tasks.spawn(task::run(self.clone(), config.clone(), key, work).in_current_span());
             }
             if self.queue.load().working == 0 {
@@ -325,7 +330,8 @@ impl TransferRun {
             }
             tokio::select! {
                 Some(result) = tasks.join_next() => result??,
-                () = self.queue.wait(now) => {}
+                () = self.queue.wait(now), if is_admitted => {}
+                () = tokio::time::sleep(BUDGET_INTERVAL), if !is_admitted => {}
             }
         }
     }

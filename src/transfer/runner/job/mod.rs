@@ -133,7 +133,6 @@ impl Transfers {
 pub struct TransferJob {
     transfers: Transfers,
     node: Arc<TransferNode>,
-    journal: Journal,
 }
 
 /// What transfers need from the node.
@@ -190,14 +189,11 @@ impl TransferJob {
             spool_dir,
             undelivered_dir: deps.data_dir.join(UNDELIVERED_DIR),
             record,
+            journal,
             tracker: deps.tracker,
             as2: Some(deps.as2),
         });
-        Ok(Self {
-            transfers,
-            node,
-            journal,
-        })
+        Ok(Self { transfers, node })
     }
 }
 
@@ -218,7 +214,7 @@ impl Job for TransferJob {
         // The run can outlast its transfer, and another transfer can take the name.
         let mut node = TransferNode::clone(&self.node);
         let id = (node.views)().id_of(&ObjectKey::new(Kind::Transfer, &name));
-        node.record = recorder(self.journal.clone(), node.tracker.clone(), id);
+        node.record = recorder(node.journal.clone(), node.tracker.clone(), id);
         node.pipeline.set_recorder(node.record.clone());
         let (run, work) = TransferRun::new(Arc::new(node), name.clone(), lease.token(), Box::new(lease));
         let registration = Arc::new(Registration(run));

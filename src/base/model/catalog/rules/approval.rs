@@ -79,7 +79,7 @@ fn changes_administration(old: &Settings, new: &Settings) -> bool {
 /// Returns whether a change is of a kind that must never wait, because it stops an attack or a mistake.
 fn only_revokes(old: Option<&Spec>, new: Option<&Spec>) -> bool {
     match (old, new) {
-        (Some(Spec::Account(old)), Some(Spec::Account(new))) => only_revokes_from_account(old, new),
+        (Some(Spec::Account(old)), Some(Spec::Account(new))) => old.only_loses_access_in(new),
         (Some(Spec::Authority(old)), Some(Spec::Authority(new))) => only_revokes_certificates(old, new),
         (Some(Spec::Administrator(old)), Some(Spec::Administrator(new))) => {
             *new == Administrator {
@@ -123,22 +123,25 @@ fn is_subset<'a, T: Ord + 'a>(part: impl IntoIterator<Item = &'a T>, all: impl I
     part.into_iter().all(|entry| all.contains(&entry))
 }
 
-fn only_revokes_from_account(old: &Account, new: &Account) -> bool {
-    let mut revoked = Account {
-        enabled: old.enabled && new.enabled,
-        keys: retained(&old.keys, &new.keys),
-        certificates: retained(&old.certificates, &new.certificates),
-        principals: retained(&old.principals, &new.principals),
-        tokens: retained(&old.tokens, &new.tokens),
-        temporary_credentials: retained(&old.temporary_credentials, &new.temporary_credentials),
-        invitation: new.invitation.as_ref().and(old.invitation.clone()),
-        ..old.clone()
-    };
-    if old.password.is_some() && new.password.is_none() {
-        revoked.password = None;
-        revoked.password_state = new.password_state.clone();
+impl Account {
+    /// Returns whether `new` differs at most by being disabled or by lacking credentials.
+    pub fn only_loses_access_in(&self, new: &Account) -> bool {
+        let mut revoked = Account {
+            enabled: self.enabled && new.enabled,
+            keys: retained(&self.keys, &new.keys),
+            certificates: retained(&self.certificates, &new.certificates),
+            principals: retained(&self.principals, &new.principals),
+            tokens: retained(&self.tokens, &new.tokens),
+            temporary_credentials: retained(&self.temporary_credentials, &new.temporary_credentials),
+            invitation: new.invitation.as_ref().and(self.invitation.clone()),
+            ..self.clone()
+        };
+        if self.password.is_some() && new.password.is_none() {
+            revoked.password = None;
+            revoked.password_state = new.password_state.clone();
+        }
+        *new == revoked
     }
-    *new == revoked
 }
 
 fn only_revokes_certificates(old: &Authority, new: &Authority) -> bool {

@@ -26,7 +26,7 @@ use crate::{AdminApi, limits};
 
 /// Reviews the step from the first view to the second. They differ only in the objects `changed`.
 pub async fn review(api: &AdminApi, views: [Arc<View>; 2], changed: Vec<ObjectKey>) -> Result<AccessReview, Problem> {
-    let permit = api.review_permits.clone().acquire_owned().await;
+    let permit = api.review_permits.acquire().await;
     let review = argosy_util::task::blocking(move || {
         let _permit = permit;
         compare(views.each_ref(), &changed).finish()

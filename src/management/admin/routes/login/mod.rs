@@ -14,7 +14,8 @@ use argosy_auth::AuthError;
 use argosy_auth::administrators::AdminCredential;
 use argosy_auth::reason::Reason;
 use argosy_auth::totp::TotpError;
-use argosy_events::{Event, ReasonCode};
+use argosy_events::party::{self, Party};
+use argosy_events::{Allowance, Event, ReasonCode};
 use argosy_model::catalog::{Actor, AdminRole, AdminSession};
 use argosy_node::CommitError;
 use argosy_util::crypto::random;
@@ -22,7 +23,7 @@ use zeroize::Zeroizing;
 
 use crate::request::dispatch::{Call, Route, route};
 use crate::security::authn::{Caller, Credential, LoginFailure, Origin};
-use crate::security::{authn, session};
+use crate::security::{authn, budgets, session};
 use crate::{AdminApi, limits, problem};
 
 pub(super) fn routes() -> Vec<Route> {
@@ -131,6 +132,7 @@ async fn login(call: Call<Origin>, Login { credentials: given }: Login) -> Resul
         expires_at: started_at + lifetime.0,
     };
     let (caller, body) = start(&api, origin, session)?;
+    budgets::check_audit(&api, caller.party().as_ref(), Allowance::Reserve)?;
     api.access_log
         .record_sign_in(&api.node.journal, &caller, method, started_at);
     Ok(body)
@@ -162,8 +164,14 @@ async fn logout(call: Call<Origin>, _: Logout) -> Result<SignedOut, Problem> {
     let session = session.filter(is_open).ok_or_else(session::ended)?;
     if !session.is_signed_out(&api.node.view()) {
         let result = revoke(&api, &session, origin).await;
+        let rights = session.user.rights(&api.node.view(), api.node.clock.now());
+        let party = Party::of(&session.user.id(), &rights.unwrap_or_else(|_| AdminRole::Viewer.into()));
+        if result.is_err() {
+            // Unlike a success, a failure can be repeated.
+            budgets::check_audit(&api, party.as_ref(), Allowance::Ordinary)?;
+        }
         let request = Caller::new(Actor::Session(Box::new(session)), AdminRole::Viewer.into(), origin).audit(&result);
-        api.node.journal.record(Event::AdminLogout { request });
+        party::sync_scope(party, || api.node.journal.record(Event::AdminLogout { request }));
         result?;
     }
     Ok(SignedOut { signed_out: true })

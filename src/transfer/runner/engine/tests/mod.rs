@@ -229,6 +229,7 @@ impl Fixture {
         let vfs = Vfs::new(views.clone(), clock.clone(), Journal::default(), 1, hooks);
         let node = Arc::new(TransferNode {
             as2: None,
+            journal: argosy_events::Journal::default(),
             cluster: "test".to_owned(),
             vfs,
             tracker: Arc::new(Alice(folder.path().to_owned())),

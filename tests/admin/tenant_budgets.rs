@@ -1,0 +1,62 @@
+//! A tenant's administrator uses up its share of the admin API and of the audit log.
+
+use std::process::Command;
+use std::time::Duration;
+
+use serde_json::json;
+
+use super::events::read_journal;
+use super::tenants::{self, SECRET, VICTIM};
+use crate::support::administrator::words;
+use crate::support::client::python_command;
+use crate::support::cluster::ADMIN_PORT;
+use crate::support::{Administrator, Cluster, concurrent_guard, process};
+
+/// Starts a node with two tenants, whose requests may each cause `budget` bytes of events.
+pub fn start(budget: u64) -> Cluster {
+    let cluster = tenants::start();
+    let line = format!("settings set --audit-account-budget {}B --wait", 4 * budget);
+    cluster.cli(0, &words(&line), b"").assert_ok();
+    let account = json!({"tenant": "finance", "password": "a long enough passphrase"});
+    cluster
+        .api(0)
+        .put("/api/v1/accounts/finance.leaked", &account)
+        .assert_ok();
+    cluster
+}
+
+/// Creates `mallory`, an operator of `finance`, and returns the command of her attack.
+pub fn attack(cluster: &Cluster, other: &Administrator<'_>, budget: u64, seconds: u64) -> Command {
+    let mallory = Administrator::create(cluster, "mallory", "--role operator --tenant finance");
+    let node = &cluster.nodes[0];
+    let arguments = json!({
+        "host": node.socket_addr(ADMIN_PORT).ip(), "port": ADMIN_PORT, "ca": node.data_dir.join("cluster/ca.crt"),
+        "token": mallory.token, "others": [other.token, cluster.token], "hidden": [VICTIM, SECRET],
+        "budget": budget, "seconds": seconds,
+    });
+    python_command("hostile_tenant.py", &arguments.to_string())
+}
+
+/// Asserts that the events of `mallory` have reached `budget` but not exceeded its reserve.
+pub fn assert_within_budget(cluster: &Cluster, budget: u64) {
+    let mut total = 0;
+    for event in read_journal(cluster, 0) {
+        if event["actor"] == "mallory" {
+            let size = event.to_string().len() as u64;
+            assert!(event["event"] != "audit-read" || size < 2048, "{event}");
+            total += size;
+        }
+    }
+    assert!((budget / 2..2 * budget).contains(&total), "{total}");
+}
+
+#[test]
+fn tenant_gets_only_its_share_and_can_still_revoke() {
+    const BUDGET: u64 = 256 * 1024;
+    let _guard = concurrent_guard();
+    let cluster = start(BUDGET);
+    let other = Administrator::create(&cluster, "vera", "--role auditor --tenant victim");
+    let command = attack(&cluster, &other, BUDGET, 0);
+    process::run_with_timeout(command, b"", Duration::from_secs(180)).assert_ok();
+    assert_within_budget(&cluster, BUDGET);
+}
