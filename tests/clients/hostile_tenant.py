@@ -67,7 +67,7 @@ def own_objects():
         "groups": {"grants": grants},
         "storages": {"type": "sftp", "host": "localhost", "username": noise[:20], "password": "x"},
         "transfers": {"source": folder("in"), "destinations": [folder(noise)], "after": "delete"},
-        "event-handlers": {"action": {"type": "webhook", "url": "https://localhost/" + noise}},
+        "event-handlers": {"action": {"type": "webhook", "url": "https://hook.invalid/" + noise}},
         "as2-partners": {"local_name": noise[:20], "partner_name": noise[20:40]},
     }
 
@@ -97,6 +97,8 @@ def build_request(document, method, path, operation):
     content = operation.get("requestBody", {}).get("content")
     if method in ("PUT", "PATCH"):
         return method, target, {"spec": own_objects().get(path.split("/")[3], {})}
+    if path.endswith("/rollback"):
+        return method, target, {"revision": random.randint(1, 200), "objects": [{"kind": "group", "name": OWN}]}
     if path.endswith("/apply"):
         spec = own_objects()["groups"]
         groups = [{"kind": "group", "name": f"finance.{random.random()}", "spec": spec} for _ in range(10)]

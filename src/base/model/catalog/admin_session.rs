@@ -127,6 +127,9 @@ pub struct AdminSession {
 }
 
 impl AdminSession {
+    /// The provider of every [`Self::owner`].
+    pub(crate) const OWNER_PROVIDER: &str = "administrators";
+
     /// Returns the user's rights if the session is still valid. They are of no use while [`Self::must_enroll`] holds.
     pub fn rights(&self, view: &View, at: UnixMillis) -> Result<Rights, Denial> {
         if self.expires_at <= at {
@@ -152,7 +155,7 @@ impl AdminSession {
 
     /// Returns the key under which revoked sessions are limited. An account of the same name has its own limit.
     pub fn owner(&self) -> AccountId {
-        let provider = Name::parse("administrators").ok();
+        let provider = Name::parse(Self::OWNER_PROVIDER).ok();
         AccountId {
             provider,
             ..self.user.id()

@@ -167,7 +167,15 @@ impl EphemeralState {
             .revoked_sessions
             .values()
             .filter(|revoked| revoked.account == *account);
-        if account_sessions.count() < MAX_REVOKED_SESSIONS_PER_ACCOUNT {
+        let count = account_sessions.count();
+        // The last tenth is divided among administrators, who also need an entry to sign in with a link.
+        let reserve = MAX_REVOKED_SESSIONS / 10;
+        let provider = account.provider.as_ref().map(|name| name.as_str());
+        let may_use_reserve = provider == Some(crate::catalog::AdminSession::OWNER_PROVIDER) && count < reserve / 100;
+        if self.revoked_sessions.len() >= MAX_REVOKED_SESSIONS - reserve && !may_use_reserve {
+            return Err(Violation::TooManySignOuts.into());
+        }
+        if count < MAX_REVOKED_SESSIONS_PER_ACCOUNT {
             return Ok(());
         }
         Err(Violation::TooManyAccountSignOuts.into())
@@ -465,6 +473,10 @@ mod tests {
         };
         for session in 0..MAX_REVOKED_SESSIONS as u128 {
             state.apply(&sign_out(session, 100), UnixMillis(1)).unwrap();
+        }
+        for (name, may_use_reserve) in [("another", false), ("administrators/olga", true)] {
+            let checked = state.check_sign_out_limit(&name.parse::<AccountId>().unwrap());
+            assert_eq!(checked.is_ok(), may_use_reserve, "{name}");
         }
         let now = UnixMillis(101);
         let rejection = state.apply(&sign_out(u128::MAX, 200), now).unwrap_err();
