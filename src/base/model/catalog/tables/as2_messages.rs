@@ -361,12 +361,13 @@ impl As2Messages {
     /// Forgets the messages of a partner that has been deleted. A new partner of that name still refuses their replay.
     pub fn remove_partner(&mut self, partner: &Name, at: UnixMillis, changes: &mut Vec<Change>) {
         let mut sender = self.senders.get(partner).cloned().unwrap_or_default();
-        sender.addresses.clear();
+        sender.addresses = PerIngress::default();
         for (_, id) in self.by_age.remove(partner).unwrap_or_default() {
             changes.push(self.forget(&(partner.clone(), id), &mut sender));
         }
-        let is_needed =
-            |sender: &Sender| !sender.addresses.is_empty() || sender.forgotten_until >= Some(at - RETENTION);
+        let is_needed = |sender: &Sender| {
+            sender.addresses != PerIngress::default() || sender.forgotten_until >= Some(at - RETENTION)
+        };
         for (name, other) in self.senders.clone().iter() {
             if !is_needed(if name == partner { &sender } else { other }) {
                 changes.push(self.senders.delete(name));
