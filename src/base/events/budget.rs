@@ -31,6 +31,8 @@ pub(crate) enum Pool {
     Accounts(ObjectId),
     /// The transfers of a tenant.
     Transfers(ObjectId),
+    /// The event handlers of a tenant.
+    Handlers(ObjectId),
     /// Requests to the admin API.
     Requests(Party),
 }
@@ -45,12 +47,17 @@ impl Pool {
         if cause(event).is_some() || matches!(event, Event::SessionEnded { .. } | Event::FailuresSummarized { .. }) {
             return Some(Self::Accounts(tenant));
         }
-        matches!(event.subject(), Some((Kind::Transfer, _))).then_some(Self::Transfers(tenant))
+        match event.subject()? {
+            (Kind::Transfer, _) => Some(Self::Transfers(tenant)),
+            (Kind::EventHandler, _) => Some(Self::Handlers(tenant)),
+            _ => None,
+        }
     }
 
     fn daily_bytes(&self, account_budget: u64) -> u64 {
         let factor = match self {
             Self::Accounts(_) | Self::Transfers(_) => limits::TENANT_BUDGETS,
+            Self::Handlers(_) => limits::HANDLER_BUDGETS,
             Self::Requests(_) => limits::REQUEST_BUDGETS,
         };
         (account_budget as f64 * factor) as u64

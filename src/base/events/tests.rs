@@ -1124,6 +1124,7 @@ fn tenants_and_parties_have_separate_pools() {
     for (event, party, size) in [
         (&download, None, 12_000),
         (&recovered, None, 12_000),
+        (&Event::HandlerRecovered { handler: name() }, None, 1000),
         (&recovered, party, 1000),
     ] {
         let pool = Pool::of(event, tenant, party).unwrap();

@@ -9,6 +9,7 @@ use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
+use argosy_model::catalog::limits::MAX_TENANT_AS2_MESSAGE_BYTES;
 use argosy_model::catalog::{As2Partner, Object, View};
 use argosy_model::ids::Name;
 use argosy_net::LogLimiter;
@@ -21,6 +22,7 @@ use crate::blob::CHUNK_BYTES;
 
 /// Maximum numbers of messages that are decrypted at the same time.
 const PARTNER_VERIFICATIONS: usize = 4;
+const TENANT_VERIFICATIONS: usize = 2 * PARTNER_VERIFICATIONS;
 const STRANGER_VERIFICATIONS: usize = 2;
 const ADDRESS_VERIFICATIONS: usize = 1;
 /// Maximum number of receipts of each kind that are sent at the same time.
@@ -28,8 +30,10 @@ const MAX_RECEIPTS: usize = 4;
 /// The least that may be spooled, however small `receive.max_size` is.
 const MIN_PARTNER_BYTES: u64 = 1 << 30;
 const MIN_ADDRESS_BYTES: u64 = 64 << 20;
+/// What all partners of a tenant may spool. One of them can use two thirds.
+const MAX_TENANT_BYTES: u64 = 3 * MAX_TENANT_AS2_MESSAGE_BYTES;
 
-/// The resources of a partner, of an address, or of all strangers.
+/// The resources of a partner, of a tenant, of an address, or of all strangers.
 pub struct Budget {
     spooled_bytes: AtomicU64,
     verifications: Arc<Semaphore>,
@@ -61,6 +65,7 @@ impl Budget {
 /// The budgets of a node for direct clients, or for those of gateways.
 pub struct Budgets {
     partners: Mutex<HashMap<Name, Arc<Budget>>>,
+    tenants: Mutex<HashMap<Name, Arc<Budget>>>,
     /// Those of the strangers who have a request in progress.
     addresses: Mutex<HashMap<IpAddr, Weak<Budget>>>,
     pub strangers: Arc<Budget>,
@@ -70,6 +75,7 @@ impl Default for Budgets {
     fn default() -> Self {
         Self {
             partners: Mutex::default(),
+            tenants: Mutex::default(),
             addresses: Mutex::default(),
             strangers: Budget::new(STRANGER_VERIFICATIONS),
         }
@@ -83,6 +89,14 @@ impl Budgets {
             .entry(name.clone())
             .or_insert_with(|| Budget::new(PARTNER_VERIFICATIONS))
             .clone()
+    }
+
+    /// Drops the budgets of deleted partners and tenants.
+    pub fn forget_deleted(&self, view: &View) {
+        self.partners
+            .lock()
+            .retain(|name, _| view.as2_partners.contains_key(name));
+        self.tenants.lock().retain(|name, _| view.tenants.contains_key(name));
     }
 
     fn address(&self, address: IpAddr) -> Arc<Budget> {
@@ -99,10 +113,18 @@ impl Budgets {
             budget: self.partner(&partner.name),
             max_bytes: partner.spec.receive.max_size.0.saturating_mul(2).max(MIN_PARTNER_BYTES),
         };
-        Share {
-            limits: vec![limit],
-            bytes: 0,
+        let mut limits = vec![limit];
+        if let Some(tenant) = partner.spec.tenant.as_deref() {
+            let mut tenants = self.tenants.lock();
+            let budget = tenants
+                .entry(tenant.clone())
+                .or_insert_with(|| Budget::new(TENANT_VERIFICATIONS));
+            limits.push(Limit {
+                budget: budget.clone(),
+                max_bytes: MAX_TENANT_BYTES,
+            });
         }
+        Share { limits, bytes: 0 }
     }
 
     /// An address has room for one message of any size, because the stranger may be the partner.
@@ -199,5 +221,23 @@ mod tests {
         assert!(own.start_verification().now_or_never().is_some());
         drop(held);
         stranger(1).grow(1 << 20).unwrap();
+    }
+
+    #[test]
+    fn partners_of_a_tenant_share_its_budget() {
+        let budgets = Budgets::default();
+        let share = |name: &str, tenant: &str| {
+            let spec = As2Partner {
+                tenant: Some(Name::parse(tenant).unwrap().into()),
+                ..As2Partner::default()
+            };
+            budgets.share_of_partner(&object(name, spec))
+        };
+        let mut held = share("unit.a", "unit");
+        held.grow(MAX_TENANT_BYTES + 1).unwrap();
+        assert!(share("unit.b", "unit").grow(1 << 20).is_err());
+        share("other.a", "other").grow(1 << 20).unwrap();
+        budgets.forget_deleted(&View::default());
+        assert!(budgets.partners.lock().is_empty());
     }
 }

@@ -11,12 +11,13 @@ use argosy_events::{Event, Journal};
 use argosy_model::catalog::tables::shares::Share;
 use argosy_model::catalog::{Network, Object, Service, ViewSource, inherit};
 use argosy_model::clock::Clock;
+use argosy_model::identity::AccountId;
 use argosy_model::ids::{Name, SessionId};
 use argosy_model::ingress::Ingress;
 use argosy_model::x509::ClientCertificate;
 use argosy_net::tls::SharedSecret;
 use argosy_net::{AdmissionPolicy, LogLimiter, PermitLimits};
-use argosy_session::{NewSession, Principal, RegisteredSession, Registry, SessionLimitError};
+use argosy_session::{NewSession, Principal, RegisteredSession, Registry, SessionLimitError, WebSessionId};
 use argosy_util::crypto::random;
 use argosy_util::span;
 use argosy_vfs::Vfs;
@@ -128,6 +129,11 @@ impl ServiceContext {
     /// Returns how the clients reach the node.
     pub fn ingress(&self) -> Ingress {
         self.authenticator.ingress()
+    }
+
+    /// Returns whether a web session of `account` has been signed out, alone or together with a later one.
+    pub fn is_signed_out(&self, account: &AccountId, web: WebSessionId) -> bool {
+        self.sign_outs.is_signed_out(web.id) || (self.views)().ephemeral.signed_out_until(account) >= Some(web.until)
     }
 
     /// Returns the current settings of a service, or `None` if it has been removed.

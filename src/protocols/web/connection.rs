@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use argosy_model::catalog::{ClientCertificates, HttpSettings, Object, Service};
+use argosy_model::ids::Name;
 use argosy_model::ingress::PerIngress;
 use argosy_model::x509::ClientCertificate;
 use argosy_net::http::{LingeringStream, RequestLimiter, RequestPool};
@@ -84,12 +85,16 @@ impl Connection {
     /// Marks the connection as authenticated, so that it no longer counts against the limit on unauthenticated
     /// connections.
     pub(super) fn set_authenticated(&self, session: &argosy_session::Session) {
-        self.set_authenticated_as(session.account_id());
+        self.set_authenticated_as(session.account_id(), session.tenant.as_ref());
     }
 
-    /// Like [`set_authenticated`](Self::set_authenticated), for a client without a session.
-    pub(super) fn set_authenticated_as(&self, user: &dyn std::fmt::Display) {
-        self.limiter.set_authenticated(user);
+    /// Like [`set_authenticated`](Self::set_authenticated), for a client without a session. The users of a tenant
+    /// have one share of the request slots together.
+    pub(super) fn set_authenticated_as(&self, user: &dyn std::fmt::Display, tenant: Option<&Name>) {
+        match tenant {
+            Some(tenant) => self.limiter.set_authenticated(&format_args!("/tenant/{tenant}")),
+            None => self.limiter.set_authenticated(user),
+        }
         self.activity.set_authenticated();
     }
 

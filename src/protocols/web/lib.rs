@@ -102,7 +102,7 @@ impl Sweeper {
             let services = self.services.lock().clone();
             for service in services.iter().filter_map(Weak::upgrade) {
                 let HttpService { node, sessions, .. } = &*service;
-                sessions.close_signed_out(node.clock.now(), |id| node.sign_outs.is_signed_out(id));
+                sessions.close_signed_out(node.clock.now(), |account, web| node.is_signed_out(account, web));
                 sessions.sweep(Instant::now());
             }
         }

@@ -9,8 +9,9 @@ use std::sync::Arc;
 
 use argosy_auth::reason::{Reason, ReasonCode};
 use argosy_model::clock::UnixMillis;
+use argosy_model::identity::AccountId;
 use argosy_protocol_core::ServiceContext;
-use argosy_session::{CloseReason, RegisteredSession, Session};
+use argosy_session::{CloseReason, RegisteredSession, Session, WebSessionId};
 use argosy_util::crypto::random;
 use aws_lc_rs::hmac;
 use parking_lot::Mutex;
@@ -182,10 +183,11 @@ impl SessionCache {
     }
 
     /// Closes the sessions whose web session has expired or is signed out.
-    pub fn close_signed_out(&self, now: UnixMillis, is_signed_out: impl Fn(u128) -> bool) {
+    pub fn close_signed_out(&self, now: UnixMillis, is_signed_out: impl Fn(&AccountId, WebSessionId) -> bool) {
         for entry in self.lock().values() {
             let web = entry.guard.session().web_session();
-            let ended = web.is_some_and(|web| now >= web.until || is_signed_out(web.id));
+            let ended =
+                web.is_some_and(|web| now >= web.until || is_signed_out(entry.guard.session().account_id(), web));
             if ended {
                 entry.guard.session().close(CloseReason::SignedOut);
             }

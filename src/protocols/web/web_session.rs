@@ -90,6 +90,13 @@ impl WebSession {
             temporary: None,
             certificate: None,
         };
+        // A session with a longer lifetime may have set the cutoff. `is_expired` still applies the configured one.
+        if let Some(cutoff) = (connection.service.node.views)()
+            .ephemeral
+            .signed_out_until(&session.account_id())
+        {
+            session.expires_at = session.expires_at.max(UnixMillis(cutoff.0.saturating_add(1)));
+        }
         session.record_credential(&principal.credential).then_some(session)
     }
 
@@ -321,7 +328,7 @@ fn open_cookie<'a>(connection: &Connection, headers: &'a HeaderMap) -> Result<(W
     let node = &connection.service.node;
     let web = WebSession::open(sealed, &node.secret, &service.name).ok_or(RequestAuthError::SessionExpired)?;
     let seconds = u32::try_from(connection.http_settings().web_session_lifetime.0.as_secs()).unwrap_or(u32::MAX);
-    if web.is_expired(seconds, node.clock.now()) || node.sign_outs.is_signed_out(web.id) {
+    if web.is_expired(seconds, node.clock.now()) || node.is_signed_out(&web.account_id(), web.web_id()) {
         if let Some(guard) = service.sessions.get(&cookie_cache_key(connection, sealed)) {
             guard.session().close(CloseReason::SignedOut);
         }

@@ -332,6 +332,10 @@ impl Worker {
         if due > Instant::now() {
             return Some(due.min(latest));
         }
+        // Each delivery can add dead letters to the audit log.
+        if !self.engine.deps.journal.admits_handler(&self.name) {
+            return Some(latest);
+        }
         if run.is_current(&self.host.view()) {
             self.publish(run);
             // A retry has the same events, so that the target can recognize it by the ID of the batch.

@@ -285,6 +285,14 @@ impl Journal {
         tenant.is_none_or(|id| self.admits(&Pool::Transfers(id), Allowance::Ordinary))
     }
 
+    /// Returns whether `handler` may deliver more events. Only the handlers of tenants have a budget.
+    pub fn admits_handler(&self, handler: &Name) -> bool {
+        let tenant = self
+            .shared()
+            .and_then(|shared| shared.tenant_of(Kind::EventHandler, handler));
+        tenant.is_none_or(|id| self.admits(&Pool::Handlers(id), Allowance::Ordinary))
+    }
+
     fn admits(&self, pool: &Pool, allowance: Allowance) -> bool {
         let Some(shared) = self.shared() else { return true };
         let delay = shared.budgets.lock().pool_delay(pool, allowance, Instant::now());

@@ -4,14 +4,15 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use super::limits::{MAX_LOCKS, MAX_REVOKED_SESSIONS, MAX_SHARES, MIN_TENANT_OBJECT_BYTES};
-use super::{Kind, ObjectKey, View};
+use super::pattern::Syntax;
+use super::{Grant, GrantScope, Kind, Mount, ObjectKey, Pattern, Restrictions, Spec, View};
 use crate::ids::Name;
 
 /// A resource of which each tenant has a limited amount. The amount grows with its `max_accounts`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Budget {
-    /// The stored size of its objects.
+    /// The stored size of its objects, and the charge for their patterns.
     ObjectBytes,
     /// The size of the history of its administrators' changes, and separately of its users' own.
     HistoryBytes,
@@ -92,6 +93,62 @@ impl View {
     }
 }
 
+/// Returns what the patterns of an object count in the budgets of its tenant.
+pub(super) fn pattern_bytes(spec: &Spec) -> usize {
+    let of_source = |syntax: Syntax, source: Option<&str>| source.map_or(0, |source| syntax.charged_bytes(source));
+    match spec {
+        Spec::Account(account) => {
+            let mounts = account.home.iter().chain(&account.mounts);
+            access_pattern_bytes(mounts, &account.grants, &account.restrictions)
+        }
+        Spec::Group(group) => access_pattern_bytes(group.mounts.iter(), &group.grants, &group.restrictions),
+        Spec::ExpectedFile(expected) => sum_patterns(expected.include.iter()),
+        Spec::EventHandler(handler) => {
+            of_source(Syntax::Glob, handler.filter.path.as_deref())
+                + of_source(Syntax::Regex, handler.filter.path_regex.as_deref())
+        }
+        Spec::Transfer(transfer) => {
+            let source = &transfer.source;
+            let routes = transfer
+                .destinations
+                .iter()
+                .flat_map(|to| to.include.iter().chain(&to.exclude));
+            let all = routes
+                .chain(&source.include)
+                .chain(&source.exclude)
+                .chain(&transfer.batch.names);
+            sum_patterns(all) + of_source(Syntax::Regex, source.regex.as_deref())
+        }
+        _ => 0,
+    }
+}
+
+fn access_pattern_bytes<'a>(
+    mounts: impl Iterator<Item = &'a Mount>,
+    grants: &'a [Grant],
+    restrictions: &Restrictions,
+) -> usize {
+    let mut bytes = sum_patterns(
+        restrictions
+            .files_allowed
+            .items()
+            .iter()
+            .chain(&restrictions.files_denied),
+    );
+    for grant in mounts.flat_map(|mount| &mount.grants).chain(grants) {
+        if let GrantScope::Matching(pattern) = &grant.scope {
+            bytes += pattern.syntax().charged_bytes(pattern.source());
+        }
+    }
+    bytes
+}
+
+fn sum_patterns<'a>(patterns: impl Iterator<Item = &'a Pattern>) -> usize {
+    patterns
+        .map(|pattern| pattern.syntax().charged_bytes(pattern.source()))
+        .sum()
+}
+
 /// The stored size of the objects of tenants. It is derived from their rows. Cloning is O(1).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TenantSizes {
@@ -105,11 +162,11 @@ impl TenantSizes {
         self.totals.get(tenant).copied().unwrap_or(0)
     }
 
-    /// Records the tenant of an object and the length of its row.
-    pub(super) fn set(&mut self, key: &ObjectKey, tenant: Option<&Name>, bytes: usize) {
+    /// Records an object whose row has a length of `bytes`.
+    pub(super) fn set(&mut self, key: &ObjectKey, spec: &Spec, bytes: usize) {
         self.remove(key);
-        if let Some(tenant) = tenant {
-            let bytes = bytes.max(MIN_TENANT_OBJECT_BYTES);
+        if let Some(tenant) = spec.tenant() {
+            let bytes = (bytes + pattern_bytes(spec)).max(MIN_TENANT_OBJECT_BYTES);
             self.objects.insert(key.clone(), (tenant.clone(), bytes));
             *self.totals.entry(tenant.clone()).or_default() += bytes;
         }

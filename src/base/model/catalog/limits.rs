@@ -131,6 +131,8 @@ pub const MAX_TENANT_OBJECTS: usize = 5_000;
 pub const MAX_TENANT_OBJECT_BYTES: usize = 256 * 1024;
 /// The size with which a smaller object counts in its tenant's budget, because it also has indexes, jobs and history.
 pub const MIN_TENANT_OBJECT_BYTES: usize = 2 * 1024;
+/// Maximum `receive.max_size` of a tenant's AS2 partner, because messages are spooled on the node's disk.
+pub const MAX_TENANT_AS2_MESSAGE_BYTES: u64 = 4 << 30;
 /// How full a table of the whole cluster can be before tenants can add nothing to it, in percent.
 pub const MAX_TENANT_FILL_PERCENT: usize = 75;
 /// Maximum length of each list of a tenant's services and shared objects, and of an administrator's tenants.

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use argosy_api::{Problem, ProblemCode, field, objects};
 use argosy_model::catalog::{
-    Account, AdminRole, Kind, MountFields, ObjectKey, Precondition, Service, SshSettings, Transaction, View,
+    Account, AdminRole, Budget, Kind, MountFields, ObjectKey, Precondition, Service, SshSettings, TenantSet,
+    Transaction, View,
 };
 use argosy_util::error::Message;
 use serde_json::{Map, Value, json};
@@ -112,6 +113,31 @@ fn check_home_patch(current: &Value, patch: &Value) -> Result<(), Problem> {
     Ok(())
 }
 
+/// Rejects patterns that cannot fit into the budgets of `tenants`, before any of them is compiled.
+fn check_patterns(
+    view: &View,
+    tenants: &TenantSet,
+    objects: &[(ObjectKey, DesiredSpec, String)],
+) -> Result<(), Problem> {
+    let max: usize = tenants
+        .iter()
+        .map(|tenant| view.budget(tenant, Budget::ObjectBytes))
+        .sum();
+    let sizes = objects.iter().map(|(key, desired, _)| match desired {
+        DesiredSpec::Full(spec) => dto::pattern_bytes(key.kind, spec),
+        DesiredSpec::Patch(patch) => dto::pattern_bytes(key.kind, &Value::Object(patch.clone())),
+        DesiredSpec::Action(_) => 0,
+    });
+    let bytes: usize = sizes.sum();
+    if bytes <= max {
+        return Ok(());
+    }
+    let detail =
+        format!("the patterns count as {bytes} bytes, and the tenant has a budget of {max} bytes of configuration");
+    Err(Problem::new(ProblemCode::Invalid, detail)
+        .with_hint("use fewer or simpler patterns, or share them through a group"))
+}
+
 /// Builds objects from JSON against a confirmed view, on a blocking thread. Each is returned with the revision of the
 /// current object, if there is one.
 ///
@@ -134,6 +160,9 @@ pub async fn build(
     let caller = caller.clone();
     let built = argosy_util::task::blocking(move || {
         let _permit = permit;
+        if let Some(tenants) = caller.tenants() {
+            check_patterns(&worker.node.view(), tenants, &objects)?;
+        }
         let view = caller.visible(worker.node.view());
         let now = worker.node.clock.now();
         let context = ParseContext {
@@ -155,4 +184,37 @@ pub async fn build(
     built
         .await
         .map_err(|_| Problem::internal("failed to parse an object"))?
+}
+
+#[cfg(test)]
+mod tests {
+    use argosy_model::ids::Name;
+
+    use super::*;
+
+    #[test]
+    fn patterns_are_counted_before_they_are_compiled() {
+        let name = Name::parse("unit").unwrap();
+        let tenants = TenantSet::from([name.clone()]);
+        for (count, fits) in [(16, true), (17, false)] {
+            let grants = vec![json!({"regex": "a{999}"}); count];
+            let names = vec!["/^a{999}$/"; count];
+            for spec in [
+                json!({"home": {"grants": grants}}),
+                json!({"mounts": [{"grants": grants}]}),
+                json!({"restrictions": {"files_allowed": names}}),
+            ] {
+                let objects = [(
+                    ObjectKey::new(Kind::Account, &name),
+                    DesiredSpec::Full(spec.clone()),
+                    String::new(),
+                )];
+                assert_eq!(
+                    check_patterns(&View::default(), &tenants, &objects).is_ok(),
+                    fits,
+                    "{spec}"
+                );
+            }
+        }
+    }
 }

@@ -11,7 +11,10 @@ use argosy_model::catalog::history::Record;
 use argosy_model::catalog::tables::handler_cursors::HandlerOp;
 use argosy_model::catalog::tables::migrations::MigrationOp;
 use argosy_model::catalog::tables::shares::ShareOp;
-use argosy_model::catalog::{Kind, ObjectKey, OperationalOp, Outcome, Spec, Transaction, View};
+use argosy_model::catalog::{
+    Justification, Kind, Object, ObjectKey, OperationalOp, Outcome, Precondition, Spec, Transaction, View,
+};
+use argosy_model::clock::UnixMillis;
 use serde_json::{Value, json};
 
 use super::{approval, history};
@@ -36,15 +39,37 @@ pub(super) async fn record_outcome(
         Ok(Committed { revision, outcome }) => match outcome {
             Outcome::Requested => return approval::announce_request(api, caller, *revision).await,
             Outcome::Applied => match &transaction.decision {
-                None => catalog_changed(api, caller, transaction, *revision).await,
+                None => {
+                    let applied = Applied {
+                        before,
+                        transaction,
+                        revision: *revision,
+                        actor: caller.actor.to_string(),
+                        justification: Justification {
+                            reason: transaction.approval.reason.clone(),
+                            ..Justification::default()
+                        },
+                    };
+                    catalog_changed(api, caller, &applied).await
+                }
                 Some(decision) => {
                     let request = before.change_requests.all.get(&decision.request);
                     if let Some(approved) = request.and_then(|request| request.command())
                         && decision.approves
                     {
-                        api.node
-                            .journal
-                            .record(catalog_changed(api, caller, &approved.transaction, *revision).await);
+                        let applied = Applied {
+                            before,
+                            transaction: &approved.transaction,
+                            revision: *revision,
+                            actor: approved.actor.to_string(),
+                            justification: Justification {
+                                reason: approved.transaction.approval.reason.clone(),
+                                change_request: Some(decision.request),
+                                approved_by: Some(caller.actor.to_string()),
+                                emergency_override: false,
+                            },
+                        };
+                        api.node.journal.record(catalog_changed(api, caller, &applied).await);
                     }
                     return approval::announce_decision(api, caller, decision.request, *revision).await;
                 }
@@ -60,17 +85,75 @@ pub(super) async fn record_outcome(
     api.node.journal.record(event);
 }
 
-async fn catalog_changed(api: &Arc<AdminApi>, caller: &Caller, transaction: &Transaction, revision: u64) -> Event {
-    let mut objects = list_objects(api, transaction, revision);
+/// What the proposer knows about a change that has been applied.
+struct Applied<'a> {
+    before: &'a View,
+    transaction: &'a Transaction,
+    revision: u64,
+    actor: String,
+    justification: Justification,
+}
+
+impl Applied<'_> {
+    /// Returns substitutes for the first history rows, which a tenant can displace at once with another change.
+    ///
+    /// Unless a precondition confirms its previous version, an object is described in full, like a new one.
+    fn records(&self, at: UnixMillis) -> Vec<history::IndexedRecord> {
+        let record = |key: ObjectKey, before: Option<Object<Spec>>, after: Option<Object<Spec>>| Record {
+            revision: self.revision,
+            actor: self.actor.clone(),
+            from: None,
+            at,
+            justification: self.justification.clone(),
+            key,
+            before,
+            after,
+        };
+        let puts = self.transaction.puts.iter().map(|(name, spec)| {
+            let key = ObjectKey::new(spec.kind(), name);
+            let expected = &self.transaction.expected;
+            let before = self
+                .before
+                .object(&key)
+                .filter(|old| expected.contains(&(key.clone(), Precondition::Revision(old.revision))));
+            let after = Object {
+                id: Default::default(),
+                name: name.clone(),
+                spec: spec.clone(),
+                revision: self.revision,
+                changed_by: self.actor.clone(),
+                changed_at: at,
+            };
+            record(key, before, Some(after))
+        });
+        let deletes = self
+            .transaction
+            .deletes
+            .iter()
+            .filter_map(|key| Some(record(key.clone(), Some(self.before.object(key)?), None)));
+        (0_u32..)
+            .zip(puts.chain(deletes))
+            .take(limits::MAX_EVENT_OBJECTS)
+            .collect()
+    }
+}
+
+async fn catalog_changed(api: &Arc<AdminApi>, caller: &Caller, applied: &Applied<'_>) -> Event {
+    let revision = applied.revision;
+    let mut objects = list_objects(api, applied.transaction, revision);
     let object_count = objects.len();
     objects.truncate(limits::MAX_EVENT_OBJECTS);
     // Only the history has the exact previous versions. A view from before the proposal could miss a concurrent change.
     let records = history::read(api, Some((revision, 0)), objects.len().max(1), false).await;
-    let records = records.unwrap_or_else(|problem| {
+    let mut records = records.unwrap_or_else(|problem| {
         tracing::warn!(revision, error = %problem.detail, "failed to read the changed fields for an event");
         Vec::new()
     });
-    let records = records.iter().filter(|(_, record)| record.revision == revision);
+    records.retain(|(_, record)| record.revision == revision);
+    if records.is_empty() {
+        records = applied.records(api.node.clock.now());
+    }
+    let records = records.iter();
     let first = records.clone().next().map(|(_, record)| record);
     let justification = first.map(|record| record.justification.clone()).unwrap_or_default();
     if justification.emergency_override {
@@ -178,4 +261,43 @@ fn describe(record: &Record) -> Value {
         }
     }
     change
+}
+
+#[cfg(test)]
+mod tests {
+    use argosy_model::catalog::Group;
+    use argosy_model::catalog::testing::object;
+
+    use super::*;
+
+    #[test]
+    fn change_is_described_without_its_history() {
+        let described = |text: &str| Group {
+            description: text.to_owned(),
+            ..Group::default()
+        };
+        let old = object("staff", described("first text"));
+        let mut before = View::default();
+        before.groups.insert(old.name.clone(), old.clone());
+        for (precondition, is_exact) in [
+            (Precondition::Revision(old.revision), true),
+            (Precondition::Present, false),
+        ] {
+            let transaction = Transaction {
+                puts: vec![(old.name.clone(), Spec::Group(described("second text")))],
+                expected: vec![(ObjectKey::new(Kind::Group, &old.name), precondition)],
+                ..Transaction::default()
+            };
+            let applied = Applied {
+                before: &before,
+                transaction: &transaction,
+                revision: 9,
+                actor: "olga".to_owned(),
+                justification: Justification::default(),
+            };
+            let change = describe(&applied.records(UnixMillis(0))[0].1).to_string();
+            assert!(change.contains("second text"), "{change}");
+            assert_eq!(change.contains("first text"), is_exact, "{change}");
+        }
+    }
 }

@@ -2,13 +2,15 @@
 //!
 //! The catalog writes the rows as it applies commands. The HTTP handlers are in `routes::history`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use argosy_api::{Problem, ProblemCode};
 use argosy_cluster::RowQuery;
 use argosy_model::catalog::codec::decode_record;
 use argosy_model::catalog::history::{ROW_PREFIX, Record, parse_row_key, row_key};
-use argosy_model::catalog::{Object, ObjectKey, Rights, Spec, View};
+use argosy_model::catalog::limits::MAX_TRANSACTION_STEPS;
+use argosy_model::catalog::{Kind, Object, ObjectKey, Rights, Spec, TenantSet, TotpOwner, View};
+use argosy_model::ids::Name;
 
 use crate::{AdminApi, limits, problem};
 
@@ -149,10 +151,103 @@ pub struct ChangedObject {
     pub last_revision: u64,
     /// Whether it has entered or left the reader's tenants.
     pub has_moved: bool,
+    /// The tenants that it has belonged to.
+    tenants: TenantSet,
 }
 
 /// The objects that have changed since a revision.
 pub type ChangedObjects = BTreeMap<ObjectKey, ChangedObject>;
+
+/// The changes since a revision, without those of tenants that would make the result wrong or too large.
+#[derive(Debug, Default)]
+pub struct Changes {
+    /// The changed objects.
+    pub objects: ChangedObjects,
+    /// The tenants that are left out, each with the reason.
+    omitted: BTreeMap<Name, String>,
+    /// Their objects, which may have been outside the tenant earlier.
+    omitted_keys: BTreeSet<ObjectKey>,
+}
+
+impl Changes {
+    /// Says what is left out.
+    pub fn warnings(&self) -> Vec<String> {
+        let omitted = self.omitted.iter();
+        omitted
+            .map(|(tenant, reason)| {
+                format!("the objects of tenant `{tenant}` are left as they are now, because {reason}")
+            })
+            .collect()
+    }
+
+    /// Adds a record that is older than those before it.
+    fn add(&mut self, view: &View, record: Record, has_moved: bool) {
+        let tenants = tenants_of(view, &record);
+        if self.omitted_keys.contains(&record.key) || tenants.iter().any(|tenant| self.omitted.contains_key(tenant)) {
+            self.objects.remove(&record.key);
+            self.omitted_keys.insert(record.key);
+            return;
+        }
+        let object = self.objects.entry(record.key).or_insert_with(|| ChangedObject {
+            deleted: match record.after {
+                Some(_) => None,
+                None => record.before.clone(),
+            },
+            original: None,
+            current: record.after,
+            last_revision: record.revision,
+            has_moved,
+            tenants: TenantSet::new(),
+        });
+        object.original = record.before;
+        object.has_moved |= has_moved;
+        object.tenants.extend(tenants);
+    }
+
+    fn omit(&mut self, tenant: &Name, reason: String) {
+        self.omitted.insert(tenant.clone(), reason);
+        let own = self
+            .objects
+            .iter()
+            .filter(|(_, object)| object.tenants.contains(tenant));
+        self.omitted_keys.extend(own.map(|(key, _)| key.clone()));
+        self.objects.retain(|_, object| !object.tenants.contains(tenant));
+    }
+
+    fn omit_largest_tenant(&mut self) {
+        let mut counts = BTreeMap::<Name, usize>::new();
+        for tenant in self.objects.values().flat_map(|object| &object.tenants) {
+            *counts.entry(tenant.clone()).or_default() += 1;
+        }
+        if let Some((tenant, _)) = counts.into_iter().max_by_key(|(_, count)| *count) {
+            self.omit(&tenant, "too many objects have changed".to_owned());
+        }
+    }
+}
+
+/// Returns the tenants together with whose objects `record` is left out.
+fn tenants_of(view: &View, record: &Record) -> TenantSet {
+    let key = &record.key;
+    let versions = record.before.iter().chain(&record.after);
+    let mut tenants: TenantSet = versions.filter_map(|object| object.spec.tenant().cloned()).collect();
+    tenants.extend(view.tenant_of(key));
+    if key.kind == Kind::Tenant && record.before.is_none() {
+        // The objects that stay need their tenant.
+        tenants.insert(key.name.clone());
+    } else if key.kind == Kind::Totp
+        && let Some(owner) = TotpOwner::parse(key.name.as_str())
+        && !owner.is_administrator
+    {
+        // Its account may have been deleted.
+        tenants.extend(view.prefix_owner(owner.parent().name.as_str()).cloned());
+    }
+    tenants
+}
+
+/// Returns whether a result is useful without one of the tenants.
+fn may_omit_tenants(rights: &Rights, only: &[ObjectKey]) -> bool {
+    only.is_empty() && rights.tenants.as_ref().is_none_or(|tenants| tenants.len() > 1)
+}
 
 /// Returns the [`visible`] objects changed after `revision`. If `only` is not empty, other objects are ignored.
 pub async fn changed_since(
@@ -160,19 +255,21 @@ pub async fn changed_since(
     rights: &Rights,
     revision: u64,
     only: &[ObjectKey],
-) -> Result<ChangedObjects, Problem> {
-    let changes = retained_changes(api, rights, revision, only).await?;
+) -> Result<Changes, Problem> {
+    let mut changes = retained_changes(api, rights, revision, only).await?;
     let view = api.node.view();
     for (tenant, oldest) in view.tenant_history.complete_after() {
         let may_lack_changes = |key: &ObjectKey| {
-            let recorded = changes.get(key).into_iter();
+            let recorded = changes.objects.get(key).into_iter();
             let mut versions = recorded.flat_map(|changed| changed.original.iter().chain(&changed.deleted));
             let is_own = view.tenant_of(key).as_ref() == Some(tenant)
                 || versions.any(|object| object.spec.tenant() == Some(tenant));
             is_own && view.revision_of(key).is_none_or(|last| last > revision)
         };
         let is_incomplete = revision < oldest && rights.covered_at(&view, Some(tenant), oldest);
-        if is_incomplete && (only.is_empty() || only.iter().any(may_lack_changes)) {
+        if is_incomplete && may_omit_tenants(rights, only) {
+            changes.omit(tenant, format!("its history reaches back only to revision {oldest}"));
+        } else if is_incomplete && (only.is_empty() || only.iter().any(may_lack_changes)) {
             let detail = format!("the history of tenant `{tenant}` reaches back only to revision {oldest}");
             let problem = Problem::new(ProblemCode::Gone, detail).with_oldest(oldest);
             return Err(problem.with_hint("use a later revision, or select objects that the tenant has not changed"));
@@ -186,10 +283,10 @@ async fn retained_changes(
     rights: &Rights,
     revision: u64,
     only: &[ObjectKey],
-) -> Result<ChangedObjects, Problem> {
+) -> Result<Changes, Problem> {
     ensure_retained(api, revision).await?;
     let view = api.node.view();
-    let mut changes = ChangedObjects::new();
+    let mut changes = Changes::default();
     let mut from = Some((u64::MAX, u32::MAX));
     while let Some(position) = from {
         let batch = read(api, Some(position), limits::HISTORY_BATCH_SIZE, true).await?;
@@ -211,27 +308,13 @@ async fn retained_changes(
             let Some(record) = visible(&view, rights, record) else {
                 continue;
             };
-            changes
-                .entry(record.key)
-                .and_modify(|object| {
-                    object.original = record.before.clone();
-                    object.has_moved = object.has_moved || has_moved;
-                })
-                .or_insert_with(|| ChangedObject {
-                    deleted: match record.after {
-                        Some(_) => None,
-                        None => record.before.clone(),
-                    },
-                    original: record.before,
-                    current: record.after,
-                    last_revision: record.revision,
-                    has_moved,
-                });
-            if changes.len() > argosy_model::catalog::limits::MAX_TRANSACTION_STEPS {
-                let detail = format!(
-                    "more than {} objects were changed after revision {revision}",
-                    argosy_model::catalog::limits::MAX_TRANSACTION_STEPS
-                );
+            changes.add(&view, record, has_moved);
+            if changes.objects.len() > MAX_TRANSACTION_STEPS && may_omit_tenants(rights, only) {
+                changes.omit_largest_tenant();
+            }
+            if changes.objects.len() > MAX_TRANSACTION_STEPS {
+                let detail =
+                    format!("more than {MAX_TRANSACTION_STEPS} objects were changed after revision {revision}");
                 return Err(Problem::new(ProblemCode::TooLarge, detail)
                     .with_hint("select specific objects, or roll back in several steps"));
             }
@@ -240,4 +323,43 @@ async fn retained_changes(
     // The scan found no row at or before `revision`, so rows may have been pruned while it was running.
     ensure_retained(api, revision).await?;
     Ok(changes)
+}
+
+#[cfg(test)]
+mod tests {
+    use argosy_model::catalog::testing::object;
+    use argosy_model::clock::UnixMillis;
+    use serde_json::json;
+
+    use super::*;
+
+    fn add(changes: &mut Changes, name: &str, tenant: Option<&str>) {
+        let group = object(name, Kind::Group.deserialize_spec(&json!({"tenant": tenant})).unwrap());
+        let record = Record {
+            revision: 1,
+            actor: String::new(),
+            from: None,
+            at: UnixMillis(0),
+            justification: Default::default(),
+            key: ObjectKey::new(Kind::Group, &group.name),
+            before: None,
+            after: Some(Object::clone(&group)),
+        };
+        changes.add(&View::default(), record, false);
+    }
+
+    #[test]
+    fn omitted_tenant_is_named_and_leaves_the_changes_of_others() {
+        let mut changes = Changes::default();
+        add(&mut changes, "busy.a", Some("busy"));
+        add(&mut changes, "moved", Some("busy"));
+        add(&mut changes, "quiet.a", Some("quiet"));
+        changes.omit_largest_tenant();
+        add(&mut changes, "busy.b", Some("busy"));
+        add(&mut changes, "moved", None);
+        add(&mut changes, "staff", None);
+        let names = Vec::from_iter(changes.objects.keys().map(|key| key.name.as_str()));
+        assert_eq!(names, ["quiet.a", "staff"]);
+        assert!(changes.warnings()[0].contains("tenant `busy`"));
+    }
 }

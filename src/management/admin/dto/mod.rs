@@ -348,6 +348,11 @@ pub fn check_input(kind: Kind, mut spec: Value) -> Result<(), Problem> {
     validate::check(input_schema(kind), &mut spec, "spec")
 }
 
+/// Returns what the patterns in a spec or a patch count in the budget of a tenant.
+pub(crate) fn pattern_bytes(kind: Kind, spec: &Value) -> usize {
+    validate::pattern_bytes(input_schema(kind), spec)
+}
+
 /// Parses and validates the spec of the object `key`. `path` is the location of `spec` in the request body.
 pub fn build(key: &ObjectKey, mut spec: Value, path: &str, context: &ParseContext<'_>) -> Result<ParsedSpec, Problem> {
     let api = api(key.kind);

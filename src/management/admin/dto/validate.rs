@@ -12,7 +12,7 @@ use argosy_model::catalog::{ANY, Network, Pattern};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
-use argosy_model::schema::{is_allow_list, is_required, member, properties, tag, type_name, variant};
+use argosy_model::schema::{is_allow_list, is_required, member, properties, tag, type_name, variant, walk};
 use argosy_model::units::{ByteSize, TimeSpan};
 use argosy_util::error::Message;
 use argosy_util::text::truncate;
@@ -24,6 +24,22 @@ use super::join;
 /// Validates `value`, and removes its read-only fields and the nulls that stand for "use the default".
 pub(super) fn check(schema: &Value, value: &mut Value, path: &str) -> Result<(), Problem> {
     check_value(schema, value, path, false)
+}
+
+/// Returns what the patterns in `value` count in the budget of a tenant, without compiling them.
+pub(super) fn pattern_bytes(schema: &Value, value: &Value) -> usize {
+    let mut bytes = 0;
+    walk(schema, value, &mut |schema, value| {
+        let Some(text) = value.as_str() else { return };
+        let (syntax, source) = match schema["format"].as_str() {
+            Some("glob") => (Syntax::Glob, text),
+            Some("byte-regex") => (Syntax::Regex, text),
+            Some("name-pattern") => Syntax::of_name_pattern(text),
+            _ => return,
+        };
+        bytes += syntax.charged_bytes(source);
+    });
+    bytes
 }
 
 /// `verbatim` is true inside a field whose strings may contain any character.

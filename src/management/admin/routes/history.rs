@@ -143,7 +143,9 @@ async fn compare(call: Call, CompareRevisions { query }: CompareRevisions) -> Re
 async fn spec_at(call: &Call, key: &ObjectKey, revision: u64) -> Result<Option<Spec>, Problem> {
     // Take the view before reading the history, so that a change between the two reads appears in the history.
     let view = call.view();
-    let mut changes = history::changed_since(call, &call.caller.rights, revision, std::slice::from_ref(key)).await?;
+    let mut changes = history::changed_since(call, &call.caller.rights, revision, std::slice::from_ref(key))
+        .await?
+        .objects;
     let original = match changes.remove(key) {
         Some(changed) => changed.original,
         None => view.object(key),

@@ -43,12 +43,15 @@ async fn report(
             format!("does not apply to the report `{name}`"),
         ));
     }
+    let mut gaps = Vec::new();
     if let Some(revision) = at.revision {
         let mut earlier = View {
             revision,
             ..View::clone(&view)
         };
-        for (key, changed) in history::changed_since(&call, &call.caller.rights, revision, &[]).await? {
+        let changes = history::changed_since(&call, &call.caller.rights, revision, &[]).await?;
+        gaps = changes.warnings();
+        for (key, changed) in changes.objects {
             earlier
                 .restore(&key, changed.original.as_ref())
                 .map_err(Problem::internal)?;
@@ -73,5 +76,7 @@ async fn report(
     .await
     .map_err(search_failed);
     record(&call, "report", &report);
-    report
+    let mut report = report?;
+    report.gaps.extend(gaps);
+    Ok(report)
 }

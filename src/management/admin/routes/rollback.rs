@@ -42,14 +42,16 @@ async fn rollback(call: Call, request: Rollback) -> Result<Changed<Planned>, Pro
     loop {
         current_view(&call).await?;
         let changes = history::changed_since(&call, &call.caller.rights, target.revision, &target.objects).await?;
-        let (transaction, skipped) = build_transaction(&call, changes, target).await?;
+        let warnings = changes.warnings();
+        let (transaction, skipped) = build_transaction(&call, changes.objects, target).await?;
         transaction
             .keys()
             .try_for_each(|key| call.caller.require_write(key.kind))?;
         let view = call.view();
         if request.dry_run.dry_run {
             let planned = plan::dry_run(&call, &call.caller, transaction).await;
-            return planned.map_err(|problem| add_hint(target, problem));
+            let planned = planned.map_err(|problem| add_hint(target, problem))?;
+            return Ok(Changed { warnings, ..planned });
         }
         let details = Planned {
             dry_run: false,
@@ -60,12 +62,15 @@ async fn rollback(call: Call, request: Rollback) -> Result<Changed<Planned>, Pro
         if transaction.puts.is_empty() && transaction.deletes.is_empty() {
             return Ok(Changed {
                 revision: view.revision,
+                warnings,
                 details,
                 ..Changed::default()
             });
         }
         if let Some(result) = retries.attempt(&call, &call.caller, transaction, Vec::new()).await {
-            return Ok(result.map_err(|problem| add_hint(target, problem))?.with(details));
+            let mut changed = result.map_err(|problem| add_hint(target, problem))?;
+            changed.warnings.extend(warnings);
+            return Ok(changed.with(details));
         }
     }
 }

@@ -60,6 +60,7 @@ impl Run for RollbackArgs {
                 return Err(CliError::usage(message).with_hint("review the rollback with --dry-run, then pass --yes"));
             }
             let planned = context.call(rollback.clone()).await?;
+            planned.warnings.iter().for_each(output::warn);
             confirm::prompt(&format!("{}Proceed?", diff::render_plan(&planned.details)))?;
         }
         rollback.dry_run = DryRun::default();

@@ -420,6 +420,7 @@ pub fn print_plan(context: &Context, planned: &Reply<Changed<Planned>>) -> Resul
     if context.format != Format::Table {
         return output::print_value(context.format, &planned.json);
     }
+    planned.warnings.iter().for_each(output::warn);
     eprintln!("Dry run: nothing was changed.");
     output::emit(&output::diff::render_plan(&planned.details))
 }

@@ -125,6 +125,7 @@ async fn undo(ctx: Context, Path(revision): Path<u64>) -> Result {
     let later = ctx.call(rollback(revision, true)).await;
     let mut review = Review::of_stored(&plan);
     review.needs_approval = planned.details.needs_approval;
+    review.warnings.extend(planned.warnings);
     review.notice = if changes.is_empty() {
         if with_credentials {
             ""

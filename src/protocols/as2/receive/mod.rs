@@ -88,6 +88,7 @@ impl As2 {
         let [from, to] = ["as2-from", "as2-to"].map(|name| unquote(&unquote(headers.get(name).unwrap_or_default())));
         let text = "No partner has these AS2-From and AS2-To names. Their case matters.";
         let view = self.node.view();
+        self.budgets[ingress].forget_deleted(&view);
         let mut partners = view.as2_partners.values();
         let Some(partner) = partners.find(|partner| partner.spec.partner_name == from && partner.spec.local_name == to)
         else {

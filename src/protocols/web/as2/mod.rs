@@ -181,7 +181,7 @@ async fn open_and_store(connection: &Arc<Connection>, as2: &Arc<As2>, request: R
     let Ok(slot) = argosy_util::crypto::random().map(u128::from_le_bytes) else {
         return as2.postpone_message(&message, "failed to generate the ID of a session");
     };
-    connection.set_authenticated_as(&format_args!("as2/{}", partner.name));
+    connection.set_authenticated_as(&format_args!("as2/{}", partner.name), partner.spec.tenant.as_deref());
     let principal = Principal::local(account.name().clone(), Credential::As2(partner.name.clone()));
     let principal = connection
         .certificate

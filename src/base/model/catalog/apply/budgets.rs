@@ -6,9 +6,10 @@ use std::sync::Arc;
 use argosy_state_machine::Change;
 
 use super::{Touched, actor_rights};
+use crate::catalog::budget::pattern_bytes;
 use crate::catalog::limits::{
-    MAX_CLOSED_REQUESTS, MAX_LOCKS, MAX_PASSWORD_HISTORY, MAX_REVOKED_SESSIONS, MAX_SHARES, MAX_TENANT_FILL_PERCENT,
-    MAX_TENANT_OBJECT_BYTES,
+    MAX_CLOSED_REQUESTS, MAX_LOCKS, MAX_PASSWORD_HISTORY, MAX_REVOKED_SESSIONS, MAX_REVOKED_SESSIONS_PER_ACCOUNT,
+    MAX_SHARES, MAX_TENANT_FILL_PERCENT, MAX_TENANT_OBJECT_BYTES,
 };
 use crate::catalog::tables::Table;
 use crate::catalog::tables::change_requests::{ChangeRequest, RequestState};
@@ -63,7 +64,7 @@ pub(super) fn check_objects(
 ) -> Result<(), Violation> {
     for (key, put) in touched {
         match put {
-            Some(put) => next.tenant_sizes.set(key, put.object.spec.tenant(), put.row.len()),
+            Some(put) => next.tenant_sizes.set(key, &put.object.spec, put.row.len()),
             None => next.tenant_sizes.remove(key),
         }
     }
@@ -149,7 +150,7 @@ fn variable_size(mut spec: Spec) -> usize {
         Spec::Transfer(transfer) => transfer.paused = false,
         _ => {}
     }
-    codec::encode_spec(&spec).get().len()
+    codec::encode_spec(&spec).get().len() + pattern_bytes(&spec)
 }
 
 /// How full a table of the whole cluster is.
@@ -185,7 +186,7 @@ fn counts_for(view: &View, account: &AccountId, tenant: &Name) -> bool {
     })
 }
 
-/// Checks the share links, locks and revoked sessions that `command` has added to `view`.
+/// Checks the share links and locks that `command` has added to `view`.
 pub(super) fn check_account_tables(view: &View, command: &Command) -> Result<(), Violation> {
     for operation in &command.transaction.operational {
         if let OperationalOp::Share(ShareOp::Create(share)) = operation {
@@ -202,39 +203,41 @@ pub(super) fn check_account_tables(view: &View, command: &Command) -> Result<(),
     }
     // An entry that has already expired only starts a purge.
     for operation in &command.transaction.ephemeral_ops {
-        match operation {
-            EphemeralOp::Acquire(lock) if command.at < lock.until => {
-                let all = view.ephemeral.all_locks();
-                let fill = Fill {
-                    budget: Budget::Locks,
-                    rows: all.len(),
-                    capacity: MAX_LOCKS,
-                };
-                fill.check(view, &lock.account, |tenant| {
-                    all.values()
-                        .filter(|row| counts_for(view, &row.account, tenant))
-                        .count()
-                })?;
-            }
-            EphemeralOp::SignOut { revoked, .. } | EphemeralOp::UseLink { revoked, .. }
-                if command.at < revoked.until =>
-            {
-                let all = view.ephemeral.all_revoked_sessions();
-                let fill = Fill {
-                    budget: Budget::SignOuts,
-                    rows: all.len(),
-                    capacity: MAX_REVOKED_SESSIONS,
-                };
-                fill.check(view, &revoked.account, |tenant| {
-                    all.values()
-                        .filter(|row| counts_for(view, &row.account, tenant))
-                        .count()
-                })?;
-            }
-            _ => {}
+        if let EphemeralOp::Acquire(lock) = operation
+            && command.at < lock.until
+        {
+            let all = view.ephemeral.all_locks();
+            let fill = Fill {
+                budget: Budget::Locks,
+                rows: all.len(),
+                capacity: MAX_LOCKS,
+            };
+            fill.check(view, &lock.account, |tenant| {
+                all.values()
+                    .filter(|row| counts_for(view, &row.account, tenant))
+                    .count()
+            })?;
         }
     }
     Ok(())
+}
+
+/// Returns whether another revoked session of `account` can have its own row.
+pub(super) fn has_room_for_sign_out(view: &View, account: &AccountId) -> bool {
+    let all = view.ephemeral.all_revoked_sessions();
+    let fill = Fill {
+        budget: Budget::SignOuts,
+        rows: all.len() + 1,
+        capacity: MAX_REVOKED_SESSIONS,
+    };
+    let count = |tenant: &Name| {
+        1 + all
+            .values()
+            .filter(|row| counts_for(view, &row.account, tenant))
+            .count()
+    };
+    all.len() < MAX_REVOKED_SESSIONS_PER_ACCOUNT
+        || fill.check(view, account, count).is_ok() && view.ephemeral.check_sign_out_limit(account).is_ok()
 }
 
 /// Returns `operation` without the new dead letters for which the tenant has no room. The audit log still names them.

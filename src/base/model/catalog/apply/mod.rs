@@ -118,7 +118,7 @@ impl StateMachine for Catalog {
                     });
                 }
                 catalog.view.objects_mut(key.kind).store(&object, row);
-                catalog.view.tenant_sizes.set(&key, object.spec.tenant(), row.len());
+                catalog.view.tenant_sizes.set(&key, &object.spec, row.len());
                 catalog.replace_row(&key, Some(row));
             }
         }
@@ -248,7 +248,10 @@ impl Catalog {
         ));
         let before = std::mem::replace(&mut self.view, next);
         for (key, _) in touched.iter().filter(|(_, put)| put.is_none()) {
-            self.view.deleted.add(revision, key.clone());
+            match before.tenant_of(key) {
+                Some(tenant) => self.view.deleted.add_of_tenant(tenant, key.clone()),
+                None => self.view.deleted.add(revision, key.clone()),
+            }
             if key.kind == Kind::Account && self.view.last_used.contains_key(&key.name) {
                 changes.push(self.view.last_used.delete(&key.name));
             }
@@ -312,7 +315,7 @@ impl Catalog {
                 value: Some(codec::encode_record(&record, previous_row.as_deref(), row.as_deref()).into()),
             };
             if is_charged {
-                charged.add(budgets::tenants_of(before, &self.view, &record.key), &history);
+                charged.add(budgets::tenants_of(before, &self.view, &record.key), &record, &history);
             }
             let key = codec::row_key(&record.key);
             changes.push([history, Change { key, value: row }]);
@@ -469,7 +472,15 @@ fn delete_orphaned_totps(next: &mut View, touched: &mut Touched) {
 fn change_ephemeral(next: &mut View, command: &Command, touched: &Touched) -> Result<Vec<Change>, Rejection> {
     let mut changed = Vec::new();
     for operation in &command.transaction.ephemeral_ops {
-        changed.extend(next.ephemeral.apply(operation, command.at)?);
+        if let super::EphemeralOp::SignOut { revoked, .. } = operation
+            && command.at < revoked.until
+            && let Some(name) = revoked.account.local_name()
+            && !budgets::has_room_for_sign_out(next, &revoked.account)
+        {
+            changed.push(next.ephemeral.sign_out_until(name, revoked.until));
+        } else {
+            changed.extend(next.ephemeral.apply(operation, command.at)?);
+        }
     }
     if !changed.is_empty() {
         changed.extend(next.ephemeral.purge_expired(command.at, limits::PURGE_BATCH_SIZE));
@@ -477,6 +488,9 @@ fn change_ephemeral(next: &mut View, command: &Command, touched: &Touched) -> Re
     for (key, _) in touched.iter().filter(|(_, put)| put.is_none()) {
         if matches!(key.kind, Kind::Account | Kind::IdentityProvider) {
             changed.extend(next.ephemeral.release_all(|account| account.object_key() == *key));
+        }
+        if key.kind == Kind::Account {
+            changed.extend(next.ephemeral.remove_cutoff(&key.name));
         }
     }
     Ok(changed)
@@ -513,6 +527,15 @@ fn change_operational(
         next.operational
             .as2_messages
             .remove_partner(&key.name, command.at, &mut changes);
+        if let Some(tenant) = before.tenant_of(key) {
+            // Partners that this change has yet to remove still count as existing.
+            let exists = |name: &Name| {
+                next.as2_partners.contains_key(name) || *name > key.name && before.as2_partners.contains_key(name)
+            };
+            next.operational
+                .as2_messages
+                .merge_deleted(&tenant, exists, &mut changes);
+        }
     }
     // Share links end with their account, and with the password that may have created them.
     for key in touched.keys().filter(|key| key.kind == Kind::Account) {

@@ -6,7 +6,8 @@ use argosy_state_machine::{Change, CodecError};
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
-use super::{FIRST_SELF_SERVICE_INDEX, HistoryRetention, parse_row_key, row_key};
+use super::{FIRST_SELF_SERVICE_INDEX, HistoryRetention, Record, parse_row_key, row_key};
+use crate::catalog::budget::pattern_bytes;
 use crate::catalog::tables::{Row, Table};
 use crate::catalog::{Budget, View};
 use crate::ids::Name;
@@ -26,10 +27,13 @@ impl Row for ChargedRevision {
 
 impl ChargedRevision {
     /// Adds a history row about an object of `tenants`. There are two if it has moved.
-    pub(in crate::catalog) fn add(&mut self, tenants: impl IntoIterator<Item = Name>, row: &Change) {
+    pub(in crate::catalog) fn add(&mut self, tenants: impl IntoIterator<Item = Name>, record: &Record, row: &Change) {
+        // Reading the row compiles its patterns.
+        let versions = record.before.iter().chain(&record.after);
+        let patterns: usize = versions.map(|object| pattern_bytes(&object.spec)).sum();
         self.indexes.extend(parse_row_key(&row.key).map(|(_, index)| index));
         for tenant in tenants {
-            *self.bytes.entry(tenant).or_default() += row.value.as_ref().map_or(0, |value| value.len());
+            *self.bytes.entry(tenant).or_default() += patterns + row.value.as_ref().map_or(0, |value| value.len());
         }
     }
 

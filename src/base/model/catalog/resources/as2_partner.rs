@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
 
 use crate::catalog::fields::parse_pem;
-use crate::catalog::limits::MAX_TEXT_BYTES;
+use crate::catalog::limits::{MAX_TENANT_AS2_MESSAGE_BYTES, MAX_TEXT_BYTES};
 use crate::catalog::{
     Account, Certificate, ClientTls, FieldError, KindMetadata, Ref, Resource, Secret, Tenant, View, Violation,
 };
@@ -464,6 +464,10 @@ Example:
             ("partner_encryption_certificates", &self.partner_encryption_certificates),
         ] {
             self.validate_certificates(field, text.as_deref())?;
+        }
+        if self.tenant.is_some() && self.receive.max_size.0 > MAX_TENANT_AS2_MESSAGE_BYTES {
+            let reason = format!("must be at most {} GiB in a tenant", MAX_TENANT_AS2_MESSAGE_BYTES >> 30);
+            return Err(FieldError::new("receive.max_size", Message::new(reason)));
         }
         self.tls.validate().map_err(|error| error.within("tls"))?;
         self.validate_needs()

@@ -26,6 +26,8 @@ const RETENTION: Duration = MAX_SIGNATURE_AGE.saturating_add(MAX_CLOCK_LEAD);
 /// Maximum number of rows for one partner, of which a message has up to three. The oldest are forgotten first, and
 /// bindings before their message, because their keys sort first.
 const MAX_PER_PARTNER: usize = 150_000;
+/// Maximum number of a tenant's deleted partners that are remembered by name.
+const MAX_DELETED_PER_TENANT: usize = 100;
 /// Maximum number of a partner's addresses that are remembered.
 const MAX_ADDRESSES: usize = 16;
 /// The time of an address is written again when it is this old.
@@ -73,6 +75,20 @@ pub struct Binding {
     pub signed_at: Option<UnixMillis>,
     /// Whether no other partner may have a row with the same ID.
     pub is_exclusive: bool,
+}
+
+/// The latest time of a signature from the deleted partners of a tenant whose names are no longer remembered.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct DeletedSenders(UnixMillis);
+
+impl Row for DeletedSenders {
+    type Key = Name;
+    const PREFIX: &str = "as2-deleted-senders/";
+}
+
+/// Returns the part of a partner's name that names its tenant, if it has one.
+fn tenant_prefix(partner: &Name) -> Option<&str> {
+    partner.as_str().split_once('.').map(|(prefix, _)| prefix)
 }
 
 /// What outlasts the messages that a partner has sent.
@@ -250,6 +266,7 @@ pub struct As2Messages {
     by_age: OrdMap<Name, OrdSet<(UnixMillis, String)>>,
     owed: OrdSet<MessageKey>,
     senders: Table<Sender>,
+    deleted_senders: Table<DeletedSenders>,
 }
 
 impl As2Messages {
@@ -279,9 +296,12 @@ impl As2Messages {
 
     /// Returns whether a signature of this time may have been accepted from `partner`, and is no longer remembered.
     pub fn may_have_forgotten(&self, partner: &Name, signed_at: UnixMillis) -> bool {
-        self.senders
-            .get(partner)
-            .is_some_and(|sender| sender.forgotten_until >= Some(signed_at))
+        let deleted = tenant_prefix(partner).and_then(|tenant| self.deleted_senders.get(tenant));
+        deleted.is_some_and(|latest| latest.0 >= signed_at)
+            || self
+                .senders
+                .get(partner)
+                .is_some_and(|sender| sender.forgotten_until >= Some(signed_at))
     }
 
     /// Applies `operation`, and forgets some old messages of the same partner.
@@ -378,9 +398,27 @@ impl As2Messages {
         }
     }
 
+    /// Merges the oldest rows of the deleted partners of `tenant` into one that applies to all its partners.
+    pub(crate) fn merge_deleted(&mut self, tenant: &Name, exists: impl Fn(&Name) -> bool, changes: &mut Vec<Change>) {
+        let mut deleted = Vec::new();
+        for (name, sender) in self.senders.iter() {
+            if tenant_prefix(name) == Some(tenant.as_str()) && !exists(name) {
+                deleted.push((sender.forgotten_until, name.clone()));
+            }
+        }
+        deleted.sort();
+        for (until, name) in deleted.into_iter().rev().skip(MAX_DELETED_PER_TENANT) {
+            changes.push(self.senders.delete(&name));
+            let known = self.deleted_senders.get(tenant).map(|latest| latest.0);
+            if let Some(latest) = until.max(known) {
+                changes.push(self.deleted_senders.put(tenant.clone(), DeletedSenders(latest)));
+            }
+        }
+    }
+
     /// Loads a stored row. Returns `false` if it belongs to another table.
     pub(crate) fn restore(&mut self, key: &[u8], row: &[u8]) -> Result<bool, CodecError> {
-        if self.senders.restore(key, row)? {
+        if self.senders.restore(key, row)? || self.deleted_senders.restore(key, row)? {
             return Ok(true);
         }
         Ok(As2Message::decode(key, row)?
@@ -403,5 +441,28 @@ impl As2Messages {
             self.owed.insert(key.clone());
         }
         self.all.put(key.clone(), message)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn deleted_partners_of_a_tenant_are_bounded_and_still_refuse_replays() {
+        let name = |text: &str| Name::parse(text).unwrap();
+        let mut messages = As2Messages::default();
+        for number in 0..150 {
+            let sender = Sender {
+                forgotten_until: Some(UnixMillis(number)),
+                ..Sender::default()
+            };
+            let mut changes = vec![messages.senders.put(name(&format!("unit.p{number}")), sender)];
+            messages.merge_deleted(&name("unit"), |_| false, &mut changes);
+        }
+        assert_eq!(messages.senders.len(), MAX_DELETED_PER_TENANT);
+        assert!(messages.may_have_forgotten(&name("unit.p49"), UnixMillis(49)));
+        assert!(!messages.may_have_forgotten(&name("unit.p49"), UnixMillis(50)));
+        assert!(!messages.may_have_forgotten(&name("other.p49"), UnixMillis(49)));
     }
 }

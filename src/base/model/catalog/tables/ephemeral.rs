@@ -17,6 +17,7 @@ use crate::catalog::limits::{
 use crate::catalog::{Rejection, StoragePath, Violation};
 use crate::clock::UnixMillis;
 use crate::identity::AccountId;
+use crate::ids::Name;
 use crate::path::VirtualPath;
 
 /// A WebDAV lock (RFC 4918, section 6).
@@ -65,6 +66,16 @@ pub struct RevokedSession {
 impl Row for RevokedSession {
     type Key = u128;
     const PREFIX: &str = "signed-out/";
+}
+
+/// Revokes all web sessions of a local account that expire up to this time. It takes the place of a [`RevokedSession`]
+/// for which there is no room, so that signing out always works.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct SessionCutoff(UnixMillis);
+
+impl Row for SessionCutoff {
+    type Key = Name;
+    const PREFIX: &str = "session-cutoff/";
 }
 
 /// A change to the [`EphemeralState`].
@@ -131,6 +142,7 @@ pub struct EphemeralState {
     locks: Table<Lock, Arc<Lock>>,
     by_location: OrdSet<(StoragePath, u128)>,
     revoked_sessions: Table<RevokedSession>,
+    cutoffs: Table<SessionCutoff>,
     by_expiry: OrdSet<(UnixMillis, EphemeralKey)>,
 }
 
@@ -155,10 +167,26 @@ impl EphemeralState {
         self.revoked_sessions.contains_key(&session)
     }
 
-    /// Checks that `account` may revoke another web session.
+    /// Returns the expiry time up to which all web sessions of `account` are revoked, if there is one.
+    pub fn signed_out_until(&self, account: &AccountId) -> Option<UnixMillis> {
+        self.cutoffs.get(account.local_name()?).map(|cutoff| cutoff.0)
+    }
+
+    /// Revokes all web sessions of `account` that expire up to `until`.
+    pub(crate) fn sign_out_until(&mut self, account: &Name, until: UnixMillis) -> Change {
+        let latest = self.cutoffs.get(account).map_or(until, |cutoff| until.max(cutoff.0));
+        self.cutoffs.put(account.clone(), SessionCutoff(latest))
+    }
+
+    /// Removes what [`Self::sign_out_until`] has stored for an account that has been deleted.
+    pub(crate) fn remove_cutoff(&mut self, account: &Name) -> Option<Change> {
+        self.cutoffs.contains_key(account).then(|| self.cutoffs.delete(account))
+    }
+
+    /// Checks that there is room for another revoked web session of `account`.
     ///
-    /// The proposing node checks this limit instead of the state machine, so that all releases apply the same commands.
-    /// Concurrent proposals from several nodes can exceed the limit slightly, which is harmless.
+    /// Except for local accounts, the proposing node checks this. Concurrent proposals from several nodes can exceed the
+    /// limit slightly, which is harmless.
     ///
     /// # Errors
     /// Fails if the account already has the maximum number of revoked sessions.
@@ -318,7 +346,7 @@ impl EphemeralState {
     pub(crate) fn restore(&mut self, key: &[u8], row: &[u8]) -> Result<bool, CodecError> {
         let lock = Lock::decode(key, row)?.map(|(_, lock)| self.insert(lock));
         let session = RevokedSession::decode(key, row)?.map(|(id, revoked)| self.sign_out(id, revoked));
-        Ok(lock.or(session).is_some())
+        Ok(lock.or(session).is_some() || self.cutoffs.restore(key, row)?)
     }
 
     fn insert(&mut self, lock: Lock) -> Change {
@@ -356,7 +384,6 @@ impl EphemeralState {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ids::Name;
 
     fn location(path: &str) -> StoragePath {
         StoragePath {

@@ -201,3 +201,65 @@ fn busiest_as2_partner_of_a_tenant_forgets_first() {
     messages.trim(2, |partner| partner.as_str() != "other", &mut Vec::new());
     assert_eq!(keys.map(|key| messages.get(&key).is_some()), [true, true, false, true]);
 }
+
+#[test]
+fn patterns_count_towards_the_objects_and_the_history_of_a_tenant() {
+    let with_patterns = |group: &str, count: usize| {
+        let patterns = Vec::from_iter((0..count).map(|number| format!("/^a{{2}}{number}$/")));
+        let spec = json!({"tenant": "unit", "restrictions": {"files_denied": patterns}});
+        put(group, Kind::Group.deserialize_spec(&spec).unwrap())
+    };
+    let mut fixture = small_tenant();
+    let full = over(&fixture, Budget::ObjectBytes);
+    assert_eq!(
+        fixture.apply_as(operator(), with_patterns("unit.g", 10)),
+        Outcome::Applied
+    );
+    assert_eq!(fixture.apply_as(operator(), with_patterns("unit.h", 10)), full);
+    assert_eq!(
+        fixture.apply_as(operator(), with_patterns("unit.g", 1)),
+        Outcome::Applied
+    );
+    assert_eq!(fixture.catalog.view.tenant_history.complete_after().count(), 1);
+    fixture.check_restored();
+}
+
+#[test]
+fn sign_out_at_a_full_budget_ends_the_older_sessions_of_the_account() {
+    let sign_out = |account: &str, session: usize, until: i64| EphemeralOp::SignOut {
+        session: session as u128,
+        revoked: RevokedSession {
+            account: name(account).into(),
+            until: UnixMillis(until),
+        },
+    };
+    let mut fixture = small_tenant();
+    let max = fixture.catalog.view.budget(&name("unit"), Budget::SignOuts);
+    for session in 0..max {
+        let operation = sign_out("unit.deleted", session, 200);
+        let row = fixture
+            .catalog
+            .view
+            .ephemeral
+            .apply(&operation, UnixMillis(100))
+            .unwrap()
+            .unwrap();
+        fixture.rows.insert(row.key, row.value.unwrap());
+    }
+    for operation in [
+        sign_out("unit.a", max, 400),
+        sign_out("unit.a", max + 1, 300),
+        sign_out("alice", max + 2, 300),
+    ] {
+        let transaction = Transaction {
+            ephemeral_ops: vec![operation],
+            ..Transaction::default()
+        };
+        assert_eq!(fixture.apply_as_root(transaction), Outcome::Applied);
+    }
+    let state = &fixture.catalog.view.ephemeral;
+    let cutoffs = ["unit.a", "alice"].map(|account| state.signed_out_until(&name(account).into()));
+    assert_eq!(cutoffs, [Some(UnixMillis(400)), None]);
+    assert_eq!(state.all_revoked_sessions().len(), max + 1);
+    fixture.check_restored();
+}

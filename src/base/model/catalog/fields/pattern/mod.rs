@@ -19,6 +19,9 @@ use crate::catalog::limits::{
     MAX_COMPILED_PATTERN_BYTES, MAX_COMPILED_STORED_PATTERN_BYTES, MAX_PATTERN_BYTES, MAX_PATTERN_NESTING,
 };
 
+/// What a short pattern counts in the budgets of a tenant.
+const UNIT_BYTES: usize = 4 * 1024;
+
 /// The syntax of a pattern.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Syntax {
@@ -37,6 +40,27 @@ impl Syntax {
             Some(source) => (Self::Regex, source),
             None => (Self::Glob, text),
         }
+    }
+
+    /// Returns what a pattern counts in the budgets of a tenant, which is roughly proportional to its compiled size.
+    ///
+    /// It does not depend on the regex engine, so that all releases agree and nothing has to be compiled first.
+    pub fn charged_bytes(self, source: &str) -> usize {
+        let mut units = 1 + source.len() / 32;
+        if self == Self::Regex {
+            // Only counted repetitions and Unicode classes make a program much larger than its source.
+            if source.contains('{') || source.contains("(?") {
+                units = units.max(16);
+            }
+            // A search stores the positions of all groups for each state.
+            units = units.saturating_mul(1 + source.matches('(').count() / 4);
+        }
+        units.saturating_mul(UNIT_BYTES)
+    }
+
+    /// Returns the size to which each search cache of a pattern may grow.
+    fn cache_bytes(self, source: &str) -> usize {
+        (4 * self.charged_bytes(source)).min(MAX_COMPILED_PATTERN_BYTES)
     }
 }
 
@@ -104,16 +128,17 @@ impl Pattern {
         if source.len() > MAX_PATTERN_BYTES {
             return Err(PatternError::TooLong(source.len()));
         }
+        let cache_bytes = syntax.cache_bytes(source);
         if syntax == Syntax::Regex {
             // Compile it unwrapped first: `a)(b` is invalid, but would become valid inside the anchoring group.
-            build_regex(source, scope, max_program_bytes)?;
+            build_regex(source, scope, max_program_bytes, cache_bytes)?;
         }
         let expression = anchored_regex(syntax, source)?;
         Ok(Self {
             syntax,
             scope,
             source: source.to_owned(),
-            compiled: build_regex(&expression, scope, max_program_bytes)?,
+            compiled: build_regex(&expression, scope, max_program_bytes, cache_bytes)?,
             folded: [OnceLock::new(), OnceLock::new()],
         })
     }
@@ -151,7 +176,7 @@ impl Pattern {
             let config = meta::Config::new()
                 .utf8_empty(false)
                 .nfa_size_limit(Some(MAX_COMPILED_STORED_PATTERN_BYTES))
-                .hybrid_cache_capacity(MAX_COMPILED_PATTERN_BYTES);
+                .hybrid_cache_capacity(self.syntax.cache_bytes(&self.source));
             let compiled = meta::Builder::new().configure(config).build_from_hir(&expression);
             compiled.ok().map(Box::new)
         };
@@ -287,14 +312,19 @@ fn anchored_regex(syntax: Syntax, source: &str) -> Result<String, PatternError> 
     }
 }
 
-fn build_regex(expression: &str, scope: Scope, max_program_bytes: usize) -> Result<Regex, PatternError> {
+fn build_regex(
+    expression: &str,
+    scope: Scope,
+    max_program_bytes: usize,
+    cache_bytes: usize,
+) -> Result<Regex, PatternError> {
     // Match bytes, and let `.` match newlines, so that an unusual name cannot evade a catch-all pattern.
     RegexBuilder::new(expression)
         .unicode(false)
         .dot_matches_new_line(true)
         .case_insensitive(scope == Scope::FileName)
         .size_limit(max_program_bytes)
-        .dfa_size_limit(MAX_COMPILED_PATTERN_BYTES)
+        .dfa_size_limit(cache_bytes)
         .nest_limit(MAX_PATTERN_NESTING)
         .build()
         .map_err(|error| match error {
