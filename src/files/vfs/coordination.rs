@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use argosy_model::catalog::OperationalOp;
 use argosy_model::catalog::tables::Table;
 use argosy_model::catalog::tables::claims::{Claim, ClaimOp};
+use argosy_model::catalog::{OperationalOp, StoragePath};
 use argosy_model::clock::Clock;
+use argosy_model::ids::Name;
 use argosy_node::NodeHandle;
 use argosy_node::peers::{CallError, PeerRoute, PeerRouter};
 use argosy_storage::object::{ClaimError, ClusterLink, Coordinator, Notice};
@@ -88,6 +89,30 @@ impl ClusterLink for Link {
     fn claims(&self) -> (u64, Table<Claim>) {
         let view = self.0.node.view();
         (view.revision, view.operational.claims.clone())
+    }
+
+    fn tenant_of(&self, bucket: &str, key: &str) -> Option<Name> {
+        let view = self.0.node.view();
+        let has_key = |folder: StoragePath| {
+            view.storages.get(&folder.storage).is_some_and(|storage| {
+                let location = storage.spec.location();
+                let root = location
+                    .path
+                    .split('/')
+                    .filter(|part| !part.is_empty())
+                    .map(str::as_bytes);
+                let mut parts = key.split('/').map(str::as_bytes);
+                location.bucket == bucket
+                    && root
+                        .chain(folder.path.components())
+                        .all(|part| parts.next() == Some(part))
+            })
+        };
+        let tenant = view
+            .tenants
+            .values()
+            .find(|tenant| tenant.spec.locations().any(has_key))?;
+        Some(tenant.name.clone())
     }
 
     fn clock(&self) -> Clock {

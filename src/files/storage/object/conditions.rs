@@ -19,7 +19,7 @@ use tokio::time::sleep;
 
 use super::ClaimError;
 use super::client::{Client, ObjectError, ObjectVersion, Provider, folder_prefix};
-use super::coordinator::KeyGuard;
+use super::coordinator::{KeyGuard, Purpose};
 use super::limits::{BRIEF_RETRY_TIMEOUT, MIN_RESPONSE_TIMEOUT, RETRY_TIMEOUT};
 use super::probe::marker_key;
 use super::read_back::MIN_BLOCK_BYTES;
@@ -182,6 +182,7 @@ impl Client {
             retry: Retry::new(request.retry_timeout, self),
             ttl: SIGNATURE_TTL,
             was_sent: false,
+            purpose: Purpose::Change,
         })
     }
 
@@ -193,6 +194,7 @@ impl Client {
         // No file has this key, so two renames in opposite directions do not wait for each other.
         let request = RawRequest::new(Method::HEAD, &format!("{key}\0")).claiming(Claiming::IfPossible);
         let mut change = self.begin(&request, None)?;
+        change.purpose = Purpose::Rename;
         change.wait_for_key().await?;
         Ok(Some(change.guard))
     }
@@ -228,6 +230,7 @@ struct Change<'a, 'b> {
     request: &'a RawRequest,
     before: Option<BeforeChange<'b>>,
     guard: KeyGuard,
+    purpose: Purpose,
     retry: Retry,
     ttl: Duration,
     /// Whether an attempt may have taken effect.
@@ -263,6 +266,13 @@ impl Change<'_, '_> {
 
     async fn claim(&mut self, now: UnixMillis) -> Result<(), ClaimError> {
         self.client.check_clock()?;
+        if let Some(tenant) = self
+            .client
+            .coordinator
+            .tenant_of(&self.client.bucket, &self.request.key)
+        {
+            self.guard.charge(tenant, self.purpose)?;
+        }
         self.guard.claim(now, now + self.ttl + CLAIM_MARGIN).await
     }
 

@@ -12,11 +12,13 @@ use std::time::{Duration, Instant};
 use argosy_model::catalog::tables::Table;
 use argosy_model::catalog::tables::claims::{Claim, ClaimOp};
 use argosy_model::clock::{Clock, UnixMillis};
+use argosy_model::ids::Name;
 use argosy_util::error::explained;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, ready};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::limits::MAX_NODE_CLOCK_SKEW;
 use super::reservation::ReservationCounts;
@@ -24,6 +26,15 @@ use super::space::SentBytes;
 
 /// How long a node that does not catch up with the log remembers the notice of a claim.
 const NOTICE_TTL: Duration = Duration::from_secs(60);
+/// Maximum number of claims for each [`Purpose`] that a node holds in the folders of one tenant.
+const MAX_TENANT_CLAIMS: usize = 256;
+
+/// What a claim is for. A rename needs further claims for its changes, so the two are limited separately.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) enum Purpose {
+    Change,
+    Rename,
+}
 
 /// Why a key cannot be changed now.
 #[explained]
@@ -67,6 +78,11 @@ pub enum Notice {
 pub trait ClusterLink: Send + Sync {
     /// Returns the revision that this node has applied, and the claims in it.
     fn claims(&self) -> (u64, Table<Claim>);
+
+    /// Returns the tenant in whose folders an object is.
+    fn tenant_of(&self, _bucket: &str, _key: &str) -> Option<Name> {
+        None
+    }
 
     /// Returns the cluster time.
     fn clock(&self) -> Clock;
@@ -133,6 +149,7 @@ struct State {
     unclaimed: HashMap<String, usize>,
     /// The claims that this node may not have applied yet.
     noticed: Vec<NoticedClaim>,
+    tenant_claims: HashMap<(Name, Purpose), Arc<Semaphore>>,
 }
 
 struct NoticedClaim {
@@ -205,6 +222,10 @@ impl Coordinator {
         is_idle && self.clock().now() <= now + MAX_NODE_CLOCK_SKEW
     }
 
+    pub(super) fn tenant_of(&self, bucket: &str, key: &str) -> Option<Name> {
+        self.cluster.tenant_of(bucket, key)
+    }
+
     pub(super) fn has_quorum(&self) -> bool {
         self.cluster.has_quorum()
     }
@@ -228,6 +249,7 @@ pub(super) struct KeyGuard {
     holder: u64,
     is_shared: bool,
     has_proposed: bool,
+    tenant_permit: Option<OwnedSemaphorePermit>,
     /// Set while the store may be working on a request. The claim is then left to expire instead of being released.
     pub is_pending: bool,
 }
@@ -240,6 +262,7 @@ impl KeyGuard {
             holder,
             is_shared: false,
             has_proposed: false,
+            tenant_permit: None,
             is_pending: false,
         }
     }
@@ -257,6 +280,19 @@ impl KeyGuard {
         }
         *state.unclaimed.entry(self.key.clone()).or_default() += 1;
         self.is_shared = true;
+        Ok(())
+    }
+
+    /// Counts the claim towards the limit of `tenant`, so that it cannot fill the table of claims.
+    pub fn charge(&mut self, tenant: Name, purpose: Purpose) -> Result<(), ClaimError> {
+        if self.tenant_permit.is_none() {
+            let mut state = self.coordinator.state.lock();
+            let limit = state
+                .tenant_claims
+                .entry((tenant, purpose))
+                .or_insert_with(|| Arc::new(Semaphore::new(MAX_TENANT_CLAIMS)));
+            self.tenant_permit = Some(limit.clone().try_acquire_owned().map_err(|_| ClaimError::Busy)?);
+        }
         Ok(())
     }
 
@@ -326,5 +362,26 @@ impl Drop for KeyGuard {
         if self.has_proposed && !self.is_pending {
             drop(self.coordinator.cluster.commit(ClaimOp::Release { key, holder }));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn claims_of_a_tenant_leave_room_for_others() {
+        let coordinator = Arc::new(Coordinator::default());
+        let charge = |tenant: &str, purpose: Purpose| {
+            let mut guard = KeyGuard::new(coordinator.clone(), String::new(), 0);
+            guard.charge(Name::parse(tenant).unwrap(), purpose).ok()?;
+            Some(guard)
+        };
+        let held = Vec::from_iter((0..=MAX_TENANT_CLAIMS).filter_map(|_| charge("unit", Purpose::Rename)));
+        assert_eq!(held.len(), MAX_TENANT_CLAIMS);
+        assert!(charge("unit", Purpose::Change).is_some());
+        assert!(charge("other", Purpose::Rename).is_some());
+        drop(held);
+        assert!(charge("unit", Purpose::Rename).is_some());
     }
 }

@@ -79,7 +79,12 @@ impl Client {
     /// # Errors
     /// Returns [`StorageError::Exists`] if another upload has reserved it.
     pub async fn reserve_name(&self, key: &str, owner: &Arc<str>) -> Result<Option<Reservation>, StorageError> {
-        let Some(slot) = Slot::try_acquire(&self.coordinator, owner) else {
+        // All uploads to the folders of a tenant count as those of one owner.
+        let owner: Arc<str> = match self.coordinator.tenant_of(&self.bucket, key) {
+            Some(tenant) => format!("/tenant/{tenant}").into(),
+            None => owner.clone(),
+        };
+        let Some(slot) = Slot::try_acquire(&self.coordinator, &owner) else {
             return Ok(None);
         };
         if !self.coordinator.has_quorum() {
