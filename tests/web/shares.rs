@@ -444,3 +444,25 @@ fn links_work_on_a_bucket() {
     let replaced = site.api(&site.account, "/api/files/v1/tree/file", &["-XPUT", "-d", "other"]);
     assert_eq!((replaced.status, site.download(&link)), (204, 404));
 }
+
+#[test]
+fn link_has_a_limit_on_running_uploads() {
+    use std::io::{Read, Write};
+
+    let shared = shared_cluster();
+    let site = Site::new(&shared);
+    let [link, other] = [(); 2].map(|()| site.create(&json!({"kind": "upload", "path": "/in"})));
+    let server = shared.nodes[0].socket_addr(site.service.port);
+    let _running = Vec::from_iter((0..16).map(|number| {
+        let mut stream = std::net::TcpStream::connect(server).unwrap();
+        stream.set_read_timeout(Some(limits::CLIENT)).unwrap();
+        let headers = format!("Host: {server}\r\nContent-Length: 9\r\nExpect: 100-continue\r\n\r\n");
+        write!(stream, "PUT {}/{number} HTTP/1.1\r\n{headers}", link.path).unwrap();
+        let mut status = [0; 12];
+        stream.read_exact(&mut status).unwrap();
+        assert_eq!(&status, b"HTTP/1.1 100");
+        stream
+    }));
+    assert_eq!(site.upload(0, &link, "late", b"x").status, 503);
+    assert_eq!(site.upload(0, &other, "late", b"x").status, 201);
+}

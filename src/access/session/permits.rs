@@ -1,6 +1,7 @@
 //! Limits how many operations of one kind each account runs at once, so that it cannot fill a shared queue.
 
 use std::collections::HashMap;
+use std::hash::Hash;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,19 +9,27 @@ use argosy_model::identity::AccountId;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// One semaphore for each account that has an operation in progress.
-#[derive(Default)]
-pub struct AccountPermits(Mutex<HashMap<AccountId, Arc<Semaphore>>>);
+/// One semaphore for each holder that has an operation in progress.
+pub struct Permits<K>(Mutex<HashMap<K, Arc<Semaphore>>>);
 
-impl AccountPermits {
-    /// Waits until `account` holds fewer than `max` permits. Returns `None` after `timeout`.
-    pub async fn acquire(&self, account: &AccountId, max: usize, timeout: Duration) -> Option<OwnedSemaphorePermit> {
+/// The permits of accounts.
+pub type AccountPermits = Permits<AccountId>;
+
+impl<K> Default for Permits<K> {
+    fn default() -> Self {
+        Self(Mutex::default())
+    }
+}
+
+impl<K: Clone + Eq + Hash> Permits<K> {
+    /// Waits until `holder` has fewer than `max` permits. Returns `None` after `timeout`.
+    pub async fn acquire(&self, holder: &K, max: usize, timeout: Duration) -> Option<OwnedSemaphorePermit> {
         let semaphore = {
             let mut semaphores = self.0.lock();
             // Drop idle semaphores. Every waiter and permit holds a reference.
             semaphores.retain(|_, semaphore| Arc::strong_count(semaphore) > 1);
             semaphores
-                .entry(account.clone())
+                .entry(holder.clone())
                 .or_insert_with(|| Arc::new(Semaphore::new(max)))
                 .clone()
         };

@@ -27,8 +27,10 @@ pub(crate) struct Budgets {
 /// A budget that several accounts, transfers or administrators use together.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) enum Pool {
-    /// The accounts of a tenant, and the visitors of their links.
+    /// The accounts of a tenant.
     Accounts(ObjectId),
+    /// The visitors of their links.
+    Visitors(ObjectId),
     /// The transfers of a tenant.
     Transfers(ObjectId),
     /// The event handlers of a tenant.
@@ -44,7 +46,10 @@ impl Pool {
             return Some(Self::Requests(party));
         }
         let tenant = tenant?;
-        if cause(event).is_some() || matches!(event, Event::SessionEnded { .. } | Event::FailuresSummarized { .. }) {
+        if let Some(payer) = cause(event) {
+            return Some(payer.pool(tenant));
+        }
+        if matches!(event, Event::SessionEnded { .. } | Event::FailuresSummarized { .. }) {
             return Some(Self::Accounts(tenant));
         }
         match event.subject()? {
@@ -58,6 +63,7 @@ impl Pool {
         let factor = match self {
             Self::Accounts(_) | Self::Transfers(_) => limits::TENANT_BUDGETS,
             Self::Handlers(_) => limits::HANDLER_BUDGETS,
+            Self::Visitors(_) => limits::VISITOR_BUDGETS,
             Self::Requests(_) => limits::REQUEST_BUDGETS,
         };
         (account_budget as f64 * factor) as u64
@@ -79,6 +85,17 @@ pub(crate) struct Payer {
     pub account: AccountId,
     /// The holders of an account's share links have a budget of their own, so that they cannot stop the account.
     pub is_visitor: bool,
+}
+
+impl Payer {
+    /// Returns the pool that also pays if the account belongs to `tenant`.
+    pub fn pool(&self, tenant: ObjectId) -> Pool {
+        if self.is_visitor {
+            Pool::Visitors(tenant)
+        } else {
+            Pool::Accounts(tenant)
+        }
+    }
 }
 
 #[derive(Debug)]

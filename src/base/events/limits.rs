@@ -50,11 +50,12 @@ pub const MAX_FAILED_PATH_BYTES: usize = 512;
 /// An event counts towards its account's budget once for each started multiple of this size, so that very long paths
 /// use it up sooner.
 pub const ORDINARY_EVENT_BYTES: usize = 2048;
-/// The budget of all accounts of a tenant, and that of all its transfers, in budgets of one account. An account and the
-/// visitors of its links have two, so they cannot stop the other accounts.
+/// The budget of all accounts of a tenant, and that of all its transfers, in budgets of one account.
 pub const TENANT_BUDGETS: f64 = 3.0;
 /// The budget of all event handlers of a tenant, in budgets of one account.
 pub const HANDLER_BUDGETS: f64 = 0.25;
+/// The same for the visitors of its links. It is smaller, because the ends of their sessions count for the accounts.
+pub const VISITOR_BUDGETS: f64 = 2.0;
 /// The budget for the requests of a party, in budgets of one account. The reserve is as large again.
 pub const REQUEST_BUDGETS: f64 = 0.25;
 /// Time that an operation waits for its account's budget before it fails.

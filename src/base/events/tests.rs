@@ -1115,6 +1115,10 @@ fn tenants_and_parties_have_separate_pools() {
     let party = Some(crate::party::Party::Tenants([name()].into()));
     let download = operation(FileVerb::Downloaded);
     let recovered = Event::TransferRecovered { transfer: name() };
+    let mut visit = operation(FileVerb::Downloaded);
+    if let Event::FileOperation(operation) = &mut visit {
+        operation.details.share = Some(name());
+    }
     assert_eq!(Pool::of(&download, None, None), None);
     assert_eq!(Pool::of(&Event::QuorumLost, tenant, None), None);
 
@@ -1122,6 +1126,7 @@ fn tenants_and_parties_have_separate_pools() {
     let now = std::time::Instant::now();
     budgets.daily_bytes = 4000;
     for (event, party, size) in [
+        (&visit, None, 8_000),
         (&download, None, 12_000),
         (&recovered, None, 12_000),
         (&Event::HandlerRecovered { handler: name() }, None, 1000),

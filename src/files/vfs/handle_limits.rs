@@ -21,10 +21,17 @@ pub(super) struct HandleLimiter {
     max_total: usize,
 }
 
+/// The visitors of an account's share links are counted separately, so that they cannot lock it out.
+#[derive(Clone, PartialEq, Eq, Hash)]
+enum Holder {
+    Account(AccountId),
+    Visitors(AccountId),
+}
+
 #[derive(Default)]
 struct Counts {
     by_session: HashMap<SessionId, usize>,
-    by_account: HashMap<AccountId, usize>,
+    by_account: HashMap<Holder, usize>,
     by_tenant: HashMap<Name, usize>,
     total: usize,
 }
@@ -33,7 +40,7 @@ struct Counts {
 pub(super) struct OpenSlot {
     limiter: Arc<HandleLimiter>,
     session: SessionId,
-    account: AccountId,
+    account: Holder,
     tenant: Option<Name>,
     descriptors: usize,
 }
@@ -59,13 +66,19 @@ impl HandleLimiter {
 
     /// Acquires a permit, or fails with [`VfsError::Busy`] if a limit is reached.
     pub(super) fn acquire(self: &Arc<Self>, session: &Session) -> Result<OpenSlot, VfsError> {
-        self.acquire_for(session.id, session.account_id(), session.tenant.as_ref())
+        let account = session.account_id().clone();
+        let holder = if session.is_visitor() {
+            Holder::Visitors(account)
+        } else {
+            Holder::Account(account)
+        };
+        self.acquire_for(session.id, &holder, session.tenant.as_ref())
     }
 
     fn acquire_for(
         self: &Arc<Self>,
         session: SessionId,
-        account: &AccountId,
+        account: &Holder,
         tenant: Option<&Name>,
     ) -> Result<OpenSlot, VfsError> {
         let mut counts = self.lock();
@@ -170,7 +183,7 @@ mod tests {
     }
 
     fn acquire_as(limiter: &Arc<HandleLimiter>, session: u128, account: &str) -> Result<OpenSlot, VfsError> {
-        limiter.acquire_for(SessionId(session), &account.parse().unwrap(), None)
+        limiter.acquire_for(SessionId(session), &Holder::Account(account.parse().unwrap()), None)
     }
 
     #[test]
@@ -218,6 +231,16 @@ mod tests {
         assert!(acquire(&limiter, 99).is_ok());
         drop(other);
         assert!(limiter.lock().by_account.is_empty());
+    }
+
+    #[test]
+    fn visitors_leave_slots_for_their_account() {
+        let limiter = HandleLimiter::new(20);
+        let visitors = Holder::Visitors("alice".parse().unwrap());
+        let visit = |session| limiter.acquire_for(SessionId(session), &visitors, None).ok();
+        let permits: Vec<_> = (0..20).filter_map(visit).collect();
+        assert_eq!(permits.len(), 18);
+        assert!(acquire(&limiter, 99).is_ok());
     }
 
     #[test]

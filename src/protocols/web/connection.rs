@@ -85,7 +85,16 @@ impl Connection {
     /// Marks the connection as authenticated, so that it no longer counts against the limit on unauthenticated
     /// connections.
     pub(super) fn set_authenticated(&self, session: &argosy_session::Session) {
-        self.set_authenticated_as(session.account_id(), session.tenant.as_ref());
+        if session.is_visitor() {
+            // Visitors must not use up the requests of the link's account.
+            let owner = session
+                .tenant
+                .as_ref()
+                .map_or(session.account_id(), |tenant| tenant.as_str());
+            self.set_authenticated_as(&format!("visitors of {owner}"), None);
+        } else {
+            self.set_authenticated_as(session.account_id(), session.tenant.as_ref());
+        }
     }
 
     /// Like [`set_authenticated`](Self::set_authenticated), for a client without a session. The users of a tenant

@@ -43,6 +43,8 @@ pub struct HttpService {
     sessions: SessionCache,
     /// The listings and archives of each account's folder links.
     shared_archives: argosy_session::permits::AccountPermits,
+    /// The running uploads of each link.
+    shared_uploads: argosy_session::permits::Permits<Name>,
     rejection_log: LogLimiter,
     failed_login_log: LogLimiter,
 }
@@ -74,6 +76,7 @@ impl HttpService {
             as2,
             sessions,
             shared_archives: Default::default(),
+            shared_uploads: Default::default(),
             rejection_log: LogLimiter::default(),
             failed_login_log: LogLimiter::default(),
         });

@@ -80,6 +80,10 @@ pub const MAX_CONCURRENT_ARCHIVES: usize = 4;
 pub const MAX_SHARED_ARCHIVES: usize = 6;
 /// How long a visitor waits for one of those to end.
 pub const SHARED_ARCHIVE_WAIT: Duration = Duration::from_secs(2);
+/// Maximum number of concurrent uploads through one link on one service. They use space before they count as a use.
+pub const MAX_SHARED_UPLOADS: usize = 16;
+/// How long a further upload waits for one of those to end.
+pub const SHARED_UPLOAD_WAIT: Duration = Duration::from_secs(2);
 /// Maximum size of the client metadata of a resumable upload.
 pub const MAX_UPLOAD_METADATA_BYTES: usize = 8 * 1024;
 /// How long a resumable upload is retained after its last change.

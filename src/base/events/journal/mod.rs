@@ -246,7 +246,7 @@ impl Journal {
         };
         let delay = |now: Instant| {
             let mut budgets = shared.budgets.lock();
-            let pooled = tenant.and_then(|id| budgets.pool_delay(&Pool::Accounts(id), Allowance::Ordinary, now));
+            let pooled = tenant.and_then(|id| budgets.pool_delay(&payer.pool(id), Allowance::Ordinary, now));
             budgets.delay(&payer, now).max(pooled)
         };
         if delay(started).is_some() {

@@ -40,7 +40,9 @@ use crate::auth::{self, LoginError};
 use crate::connection::Connection;
 use crate::files::archive;
 use crate::files::archive::plan::{ArchiveItem, collect_items};
-use crate::limits::{MAX_SHARE_NAME_BYTES, MAX_SHARED_ARCHIVES, PAGE_ROWS, SHARED_ARCHIVE_WAIT};
+use crate::limits::{
+    MAX_SHARE_NAME_BYTES, MAX_SHARED_ARCHIVES, MAX_SHARED_UPLOADS, PAGE_ROWS, SHARED_ARCHIVE_WAIT, SHARED_UPLOAD_WAIT,
+};
 use crate::response::{self, Response};
 use crate::session_cache::SessionGuard;
 use crate::uri::{Query, Target};
@@ -426,6 +428,12 @@ async fn upload(
     let name = name.ok_or_else(|| Refusal::new(ReasonCode::Invalid, "the file name is invalid"))?;
     let guard = start_session(connection, head, share, None).await?;
     let session = guard.session();
+    let _permit = connection
+        .service
+        .shared_uploads
+        .acquire(&share.id, MAX_SHARED_UPLOADS, SHARED_UPLOAD_WAIT)
+        .await
+        .ok_or_else(|| Refusal::new(ReasonCode::Busy, "too many files are being uploaded through the link"))?;
     // These errors are about the file that was sent, so the sender may know them.
     let explain = |error: VfsError| match error {
         VfsError::Limit(_)
