@@ -98,9 +98,7 @@ fn file_that_crosses_between_tenants_tells_neither_of_the_other() {
             .ok_or(format!("{counts:?}"))
     });
 
-    let own = transfer(Some(VICTIM), "/victim/acme", "/victim/out", "a");
-    api.put("/api/v1/transfers/bridge", &own).assert_ok();
     let moved = transfer(Some("finance"), "/finance/a", "/finance/b", "a");
     let refusal = api.put("/api/v1/transfers/bridge", &moved).text();
-    assert!(refusal.contains("cannot move to another tenant"), "{refusal}");
+    assert!(refusal.contains("cannot move into a tenant"), "{refusal}");
 }

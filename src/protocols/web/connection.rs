@@ -87,10 +87,10 @@ impl Connection {
     pub(super) fn set_authenticated(&self, session: &argosy_session::Session) {
         if session.is_visitor() {
             // Visitors must not use up the requests of the link's account.
-            let owner = session
-                .tenant
-                .as_ref()
-                .map_or(session.account_id(), |tenant| tenant.as_str());
+            let owner = match &session.tenant {
+                Some(tenant) => format!("/tenant/{tenant}"),
+                None => session.account_id().to_string(),
+            };
             self.set_authenticated_as(&format!("visitors of {owner}"), None);
         } else {
             self.set_authenticated_as(session.account_id(), session.tenant.as_ref());

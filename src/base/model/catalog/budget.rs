@@ -83,6 +83,11 @@ impl View {
         budget.amount(self.tenants.get(tenant).map_or(0, |tenant| tenant.spec.max_accounts))
     }
 
+    /// Returns what counts towards the limit of operators on stored size.
+    pub(super) fn central_bytes(&self) -> usize {
+        self.accounts.central_bytes() + self.tenant_sizes.central_total
+    }
+
     /// Returns how many more dead letters the tenant of `handler` can have listed, if it has a tenant.
     pub fn tenant_dead_letter_room(&self, handler: &Name) -> Option<usize> {
         let tenant_of = |name: &Name| self.tenant_of(&ObjectKey::new(Kind::EventHandler, name));
@@ -149,11 +154,14 @@ fn sum_patterns<'a>(patterns: impl Iterator<Item = &'a Pattern>) -> usize {
         .sum()
 }
 
-/// The stored size of the objects of tenants. It is derived from their rows. Cloning is O(1).
+/// The stored size of the objects that have a budget. It is derived from their rows. Cloning is O(1).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TenantSizes {
     objects: OrdMap<ObjectKey, (Name, usize)>,
     totals: OrdMap<Name, usize>,
+    /// The objects outside tenants that an operator can write. Accounts and bans are counted elsewhere.
+    central: OrdMap<ObjectKey, usize>,
+    central_total: usize,
 }
 
 impl TenantSizes {
@@ -169,10 +177,14 @@ impl TenantSizes {
             let bytes = (bytes + pattern_bytes(spec)).max(MIN_TENANT_OBJECT_BYTES);
             self.objects.insert(key.clone(), (tenant.clone(), bytes));
             *self.totals.entry(tenant.clone()).or_default() += bytes;
+        } else if matches!(key.kind, Kind::Group | Kind::Totp | Kind::ExpectedFile) {
+            self.central.insert(key.clone(), bytes);
+            self.central_total += bytes;
         }
     }
 
     pub(super) fn remove(&mut self, key: &ObjectKey) {
+        self.central_total -= self.central.remove(key).unwrap_or(0);
         if let Some((tenant, bytes)) = self.objects.remove(key) {
             let rest = self.totals.remove(&tenant).unwrap_or(0).saturating_sub(bytes);
             if rest > 0 {

@@ -74,6 +74,11 @@ pub const MAX_BANS: usize = 20_000;
 /// Maximum number of automatic bans. At the limit, the one that expires first is evicted, so an attacker with many
 /// addresses can neither crowd out manual bans nor avoid being banned.
 pub const MAX_AUTOMATIC_BANS: usize = 10_000;
+/// Number of manual bans at which only an owner can add more.
+pub const MAX_OPERATOR_BANS: usize = 9_000;
+/// Stored size of the accounts, groups, second factors and expected files outside tenants at which an operator can
+/// grow none of them, in bytes.
+pub const MAX_OPERATOR_BYTES: usize = 512 << 20;
 /// Maximum number of unused join tokens.
 pub const MAX_JOIN_TOKENS: usize = 100;
 /// Maximum number of WebDAV locks across all accounts.

@@ -29,6 +29,8 @@ pub struct Accounts {
     rows: OrdMap<AccountRow, u64>,
     /// The part of `rows` that belongs to each tenant.
     by_tenant: OrdMap<Name, OrdMap<AccountRow, u64>>,
+    /// The size of the other rows.
+    central_bytes: usize,
     /// The case-folded form of each name that differs from it, with the number of such names.
     folded: OrdMap<Vec<u8>, usize>,
     /// The accounts whose home or mounts have a quota.
@@ -108,6 +110,11 @@ impl Accounts {
         self.by_tenant.get(tenant).map_or(0, OrdMap::len)
     }
 
+    /// Returns the stored size of the accounts outside tenants.
+    pub(super) fn central_bytes(&self) -> usize {
+        self.central_bytes
+    }
+
     /// Returns whether the account `name` belongs to `tenant`, without decoding it.
     pub(super) fn belongs_to(&self, name: &Name, tenant: &Name) -> bool {
         self.by_tenant
@@ -132,9 +139,15 @@ impl Accounts {
 
     /// Removes the current home and tenant of the account `name` from their indexes.
     fn forget(&mut self, name: &[u8]) {
-        let Some(account) = self.rows.get_key_value(name).and_then(|(row, _)| row.decode()) else {
+        let Some((row, _)) = self.rows.get_key_value(name) else {
             return;
         };
+        let Some(account) = row.decode() else {
+            return;
+        };
+        if account.spec.tenant.is_none() {
+            self.central_bytes = self.central_bytes.saturating_sub(row.0.len());
+        }
         if let Some(home) = &account.spec.home {
             self.homes
                 .remove(&(folders::key(home).into(), Some(account.name.clone())));
@@ -288,6 +301,8 @@ impl ObjectStore for Accounts {
                 .entry(tenant.clone())
                 .or_default()
                 .insert(AccountRow(row.clone()), object.revision);
+        } else {
+            self.central_bytes += row.len();
         }
         if self.rows.insert(AccountRow(row.clone()), object.revision).is_none() {
             self.skeletons

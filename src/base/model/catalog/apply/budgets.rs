@@ -1,4 +1,4 @@
-//! Keeps what each tenant adds to the replicated state within its [`Budget`].
+//! Keeps what each tenant adds to the replicated state within its [`Budget`], and limits what operators add.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -8,15 +8,16 @@ use argosy_state_machine::Change;
 use super::{Touched, actor_rights};
 use crate::catalog::budget::pattern_bytes;
 use crate::catalog::limits::{
-    MAX_CLOSED_REQUESTS, MAX_LOCKS, MAX_PASSWORD_HISTORY, MAX_REVOKED_SESSIONS, MAX_REVOKED_SESSIONS_PER_ACCOUNT,
-    MAX_SHARES, MAX_TENANT_FILL_PERCENT, MAX_TENANT_OBJECT_BYTES,
+    MAX_CLOSED_REQUESTS, MAX_LOCKS, MAX_OPERATOR_BANS, MAX_OPERATOR_BYTES, MAX_PASSWORD_HISTORY, MAX_REVOKED_SESSIONS,
+    MAX_REVOKED_SESSIONS_PER_ACCOUNT, MAX_SHARES, MAX_TENANT_FILL_PERCENT, MAX_TENANT_OBJECT_BYTES,
 };
 use crate::catalog::tables::Table;
 use crate::catalog::tables::change_requests::{ChangeRequest, RequestState};
 use crate::catalog::tables::handler_cursors::HandlerOp;
 use crate::catalog::tables::shares::ShareOp;
 use crate::catalog::{
-    Actor, Budget, Command, EphemeralOp, Kind, ObjectKey, OperationalOp, Spec, TenantSet, View, Violation, codec,
+    Actor, AdminRole, Budget, Command, EphemeralOp, Kind, ObjectKey, OperationalOp, Spec, TenantSet, View, Violation,
+    codec,
 };
 use crate::identity::AccountId;
 use crate::ids::Name;
@@ -55,7 +56,7 @@ pub(super) fn is_history_charged(before: &View, next: &View, command: &Command, 
     may_be_from_tenant && touched.keys().all(|key| !tenants_of(before, next, key).is_empty())
 }
 
-/// Records the sizes of the touched objects, and refuses growth beyond a budget by a tenant's administrator or account.
+/// Records the sizes of the touched objects, and refuses growth beyond a budget by anyone but an owner.
 pub(super) fn check_objects(
     before: &View,
     next: &mut View,
@@ -68,10 +69,12 @@ pub(super) fn check_objects(
             None => next.tenant_sizes.remove(key),
         }
     }
-    if !matches!(command.actor, Actor::Account { .. }) && actor_tenants(before, command).is_none() {
-        return Ok(());
-    }
     let next = &*next;
+    match actor_rights(before, &command.actor, command.at) {
+        Ok(rights) if rights.role == AdminRole::Owner => return Ok(()),
+        Ok(rights) if rights.tenants.is_none() => check_operator(before, next, touched)?,
+        _ => {}
+    }
     let exceeds = |tenant: &Name, budget: Budget, usage: fn(&View, &Name) -> usize| {
         let used = usage(next, tenant);
         used > next.budget(tenant, budget) && used > usage(before, tenant)
@@ -106,6 +109,30 @@ pub(super) fn check_objects(
         }
         if exceeds(tenant, Budget::Connections, count_connections) {
             return Err(exceeded(next, tenant, Budget::Connections));
+        }
+    }
+    Ok(())
+}
+
+/// Checks what an operator of the whole cluster has added outside tenants.
+fn check_operator(before: &View, next: &View, touched: &Touched) -> Result<(), Violation> {
+    let manual_bans = |view: &View| view.bans.values().filter(|ban| !ban.spec.automatic).count();
+    let exceeds_bans = touched.keys().any(|key| key.kind == Kind::Ban)
+        && manual_bans(next) > MAX_OPERATOR_BANS.max(manual_bans(before));
+    let exceeds_bytes = next.central_bytes() > MAX_OPERATOR_BYTES.max(before.central_bytes());
+    for (key, put) in touched {
+        let Some(put) = put else { continue };
+        let spec = &put.object.spec;
+        let has_grown = || {
+            let old = before.object(key).filter(|old| old.spec.tenant().is_none());
+            old.is_none_or(|old| variable_size(spec.clone()) > variable_size(old.spec))
+        };
+        let is_refused = match key.kind {
+            Kind::Ban => exceeds_bans,
+            _ => exceeds_bytes && spec.tenant().is_none() && has_grown(),
+        };
+        if is_refused {
+            return Err(Violation::ReservedForOwners { key: key.clone() });
         }
     }
     Ok(())

@@ -329,8 +329,8 @@ pub enum Violation {
     TenantStorage { storage: Name },
     #[error("event handler `{handler}` belongs to a tenant, so its action must be `email` or `webhook`")]
     TenantAction { handler: Name },
-    #[error("{key} cannot move to another tenant, because it keeps records of its work for the current one")]
-    #[hint("delete it, and create a new one in the other tenant")]
+    #[error("{key} cannot move into a tenant, because it keeps records of its work outside that tenant")]
+    #[hint("delete it, and create a new one in the tenant")]
     MovesRecords { key: ObjectKey },
     #[error("{key} allows private addresses, but tenant `{tenant}` may not reach them")]
     #[hint("an owner can set `allow_private_network` on the tenant")]
@@ -385,6 +385,9 @@ pub enum Violation {
     #[error("the limit of {MAX_BANS} bans has been reached")]
     #[hint("remove some, or ban whole networks")]
     TooManyBans,
+    #[error("the cluster has no room for {key}, except for what is reserved for owners")]
+    #[hint("delete objects that are no longer needed, or ask an owner to make the change")]
+    ReservedForOwners { key: ObjectKey },
     #[error("the limit of {MAX_JOIN_TOKENS} unused join tokens has been reached")]
     #[hint("revoke some")]
     TooManyJoinTokens,

@@ -198,7 +198,7 @@ impl Violation {
             | Self::TenantPrivateNetwork { key, tenant } => {
                 vec![object(key), Object(Kind::Tenant, tenant)]
             }
-            Self::MovesRecords { key } => vec![object(key)],
+            Self::MovesRecords { key } | Self::ReservedForOwners { key } => vec![object(key)],
             Self::TenantAction { handler } => vec![Object(Kind::EventHandler, handler)],
             Self::TenantBudget {
                 tenant,

@@ -105,7 +105,7 @@ pub(in crate::catalog) fn check(before: &View, next: &View, touched: &Touched) -
         checker.check(key, spec)?;
         if before.objects(key.kind).tenant(key.name.as_str()).as_ref() != spec.tenant() {
             let has_records = matches!(key.kind, Kind::Transfer | Kind::EventHandler | Kind::As2Partner);
-            if has_records && spec.tenant().is_some() && before.tenant_of(key).is_some() {
+            if has_records && spec.tenant().is_some() && before.contains(key.kind, &key.name) {
                 return Err(Violation::MovesRecords { key: key.clone() });
             }
             grown.extend(spec.tenant().cloned());

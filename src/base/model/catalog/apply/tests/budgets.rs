@@ -263,3 +263,34 @@ fn sign_out_at_a_full_budget_ends_the_older_sessions_of_the_account() {
     assert_eq!(state.all_revoked_sessions().len(), max + 1);
     fixture.check_restored();
 }
+
+#[test]
+fn operator_of_the_cluster_leaves_a_reserve_for_owners() {
+    let mut fixture = small_tenant();
+    let spec = |kind: Kind, fields: serde_json::Value| kind.deserialize_spec(&fields).unwrap();
+    let ban = || spec(Kind::Ban, json!({"network": "192.0.2.0/24", "services_only": true}));
+    let mut setup = put("olga", spec(Kind::Administrator, json!({"role": "operator"})));
+    for number in 0..limits::MAX_OPERATOR_BANS {
+        setup.puts.push((name(&format!("b{number}")), ban()));
+    }
+    assert_eq!(fixture.apply_as_root(setup), Outcome::Applied);
+    let sizes = &mut fixture.catalog.view.tenant_sizes;
+    sizes.set(&key(Kind::Group, "large"), None, limits::MAX_OPERATOR_BYTES);
+    let used = fixture.catalog.view.central_bytes();
+
+    for new in [ban(), spec(Kind::Account, json!({})), spec(Kind::Group, json!({}))] {
+        let kind = new.kind();
+        let violation = Violation::ReservedForOwners { key: key(kind, "new") };
+        let outcome = fixture.apply_as(operator(), put("new", new.clone()));
+        assert_eq!(outcome, Outcome::Rejected(violation.into()));
+        assert_eq!(fixture.apply_as_root(put("new", new)), Outcome::Applied);
+        assert_eq!(fixture.apply_as(operator(), delete(kind, "new")), Outcome::Applied);
+        assert_eq!(fixture.catalog.view.central_bytes(), used);
+    }
+    let disable = put("alice", spec(Kind::Account, json!({"enabled": false})));
+    assert_eq!(fixture.apply_as(operator(), disable), Outcome::Applied);
+    assert!(matches!(
+        fixture.apply_as(operator(), put_group(0, limits::MAX_TENANT_OBJECT_BYTES)),
+        Outcome::Rejected(Rejection::Invalid(Violation::TenantObjectTooLarge { .. }))
+    ));
+}

@@ -191,3 +191,22 @@ fn tenant_chooses_only_its_own_as2_names() {
         assert_eq!(fixture.apply_as(limited(), change), expected);
     }
 }
+
+#[test]
+fn object_with_records_can_leave_a_tenant_but_enter_none() {
+    let move_to = |tenant: Option<&str>| put("acme", partner_in(tenant, "US", "ACME"));
+    let mut fixture = with_tenants(vec![move_to(Some("farm"))]);
+    let violation = Violation::MovesRecords {
+        key: key(Kind::As2Partner, "acme"),
+    };
+    let refused = Outcome::Rejected(violation.into());
+    for (change, expected) in [
+        (move_to(Some("sales")), &refused),
+        (move_to(None), &Outcome::Applied),
+        (move_to(Some("sales")), &refused),
+        (delete(Kind::As2Partner, "acme"), &Outcome::Applied),
+        (move_to(Some("sales")), &Outcome::Applied),
+    ] {
+        assert_eq!(&fixture.apply_as_root(change), expected);
+    }
+}
