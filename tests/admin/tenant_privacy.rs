@@ -71,7 +71,9 @@ fn file_that_crosses_between_tenants_tells_neither_of_the_other() {
     };
     wait_for("delivered");
     let login = Login::new(&cluster, &receiver, 0);
-    login.sftp(&format!("get files.csv {}", file.display())).assert_ok();
+    login
+        .sftp(&format!("get sender-??????????.csv {}", file.display()))
+        .assert_ok();
     wait_for("collected");
 
     for (reader, hidden) in [

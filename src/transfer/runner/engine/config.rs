@@ -97,7 +97,11 @@ pub(super) fn revisions(view: &View, name: &Name) -> Vec<u64> {
     } else {
         None
     };
-    let used = serde_json::json!([spec.time_zone(), view.settings().temporary_names, archive]);
+    let budget = spec
+        .tenant
+        .as_deref()
+        .map(|tenant| view.budget(tenant, Budget::RecordBytes));
+    let used = serde_json::json!([spec.time_zone(), view.settings().temporary_names, archive, budget]);
     revisions.push(short_hash(used.to_string().as_bytes()));
     revisions
 }

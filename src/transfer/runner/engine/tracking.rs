@@ -11,6 +11,7 @@ use argosy_events::tracking::{Delivery, FileCopy, LocationRole, TrackedFile, Tra
 use argosy_events::{Event, FileOrigin, TransferredFile};
 use argosy_model::catalog::{Kind, ObjectKey, OverwriteRule, StoragePath, TransferDestination};
 use argosy_model::clock::UnixMillis;
+use argosy_util::crypto::short_hash;
 use argosy_util::error::{Explain, Message};
 use argosy_vfs::FileVersion;
 use tokio::sync::oneshot;
@@ -83,7 +84,9 @@ impl TransferRun {
             let mut tracking = placed?.tracking;
             // The sender can become a part of a file's name.
             if let Some(tenant) = &config.spec.tenant {
+                let pseudonym = pseudonym(&tracking);
                 tracking.limit_to(tenant.name(), &(self.node.views)());
+                tracking.sender = tracking.sender.or(pseudonym);
             }
             return Some(tracking);
         }
@@ -210,7 +213,9 @@ impl TransferRun {
         let source = &deliveries[0].source;
         let mut tracking = file.tracking();
         if let Some(tenant) = &config.spec.tenant {
+            let pseudonym = pseudonym(&tracking);
             tracking.limit_to(tenant.name(), &(self.node.views)());
+            tracking.sender = tracking.sender.or(pseudonym);
         }
         let is_unfinished = |delivery: &&Delivery| delivery.state <= TrackingState::Waiting;
         let mut event = self.describe(source.location.clone(), source.size, Some(&tracking));
@@ -325,4 +330,12 @@ pub(super) struct ResendOrder {
     pub event: TransferredFile,
     /// Whether `row` exists already, and is to get new attempts.
     pub is_retry: bool,
+}
+
+/// Returns a name for a sender whom a tenant must not learn. Files of different senders must not replace each other.
+fn pseudonym(tracking: &Tracking) -> Option<String> {
+    let sender = tracking.sender.as_ref()?;
+    let id = tracking.sender_id.unwrap_or_default();
+    let hash = short_hash(format!("{id}/{sender}").as_bytes());
+    Some(format!("sender-{:010x}", hash >> 24))
 }
