@@ -134,7 +134,8 @@ pub const FAILURE_REPORT_TIMEOUT: std::time::Duration = std::time::Duration::fro
 pub const MAX_TRACE_STEPS: usize = 200;
 /// Maximum number of concurrent calls from one node to one identity provider.
 pub const MAX_PROVIDER_CALLS: usize = 32;
-/// Maximum number of logins on one node that wait for RADIUS servers, which may in turn wait for their users.
+/// Maximum number of logins on one node that wait for RADIUS servers, which may in turn wait for their users. As many
+/// again can come through gateways.
 pub const MAX_PENDING_PUSHES: usize = 512;
 /// Maximum number of those from one address whose password is not known to be correct.
 pub const MAX_PUSHES_PER_ADDRESS: usize = 32;

@@ -89,6 +89,14 @@ impl Default for AttemptSlots {
 }
 
 impl AttemptSlots {
+    /// Creates slots for `total` attempts at once.
+    pub(crate) fn with_total(total: usize) -> Self {
+        Self {
+            total: Arc::new(Semaphore::new(total)),
+            ..Self::default()
+        }
+    }
+
     /// Creates the slots for attempts that may wait for their users, of which `per_key` can have the same key.
     pub(crate) fn for_pushes(per_key: usize) -> Self {
         Self {

@@ -70,11 +70,12 @@ impl Providers {
             factory: self.factory.clone(),
             monitor: None,
             provider: OnceCell::new(),
+            // The clients of gateways can take half of them.
             permits: Semaphore::new(
                 provider
                     .spec
                     .radius()
-                    .map_or(MAX_PROVIDER_CALLS, |_| MAX_PENDING_PUSHES),
+                    .map_or(MAX_PROVIDER_CALLS, |_| 2 * MAX_PENDING_PUSHES),
             ),
             state: Mutex::new(CallState {
                 slow_failures: 0,

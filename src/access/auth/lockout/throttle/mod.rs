@@ -134,6 +134,8 @@ impl Throttle {
         Self {
             ingress: Ingress::Gateway,
             bans: BanIndexCache::new(Ingress::Gateway),
+            // Direct clients call the same providers.
+            external_slots: AttemptSlots::with_total(crate::limits::MAX_PROVIDER_CALLS / 2),
             ..Self::new(self.views.clone(), self.clock.clone(), self.leader.clone())
         }
     }
