@@ -30,7 +30,8 @@ pub fn of_views([before, after]: [&Arc<View>; 2], changed: &[ObjectKey]) -> Vec<
 "encryption cannot be turned off again; other programs cannot read or add files, and the files are lost if the cluster and its backups are".to_owned()]),
             Kind::Storage => exposure(before, after, key),
             Kind::Tenant => Some(Vec::from_iter(closed_metrics(before, key.kind).map(str::to_owned))),
-            Kind::Transfer => competitors(after, key),
+            Kind::IdentityProvider => trusted_servers(before, after, key),
+Kind::Transfer => competitors(after, key),
             Kind::Settings => Some(Vec::from_iter(trusted_approvers(before, after))),
             _ => None,
         };
@@ -143,12 +144,30 @@ pub fn trusted_approvers(before: &View, after: &View) -> Option<String> {
     let mut warning = "approval relies on the existing administrators being different people".to_owned();
     for provider in after.identity_providers.values() {
         let spec = &provider.spec;
-        if spec.enabled && spec.group_mappings.iter().any(|mapping| mapping.admin_role.is_some()) {
+        if spec.role_mappings().next().is_some() {
             let servers = spec.source.servers().join(", ");
             warning += &format!(", and on none of them controlling `{}` at {servers}", provider.name);
         }
     }
     Some(warning)
+}
+
+/// Tells the approver which servers get a say in who is an administrator. The diff of a mapping does not name them.
+fn trusted_servers(before: &View, after: &View, key: &ObjectKey) -> Option<Vec<String>> {
+    after.approval_settings()?;
+    let new = &after.identity_providers.get(&key.name)?.spec;
+    new.role_mappings().next()?;
+    let servers = new.source.servers();
+    if let Some(old) = before.identity_providers.get(&key.name)
+        && old.spec.source.servers() == servers
+        && !new.grants_roles_beyond(&old.spec)
+    {
+        return None;
+    }
+    let servers = servers.join(", ");
+    Some(vec![format!(
+        "anyone who controls {servers} can sign in as several administrators, and so approve their own requests"
+    )])
 }
 
 /// Warns of a storage that starts to be reached through a gateway without encryption.

@@ -11,8 +11,8 @@ use crate::catalog::limits::{
 };
 use crate::catalog::tables::change_requests::{ChangeRequest, Issuance, Person, RequestState, Verdict};
 use crate::catalog::{
-    Actor, AdminRole, Command, Decision, Denial, EncodedCommand, IdentityProvider, Justification, Kind, ObjectKey,
-    Precondition, Rejection, Spec, View, Violation,
+    Actor, AdminRole, Command, Decision, Denial, EncodedCommand, Justification, Kind, ObjectKey, Precondition,
+    Rejection, Spec, View, Violation,
 };
 use crate::clock::UnixMillis;
 use crate::ids::Name;
@@ -217,7 +217,8 @@ pub(super) fn check_approvers(
     let has_external_owners = next
         .identity_providers
         .values()
-        .any(|provider| matches!(highest_role(&provider.spec), Some((AdminRole::Owner, _))));
+        .flat_map(|provider| provider.spec.role_mappings())
+        .any(|mapping| mapping.admin_role == Some(AdminRole::Owner));
     let owners = Vec::from_iter(local_owners(&next, at).into_iter().take(MAX_COMPARED_OWNERS));
     let has_approver = |owner: &Person| owners.iter().any(|other| other.is_independent_of(owner));
     if has_external_owners || owners.iter().any(has_approver) {
@@ -248,17 +249,6 @@ fn local_owners(view: &View, at: UnixMillis) -> BTreeSet<Person> {
     owners
 }
 
-/// Returns the highest role that a user of `provider` can have, and whether it applies to the whole cluster.
-fn highest_role(provider: &IdentityProvider) -> Option<(AdminRole, bool)> {
-    if !provider.enabled || !provider.allowed_groups.allows(|_| true) {
-        return None;
-    }
-    let mappings = provider.group_mappings.iter();
-    mappings
-        .filter_map(|mapping| Some((mapping.admin_role?, mapping.tenants.is_any())))
-        .max()
-}
-
 /// Records who has issued the credentials of administrators among `touched`, and returns the changed rows.
 pub(super) fn record_issuers(
     before: &View,
@@ -287,7 +277,7 @@ pub(super) fn record_issuers(
             }
             (Some(Spec::IdentityProvider(old)), Some(Spec::IdentityProvider(new))) => {
                 // Approving a role does not vouch for a server that one person has chosen earlier.
-                if has_approval && highest_role(new) > highest_role(&old) {
+                if has_approval && new.grants_roles_beyond(&old) {
                     changed_row = Some(next.change_requests.reissue(key));
                 }
                 old.source.servers() != new.source.servers()

@@ -23,7 +23,7 @@ pub struct Ban {
     pub automatic: bool,
     /// Whether administrators are exempt.
     pub services_only: bool,
-    /// Whether it is an automatic ban that applies only to the clients of gateways.
+    /// Whether it applies only to the clients of gateways.
     pub gateways_only: bool,
 }
 
@@ -58,8 +58,7 @@ struct BanFields {
     /// Whether the cluster created the ban because of failed logins.
     #[schemars(extend("readOnly" = true, "x-filter" = true))]
     automatic: bool,
-    /// Whether the failed logins came through gateways, so that the ban does not affect direct clients.
-    #[schemars(extend("readOnly" = true))]
+    /// Block only the clients of gateways. Set for failed logins that came through one.
     gateways_only: bool,
 }
 
@@ -75,7 +74,7 @@ impl TryFrom<BanFields> for Ban {
             until: fields.until,
             automatic: fields.automatic,
             services_only: fields.services_only,
-            gateways_only: fields.automatic && fields.gateways_only,
+            gateways_only: fields.gateways_only,
         })
     }
 }
@@ -132,7 +131,10 @@ impl Ban {
             return Vec::new();
         }
         let expiry = |ban: &Self| ban.until.map_or(i64::MAX, |until| until.0);
-        let for_gateways = bans.values().filter(|ban| ban.spec.gateways_only).count();
+        let for_gateways = bans
+            .values()
+            .filter(|ban| ban.spec.automatic && ban.spec.gateways_only)
+            .count();
         let is_in_minority = |ban: &Self| ban.gateways_only != (for_gateways > MAX_AUTOMATIC_BANS / 2);
         let automatic = bans.values().filter(|ban| ban.spec.automatic);
         let mut automatic: Vec<_> = automatic

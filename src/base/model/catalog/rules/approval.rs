@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use crate::catalog::{
-    Account, Administrator, ApiToken, ApprovalSettings, Authority, Command, Gateway, Kind, ObjectKey, Settings, Spec,
-    StorageKeyState, TotpOwner, View,
+    Account, Administrator, ApiToken, ApprovalSettings, Authority, Command, Gateway, GroupMapping, IdentityProvider,
+    Kind, ObjectKey, Settings, Spec, StorageKeyState, TotpOwner, View,
 };
 use crate::clock::UnixMillis;
 use crate::x509::RevocationList;
@@ -94,6 +94,7 @@ fn only_revokes(old: Option<&Spec>, new: Option<&Spec>) -> bool {
                 ..old.clone()
             }
         }
+        (Some(Spec::IdentityProvider(old)), Some(Spec::IdentityProvider(new))) => only_revokes_roles(old, new),
         (Some(Spec::Gateway(old)), Some(Spec::Gateway(new))) => {
             *new == Gateway {
                 enabled: false,
@@ -104,6 +105,7 @@ fn only_revokes(old: Option<&Spec>, new: Option<&Spec>) -> bool {
         (Some(Spec::Ban(old)), Some(Spec::Ban(new))) => {
             old.target == new.target
                 && old.services_only >= new.services_only
+                && old.gateways_only >= new.gateways_only
                 && new
                     .until
                     .is_none_or(|until| old.until.is_some_and(|earlier| earlier <= until))
@@ -142,6 +144,43 @@ impl Account {
         }
         *new == revoked
     }
+}
+
+impl IdentityProvider {
+    /// Returns the mappings with which users can sign in as administrators.
+    pub fn role_mappings(&self) -> impl Iterator<Item = &GroupMapping> {
+        let admits_users = self.enabled && self.allowed_groups.allows(|_| true);
+        self.group_mappings
+            .iter()
+            .filter(move |mapping| admits_users && mapping.admin_role.is_some())
+    }
+
+    /// Returns whether its server can claim a role, in some tenant or in the cluster, that it could not with `old`.
+    pub fn grants_roles_beyond(&self, old: &Self) -> bool {
+        self.role_mappings().any(|new| {
+            let as_high = || old.role_mappings().filter(|old| old.admin_role >= new.admin_role);
+            if new.tenants.is_any() {
+                return !as_high().any(|old| old.tenants.is_any());
+            }
+            let mut tenants = new.tenants.items().iter();
+            tenants.any(|tenant| !as_high().any(|old| old.tenants.allows(|listed| listed == tenant)))
+        })
+    }
+}
+
+/// Returns whether `new` differs at most by lacking roles. Groups must stay, because they can also restrict.
+fn only_revokes_roles(old: &IdentityProvider, new: &IdentityProvider) -> bool {
+    let without_roles = |provider: &IdentityProvider| {
+        let mut provider = provider.clone();
+        provider.group_mappings.retain(|mapping| !mapping.groups.is_empty());
+        for mapping in &mut provider.group_mappings {
+            mapping.admin_role = None;
+            mapping.tenants = Default::default();
+        }
+        provider
+    };
+    let mut with_role = new.group_mappings.iter().filter(|mapping| mapping.admin_role.is_some());
+    with_role.all(|mapping| old.group_mappings.contains(mapping)) && without_roles(old) == without_roles(new)
 }
 
 fn only_revokes_certificates(old: &Authority, new: &Authority) -> bool {

@@ -136,6 +136,8 @@ pub struct Person {
     aliases: BTreeSet<String>,
     /// The `administrator` object, if there is one.
     pub administrator: Option<Name>,
+    /// The provider of an external administrator.
+    provider: Option<Name>,
     issuers: Issuers,
 }
 
@@ -184,6 +186,7 @@ impl Person {
         person.aliases.extend(further.map(|alias| alias.to_lowercase()));
         let key = ObjectKey::new(Kind::IdentityProvider, &identity.provider);
         person.issuers = view.change_requests.issuers_of(&key);
+        person.provider = Some(identity.provider.clone());
         person
     }
 
@@ -194,6 +197,7 @@ impl Person {
             id: name.to_owned(),
             aliases: BTreeSet::from([name.to_lowercase(), short.to_lowercase()]),
             administrator: None,
+            provider: None,
             issuers: Issuers::default(),
         }
     }
@@ -218,10 +222,10 @@ impl Person {
             let counts = |also: &Issuance| [*also, *issuance].contains(&Issuance::UnderApproval);
             alias != SOCKET_USER && theirs.get(alias).is_some_and(counts)
         };
-        !self.may_be(other)
-            && !self.issuers.includes(other)
-            && !other.issuers.includes(self)
-            && !own.iter().any(is_common)
+        // A user who maintains the servers of her own provider has not thereby issued her colleagues' credentials.
+        let are_colleagues = self.provider.is_some() && self.provider == other.provider;
+        let has_issued = !are_colleagues && (self.issuers.includes(other) || other.issuers.includes(self));
+        !self.may_be(other) && !has_issued && !own.iter().any(is_common)
     }
 }
 

@@ -256,3 +256,49 @@ fn revocations_never_wait_and_what_decides_administrators_always_does() {
     assert!(!waits(&fixture, &removal, now));
     assert!(waits(&fixture, &removal, UnixMillis(3 * 86_400_000)));
 }
+
+#[test]
+fn directory_owners_maintain_their_provider_and_lose_their_role_at_once() {
+    let mut fixture = with_owners();
+    let at = |issuer: &str| put("sso", provider(issuer, Some(AdminRole::Owner)));
+    for change in [at("https://old.example"), turn_on()] {
+        assert_eq!(fixture.apply_as_root(change), Outcome::Applied);
+    }
+    for change in [at("https://new.example"), new_owner("carl")] {
+        let id = request(&mut fixture, external("sso", "dora", "1"), change);
+        let outcome = fixture.apply_as(external("sso", "erik", "2"), decision(id, true));
+        assert_eq!(outcome, Outcome::Applied);
+    }
+    let now = UnixMillis(100);
+    assert!(!waits(
+        &fixture,
+        &put("sso", provider("https://new.example", None)),
+        now
+    ));
+    assert!(waits(
+        &fixture,
+        &put("sso", provider("https://anna.example", None)),
+        now
+    ));
+}
+
+#[test]
+fn role_in_a_further_tenant_is_a_further_role() {
+    let with = |role: &str, tenants: Value| {
+        let mapping = json!({"external": "staff", "admin_role": role, "tenants": tenants});
+        let mut provider = IdentityProvider::new(ProviderSource::Oidc(OidcProvider::default()));
+        provider.group_mappings.push(serde_json::from_value(mapping).unwrap());
+        provider
+    };
+    let old = with("auditor", json!(["sandbox"]));
+    for (role, tenants, expected) in [
+        ("viewer", json!(["sandbox"]), false),
+        ("operator", json!(["sandbox"]), true),
+        ("auditor", json!(["sandbox", "finance"]), true),
+        ("viewer", json!("any"), true),
+    ] {
+        let new = with(role, tenants);
+        assert_eq!(new.grants_roles_beyond(&old), expected, "{new:?}");
+        assert!(!new.grants_roles_beyond(&with("owner", json!("any"))));
+    }
+}
