@@ -304,7 +304,10 @@ impl Authenticator {
         let view = self.inner.node.view();
         check_not_local(&view, identity.username.as_str())?;
         let user = AdminUser::External(Box::new(ExternalIdentity {
-            email: None,
+            // Approval recognizes one person with two names by the address.
+            email: identity
+                .email
+                .filter(|email| email.len() <= crate::limits::MAX_ADMINISTRATOR_EMAIL_BYTES),
             home: None,
             mounts: Vec::new(),
             ..identity

@@ -132,6 +132,8 @@ pub const RECENT_LOGIN_TTL_SECONDS: u64 = 24 * 3600;
 pub const FAILURE_REPORT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1);
 /// Maximum number of steps that `identity-provider test` shows.
 pub const MAX_TRACE_STEPS: usize = 200;
+/// Maximum length of the e-mail address in the session of an external administrator (RFC 5321 section 4.5.3.1.3).
+pub const MAX_ADMINISTRATOR_EMAIL_BYTES: usize = 254;
 /// Maximum number of concurrent calls from one node to one identity provider.
 pub const MAX_PROVIDER_CALLS: usize = 32;
 /// Maximum number of logins on one node that wait for RADIUS servers, which may in turn wait for their users. As many

@@ -180,7 +180,22 @@ fn only_revokes_roles(old: &IdentityProvider, new: &IdentityProvider) -> bool {
         provider
     };
     let mut with_role = new.group_mappings.iter().filter(|mapping| mapping.admin_role.is_some());
-    with_role.all(|mapping| old.group_mappings.contains(mapping)) && without_roles(old) == without_roles(new)
+    let mut removed = old
+        .group_mappings
+        .iter()
+        .filter(|mapping| !new.group_mappings.contains(mapping));
+    with_role.all(|mapping| old.group_mappings.contains(mapping))
+        && without_roles(old) == without_roles(new)
+        && !removed.any(|removed| new.role_mappings().any(|kept| hides(removed, kept)))
+}
+
+/// Returns whether a user with both mappings would reach further tenants without `higher`. Only the highest role counts.
+fn hides(higher: &GroupMapping, lower: &GroupMapping) -> bool {
+    if higher.admin_role <= lower.admin_role || higher.tenants.is_any() {
+        return false;
+    }
+    let mut tenants = lower.tenants.items().iter();
+    lower.tenants.is_any() || tenants.any(|tenant| !higher.tenants.items().contains(tenant))
 }
 
 fn only_revokes_certificates(old: &Authority, new: &Authority) -> bool {

@@ -36,7 +36,7 @@ pub(super) fn authorize(view: &View, rights: &Rights, key: &ObjectKey, spec: &Sp
     Ok(())
 }
 
-/// Checks that every name with the prefix of a tenant belongs to that tenant, whoever has made the change.
+/// Checks that every name with the prefix of a tenant belongs to that tenant, regardless of who has made the change.
 pub(super) fn check(before: &View, next: &View, touched: &Touched) -> Result<(), Violation> {
     let mut created = TenantSet::new();
     for (key, put) in touched {
@@ -74,7 +74,7 @@ fn check_owner(view: &View, key: &ObjectKey, name: &str, tenant: Option<&Name>) 
     }
 }
 
-/// Checks that the `created` tenants get no name that somebody else is using.
+/// Checks that the `created` tenants get no name that someone else is using.
 fn check_existing(view: &View, created: &TenantSet) -> Result<(), Violation> {
     for kind in member_kinds() {
         let names = view.objects(kind).names(None);

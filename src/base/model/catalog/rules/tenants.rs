@@ -18,7 +18,7 @@ use crate::ids::Name;
 
 /// Checks that `transaction` concerns only what belongs to the tenants of `rights`. The caller has checked the role.
 ///
-/// The result does not depend on whether somebody else has an object of a given name.
+/// The result does not depend on whether someone else has an object of a given name.
 pub(in crate::catalog) fn authorize(view: &View, rights: &Rights, transaction: &Transaction) -> Result<(), Rejection> {
     let is_own = |key: &ObjectKey| rights.covers(view.tenant_of(key).as_ref());
     let check = |key: &ObjectKey| -> Result<(), Rejection> {

@@ -302,3 +302,29 @@ fn role_in_a_further_tenant_is_a_further_role() {
         assert!(!new.grants_roles_beyond(&with("owner", json!("any"))));
     }
 }
+
+#[test]
+fn removing_a_role_waits_if_a_wider_one_takes_its_place() {
+    let mut fixture = with_owners();
+    let narrow = json!({"external": "a", "admin_role": "operator", "tenants": ["finance"]});
+    let wide = json!({"external": "b", "admin_role": "auditor"});
+    let map = |fixture: &Fixture, mappings: Value| {
+        edit(
+            fixture,
+            Kind::IdentityProvider,
+            "sso",
+            json!({"group_mappings": mappings}),
+        )
+    };
+    for change in [
+        put("finance", Tenant::default().into()),
+        put("sso", provider("https://sso.example", None)),
+    ] {
+        assert_eq!(fixture.apply_as_root(change), Outcome::Applied);
+    }
+    for change in [map(&fixture, json!([narrow, wide])), turn_on()] {
+        assert_eq!(fixture.apply_as_root(change), Outcome::Applied);
+    }
+    assert!(waits(&fixture, &map(&fixture, json!([wide])), UnixMillis(100)));
+    assert!(!waits(&fixture, &map(&fixture, json!([narrow])), UnixMillis(100)));
+}
