@@ -103,4 +103,15 @@ fn file_that_crosses_between_tenants_tells_neither_of_the_other() {
     let moved = transfer(Some("finance"), "/finance/a", "/finance/b", "a");
     let refusal = api.put("/api/v1/transfers/bridge", &moved).text();
     assert!(refusal.contains("cannot move into a tenant"), "{refusal}");
+
+    // After a restart, only events tell who sent the file, and the latest is one without the sender.
+    drop(session);
+    cluster.nodes[0].stop();
+    cluster.nodes[0].start();
+    cluster.wait_ready(0);
+    let next = transfer(None, "/finance/acme", "/central", "{sender}.csv");
+    cluster.api(0).put("/api/v1/transfers/next", &next).assert_ok();
+    eventually("a central transfer knows the sender", limits::CLIENT, || {
+        std::fs::metadata(cluster.path("files/central/victim.acme.csv")).map_err(|error| error.to_string())
+    });
 }

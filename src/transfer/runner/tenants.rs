@@ -241,7 +241,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tenants_wait_for_their_own_and_their_common_places() {
+    fn tenants_wait_for_their_own_and_their_shared_places() {
         let slots = Slots::new(1);
         let take = |tenant: &str| slots.acquire(Some(&Name::parse(tenant).unwrap())).now_or_never();
         let first = take("a").unwrap();

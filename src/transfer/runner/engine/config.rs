@@ -118,6 +118,14 @@ fn name_fault(error: NameError) -> Fault {
 }
 
 impl Config {
+    /// Returns whether the name at any destination has `{sender}`.
+    pub(super) fn uses_sender(&self) -> bool {
+        self.routes
+            .iter()
+            .flat_map(|route| &route.name)
+            .any(NameTemplate::uses_sender)
+    }
+
     /// Builds the current configuration. Returns `None` if the transfer has been deleted.
     pub(super) async fn load(run: &TransferRun) -> Result<Option<Self>, StateError> {
         let view = (run.node.views)();

@@ -82,6 +82,13 @@ impl TransferRun {
             })
         {
             let mut tracking = placed?.tracking;
+            // The event that put the file here lacks the sender if it belongs to a tenant that must not learn it.
+            if tracking.sender.is_none()
+                && config.uses_sender()
+                && let Some(tracked) = self.node.tracker.file(&tracking.id).await
+            {
+                tracking = tracked.tracking();
+            }
             // The sender can become a part of a file's name.
             if let Some(tenant) = &config.spec.tenant {
                 let pseudonym = pseudonym(&tracking);
