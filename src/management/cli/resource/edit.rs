@@ -393,7 +393,13 @@ pub fn print_result<T>(context: &Context, message: &str, changed: &Reply<Changed
         }
     }
     changed.warnings.iter().for_each(output::warn);
-    context.print(&format!("{message} (revision {})", changed.revision), &changed.json)?;
+    let summary = format!("{message} (revision {})", changed.revision);
+    if is_table && !changed.secrets.is_empty() {
+        // Other programs read the secret from a file to which the output was redirected.
+        eprintln!("{}", output::sanitize(&summary));
+        return check_enforced(&changed.enforced);
+    }
+    context.print(&summary, &changed.json)?;
     if is_table && !changed.enforced.is_empty() {
         print_enforced(&changed.enforced)?;
     }
