@@ -28,11 +28,12 @@ pub fn start(budget: u64) -> Cluster {
 /// Creates `mallory`, an operator of `finance`, and returns the command of her attack.
 pub fn attack(cluster: &Cluster, other: &Administrator<'_>, budget: u64, seconds: u64) -> Command {
     let mallory = Administrator::create(cluster, "mallory", "--role operator --tenant finance");
+    let viewer = Administrator::create(cluster, "viola", "--role viewer --tenant finance");
     let node = &cluster.nodes[0];
     let arguments = json!({
         "host": node.socket_addr(ADMIN_PORT).ip(), "port": ADMIN_PORT, "ca": node.data_dir.join("cluster/ca.crt"),
         "token": mallory.token, "others": [other.token, cluster.token], "hidden": [VICTIM, SECRET],
-        "budget": budget, "seconds": seconds,
+        "viewer": viewer.token, "budget": budget, "seconds": seconds,
     });
     python_command("hostile_tenant.py", &arguments.to_string())
 }
@@ -59,4 +60,30 @@ fn tenant_gets_only_its_share_and_can_still_revoke() {
     let command = attack(&cluster, &other, BUDGET, 0);
     process::run_with_timeout(command, b"", Duration::from_secs(180)).assert_ok();
     assert_within_budget(&cluster, BUDGET);
+}
+
+#[test]
+fn rollback_says_what_the_history_of_a_tenant_has_lost() {
+    let _guard = concurrent_guard();
+    let cluster = tenants::start();
+    let owner = Administrator::with_token(&cluster, &cluster.token);
+    owner.run("tenant set finance --max-accounts 1");
+    let fiona = Administrator::create(&cluster, "fiona", "--role operator --tenant finance");
+    let revision = fiona
+        .api
+        .put("/api/v1/groups/finance.old", &json!({}))
+        .assert_ok()
+        .revision();
+    fiona.api.delete("/api/v1/groups/finance.old").assert_ok();
+    for edit in 0..8 {
+        let grant = |number: u32| json!({"path": format!("/{edit}-{number:0200}").repeat(4), "allow": ["list"]});
+        let spec = json!({"grants": Vec::from_iter((0..190).map(grant))});
+        fiona.api.put("/api/v1/groups/finance.large", &spec).assert_ok();
+    }
+
+    let path = "/api/v1/rollback?dry_run=true";
+    let whole = owner.api.post(path, &json!({"revision": revision})).assert_ok().json();
+    assert!(whole["warnings"].to_string().contains("tenant `finance`"), "{whole}");
+    let one = json!({"revision": revision, "objects": [{"kind": "group", "name": "finance.old"}]});
+    owner.api.post(path, &one).assert_problem(&[410]);
 }

@@ -144,15 +144,19 @@ def check_others_are_served():
         client.close()
 
 
-def hold_all(path, share):
+def hold_all(path, share, token=ARGS["token"]):
     """Requests `path` on new connections until that is refused."""
-    held = [Client()]
+    held = [Client(token)]
     while (status := held[-1].send("GET", path)[0]) == 200:
         check(len(held) <= share, f"more than {share} connections hold {path}")
-        held.append(Client())
+        held.append(Client(token))
     check_equal(status, 429, path)
     check(len(held) > share / 2, f"only {len(held) - 1} connections hold {path}")
     check_others_are_served()
+    if token != ARGS["token"]:
+        operator = Client()
+        check_equal(operator.send("GET", path)[0], 200, "the operator of the same tenant")
+        operator.close()
     for client in held:
         client.close()
 
@@ -187,6 +191,7 @@ def use_up_audit_log():
 hold_all("events/follow", FOLLOWERS)
 if ARGS["seconds"]:
     call_every_operation()
+hold_all("whoami", CONNECTIONS, ARGS["viewer"])
 withhold_bodies()
 use_up_audit_log()
 hold_all("whoami", CONNECTIONS)

@@ -22,6 +22,8 @@ tokio::task_local! {
 pub enum Party {
     /// All who are limited to exactly these tenants.
     Tenants(TenantSet),
+    /// Their viewers and auditors, whose connections and requests must not keep an operator from revoking access.
+    Readers(TenantSet),
     /// A viewer, auditor or operator of the whole cluster, with all of their tokens and sessions.
     Administrator(String),
 }
@@ -35,6 +37,14 @@ impl Party {
             None => None,
         }
     }
+
+    /// Returns the party whose connections and requests a member with `role` uses.
+    pub fn for_role(&self, role: AdminRole) -> Self {
+        match self {
+            Self::Tenants(tenants) if role < AdminRole::Operator => Self::Readers(tenants.clone()),
+            _ => self.clone(),
+        }
+    }
 }
 
 impl fmt::Display for Party {
@@ -44,6 +54,7 @@ impl fmt::Display for Party {
                 let names: Vec<&str> = tenants.iter().map(|name| name.as_str()).collect();
                 write!(f, "tenant `{}`", names.join("`, `"))
             }
+            Self::Readers(tenants) => Self::Tenants(tenants.clone()).fmt(f),
             Self::Administrator(name) => write!(f, "administrator `{name}`"),
         }
     }

@@ -1,9 +1,10 @@
 //! What happens around every page: the CSRF check, the session, the form, error pages and security headers.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use argosy_api::Operation;
 use argosy_api::login::WhoAmI;
+use argosy_events::party::{self, Party, SharedLimit, SharedPermit};
 use argosy_model::catalog::Rights;
 use axum::body::{Body, to_bytes};
 use axum::extract::Request;
@@ -18,6 +19,10 @@ use crate::{assets, cookie, pages};
 const MAX_FORM_BYTES: usize = 2 * 1024 * 1024;
 /// Maximum size of a form that needs no session, in bytes.
 const MAX_PUBLIC_FORM_BYTES: usize = 16 * 1024;
+/// Maximum number of forms in progress, of which administrators other than owners can use three quarters.
+const MAX_FORMS: usize = 256;
+/// Maximum number of those for one party.
+const MAX_FORMS_PER_PARTY: usize = 8;
 /// Time limit for receiving a form.
 const FORM_DEADLINE: Duration = Duration::from_secs(30);
 
@@ -45,17 +50,18 @@ const SECURITY_HEADERS: [(&str, &str); 6] = [
 /// Returns a router that serves the console at `/` and under `/console`, and passes all other requests to `api`.
 pub fn router(api: Router) -> Router {
     let pages = pages::routes().fallback(async || Error::not_found());
+    let forms = Arc::new(SharedLimit::new(MAX_FORMS, MAX_FORMS_PER_PARTY));
     // A fallback adds no path parameters to the request's extensions, which the API's router would take for its own.
-    Router::new().fallback(move |request: Request| dispatch(api.clone(), pages.clone(), request))
+    Router::new().fallback(move |request: Request| dispatch(api.clone(), pages.clone(), forms.clone(), request))
 }
 
-async fn dispatch(api: Router, pages: Router, request: Request) -> Response {
+async fn dispatch(api: Router, pages: Router, forms: Arc<SharedLimit>, request: Request) -> Response {
     if request.uri().path() != "/" && !is_within(request.uri().path(), "/console") {
         return api.oneshot(request).await.into_response();
     }
     let (parts, body) = request.into_parts();
     let mut ctx = Context::new(api, &parts);
-    let mut response = run(&mut ctx, pages, parts, body).await.into_response();
+    let mut response = run(&mut ctx, pages, &forms, parts, body).await.into_response();
     if let Some(error) = response.extensions_mut().remove::<Error>() {
         response = error_page(&ctx, &error);
     }
@@ -72,7 +78,7 @@ async fn dispatch(api: Router, pages: Router, request: Request) -> Response {
     response
 }
 
-async fn run(ctx: &mut Context, pages: Router, mut parts: Parts, body: Body) -> Result {
+async fn run(ctx: &mut Context, pages: Router, forms: &SharedLimit, mut parts: Parts, body: Body) -> Result {
     let path = parts.uri.path();
     let is_read = matches!(parts.method, Method::GET | Method::HEAD);
     if !is_read && !is_same_origin(ctx) {
@@ -104,12 +110,9 @@ async fn run(ctx: &mut Context, pages: Router, mut parts: Parts, body: Body) -> 
         ctx.node = caller.node;
         ctx.quorum = caller.quorum;
     }
-    // An unread response counts among the requests of the caller's party, which so limits its forms in memory too.
-    let _place = if is_read || is_public || ctx.rights.role == AdminRole::Owner {
-        None
-    } else {
-        let request = WhoAmI {}.to_request();
-        Some(ctx.send(&request).await?)
+    let _place = match Party::of(&ctx.actor, &ctx.rights) {
+        Some(party) if !is_read && !is_public => Some(admit_form(forms, party.for_role(ctx.rights.role)).await?),
+        _ => None,
     };
     if !is_read {
         ctx.form = read_form(
@@ -127,6 +130,17 @@ async fn run(ctx: &mut Context, pages: Router, mut parts: Parts, body: Body) -> 
         .oneshot(Request::from_parts(parts, Body::empty()))
         .await
         .into_response())
+}
+
+/// Waits until `party` may have one more form in memory.
+async fn admit_form(forms: &SharedLimit, party: Party) -> Result<SharedPermit> {
+    let place = tokio::time::timeout(FORM_DEADLINE, party::scope(Some(party), forms.acquire())).await;
+    place.map_err(|_| {
+        Error::new(
+            StatusCode::TOO_MANY_REQUESTS,
+            "Too many forms are being sent at once. Try again.",
+        )
+    })
 }
 
 fn is_within(path: &str, parent: &str) -> bool {

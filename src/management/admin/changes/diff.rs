@@ -163,7 +163,7 @@ fn absent_limits(spec: &Spec) -> Vec<&'static str> {
         }
         Spec::Settings(settings) => {
             let is_open = settings.metrics_networks.is_any();
-            return Vec::from_iter(is_open.then_some("every address can now read the metrics"));
+            return Vec::from_iter(is_open.then_some("the metrics are no longer limited to networks"));
         }
         _ => return Vec::new(),
     };

@@ -264,7 +264,9 @@ pub async fn changed_since(
             let mut versions = recorded.flat_map(|changed| changed.original.iter().chain(&changed.deleted));
             let is_own = view.tenant_of(key).as_ref() == Some(tenant)
                 || versions.any(|object| object.spec.tenant() == Some(tenant));
-            is_own && view.revision_of(key).is_none_or(|last| last > revision)
+            // Nothing tells whose it was, if the record of its deletion has been dropped.
+            let is_unknown = view.revision_of(key).is_none() && !changes.objects.contains_key(key);
+            (is_own || is_unknown) && view.revision_of(key).is_none_or(|last| last > revision)
         };
         let is_incomplete = revision < oldest && rights.covered_at(&view, Some(tenant), oldest);
         if is_incomplete && may_omit_tenants(rights, only) {

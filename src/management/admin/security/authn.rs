@@ -265,14 +265,15 @@ async fn run_within_budget(
         }
         return Ok(run_as(&api, caller, requirement, request, next).await);
     };
+    let holder = party.for_role(caller.rights.role);
     // A connection that is refused remains unauthenticated, so it can be evicted.
     if let Some(place) = request.extensions().get::<ConnectionPlace>() {
-        api.budgets.admit_connection(&party, place)?;
+        api.budgets.admit_connection(&holder, place)?;
     }
     if let Some(limiter) = limiter {
         limiter.set_authenticated(&party);
     }
-    let permit = api.budgets.admit_request(&party).await?;
+    let permit = api.budgets.admit_request(&holder).await?;
     // Work that has been started may not be cancellable, so a client that disconnects does not get its place back.
     let work = party::scope(Some(party.clone()), async move {
         budgets::check_audit(&api, Some(&party), Allowance::Reserve)?;

@@ -62,6 +62,10 @@ fn parse(kind: Kind, mut stored: Value) -> Option<Spec> {
         Kind::Ban if stored["network"].is_null() && stored["account"].is_null() => stored["account"] = json!("a"),
         _ => {}
     }
+    // The API fills in the folder of a home before it is stored.
+    if stored["home"].is_object() && stored["home"]["folder"].is_null() {
+        stored["home"]["folder"] = json!("/a");
+    }
     kind.deserialize_spec(&stored).ok()
 }
 
