@@ -275,7 +275,11 @@ fn operator_of_the_cluster_leaves_a_reserve_for_owners() {
     }
     assert_eq!(fixture.apply_as_root(setup), Outcome::Applied);
     let sizes = &mut fixture.catalog.view.tenant_sizes;
-    sizes.set(&key(Kind::Group, "large"), &spec(Kind::Group, json!({})), limits::MAX_OPERATOR_BYTES);
+    sizes.set(
+        &key(Kind::Group, "large"),
+        &spec(Kind::Group, json!({})),
+        limits::MAX_OPERATOR_BYTES,
+    );
     let used = fixture.catalog.view.central_bytes();
 
     for new in [ban(), spec(Kind::Account, json!({})), spec(Kind::Group, json!({}))] {
