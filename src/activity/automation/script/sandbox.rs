@@ -17,8 +17,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
 use landlock::{
-    ABI, Access, AccessFs, BitFlags, PathBeneath, Ruleset, RulesetAttr, RulesetCreated, RulesetCreatedAttr,
-    RulesetStatus, Scope,
+    ABI, Access, AccessFs, BitFlags, CompatLevel, Compatible, PathBeneath, Ruleset, RulesetAttr, RulesetCreated,
+    RulesetCreatedAttr, RulesetStatus, Scope,
 };
 use nix::libc;
 use rustix::fs::{FileType, MemfdFlags, Mode, OFlags, SealFlags};
@@ -116,6 +116,10 @@ fn execute(arguments: &[OsString]) -> Result<Infallible, SandboxError> {
     for filter in super::syscalls::filters()? {
         seccompiler::apply_filter(&filter)?;
     }
+    if !landlock_restricts_signals() {
+        let leader = rustix::process::getpid().as_raw_pid();
+        seccompiler::apply_filter(&super::syscalls::signal_filter(leader)?)?;
+    }
     let variables = std::env::vars_os().filter_map(|(name, value)| {
         let name = name.as_bytes().strip_prefix(VARIABLE_PREFIX.as_bytes())?;
         Some((OsStr::from_bytes(name).to_owned(), value))
@@ -128,6 +132,11 @@ fn execute(arguments: &[OsString]) -> Result<Infallible, SandboxError> {
         .exec();
     let interpreter = interpreter.clone();
     Err(SandboxError::Execute { interpreter, error })
+}
+
+fn landlock_restricts_signals() -> bool {
+    let ruleset = Ruleset::default().set_compatibility(CompatLevel::HardRequirement);
+    ruleset.scope(Scope::Signal).is_ok()
 }
 
 /// Closes the descriptors that the node has itself inherited. Landlock does not apply to files that are already open.

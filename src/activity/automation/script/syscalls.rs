@@ -93,6 +93,9 @@ const DESCRIPTOR_IOCTLS: [c_int; 4] = [0x541b, 0x5421, 0x5450, 0x5451];
 const FIRST_SOCKET_IOCTL: c_int = 0x8900;
 const LAST_SOCKET_IOCTL: c_int = 0x89ff;
 
+/// `FIOSETOWN` and `SIOCSPGRP`, which choose the process that receives a socket's `SIGIO`.
+const OWNER_IOCTLS: [c_int; 2] = [0x8901, 0x8902];
+
 /// A call matches if one of its rules does, or if it has none.
 type Rules = BTreeMap<c_long, Vec<SeccompRule>>;
 
@@ -107,6 +110,27 @@ pub(super) fn filters() -> Result<Vec<BpfProgram>, BackendError> {
         filter(always(&[libc::SYS_openat2]), libc::ENOSYS)?,
         unavailable(),
     ])
+}
+
+/// Returns a filter that allows signals only to the process `leader` and its group, for kernels before Linux 6.12.
+///
+/// Unlike Landlock, a filter cannot tell a script's child from the node, so it also denies signals to a single child.
+pub(super) fn signal_filter(leader: c_int) -> Result<BpfProgram, BackendError> {
+    let mut rules = always(&[
+        libc::SYS_tkill,
+        libc::SYS_rt_sigqueueinfo,
+        libc::SYS_rt_tgsigqueueinfo,
+        libc::SYS_pidfd_send_signal,
+    ]);
+    for (call, signal_index) in [(libc::SYS_kill, 1), (libc::SYS_tgkill, 2)] {
+        let mut conditions = none_of(0, &[0, leader, -leader])?;
+        // Signal 0 only tests whether a process exists.
+        conditions.push(compare(signal_index, Ne, 0)?);
+        rules.insert(call, vec![SeccompRule::new(conditions)?]);
+    }
+    let sets_owner = OWNER_IOCTLS.into_iter().map(|request| rule(1, Eq, request));
+    rules.insert(libc::SYS_ioctl, sets_owner.collect::<Result<_, _>>()?);
+    filter(rules, libc::EPERM)
 }
 
 fn ignored() -> Result<Rules, BackendError> {
@@ -200,9 +224,40 @@ fn masked(mask: c_int) -> SeccompCmpOp {
 }
 
 fn compare(index: u8, comparison: SeccompCmpOp, value: c_int) -> Result<SeccompCondition, BackendError> {
-    SeccompCondition::new(index, SeccompCmpArgLen::Dword, comparison, value.unsigned_abs().into())
+    SeccompCondition::new(index, SeccompCmpArgLen::Dword, comparison, value.cast_unsigned().into())
 }
 
 fn compare_to_null(index: u8, comparison: SeccompCmpOp) -> Result<SeccompCondition, BackendError> {
     SeccompCondition::new(index, SeccompCmpArgLen::Qword, comparison, 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::process::CommandExt;
+    use std::process::{Command, Stdio};
+
+    use rustix::io::Errno;
+    use rustix::process::{Pid, Signal, getpid, kill_process, kill_process_group, test_kill_process};
+
+    #[test]
+    fn signals_reach_only_the_script_and_its_group() {
+        let mut script = Command::new("cat")
+            .stdin(Stdio::piped())
+            .process_group(0)
+            .spawn()
+            .unwrap();
+        let leader = Pid::from_child(&script);
+        let filter = super::signal_filter(leader.as_raw_pid()).unwrap();
+        // A filter applies to one thread.
+        let filtered = std::thread::spawn(move || {
+            seccompiler::apply_filter(&filter).unwrap();
+            assert_eq!(kill_process(getpid(), Signal::URG), Err(Errno::PERM));
+            assert_eq!(test_kill_process(getpid()), Ok(()));
+            assert_eq!(kill_process(leader, Signal::URG), Ok(()));
+            assert_eq!(kill_process_group(leader, Signal::URG), Ok(()));
+        });
+        let outcome = filtered.join();
+        script.wait().unwrap();
+        outcome.unwrap();
+    }
 }
