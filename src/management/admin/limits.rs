@@ -160,6 +160,10 @@ pub const MAX_CONCURRENT_HASHES: usize = 3;
 
 /// Time for redeeming the grant of a single sign-on, which includes typing a code.
 pub const GRANT_LIFETIME: TimeSpan = TimeSpan::mins(3);
+/// Number of immediate sign-ins with one credential once its party has used up its reserve in the audit log.
+pub const SIGN_IN_BURST: usize = 10;
+/// Seconds between further sign-ins.
+pub const SIGN_IN_INTERVAL_SECONDS: usize = 60;
 /// Time after its expiry for which a used link is remembered, so that a node whose clock is behind rejects it too.
 pub const USED_LINK_RETENTION: TimeSpan = TimeSpan::days(1);
 /// Time after a sign-in within which the session can enroll a second factor.

@@ -196,11 +196,6 @@ impl SignOuts for LockService {
     fn sign_out(&self, session: u128, account: AccountId, until: UnixMillis) -> BoxFuture<'_, Result<(), LockError>> {
         let revoked = RevokedSession { account, until };
         Box::pin(async move {
-            // At the limit, the catalog revokes all older sessions of a local account instead.
-            if revoked.account.local_name().is_none() {
-                let within_limit = self.node.view().ephemeral.check_sign_out_limit(&revoked.account);
-                within_limit.map_err(|rejection| LockError::Rejected(rejection.explain()))?;
-            }
             self.pending.insert(session, revoked.clone());
             self.replicate_sign_out(session, revoked).await
         })

@@ -130,9 +130,6 @@ pub mod testing {
             account: AccountId,
             until: UnixMillis,
         ) -> BoxFuture<'_, Result<(), LockError>> {
-            if let Err(rejection) = self.lock().check_sign_out_limit(&account) {
-                return Box::pin(std::future::ready(Err(LockError::Rejected(rejection.explain()))));
-            }
             let ended = RevokedSession { account, until };
             let result = self.apply(&EphemeralOp::SignOut {
                 session,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use argosy_auth::reason::{Reason, ReasonCode};
 use argosy_auth::{AuthError, AuthProgress};
-use argosy_model::catalog::TotpId;
+use argosy_model::catalog::{ObjectId, TotpId, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::identity::{AccountId, ExternalIdentity};
 use argosy_model::ids::Name;
@@ -48,6 +48,8 @@ pub struct WebSession {
     pub id: u128,
     /// The signed-in account.
     pub account: Name,
+    /// The account or provider at the time of the sign-in. One that is deleted and restored has another ID.
+    object_id: Option<ObjectId>,
     /// The identity of an external user at the time of the sign-in.
     external: Option<Box<ExternalIdentity>>,
     /// The second factor that was verified.
@@ -81,6 +83,7 @@ impl WebSession {
         let mut session = Self {
             id: u128::from_le_bytes(id),
             account: principal.account.clone(),
+            object_id: None,
             external: principal.external.as_deref().cloned().map(Box::new),
             second_factor: principal.second_factor,
             single_sign_on: false,
@@ -90,11 +93,10 @@ impl WebSession {
             temporary: None,
             certificate: None,
         };
+        let view = (connection.service.node.views)();
+        session.object_id = session.current_object_id(&view);
         // A session with a longer lifetime may have set the cutoff. `is_expired` still applies the configured one.
-        if let Some(cutoff) = (connection.service.node.views)()
-            .ephemeral
-            .signed_out_until(&session.account_id())
-        {
+        if let Some(cutoff) = view.ephemeral.signed_out_until(&session.account_id()) {
             session.expires_at = session.expires_at.max(UnixMillis(cutoff.0.saturating_add(1)));
         }
         session.record_credential(&principal.credential).then_some(session)
@@ -103,6 +105,10 @@ impl WebSession {
     fn account_id(&self) -> AccountId {
         let external = self.external.as_ref().map(|identity| identity.id());
         external.unwrap_or_else(|| self.account.clone().into())
+    }
+
+    fn current_object_id(&self, view: &View) -> Option<ObjectId> {
+        view.id_of(&self.account_id().object_key())
     }
 
     fn web_id(&self) -> WebSessionId {
@@ -328,7 +334,10 @@ fn open_cookie<'a>(connection: &Connection, headers: &'a HeaderMap) -> Result<(W
     let node = &connection.service.node;
     let web = WebSession::open(sealed, &node.secret, &service.name).ok_or(RequestAuthError::SessionExpired)?;
     let seconds = u32::try_from(connection.http_settings().web_session_lifetime.0.as_secs()).unwrap_or(u32::MAX);
-    if web.is_expired(seconds, node.clock.now()) || node.is_signed_out(&web.account_id(), web.web_id()) {
+    let is_replaced = web
+        .current_object_id(&(node.views)())
+        .is_some_and(|id| Some(id) != web.object_id);
+    if is_replaced || web.is_expired(seconds, node.clock.now()) || node.is_signed_out(&web.account_id(), web.web_id()) {
         if let Some(guard) = service.sessions.get(&cookie_cache_key(connection, sealed)) {
             guard.session().close(CloseReason::SignedOut);
         }
@@ -428,6 +437,7 @@ mod tests {
     fn sample_session() -> WebSession {
         WebSession {
             id: 5,
+            object_id: None,
             account: Name::parse("alice").unwrap(),
             external: Some(Box::new(ExternalIdentity::new(
                 Name::parse("corp").unwrap(),

@@ -3,6 +3,7 @@
 //! The catalog does not store sessions. A session is sealed into its token, and is checked against the current view on
 //! each request and again when one of its commands is applied.
 
+use argosy_util::crypto::sha256;
 use serde::{Deserialize, Serialize};
 
 use super::apply::actor_rights;
@@ -43,6 +44,30 @@ impl AdminUser {
             Self::Local { name, .. } | Self::Link { name, .. } => name.clone().into(),
             Self::External(identity) => identity.id(),
         }
+    }
+
+    /// Returns the key under which sessions are revoked. It differs for namesakes, so none can sign out another.
+    fn session_owner(&self) -> AccountId {
+        let id = self.id();
+        let external = self.identity().and_then(|_| {
+            let digest = sha256(id.to_string().as_bytes());
+            Name::parse(&format!("external-{}", hex::encode(&digest[..16]))).ok()
+        });
+        AccountId {
+            provider: Name::parse(AdminSession::OWNER_PROVIDER).ok(),
+            name: external.unwrap_or(id.name),
+        }
+    }
+
+    /// Returns the expiry time up to which all sessions of the user are revoked, if there is one.
+    pub fn signed_out_until(&self, view: &View) -> Option<UnixMillis> {
+        view.ephemeral.signed_out_until(&self.session_owner())
+    }
+
+    /// Returns the expiry time of a new session: `wanted`, unless an earlier sign-out would cover that.
+    pub fn session_expiry(&self, view: &View, wanted: UnixMillis) -> UnixMillis {
+        let cutoff = self.signed_out_until(view);
+        cutoff.map_or(wanted, |cutoff| wanted.max(UnixMillis(cutoff.0.saturating_add(1))))
     }
 
     /// Returns the identity of an external user.
@@ -151,15 +176,12 @@ impl AdminSession {
     /// Returns whether the session has been revoked.
     pub fn is_signed_out(&self, view: &View) -> bool {
         view.ephemeral.is_signed_out(u128::from_be_bytes(self.id))
+            || self.user.signed_out_until(view) >= Some(self.expires_at)
     }
 
     /// Returns the key under which revoked sessions are limited. An account of the same name has its own limit.
     pub fn owner(&self) -> AccountId {
-        let provider = Name::parse(Self::OWNER_PROVIDER).ok();
-        AccountId {
-            provider,
-            ..self.user.id()
-        }
+        self.user.session_owner()
     }
 
     /// Returns the transaction that revokes the session.

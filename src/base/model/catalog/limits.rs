@@ -93,6 +93,8 @@ pub const MAX_LOCK_OWNER_BYTES: usize = 1024;
 pub const MAX_REVOKED_SESSIONS: usize = 100_000;
 /// Maximum number of revoked web sessions per account, so that one account cannot prevent others from signing out.
 pub const MAX_REVOKED_SESSIONS_PER_ACCOUNT: usize = 5_000;
+/// Maximum number of users of one provider, or of administrators, whose sessions are revoked up to a time of their own.
+pub const MAX_CUTOFFS_PER_PROVIDER: usize = 10_000;
 /// Maximum number of changes to locks and web sessions in one transaction.
 pub const MAX_EPHEMERAL_OPS: usize = 100;
 /// Maximum number of expired locks and web sessions purged by one transaction that changes the ephemeral state.

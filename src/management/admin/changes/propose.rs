@@ -169,14 +169,20 @@ async fn propose(
     api: &Arc<AdminApi>,
     caller: &Caller,
     mut transaction: Transaction,
-    request: RequestFingerprint,
+    mut request: RequestFingerprint,
     will_retry: bool,
 ) -> Result<u64, Problem> {
     transaction.approval = caller.approval.clone();
     check_safety(api, caller, &transaction)
         .await
         .map_err(|problem| problem.with_request(request.original_id.to_string()))?;
-    budgets::admit_change(api, &transaction)?;
+    if let Err(over_budget) = budgets::admit_change(api, &transaction) {
+        if !budgets::is_exempt(api, caller, &transaction) {
+            return Err(over_budget);
+        }
+        // With an ID that was used before, the change would have no effect and could be repeated without limit.
+        request.id = random().map(RequestId).map_err(Problem::internal)?;
+    }
     let api = api.clone();
     let caller = caller.clone();
     let task = argosy_events::party::spawn(async move {

@@ -199,7 +199,9 @@ impl Route {
         }
         if let Some(party) = argosy_events::party::current() {
             let allowance = budgets::allowance(self.declaration, (self.declaration.requirement)(kind));
-            budgets::check_audit(&api, Some(&party), allowance)?;
+            if let Some(allowance) = allowance {
+                budgets::check_audit(&api, Some(&party), allowance)?;
+            }
             if self.declaration.method != "GET" {
                 api.budgets.pace_write(&party).await;
             }

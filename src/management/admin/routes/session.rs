@@ -7,7 +7,7 @@ use argosy_api::usage::{
     CloseSession, ClosedSession, GetTraffic, ListSessions, Session, SessionPage, Traffic, TrafficMinute,
 };
 use argosy_api::{Problem, ProblemCode};
-use argosy_events::Event;
+use argosy_events::{Allowance, Event};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::SessionId;
 
@@ -15,6 +15,7 @@ use crate::limits;
 use crate::peers::{CLOSE_SESSION, ListSessionsRequest, SESSIONS, TRAFFIC};
 use crate::request::dispatch::{Call, Route, route};
 use crate::request::options::{cut_page, page_size};
+use crate::security::budgets;
 use crate::traffic::{MINUTE_MILLIS, MINUTES, Minute};
 
 pub(super) fn routes() -> Vec<Route> {
@@ -65,6 +66,10 @@ pub(super) async fn count_by_node(call: &Call) -> BTreeMap<String, usize> {
 async fn close(call: Call, CloseSession { id }: CloseSession) -> Result<ClosedSession, Problem> {
     let session: SessionId = id.parse().map_err(Problem::malformed)?;
     let node = close_on_any_node(&call, session).await;
+    if node.is_err() {
+        // Unlike a success, a failure can be repeated.
+        budgets::check_audit(&call, call.caller.party().as_ref(), Allowance::Reserve)?;
+    }
     call.node.journal.record(Event::SessionCloseRequested {
         request: call.caller.audit(&node),
         session,

@@ -32,15 +32,9 @@ struct Client {
     address: Option<IpAddr>,
 }
 
-impl AccessLog {
-    /// Records a login, unless one was recorded for the same credential and address within the interval.
-    pub(super) fn record_use(&self, journal: &Journal, caller: &Caller, now: UnixMillis) {
-        self.record_sign_in(journal, caller, caller.credential_type(), now);
-    }
-
-    /// Like [`Self::record_use`], for a session that has just been started by `method`.
-    pub(crate) fn record_sign_in(&self, journal: &Journal, caller: &Caller, method: &'static str, now: UnixMillis) {
-        let client = Client {
+impl Client {
+    fn of(caller: &Caller) -> Self {
+        Self {
             credential: match &caller.actor {
                 Actor::Administrator { secret_hash, .. } => secret_hash.to_vec(),
                 Actor::Session(session) => session.id.to_vec(),
@@ -48,10 +42,33 @@ impl AccessLog {
             },
             actor: caller.to_string(),
             address: caller.origin.address(),
-        };
-        let is_recent = |at: &UnixMillis| u128::from(now.0.abs_diff(at.0)) < limits::LOGIN_EVENT_INTERVAL.as_millis();
+        }
+    }
+}
+
+fn is_recent(at: UnixMillis, now: UnixMillis) -> bool {
+    u128::from(now.0.abs_diff(at.0)) < limits::LOGIN_EVENT_INTERVAL.as_millis()
+}
+
+impl AccessLog {
+    /// Returns whether [`Self::record_use`] would record nothing.
+    pub(super) fn has_recent_login(&self, caller: &Caller, now: UnixMillis) -> bool {
+        self.logins
+            .lock()
+            .get(&Client::of(caller))
+            .is_some_and(|at| is_recent(*at, now))
+    }
+
+    /// Records a login, unless one was recorded for the same credential and address within the interval.
+    pub(super) fn record_use(&self, journal: &Journal, caller: &Caller, now: UnixMillis) {
+        self.record_sign_in(journal, caller, caller.credential_type(), now);
+    }
+
+    /// Like [`Self::record_use`], for a session that has just been started by `method`.
+    pub(crate) fn record_sign_in(&self, journal: &Journal, caller: &Caller, method: &'static str, now: UnixMillis) {
+        let client = Client::of(caller);
         let mut logins = self.logins.lock();
-        if logins.get(&client).is_some_and(is_recent) {
+        if logins.get(&client).is_some_and(|at| is_recent(*at, now)) {
             return;
         }
         if logins.len() >= limits::MAX_RECENT_LOGINS {

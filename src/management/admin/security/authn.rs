@@ -275,8 +275,10 @@ async fn run_within_budget(
     }
     let permit = api.budgets.admit_request(&holder).await?;
     // Work that has been started may not be cancellable, so a client that disconnects does not get its place back.
-    let work = party::scope(Some(party.clone()), async move {
-        budgets::check_audit(&api, Some(&party), Allowance::Reserve)?;
+    let work = party::scope(Some(party), async move {
+        if !api.access_log.has_recent_login(&caller, api.node.clock.now()) {
+            budgets::admit_sign_in(&api, &caller, caller.credential_type())?;
+        }
         let response = run_as(&api, caller, requirement, request, next).await;
         // The body holds the place until it has been sent. Unlike `map_frame`, `map_err` preserves its length.
         let hold_place = move |error: axum::Error| {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_api::approval::RejectChangeRequest;
-use argosy_api::changes::Apply;
+use argosy_api::changes::{Apply, Export};
 use argosy_api::login::{ChangeOwnPassword, CreateLink};
 use argosy_api::operation::{Declaration, Requirement};
 use argosy_api::transfers::PauseTransfer;
@@ -13,11 +13,13 @@ use argosy_api::usage::CloseSession;
 use argosy_api::{Operation, Problem, ProblemCode};
 use argosy_events::Allowance;
 use argosy_events::party::{self, Party, SharedLimit, SharedPermit};
-use argosy_model::catalog::{AdminRole, Spec, Transaction, View};
+use argosy_model::catalog::tables::shares::ShareOp;
+use argosy_model::catalog::{AdminRole, OperationalOp, Outcome, Spec, Transaction, View};
 use argosy_model::ids::Name;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::authn::Caller;
 use crate::{AdminApi, limits};
 
 /// Request extension with the place of its connection among those of a party.
@@ -31,6 +33,8 @@ pub(crate) struct Budgets {
     writes: Rate,
     change_bytes: Rate,
     revocation_bytes: Rate,
+    /// Sign-ins beyond the reserve, in seconds.
+    sign_ins: Rate,
 }
 
 impl Default for Budgets {
@@ -42,6 +46,7 @@ impl Default for Budgets {
             writes: Rate::new(limits::WRITE_BURST, limits::WRITES_PER_SECOND),
             change_bytes: Rate::new(limits::CHANGE_BURST_BYTES, limits::CHANGE_BYTES_PER_SECOND),
             revocation_bytes: Rate::new(limits::CHANGE_BURST_BYTES, limits::CHANGE_BYTES_PER_SECOND),
+            sign_ins: Rate::new(limits::SIGN_IN_BURST * limits::SIGN_IN_INTERVAL_SECONDS, 1),
         }
     }
 }
@@ -125,27 +130,47 @@ pub(crate) fn check_audit(api: &AdminApi, party: Option<&Party>, allowance: Allo
     }
 }
 
-/// Returns the part of the budget in the audit log that `operation` may use.
-pub(crate) fn allowance(operation: &'static Declaration, requirement: Requirement) -> Allowance {
-    let needed_to_revoke = [
+/// Admits the event of a sign-in by `method`. Beyond the reserve each credential has its own rate, so that a stolen one
+/// cannot lock out those who would revoke it.
+pub(crate) fn admit_sign_in(api: &AdminApi, caller: &Caller, method: &str) -> Result<(), Problem> {
+    let Err(problem) = check_audit(api, caller.party().as_ref(), Allowance::Reserve) else {
+        return Ok(());
+    };
+    let credential = Party::Administrator(format!("{caller} {method} {:?}", caller.requester().token));
+    let taken = api
+        .budgets
+        .sign_ins
+        .take(&credential, limits::SIGN_IN_INTERVAL_SECONDS, Duration::ZERO);
+    taken.map(drop).ok_or(problem)
+}
+
+/// Returns the part of the budget in the audit log that `operation` may use. Returns `None` if it records nothing, or
+/// if it may revoke access and is checked once its effect is known.
+pub(crate) fn allowance(operation: &'static Declaration, requirement: Requirement) -> Option<Allowance> {
+    let may_revoke = [
         Apply::declaration(),
         ChangeOwnPassword::declaration(),
         CloseSession::declaration(),
-        CreateLink::declaration(),
         PauseTransfer::declaration(),
+    ];
+    let may_use_reserve = [
+        CreateLink::declaration(),
+        Export::declaration(),
         RejectChangeRequest::declaration(),
     ];
-    let may_use_reserve = match (operation.method, requirement) {
+    let is_operation = |other: &'static Declaration| std::ptr::eq(other, operation);
+    if may_revoke.into_iter().any(is_operation) {
+        return None;
+    }
+    if may_use_reserve.into_iter().any(is_operation) {
+        return Some(Allowance::Reserve);
+    }
+    match (operation.method, requirement) {
         // What a viewer can read is not recorded.
-        ("GET", Requirement::Role(role)) => role == AdminRole::Viewer,
-        ("POST", Requirement::Role(_)) => needed_to_revoke.into_iter().any(|other| std::ptr::eq(other, operation)),
-        // For a change, `admit_change` decides once its effect is known.
-        _ => true,
-    };
-    if may_use_reserve {
-        Allowance::Reserve
-    } else {
-        Allowance::Ordinary
+        ("GET", Requirement::Role(role)) => (role != AdminRole::Viewer).then_some(Allowance::Ordinary),
+        ("POST", Requirement::Role(_)) => Some(Allowance::Ordinary),
+        ("POST", _) => Some(Allowance::Reserve),
+        _ => None,
     }
 }
 
@@ -154,6 +179,7 @@ pub(crate) fn admit_change(api: &AdminApi, transaction: &Transaction) -> Result<
     let Some(party) = party::current() else { return Ok(()) };
     let view = api.node.view();
     let rate = if transaction.puts.iter().all(|(name, spec)| revokes(&view, name, spec)) {
+        check_audit(api, Some(&party), Allowance::Reserve)?;
         &api.budgets.revocation_bytes
     } else {
         check_audit(api, Some(&party), Allowance::Ordinary)?;
@@ -164,6 +190,35 @@ pub(crate) fn admit_change(api: &AdminApi, transaction: &Transaction) -> Result<
         Some(_) => Ok(()),
         None => Err(over_budget(&party, "changes").with_hint("nothing was changed; try again in a minute")),
     }
+}
+
+/// Returns whether `transaction` passes although a budget is used up. It must succeed, and each of its parts must remove
+/// something that exists, which bounds the number of such changes.
+pub(crate) fn is_exempt(api: &AdminApi, caller: &Caller, transaction: &Transaction) -> bool {
+    let view = api.node.view();
+    let succeeds = || {
+        let proposal = api.node.propose(transaction.clone());
+        proposal
+            .by(caller.actor.clone(), caller.origin.address())
+            .dry_run(&view)
+            == Outcome::Applied
+    };
+    let parts = transaction.puts.len() + transaction.deletes.len() + transaction.operational.len();
+    if parts == 1 && matches!(transaction.puts.first(), Some((_, Spec::Administrator(_)))) {
+        // A new password ends the caller's other sessions, but can be set again and again.
+        return succeeds() && admit_sign_in(api, caller, "new password").is_ok();
+    }
+    let puts_revoke = transaction.puts.iter().all(|(name, spec)| match spec {
+        Spec::Account(_) => revokes(&view, name, spec),
+        Spec::Transfer(_) => revokes(&view, name, spec) && view.transfers.get(name).is_some_and(|old| !old.spec.paused),
+        _ => false,
+    });
+    let deletes_exist = transaction.deletes.iter().all(|key| view.object(key).is_some());
+    let operations_revoke = transaction.operational.iter().all(|operation| match operation {
+        OperationalOp::Share(ShareOp::Revoke(id)) => view.operational.shares.all().contains_key(id),
+        _ => false,
+    });
+    parts > 0 && puts_revoke && deletes_exist && operations_revoke && succeeds()
 }
 
 /// Returns whether writing `spec` does nothing but stop something or replace the caller's own credentials.

@@ -545,3 +545,33 @@ async fn link_works_once_and_only_with_the_rights_of_its_issuer() {
         (401, 401)
     );
 }
+
+#[tokio::test]
+async fn only_effective_revocations_pass_beyond_the_audit_reserve() {
+    let fixture = Fixture::new(json!({})).await;
+    let node = &fixture.node;
+    node.put(
+        "administrators/olga",
+        json!({ "role": "operator", "password": PASSWORD }),
+    )
+    .await;
+    node.put("accounts/leaked", json!({})).await;
+    node.api.node.journal.set_account_budget(4);
+    fixture.sign_in("olga").await;
+    assert_eq!(fixture.last_event("admin-login")["actor"], "olga");
+
+    let session = fixture.sign_in("olga").await;
+    let enabled = |enabled: bool| json!({ "spec": { "enabled": enabled } });
+    for (method, path, body, status) in [
+        ("POST", "whoami/link", json!({}), 429),
+        ("GET", "accounts/leaked", Value::Null, 200),
+        ("PUT", "accounts/leaked", enabled(false), 200),
+        ("PUT", "accounts/leaked", enabled(true), 429),
+        ("PUT", "accounts/new", enabled(false), 429),
+        ("DELETE", "accounts/leaked", Value::Null, 200),
+        ("POST", "logout", json!({}), 200),
+    ] {
+        let response = fixture.call(&session, method, path, body).await;
+        assert_eq!(response.status, status, "{method} {path}: {}", response.text);
+    }
+}

@@ -1,6 +1,9 @@
 //! Tests of web sessions and pages, with both browser requests and forged ones.
 
-use argosy_model::catalog::{Account, AllowList, Grant, GrantScope, Operation, Operations};
+use argosy_model::catalog::{
+    Account, AllowList, Grant, GrantScope, Kind, Object, ObjectId, ObjectKey, Operation, Operations,
+};
+use argosy_model::clock::UnixMillis;
 use argosy_model::path::VirtualPath;
 use argosy_model::units::TimeSpan;
 
@@ -110,6 +113,24 @@ async fn user_signs_in_lists_files_and_signs_out() {
     }
     let stolen = get(&fixture, &format!("{TREE}/report.txt"), &cookie).await;
     assert_eq!((stolen.status, stolen.header("www-authenticate")), (401, None));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restored_account_does_not_get_its_sessions_back() {
+    let fixture = Fixture::new();
+    let old = sign_in(&fixture).await;
+    fixture.change_view(|view| {
+        let mut restored = Object::<Account>::clone(&view.account("alice").unwrap());
+        restored.id = ObjectId::new(&ObjectKey::new(Kind::Account, &restored.name), 9, UnixMillis(9));
+        view.accounts
+            .insert(restored.name.clone(), std::sync::Arc::new(restored));
+    });
+    // The second request no longer finds a cached session.
+    for _ in 0..2 {
+        assert_eq!(get(&fixture, "/files/", &old).await.status, 401);
+    }
+    let new = sign_in(&fixture).await;
+    assert_eq!(get(&fixture, "/files/", &new).await.status, 200);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -474,10 +474,12 @@ fn change_ephemeral(next: &mut View, command: &Command, touched: &Touched) -> Re
     for operation in &command.transaction.ephemeral_ops {
         if let super::EphemeralOp::SignOut { revoked, .. } = operation
             && command.at < revoked.until
-            && let Some(name) = revoked.account.local_name()
             && !budgets::has_room_for_sign_out(next, &revoked.account)
         {
-            changed.push(next.ephemeral.sign_out_until(name, revoked.until));
+            changed.extend(
+                next.ephemeral
+                    .sign_out_until(&revoked.account, revoked.until, command.at),
+            );
         } else {
             changed.extend(next.ephemeral.apply(operation, command.at)?);
         }

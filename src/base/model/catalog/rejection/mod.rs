@@ -421,11 +421,11 @@ pub enum Violation {
     #[error("the lock has expired")]
     LockExpired,
     #[error("too many web sessions have been signed out")]
-    #[hint("change the password to revoke this one")]
+    #[hint("sign in without a link, or try again later")]
     TooManySignOuts,
     #[error("the link has already been used")]
     LinkUsed,
     #[error("{MAX_REVOKED_SESSIONS_PER_ACCOUNT} web sessions of this account have already been signed out")]
-    #[hint("change the password to revoke this one")]
+    #[hint("sign in without a link, or try again later")]
     TooManyAccountSignOuts,
 }

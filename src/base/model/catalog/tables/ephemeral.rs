@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Row, Table};
 use crate::catalog::limits::{
-    MAX_LOCK_BYTES_PER_ACCOUNT, MAX_LOCK_OWNER_BYTES, MAX_LOCKS, MAX_LOCKS_PER_ACCOUNT, MAX_REVOKED_SESSIONS,
-    MAX_REVOKED_SESSIONS_PER_ACCOUNT,
+    MAX_CUTOFFS_PER_PROVIDER, MAX_LOCK_BYTES_PER_ACCOUNT, MAX_LOCK_OWNER_BYTES, MAX_LOCKS, MAX_LOCKS_PER_ACCOUNT,
+    MAX_REVOKED_SESSIONS, MAX_REVOKED_SESSIONS_PER_ACCOUNT, PURGE_BATCH_SIZE,
 };
 use crate::catalog::{Rejection, StoragePath, Violation};
 use crate::clock::UnixMillis;
@@ -68,14 +68,21 @@ impl Row for RevokedSession {
     const PREFIX: &str = "signed-out/";
 }
 
-/// Revokes all web sessions of a local account that expire up to this time. It takes the place of a [`RevokedSession`]
+/// Revokes all web sessions of a user that expire up to this time. It takes the place of a [`RevokedSession`]
 /// for which there is no room, so that signing out always works.
+///
+/// The key is an [`AccountId`], or `PROVIDER/` for all users of a provider.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct SessionCutoff(UnixMillis);
 
 impl Row for SessionCutoff {
-    type Key = Name;
+    type Key = String;
     const PREFIX: &str = "session-cutoff/";
+}
+
+/// Returns the key of the cutoff for all users of the provider of `account`. Their own keys start with it.
+fn provider_key(account: &AccountId) -> Option<String> {
+    account.provider.as_ref().map(|provider| format!("{provider}/"))
 }
 
 /// A change to the [`EphemeralState`].
@@ -169,23 +176,46 @@ impl EphemeralState {
 
     /// Returns the expiry time up to which all web sessions of `account` are revoked, if there is one.
     pub fn signed_out_until(&self, account: &AccountId) -> Option<UnixMillis> {
-        self.cutoffs.get(account.local_name()?).map(|cutoff| cutoff.0)
+        let keys = provider_key(account).into_iter().chain([account.to_string()]);
+        keys.filter_map(|key| self.cutoffs.get(&key).map(|cutoff| cutoff.0))
+            .max()
     }
 
-    /// Revokes all web sessions of `account` that expire up to `until`.
-    pub(crate) fn sign_out_until(&mut self, account: &Name, until: UnixMillis) -> Change {
-        let latest = self.cutoffs.get(account).map_or(until, |cutoff| until.max(cutoff.0));
-        self.cutoffs.put(account.clone(), SessionCutoff(latest))
+    /// Revokes all web sessions of `account` that expire up to `until`, and removes cutoffs that have passed by `now`.
+    /// If its provider has no room for another cutoff, this applies to all users of the provider.
+    pub(crate) fn sign_out_until(&mut self, account: &AccountId, until: UnixMillis, now: UnixMillis) -> Vec<Change> {
+        let passed = self.cutoffs.iter().filter(|(_, cutoff)| cutoff.0 <= now);
+        let passed: Vec<String> = passed.take(PURGE_BATCH_SIZE).map(|(key, _)| key.clone()).collect();
+        let mut key = account.to_string();
+        let mut changes = Vec::new();
+        for other in passed.iter().filter(|other| **other != key) {
+            changes.push(self.cutoffs.delete(other));
+        }
+        if !self.cutoffs.contains_key(&key)
+            && let Some(shared) = provider_key(account)
+        {
+            let users = self
+                .cutoffs
+                .iter()
+                .filter(|(other, cutoff)| now < cutoff.0 && other.starts_with(&shared));
+            if users.count() >= MAX_CUTOFFS_PER_PROVIDER {
+                key = shared;
+            }
+        }
+        let latest = self.cutoffs.get(&key).map_or(until, |cutoff| until.max(cutoff.0));
+        changes.push(self.cutoffs.put(key, SessionCutoff(latest)));
+        changes
     }
 
-    /// Removes what [`Self::sign_out_until`] has stored for an account that has been deleted.
+    /// Removes the cutoff of a deleted account. Its sessions are bound to its object ID, so they remain invalid.
     pub(crate) fn remove_cutoff(&mut self, account: &Name) -> Option<Change> {
-        self.cutoffs.contains_key(account).then(|| self.cutoffs.delete(account))
+        let key = account.to_string();
+        self.cutoffs.contains_key(&key).then(|| self.cutoffs.delete(&key))
     }
 
     /// Checks that there is room for another revoked web session of `account`.
     ///
-    /// Except for local accounts, the proposing node checks this. Concurrent proposals from several nodes can exceed the
+    /// For a one-time link, the proposing node checks this. Concurrent proposals from several nodes can exceed the
     /// limit slightly, which is harmless.
     ///
     /// # Errors
@@ -459,6 +489,32 @@ mod tests {
     }
 
     #[test]
+    fn provider_without_room_gets_one_cutoff_for_all_users() {
+        let id = |text: &str| text.parse::<AccountId>().unwrap();
+        let mut state = EphemeralState::default();
+        for number in 0..MAX_CUTOFFS_PER_PROVIDER {
+            state
+                .cutoffs
+                .put(format!("corp/u{number}"), SessionCutoff(UnixMillis(100)));
+        }
+        for user in ["corp/a", "corp/b", "other/a"] {
+            state.sign_out_until(&id(user), UnixMillis(200), UnixMillis(1));
+        }
+        assert_eq!(state.cutoffs.len(), MAX_CUTOFFS_PER_PROVIDER + 2);
+        for (user, until) in [
+            ("corp/a", Some(200)),
+            ("corp/u0", Some(200)),
+            ("other/b", None),
+            ("corp", None),
+        ] {
+            assert_eq!(state.signed_out_until(&id(user)), until.map(UnixMillis), "{user}");
+        }
+        state.sign_out_until(&id("corp/a"), UnixMillis(300), UnixMillis(100));
+        assert_eq!(state.signed_out_until(&id("corp/b")), Some(UnixMillis(200)));
+        assert!(state.cutoffs.len() < MAX_CUTOFFS_PER_PROVIDER);
+    }
+
+    #[test]
     fn expired_locks_can_be_purged_at_limit() {
         let mut state = EphemeralState::default();
         for token in 0..MAX_LOCKS_PER_ACCOUNT as u128 {
@@ -507,7 +563,7 @@ mod tests {
         }
         let now = UnixMillis(101);
         let rejection = state.apply(&sign_out(u128::MAX, 200), now).unwrap_err();
-        let expected = "too many web sessions have been signed out; change the password to revoke this one";
+        let expected = "too many web sessions have been signed out; sign in without a link, or try again later";
         assert_eq!(rejection.to_string(), expected, "unexpected rejection message");
         for _ in 0..2 {
             for op in state.cleanup_ops(now, 100) {

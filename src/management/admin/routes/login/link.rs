@@ -68,15 +68,17 @@ impl Link {
             Actor::Administrator { token, .. } => view.api_tokens.get(token).and_then(|token| token.spec.expires_at),
             _ => None,
         };
+        let user = AdminUser::Link {
+            name: Name::parse(&self.issuer.to_string()).map_err(Problem::internal)?,
+            issuer: Box::new(self.issuer.clone()),
+        };
+        let expires_at = user.session_expiry(&view, token_expiry.map_or(end, |expiry| expiry.min(end)));
         Ok(AdminSession {
             id: random().map_err(Problem::internal)?,
-            user: AdminUser::Link {
-                name: Name::parse(&self.issuer.to_string()).map_err(Problem::internal)?,
-                issuer: Box::new(self.issuer.clone()),
-            },
+            user,
             totp: None,
             started_at,
-            expires_at: token_expiry.map_or(end, |expiry| expiry.min(end)),
+            expires_at,
         })
     }
 }

@@ -124,15 +124,16 @@ async fn login(call: Call<Origin>, Login { credentials: given }: Login) -> Resul
     })?;
     let started_at = api.node.clock.now();
     let lifetime = api.node.view().settings().admin_session_lifetime;
+    let expires_at = user.session_expiry(&api.node.view(), started_at + lifetime.0);
     let session = AdminSession {
         id,
         user,
         totp,
         started_at,
-        expires_at: started_at + lifetime.0,
+        expires_at,
     };
     let (caller, body) = start(&api, origin, session)?;
-    budgets::check_audit(&api, caller.party().as_ref(), Allowance::Reserve)?;
+    budgets::admit_sign_in(&api, &caller, method)?;
     api.access_log
         .record_sign_in(&api.node.journal, &caller, method, started_at);
     Ok(body)
@@ -178,8 +179,6 @@ async fn logout(call: Call<Origin>, _: Logout) -> Result<SignedOut, Problem> {
 }
 
 async fn revoke(api: &AdminApi, session: &AdminSession, origin: Origin) -> Result<(), Problem> {
-    let allowed = api.node.view().ephemeral.check_sign_out_limit(&session.owner());
-    allowed.map_err(|rejection| problem::from_rejection(&rejection))?;
     let actor = Actor::Session(Box::new(session.clone()));
     let proposal = api.node.propose(session.sign_out()).by(actor, origin.address());
     let committed = proposal.at_lower_bound().commit(limits::PROPOSE_DEADLINE).await;

@@ -12,7 +12,7 @@ use argosy_auth::AuthError;
 use argosy_auth::administrators::has_administrators;
 use argosy_auth::provider::PendingSignOn;
 use argosy_events::ReasonCode;
-use argosy_model::catalog::{Denial, ProviderSource};
+use argosy_model::catalog::{AdminUser, Denial, ProviderSource};
 use argosy_model::clock::UnixMillis;
 use argosy_model::identity::ExternalIdentity;
 use argosy_model::ids::Name;
@@ -63,6 +63,8 @@ pub(super) struct Grant {
     /// The ID of the session, so that signing out also ends the grant.
     #[serde(with = "hex")]
     pub(super) session: [u8; 16],
+    /// The user's cutoff when the grant was issued. A sign-out that raises it also ends the grant.
+    cutoff: Option<UnixMillis>,
     #[serde(with = "hex")]
     challenge: [u8; 32],
     expires_at: UnixMillis,
@@ -71,7 +73,14 @@ pub(super) struct Grant {
 /// Opens a grant, unless it is forged, has expired or belongs to another verifier.
 pub(super) fn redeem(api: &AdminApi, grant: &str, verifier: &str) -> Option<Grant> {
     let grant: Grant = sealed::open(&api.secret, GRANT_PURPOSE, grant)?;
+    if cutoff(api, &grant.identity) > grant.cutoff {
+        return None;
+    }
     (api.node.clock.now() < grant.expires_at && sha256(verifier.as_bytes()) == grant.challenge).then_some(grant)
+}
+
+fn cutoff(api: &AdminApi, identity: &ExternalIdentity) -> Option<UnixMillis> {
+    AdminUser::External(Box::new(identity.clone())).signed_out_until(&api.node.view())
 }
 
 fn cookie(api: &AdminApi) -> SignOnCookie<'_> {
@@ -166,6 +175,7 @@ async fn callback(call: Call<Origin>, _: CompleteSignOn) -> Result<Response, Pro
     let grant = match admitted {
         Ok(identity) => {
             let grant = Grant {
+                cutoff: cutoff(&api, &identity),
                 identity,
                 session: random().map_err(Problem::internal)?,
                 challenge: request.challenge,

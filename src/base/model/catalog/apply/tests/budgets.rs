@@ -265,6 +265,40 @@ fn sign_out_at_a_full_budget_ends_the_older_sessions_of_the_account() {
 }
 
 #[test]
+fn administrator_signs_out_at_the_limit_without_affecting_a_namesake() {
+    let session = |provider: &str| {
+        let identity = crate::identity::ExternalIdentity::new(name(provider), name("olga"), UnixMillis(0));
+        crate::catalog::AdminSession {
+            id: [0xff; 16],
+            user: crate::catalog::AdminUser::External(Box::new(identity)),
+            totp: None,
+            started_at: UnixMillis(0),
+            expires_at: UnixMillis(300),
+        }
+    };
+    let own = session("corp");
+    let mut fixture = small_tenant();
+    for session in 0..limits::MAX_REVOKED_SESSIONS_PER_ACCOUNT as u128 {
+        let revoked = RevokedSession {
+            account: own.owner(),
+            until: UnixMillis(200),
+        };
+        let operation = EphemeralOp::SignOut { session, revoked };
+        fixture
+            .catalog
+            .view
+            .ephemeral
+            .apply(&operation, UnixMillis(100))
+            .unwrap();
+    }
+    let actor = Actor::Session(Box::new(own.clone()));
+    assert_eq!(fixture.apply_as(actor, own.sign_out()), Outcome::Applied);
+    let view = &fixture.catalog.view;
+    assert!(own.is_signed_out(view) && !session("other").is_signed_out(view));
+    assert_eq!(own.user.session_expiry(view, UnixMillis(250)), UnixMillis(301));
+}
+
+#[test]
 fn operator_of_the_cluster_leaves_a_reserve_for_owners() {
     let mut fixture = small_tenant();
     let spec = |kind: Kind, fields: serde_json::Value| kind.deserialize_spec(&fields).unwrap();
