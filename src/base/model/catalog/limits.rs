@@ -113,7 +113,7 @@ pub const ACCOUNT_CACHE_CAPACITY: usize = 8_192;
 pub const ACCOUNT_CACHE_WAYS: usize = 4;
 /// Maximum number of deletions that a node retains for events. Fits two transactions of maximum size.
 pub const MAX_TOMBSTONES: usize = 20_000;
-/// Maximum number of revisions retained in the history.
+/// Maximum number of revisions retained in the history for owners and nodes. Operators have as many again.
 pub const MAX_HISTORY_REVISIONS: usize = 10_000;
 /// Maximum number of additional history rows for the changes that a user has made to one account or second factor.
 pub const MAX_HISTORY_SELF_SERVICE: usize = 10;

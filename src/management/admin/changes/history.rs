@@ -112,9 +112,14 @@ pub async fn revision_records(api: &AdminApi, rights: &Rights, revision: u64) ->
         } else {
             ""
         };
+        let operator_note = if revision <= view.tenant_history.operators_complete_after() {
+            ", or was made by an operator and is no longer in the history"
+        } else {
+            ""
+        };
         let detail = format!(
             "revision {revision} changed no object, or only a revocation list or a user's own credentials that have \
-             since been replaced{ban_note}{tenant_note}"
+             since been replaced{ban_note}{tenant_note}{operator_note}"
         );
         return Err(Problem::new(ProblemCode::NotFound, detail));
     }
@@ -178,6 +183,19 @@ impl Changes {
                 format!("the objects of tenant `{tenant}` are left as they are now, because {reason}")
             })
             .collect()
+    }
+
+    /// Returns whether an object's versions at `revision` and now are certain, even if records are missing.
+    /// `current` is its present revision, if it exists.
+    fn is_certain(&self, key: &ObjectKey, revision: u64, current: Option<u64>) -> bool {
+        let Some(changed) = self.objects.get(key) else {
+            return current.is_some_and(|last| last <= revision);
+        };
+        changed
+            .original
+            .as_ref()
+            .is_some_and(|object| object.revision <= revision)
+            && changed.current.as_ref().map(|object| object.revision) == current
     }
 
     /// Adds a record that is older than those before it.
@@ -258,6 +276,18 @@ pub async fn changed_since(
 ) -> Result<Changes, Problem> {
     let mut changes = retained_changes(api, rights, revision, only).await?;
     let view = api.node.view();
+    let is_certain = |key: &ObjectKey| {
+        let is_visible = rights.covers(view.tenant_of(key).as_ref());
+        let current = if is_visible { view.revision_of(key) } else { None };
+        changes.is_certain(key, revision, current)
+    };
+    let oldest = view.tenant_history.operators_complete_after();
+    if revision < oldest && (only.is_empty() || !only.iter().all(is_certain)) {
+        let detail = format!("the history of changes by operators reaches back only to revision {oldest}");
+        let problem = Problem::new(ProblemCode::Gone, detail).with_oldest(oldest);
+        return Err(problem
+            .with_hint("use a later revision, or select objects that existed then and that no operator has changed"));
+    }
     for (tenant, oldest) in view.tenant_history.complete_after() {
         let may_lack_changes = |key: &ObjectKey| {
             let recorded = changes.objects.get(key).into_iter();
@@ -348,6 +378,25 @@ mod tests {
             after: Some(Object::clone(&group)),
         };
         changes.add(&View::default(), record, false);
+    }
+
+    #[test]
+    fn object_is_certain_only_if_no_missing_record_can_matter() {
+        let key = ObjectKey::new(Kind::Group, &Name::parse("staff").unwrap());
+        let mut changes = Changes::default();
+        assert!(changes.is_certain(&key, 5, Some(5)));
+        assert!(!changes.is_certain(&key, 5, Some(6)));
+        assert!(!changes.is_certain(&key, 5, None));
+
+        add(&mut changes, "staff", None);
+        let changed = changes.objects.get_mut(&key).unwrap();
+        changed.original.clone_from(&changed.current);
+        changed.original.as_mut().unwrap().revision = 5;
+        changed.current.as_mut().unwrap().revision = 8;
+        assert!(changes.is_certain(&key, 5, Some(8)));
+        assert!(!changes.is_certain(&key, 4, Some(8)));
+        assert!(!changes.is_certain(&key, 5, Some(9)));
+        assert!(!changes.is_certain(&key, 5, None));
     }
 
     #[test]

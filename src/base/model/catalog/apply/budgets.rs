@@ -56,6 +56,12 @@ pub(super) fn is_history_charged(before: &View, next: &View, command: &Command, 
     may_be_from_tenant && touched.keys().all(|key| !tenants_of(before, next, key).is_empty())
 }
 
+/// Returns whether the actor is an administrator other than an owner.
+pub(super) fn is_below_owner(view: &View, command: &Command) -> bool {
+    let is_owner = actor_rights(view, &command.actor, command.at).is_ok_and(|rights| rights.role == AdminRole::Owner);
+    !is_owner && matches!(command.actor, Actor::Administrator { .. } | Actor::Session(_))
+}
+
 /// Records the sizes of the touched objects, and refuses growth beyond a budget by anyone but an owner.
 pub(super) fn check_objects(
     before: &View,

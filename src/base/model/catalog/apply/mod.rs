@@ -285,6 +285,7 @@ impl Catalog {
         let requested_deletes: BTreeSet<_> = command.transaction.deletes.iter().collect();
         let mut changes = Vec::with_capacity(touched.len());
         let is_charged = budgets::is_history_charged(before, &self.view, command, &touched);
+        let is_below_owner = budgets::is_below_owner(before, command);
         let mut charged = ChargedRevision::default();
         for (position, (key, put)) in (0_u32..).zip(touched) {
             let (after, row) = put.map(|put| (put.object, put.row)).unzip();
@@ -306,8 +307,9 @@ impl Catalog {
             } else {
                 record.retention_class(command, &requested_deletes)
             };
+            let has_own_budget = (is_charged || is_below_owner) && class == RetentionClass::Regular;
             let history = Change {
-                key: if is_charged && class == RetentionClass::Regular {
+                key: if has_own_budget {
                     history::row_key(revision, history::FIRST_TENANT_INDEX + position)
                 } else {
                     self.history.add(&record, class)
@@ -316,6 +318,8 @@ impl Catalog {
             };
             if is_charged {
                 charged.add(budgets::tenants_of(before, &self.view, &record.key), &record, &history);
+            } else if has_own_budget {
+                charged.add(None, &record, &history);
             }
             let key = codec::row_key(&record.key);
             changes.push([history, Change { key, value: row }]);

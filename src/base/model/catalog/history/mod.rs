@@ -244,16 +244,16 @@ impl HistoryRetention {
         row_key(revision, index)
     }
 
-    /// Returns the deletions of superseded rows and of rows that exceed the limits.
-    pub(super) fn prune(&mut self) -> Vec<Change> {
+    /// Returns the deletions of superseded rows and of rows that exceed the limits. Rows that are not regular are
+    /// also deleted up to `last_pruned_revision`.
+    pub(super) fn prune(&mut self, mut last_pruned_revision: u64) -> Vec<Change> {
         let mut pruned = Vec::from_iter(self.replaced.take());
-        let mut last_pruned_revision = 0;
         while self.revisions.len() > self.max_revisions {
             let Some((oldest, rows)) = self.revisions.pop_first() else {
                 break;
             };
             pruned.extend((0..rows).map(|index| (oldest, index)));
-            last_pruned_revision = oldest;
+            last_pruned_revision = last_pruned_revision.max(oldest);
         }
         // The other classes must not reach further back than the regular rows, because readers treat the first row as
         // the start of the history.

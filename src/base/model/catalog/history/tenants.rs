@@ -1,4 +1,5 @@
 //! Retains the changes that a tenant causes within its own budget, so that they displace nobody else's.
+//! The operators of the whole cluster have one such budget together.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +17,7 @@ use crate::ids::Name;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::catalog) struct ChargedRevision {
     indexes: Vec<u32>,
-    /// The size of the rows by tenant.
+    /// The size of the rows by tenant. Empty if the revision counts for the operators of the cluster.
     bytes: BTreeMap<Name, usize>,
 }
 
@@ -60,6 +61,15 @@ impl Row for LastDropped {
     const PREFIX: &str = "tenant-history-dropped/";
 }
 
+/// The latest revision by an operator of the cluster that has been deleted.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct LastDroppedOfOperators(u64);
+
+impl Row for LastDroppedOfOperators {
+    type Key = ();
+    const PREFIX: &str = "operator-history-dropped/";
+}
+
 /// The users of a tenant have their own queue, so that they displace no change by an administrator.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct QueueKey {
@@ -73,18 +83,25 @@ struct Queue {
     bytes: usize,
 }
 
-/// The revisions of the history that count towards the budgets of tenants. Cloning is O(1).
+/// The revisions of the history that count towards the budgets of tenants and operators. Cloning is O(1).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TenantHistory {
     revisions: Table<ChargedRevision>,
     dropped: Table<LastDropped>,
     queues: OrdMap<QueueKey, Queue>,
+    of_operators: OrdSet<u64>,
+    dropped_of_operators: Table<LastDroppedOfOperators>,
 }
 
 impl TenantHistory {
     /// Iterates over the tenants that have lost changes, each with the revision after which its history is complete.
     pub fn complete_after(&self) -> impl Iterator<Item = (&Name, u64)> {
         self.dropped.iter().map(|(tenant, last)| (tenant, last.0))
+    }
+
+    /// Returns the revision after which no change by an operator of the cluster has been deleted.
+    pub fn operators_complete_after(&self) -> u64 {
+        self.dropped_of_operators.get(&()).map_or(0, |last| last.0)
     }
 
     /// Returns the latest revision, or 0 if there is none.
@@ -95,7 +112,7 @@ impl TenantHistory {
     /// Loads a stored row. Returns `false` if it belongs to another table.
     pub(in crate::catalog) fn restore(&mut self, key: &[u8], row: &[u8]) -> Result<bool, CodecError> {
         let Some((revision, charged)) = ChargedRevision::decode(key, row)? else {
-            return self.dropped.restore(key, row);
+            return Ok(self.dropped.restore(key, row)? || self.dropped_of_operators.restore(key, row)?);
         };
         self.insert(revision, charged);
         Ok(true)
@@ -110,10 +127,17 @@ impl TenantHistory {
         revision: u64,
         charged: ChargedRevision,
     ) -> Vec<Change> {
-        let mut changes = retention.prune();
+        let mut changes = retention.prune(self.operators_complete_after());
         let pruned = Vec::from_iter(changes.iter().filter_map(|row| parse_row_key(&row.key)));
-        for (old, _) in pruned {
-            self.remove(retention, old, &mut changes);
+        for (old, index) in pruned {
+            // An operator's change outlasts an automatic ban in the same revision.
+            if self
+                .revisions
+                .get(&old)
+                .is_some_and(|rows| rows.indexes.contains(&index))
+            {
+                self.remove(retention, old, &mut changes);
+            }
         }
         // Readers treat the first row as the start of the history.
         while let Some(oldest) = self.revisions.get_min().map(|(oldest, _)| *oldest)
@@ -121,13 +145,19 @@ impl TenantHistory {
         {
             self.remove(retention, oldest, &mut changes);
         }
-        let Some(key) = charged.queue() else {
+        if charged.indexes.is_empty() {
             return changes;
-        };
-        let room = view
-            .budget(&key.tenant, Budget::HistoryBytes)
-            .saturating_sub(charged.size());
-        while let Some(oldest) = self.oldest_beyond(&key, room) {
+        }
+        if let Some(key) = charged.queue() {
+            let room = view
+                .budget(&key.tenant, Budget::HistoryBytes)
+                .saturating_sub(charged.size());
+            while let Some(oldest) = self.oldest_beyond(&key, room) {
+                self.remove(retention, oldest, &mut changes);
+            }
+        } else if self.of_operators.len() >= retention.max_revisions
+            && let Some(oldest) = self.of_operators.get_min().copied()
+        {
             self.remove(retention, oldest, &mut changes);
         }
         changes.push(self.insert(revision, charged));
@@ -144,6 +174,8 @@ impl TenantHistory {
             let queue = self.queues.entry(key).or_default();
             queue.revisions.insert(revision);
             queue.bytes += charged.size();
+        } else {
+            self.of_operators.insert(revision);
         }
         self.revisions.put(revision, charged)
     }
@@ -160,6 +192,8 @@ impl TenantHistory {
             changes.push(Change { key, value: None });
         }
         let Some(key) = charged.queue() else {
+            self.of_operators.remove(&revision);
+            changes.push(self.dropped_of_operators.put((), LastDroppedOfOperators(revision)));
             return;
         };
         for tenant in charged.bytes.keys() {

@@ -74,7 +74,7 @@ proptest! {
         for (revision, (changed, banned)) in (1..).zip(steps) {
             let mut changes: Vec<_> = (0..changed).map(|_| add(&mut retention, &record(revision), RetentionClass::Regular)).collect();
             changes.extend((0..banned).map(|_| add(&mut retention, &record(revision), RetentionClass::AutomaticBan)));
-            changes.extend(retention.prune());
+            changes.extend(retention.prune(0));
             store(&mut stored, changes)?;
             if changed > 0 {
                 regular.push((revision, changed));
@@ -109,7 +109,7 @@ proptest! {
         for (revision, (ca, is_refresh)) in (1..).zip(&steps) {
             let class = if *is_refresh { RetentionClass::CrlRefresh } else { RetentionClass::Regular };
             let mut changes = vec![add(&mut retention, &record_after(changed[*ca], revision), class)];
-            changes.extend(retention.prune());
+            changes.extend(retention.prune(0));
             store(&mut stored, changes)?;
             changed[*ca] = Some(revision);
 

@@ -82,6 +82,17 @@ pub trait RowKey: Debug + Clone + Ord {
     fn decode(bytes: &[u8]) -> Option<Self>;
 }
 
+/// The key of a table with at most one row.
+impl RowKey for () {
+    fn encode(&self) -> Vec<u8> {
+        Vec::new()
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        bytes.is_empty().then_some(())
+    }
+}
+
 /// Implements [`RowKey`] for a type that is stored as text.
 macro_rules! text_key {
     ($type:ty, |$key:pat_param| $format:expr, |$text:ident| $parse:expr) => {

@@ -332,3 +332,35 @@ fn operator_of_the_cluster_leaves_a_reserve_for_owners() {
         Outcome::Rejected(Rejection::Invalid(Violation::TenantObjectTooLarge { .. }))
     ));
 }
+
+#[test]
+fn edits_of_operators_displace_no_history_of_owners() {
+    let mut fixture = small_tenant();
+    let spec = Kind::Administrator
+        .deserialize_spec(&json!({"role": "operator"}))
+        .unwrap();
+    assert_eq!(fixture.apply_as_root(put("olga", spec)), Outcome::Applied);
+    let start = fixture.revision;
+    let revisions = |fixture: &Fixture| {
+        let rows = fixture.rows.keys().filter_map(|key| history::parse_row_key(key));
+        BTreeSet::from_iter(rows.map(|(revision, _)| revision))
+    };
+    let mut expected = revisions(&fixture);
+    for edit in 0..limits::MAX_HISTORY_REVISIONS + 2 {
+        let group = Group {
+            description: edit.to_string(),
+            ..Group::default()
+        };
+        assert_eq!(
+            fixture.apply_as(operator(), put("staff", Spec::Group(group))),
+            Outcome::Applied
+        );
+    }
+    expected.extend(start + 3..=fixture.revision);
+    assert_eq!(revisions(&fixture), expected);
+    assert_eq!(
+        fixture.catalog.view.tenant_history.operators_complete_after(),
+        start + 2
+    );
+    fixture.check_restored();
+}
