@@ -582,3 +582,22 @@ mod revalidation {
         }
     }
 }
+
+#[tokio::test]
+async fn password_resets_through_gateways_do_not_limit_direct_clients() {
+    let fixture = Fixture::new(account());
+    let request = |authenticator: &Authenticator| {
+        let client = crate::links::LinkClient {
+            service: Name::parse("web").unwrap(),
+            peer: (CLIENT_IP, 1).into(),
+            protocol: "https",
+        };
+        authenticator.request_password_reset("nobody".to_owned(), client, CLIENT_IP)
+    };
+    let gateway = fixture.authenticator.for_gateways();
+    for _ in 0..crate::limits::MAX_RESET_REQUESTS_PER_ADDRESS {
+        assert!(request(&gateway));
+    }
+    assert!(!request(&gateway));
+    assert!(request(&fixture.authenticator));
+}

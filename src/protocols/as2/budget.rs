@@ -194,9 +194,41 @@ impl Drop for Share {
 #[cfg(test)]
 mod tests {
     use argosy_model::catalog::testing::object;
-    use futures_util::FutureExt;
+    use argosy_model::clock::Clock;
+    use argosy_model::ingress::Ingress;
+    use argosy_node::testing::FakeCluster;
+    use futures_util::{FutureExt, StreamExt, stream};
 
     use super::*;
+
+    #[tokio::test]
+    async fn request_draws_only_on_the_budget_of_its_ingress() {
+        let spec = As2Partner {
+            enabled: true,
+            partner_name: "acme".to_owned(),
+            local_name: "us".to_owned(),
+            ..As2Partner::default()
+        };
+        let partner = object("acme", spec);
+        let mut view = View::default();
+        view.as2_partners.insert(partner.name.clone(), partner);
+        let view = Arc::new(view);
+        let node = FakeCluster::with_views(Arc::new(move || view.clone())).handle(Clock::system());
+        let as2 = crate::As2::new(node, &std::env::temp_dir(), Box::new(|_| panic!("nothing is sent")));
+        let mut headers = http::HeaderMap::new();
+        headers.insert("as2-from", http::HeaderValue::from_static("acme"));
+        headers.insert("as2-to", http::HeaderValue::from_static("us"));
+        let spooled = |ingress: Ingress| as2.budgets[ingress].strangers.spooled_bytes.load(Ordering::Relaxed);
+        for (own, other) in [(Ingress::Gateway, Ingress::Direct), (Ingress::Direct, Ingress::Gateway)] {
+            let Ok(request) = as2.identify(&headers, own, "192.0.2.1:1".parse().unwrap()) else {
+                panic!("the partner was not found");
+            };
+            let body = stream::iter([Ok(bytes::Bytes::from_static(b"data"))]).boxed();
+            let _held = as2.read_body(&request, body).await;
+            assert_eq!(spooled(own), 4);
+            assert_eq!(spooled(other), 0);
+        }
+    }
 
     #[tokio::test]
     async fn strangers_take_nothing_from_the_partner() {

@@ -481,3 +481,36 @@ fn redirect(head: &Parts, port: u16) -> Response {
     );
     response
 }
+
+#[cfg(test)]
+mod tests {
+    use argosy_model::ingress::Ingress;
+    use argosy_net::limits::{MAX_SHARED_REQUESTS, RESERVED_REQUESTS};
+    use http::{Request, Response, StatusCode};
+
+    use super::{REQUEST_POOLS, RequestLimiter};
+
+    #[tokio::test]
+    async fn requests_through_gateways_take_no_slots_of_direct_clients() {
+        let mut held = Vec::new();
+        for (ingress, count, expected) in [
+            (
+                Ingress::Gateway,
+                RESERVED_REQUESTS + MAX_SHARED_REQUESTS,
+                StatusCode::SERVICE_UNAVAILABLE,
+            ),
+            (Ingress::Direct, RESERVED_REQUESTS, StatusCode::OK),
+        ] {
+            let limiter = RequestLimiter::new(&REQUEST_POOLS[ingress], None);
+            let start = || {
+                let handler = |_: Request<String>| std::future::ready(Response::new(String::new()));
+                limiter.clone().serve(Request::new(String::new()), handler)
+            };
+            for _ in 0..count {
+                held.push(start());
+            }
+            assert_eq!(start().await.unwrap().status(), expected);
+        }
+        drop(held);
+    }
+}

@@ -226,16 +226,21 @@ impl Authenticator {
         })
     }
 
-    /// Returns whether `code` answers a `challenge` that was issued for `share`.
-    pub fn confirm_recipient(&self, share: &Share, challenge: Challenge, code: &str, peer: SocketAddr) -> bool {
+    /// Counts an attempt, and returns whether it is within the limits and correct.
+    fn try_share_code(&self, challenge: &Challenge, code: &str, peer: SocketAddr) -> bool {
         let limits = &self.inner.shares.mail;
         let now = self.inner.node.clock.now();
-        let is_confirmed = challenge.code != NO_CODE
+        challenge.code != NO_CODE
             && now < challenge.expires_at
             && limits.attempts_by_network[self.ingress()]
                 .try_count(&(challenge.code.clone(), client_network(peer.ip()).addr()), now)
             && limits.attempts[self.ingress()].try_count(&challenge.code, now)
-            && verify_slices_are_equal(challenge.code.as_bytes(), code.as_bytes()).is_ok();
+            && verify_slices_are_equal(challenge.code.as_bytes(), code.as_bytes()).is_ok()
+    }
+
+    /// Returns whether `code` answers a `challenge` that was issued for `share`.
+    pub fn confirm_recipient(&self, share: &Share, challenge: Challenge, code: &str, peer: SocketAddr) -> bool {
+        let is_confirmed = self.try_share_code(&challenge, code, peer);
         if is_confirmed {
             self.inner.node.journal.record(Event::ShareConfirmed {
                 share: share.id.clone(),
@@ -246,5 +251,28 @@ impl Authenticator {
             });
         }
         is_confirmed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::{Fixture, account};
+
+    #[tokio::test]
+    async fn guesses_through_gateways_do_not_block_direct_recipients() {
+        let direct = Fixture::new(account()).authenticator;
+        let gateway = direct.for_gateways();
+        let challenge = Challenge {
+            email: "bob@example.org".to_owned(),
+            code: "12345678".to_owned(),
+            expires_at: UnixMillis(i64::MAX),
+        };
+        let peer = |host: u32| SocketAddr::from(([192, 0, 2, u8::try_from(host).unwrap()], 1));
+        for attempt in 0..MAX_TOTAL_CODE_ATTEMPTS {
+            assert!(!gateway.try_share_code(&challenge, "00000000", peer(attempt / MAX_CODE_ATTEMPTS)));
+        }
+        assert!(!gateway.try_share_code(&challenge, &challenge.code, peer(200)));
+        assert!(direct.try_share_code(&challenge, &challenge.code, peer(0)));
     }
 }

@@ -328,3 +328,33 @@ fn removing_a_role_waits_if_a_wider_one_takes_its_place() {
     assert!(waits(&fixture, &map(&fixture, json!([wide])), UnixMillis(100)));
     assert!(!waits(&fixture, &map(&fixture, json!([narrow])), UnixMillis(100)));
 }
+
+#[test]
+fn person_is_recognized_by_email_address() {
+    let with_email = |user: &str, email: &str| {
+        let mut actor = external("sso", user, user);
+        if let Actor::Session(session) = &mut actor
+            && let AdminUser::External(identity) = &mut session.user
+        {
+            identity.email = Some(email.to_owned());
+        }
+        actor
+    };
+    let mut fixture = with_owners();
+    for change in [
+        put("sso", provider("https://sso.example", Some(AdminRole::Owner))),
+        turn_on(),
+    ] {
+        assert_eq!(fixture.apply_as_root(change), Outcome::Applied);
+    }
+    let id = request(&mut fixture, with_email("dora", "d@example.org"), new_owner("carl"));
+    for (email, expected) in [
+        ("D@Example.org", Outcome::Rejected(Denial::OwnRequest.into())),
+        ("e@example.org", Outcome::Applied),
+    ] {
+        assert_eq!(
+            fixture.apply_as(with_email("erin", email), decision(id, true)),
+            expected
+        );
+    }
+}
