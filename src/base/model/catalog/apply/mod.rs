@@ -780,10 +780,12 @@ fn authorize_account(view: &View, id: &AccountId, transaction: &Transaction, at:
         Some(provider) => view.identity_providers.get(provider).map(|object| object.spec.enabled),
         None => current.as_ref().map(|object| object.spec.enabled),
     };
+    // A session that is signed out while its account is disabled must not return when the account is enabled.
+    let is_sign_out = matches!(transaction.ephemeral_ops[..], [super::EphemeralOp::SignOut { .. }]);
     match enabled {
         None => return Err(Denial::ActorDeleted { key }),
-        Some(false) => return Err(Denial::ActorDisabled { key }),
-        Some(true) => {}
+        Some(false) if !is_sign_out => return Err(Denial::ActorDisabled { key }),
+        Some(_) => {}
     }
     if !transaction.ephemeral_ops.is_empty() {
         let only_ephemeral = transaction.puts.is_empty() && transaction.deletes.is_empty();

@@ -110,7 +110,6 @@ macro_rules! text_key {
     };
 }
 
-text_key! { (), |()| "", |text| text.is_empty().then_some(()) }
 text_key! { String, |key| key.as_str(), |text| Some(text.to_owned()) }
 text_key! { Name, |name| name.as_str(), |text| Name::parse(text).ok() }
 text_key! { JobId, |job| job.as_str(), |text| Some(JobId(text.to_owned())) }

@@ -44,8 +44,14 @@ fn locks_are_per_account_skip_history_and_cascade() {
         }],
         ..Transaction::default()
     };
-    assert_eq!(fixture.apply_as(actor("bob"), sign_out), Outcome::Applied);
+    assert_eq!(fixture.apply_as(actor("bob"), sign_out.clone()), Outcome::Applied);
     assert_eq!(fixture.catalog.history, history);
+    // A disabled account can still sign out.
+    let mut disabled = fixture.catalog.view.accounts.get(&name("bob")).unwrap().spec.clone();
+    disabled.enabled = false;
+    fixture.apply_as_root(put("bob", disabled.into()));
+    assert_eq!(fixture.apply_as(actor("bob"), sign_out), Outcome::Applied);
+    fixture.apply_as_root(put("bob", account("files")));
     // Restoring from the stored rows yields the same state.
     let rows = || fixture.rows.iter().map(|(key, value)| (&key[..], value));
     assert_eq!(
