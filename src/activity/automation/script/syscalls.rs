@@ -241,7 +241,7 @@ mod tests {
 
     #[test]
     fn signals_reach_only_the_script_and_its_group() {
-        let mut script = Command::new("cat")
+        let mut script = Command::new("/bin/cat")
             .stdin(Stdio::piped())
             .process_group(0)
             .spawn()
