@@ -5,6 +5,8 @@
 
 pub mod archive;
 pub mod openpgp;
+#[cfg(test)]
+mod real_inputs;
 pub mod text;
 
 use std::io::{self, Read, Write};
