@@ -21,6 +21,9 @@ const FIELDS: [(&str, &str); 6] = [
     ("weekday", "0 to 7 or SUN to SAT"),
 ];
 
+/// The weekdays by their number in Unix cron. Quartz counts them from 1.
+const WEEKDAYS: [&str; 8] = ["SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT", "SUN"];
+
 /// An invalid schedule. The message follows a field name.
 #[explained]
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -36,6 +39,18 @@ pub enum CronError {
         range: &'static str,
         value: String,
     },
+    #[error("has a weekday number, which is `{quartz}` in Quartz and GoAnywhere but `{unix}` in Unix cron and Spring")]
+    #[hint("write the one that you mean instead")]
+    WeekdayNumber { quartz: String, unix: String },
+    #[error("has a step in the weekday, which schedulers count differently")]
+    #[hint("list the days, such as `MON,WED,FRI`")]
+    WeekdayStep,
+    #[error("has a day of the month and a weekday, which schedulers combine differently")]
+    #[hint("write `+{0}` if both must match, or five fields that list the days if either is enough")]
+    BothDays(String),
+    #[error("ends with a year")]
+    #[hint("remove the last field, and write weekdays as names")]
+    Year,
     #[error("never matches")]
     #[hint("check the day and the month")]
     NeverMatches,
@@ -60,13 +75,17 @@ impl CronSchedule {
         let parser = CronParser::builder()
             .year(Year::Disallowed)
             .fixed_time_rule(FixedTimeRule::NoWildcard)
+            .sloppy_ranges(true)
             .build();
-        let cron = parser.parse(expression);
+        let values = without_year(expression)?;
+        let expression = values.join(" ");
+        let cron = parser.parse(&expression);
         let schedule = Self {
-            cron: cron.map_err(|_| syntax_error(&parser, expression))?,
+            cron: cron.map_err(|_| syntax_error(&parser, &expression))?,
             zone: TimeZone::get(time_zone).map_err(|_| CronError::TimeZone(time_zone.to_owned()))?,
             holidays: Calendar::default(),
         };
+        check_days(&values)?;
         schedule.after(UnixMillis(0)).ok_or(CronError::NeverMatches)?;
         Ok(schedule)
     }
@@ -113,6 +132,64 @@ impl CronSchedule {
         }
         None
     }
+}
+
+/// Splits an expression into its fields, and drops the `*` with which Quartz selects every year.
+fn without_year(expression: &str) -> Result<Vec<&str>, CronError> {
+    let mut values: Vec<&str> = expression.split_whitespace().collect();
+    match values.as_slice() {
+        [_, _, _, _, _, _, "*"] => values.truncate(FIELDS.len()),
+        // AWS has a year but no second, and always a `?` for one of the days.
+        [_, _, "?", _, _, _] | [_, _, _, _, "?", _] => return Err(CronError::Year),
+        [_, _, _, _, _, _, last] if last.starts_with(|first: char| first.is_ascii_digit()) => {
+            return Err(CronError::Year);
+        }
+        _ => {}
+    }
+    Ok(values)
+}
+
+/// Rejects days that depend on the scheduler for which the expression was written.
+fn check_days(values: &[&str]) -> Result<(), CronError> {
+    let &[.., day, _, weekday] = values else {
+        return Ok(());
+    };
+    let has_extension = |value: &str| value.to_ascii_uppercase().contains(['?', '#', 'L']);
+    let is_unix = values.len() < FIELDS.len() && day != "?" && !has_extension(weekday);
+    let mut steps = weekday.split(',').filter_map(|item| item.split_once('/'));
+    if !steps.all(|(range, _)| range.contains('-') || (is_unix && range == "*")) {
+        return Err(CronError::WeekdayStep);
+    }
+    if !is_unix
+        && let Some(quartz) = name_weekdays(weekday, 1)
+        && let Some(unix) = name_weekdays(weekday, 0)
+        && quartz != unix
+    {
+        return Err(CronError::WeekdayNumber { quartz, unix });
+    }
+    // Spring requires both days. Unix cron requires either, but most versions require both if one starts with `*`.
+    let has_both = !matches!(day, "*" | "?") && !matches!(weekday, "*" | "?");
+    let means_either = is_unix && !day.contains('*') && !weekday.contains('*');
+    if has_both && !means_either && !weekday.starts_with('+') {
+        return Err(CronError::BothDays(weekday.to_owned()));
+    }
+    Ok(())
+}
+
+/// Replaces the weekday numbers in `field` with names. Returns `None` if one is invalid when counting from `sunday`.
+fn name_weekdays(field: &str, sunday: usize) -> Option<String> {
+    let mut named = String::new();
+    for piece in field.split_inclusive(|character: char| !character.is_ascii_digit()) {
+        let rest = piece.trim_start_matches(|character: char| character.is_ascii_digit());
+        match piece.strip_suffix(rest)?.parse::<usize>() {
+            Ok(number) if !named.ends_with(['#', '/']) => {
+                named.push_str(WEEKDAYS.get(number.checked_sub(sunday)?)?);
+                named.push_str(rest);
+            }
+            _ => named.push_str(piece),
+        }
+    }
+    Some(named)
 }
 
 /// Finds the invalid field of a rejected expression by parsing each one alone, because croner does not name it.
@@ -163,6 +240,38 @@ mod tests {
         let schedule = schedule.except(&Calendar { dates });
         assert_eq!(schedule.after(time("24T22:30")), Some(time("26T23:00")));
         assert_eq!(schedule.before(time("26T23:00")), Some(time("24T22:30")));
+    }
+
+    #[test]
+    fn expressions_of_other_schedulers_keep_their_meaning_or_are_rejected() {
+        let time = |text: &str| UnixMillis::from_rfc3339(&format!("2026-01-{text}:00Z")).unwrap();
+        let number = |quartz: &str, unix: &str| CronError::WeekdayNumber {
+            quartz: quartz.to_owned(),
+            unix: unix.to_owned(),
+        };
+        for (expression, expected) in [
+            ("0 15 10 ? * 6L", Err(number("FRIL", "SATL"))),
+            ("0 15 10 ? * FRIL", Ok("30T10:15")),
+            ("15 10 * * 6#3", Err(number("FRI#3", "SAT#3"))),
+            ("0 15 10 ? * FRI#3 *", Ok("16T10:15")),
+            ("0 0 6 * * 2-6", Err(number("MON-FRI", "TUE-SAT"))),
+            ("0 6 ? * 1,7", Err(number("SUN,SAT", "MON,SUN"))),
+            ("0 6 * * 6", Ok("03T06:00")),
+            ("0 0 6 * * 0", Ok("04T06:00")),
+            ("0 0/5 * * * ?", Ok("01T00:05")),
+            ("0 0 6 * * */2", Err(CronError::WeekdayStep)),
+            ("0 6 2 * MON", Ok("02T06:00")),
+            ("0 0 6 1-7 * MON", Err(CronError::BothDays("MON".to_owned()))),
+            ("0 6 */2 * TUE", Err(CronError::BothDays("TUE".to_owned()))),
+            ("0 6 */2 * +TUE", Ok("13T06:00")),
+            ("0 15 10 * * ? 2026", Err(CronError::Year)),
+            ("0 12 * * ? *", Err(CronError::Year)),
+            ("@daily", Ok("02T00:00")),
+        ] {
+            let first =
+                CronSchedule::parse(expression, "UTC").map(|schedule| schedule.after(time("01T00:00")).unwrap());
+            assert_eq!(first, expected.map(time), "{expression}");
+        }
     }
 
     #[test]

@@ -22,6 +22,9 @@ pub enum NameTemplateError {
     #[error("uses `{{{0}}}`")]
     #[hint("use name, stem, ext, date, mtime, seq, uuid, sender or a group of the source's regex")]
     UnknownPlaceholder(String),
+    #[error("has `$` before a placeholder")]
+    #[hint("remove the `$`")]
+    Dollar,
     #[error("must be a relative path without empty, `.` or `..` components")]
     NotRelative,
 }
@@ -44,8 +47,11 @@ impl DateFormat {
             },
             format: format.to_owned(),
         };
-        // `YYYYMMDD` and `-1m` are valid, but do not mean what their author expects.
-        let is_plausible = format.contains('%') && parsed.offset.get_minutes() == 0;
+        // `YYYYMMDD`, `%yyyy`, `%Y%M` and `-1m` are valid, but do not mean what their author expects.
+        let is_foreign = ["%yy", "%YY", "%MM", "%mm", "%dd", "%DD", "%HH", "%Y%M", "%Y-%M"]
+            .iter()
+            .any(|letters| format.contains(*letters));
+        let is_plausible = format.contains('%') && !is_foreign && parsed.offset.get_minutes() == 0;
         if !is_plausible {
             return None;
         }
@@ -122,6 +128,9 @@ impl NameTemplate {
         let mut rest = text;
         while let Some((before, after)) = rest.split_once('{') {
             let (placeholder, after) = after.split_once('}').ok_or(NameTemplateError::Brace)?;
+            if before.ends_with('$') {
+                return Err(NameTemplateError::Dollar);
+            }
             parts.extend([Part::Text(before.to_owned()), parse_placeholder(placeholder, regex)?]);
             rest = after;
         }
@@ -217,6 +226,7 @@ impl NameTemplate {
         while let Some(start) = rest.find("{date") {
             let (placeholder, after) = rest[start + 1..].split_once('}').ok_or(NameTemplateError::Brace)?;
             match parse_placeholder(placeholder, None) {
+                Ok(Part::Date(_)) if rest[..start].ends_with('$') => return Err(NameTemplateError::Dollar),
                 Ok(Part::Date(format)) => {
                     expanded += &(rest[..start].to_owned() + &format.render(time).unwrap_or_default())
                 }
@@ -289,6 +299,8 @@ mod tests {
             ("{date-1x}", Err(Date("date-1x".to_owned()))),
             ("{date-1m}", Err(Date("date-1m".to_owned()))),
             ("{date:YYYY}", Err(Date("date:YYYY".to_owned()))),
+            ("{date:%yyyy}", Err(Date("date:%yyyy".to_owned()))),
+            ("${name}", Err(NameTemplateError::Dollar)),
             ("{name", Err(Brace)),
             ("name}", Err(Brace)),
             ("/{name}", Err(NotRelative)),
