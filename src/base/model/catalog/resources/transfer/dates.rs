@@ -14,11 +14,21 @@ use crate::path::VirtualPath;
 /// Placeholders that a user may expect to work in a folder or a glob.
 const NAME_PLACEHOLDERS: [&str; 7] = ["{name}", "{stem}", "{ext}", "{mtime", "{seq", "{uuid}", "{sender}"];
 
+/// How the placeholders of other products start. They would be taken literally.
+const FOREIGN_PLACEHOLDERS: [&str; 4] = ["${", "{{.", "{yyyy", "[yyyy]"];
+
 fn expand(field: &str, text: &str, time: &ZonedDateTime) -> Result<String, FieldError> {
     if NAME_PLACEHOLDERS.iter().any(|placeholder| text.contains(placeholder)) {
         let reason = Message::hinted(
             "can contain only dates, such as `{date:%Y%m%d}`",
             "other placeholders work in the `name` of a destination",
+        );
+        return Err(FieldError::new(field, reason));
+    }
+    if let Some(foreign) = FOREIGN_PLACEHOLDERS.iter().find(|foreign| text.contains(**foreign)) {
+        let reason = Message::hinted(
+            format!("has `{foreign}`, which starts no placeholder"),
+            "write a date such as `{date:%Y%m%d}`",
         );
         return Err(FieldError::new(field, reason));
     }

@@ -51,6 +51,7 @@ fn rejects_contradictory_specs() {
         (source("marker", json!("{name}")), "source.marker"),
         (source("marker", json!("{name}-{date}.ok")), "source.marker"),
         (source("include", json!([".argosy-*"])), "source.include[0]"),
+        (source("include", json!(["${today}.csv"])), "source.include"),
         (source("include", json!(["{date:%}"])), "source.include"),
         (source("path", json!("/in/{name}")), "source.path"),
         (source("path", json!("/in/{date:%H%M}")), "source"),
