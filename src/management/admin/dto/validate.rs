@@ -213,6 +213,9 @@ fn check_string(schema: &Value, text: &str, path: &str, verbatim: bool) -> Resul
     if !verbatim && text.contains(|character: char| character.is_control() && !is_allowed(character)) {
         return invalid("contains a control character");
     }
+    if let Some(reason) = foreign_syntax(format, text) {
+        return Err(Problem::invalid(path, reason));
+    }
     let pattern = |syntax| Pattern::parse(syntax, Scope::Path, text).map_err(|error| Problem::invalid(path, error));
     match format {
         "path" if !text.starts_with('/') => invalid("must be an absolute path, beginning with `/`"),
@@ -244,6 +247,46 @@ fn check_string(schema: &Value, text: &str, path: &str, verbatim: bool) -> Resul
         }
         _ => Ok(()),
     }
+}
+
+/// Explains text that is valid in `format`, but means something else in the product for which it was written.
+fn foreign_syntax(format: &str, text: &str) -> Option<Message> {
+    match format {
+        "time-zone" if matches!(text.to_ascii_uppercase().as_str(), "EST" | "MST") => Some(Message::hinted(
+            "is an abbreviation that ignores daylight saving time",
+            "name a place, such as America/New_York, America/Denver or America/Phoenix",
+        )),
+        "glob" => foreign_glob(text),
+        "name-pattern" if Syntax::of_name_pattern(text).0 == Syntax::Glob => foreign_glob(text),
+        _ => None,
+    }
+}
+
+/// Explains a glob that was written in another pattern language, and would not match the intended files.
+fn foreign_glob(text: &str) -> Option<Message> {
+    let has = |marks: &[&str]| {
+        let mut found = marks.iter().flat_map(|mark| text.match_indices(*mark));
+        found.any(|(index, _)| !text[..index].ends_with('\\'))
+    };
+    if has(&[r".*\.", r".+\.", r"\d", r"\w", "(?i)"]) || (text.starts_with('^') && text.ends_with('$')) {
+        return Some(Message::hinted(
+            "looks like a regular expression, but is read as a glob",
+            "write a glob such as `*.csv` or `[0-9]*`",
+        ));
+    }
+    if has(&["|*.", ";*.", "; *."]) || (has(&[",*.", ", *."]) && !text.contains('{')) {
+        return Some(Message::hinted(
+            "looks like a list, but is read as one glob",
+            "give each glob separately, or write `*.{csv,txt}`",
+        ));
+    }
+    if has(&["[[:", "!(", "@("]) || text.starts_with("!*.") {
+        return Some(Message::hinted(
+            "has a negation, group or named class that globs do not support",
+            "use `{a,b}`, `[0-9]` or `[!a]`, or put `\\` before a literal character",
+        ));
+    }
+    None
 }
 
 /// Credentials in a URL are rejected because every viewer could read them.
@@ -322,6 +365,27 @@ pub fn type_of(value: &Value) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn rejects_syntax_that_means_something_else_in_other_products() {
+        for (format, text, is_valid) in [
+            ("time-zone", "EST", false),
+            ("time-zone", "GMT+2", false),
+            ("time-zone", "America/New_York", true),
+            ("name-pattern", r".*\.csv", false),
+            ("name-pattern", r"/^.*\.csv$/", true),
+            ("glob", ".*.tmp", true),
+            ("glob", "*.exe;*.bat", false),
+            ("glob", "*.exe,*.bat", false),
+            ("glob", "{*.exe,*.bat}", true),
+            ("glob", "[[:digit:]]*", false),
+            ("glob", "!(a)", false),
+            ("glob", r"\!(a)", true),
+        ] {
+            let schema = serde_json::json!({ "format": format });
+            assert_eq!(check_string(&schema, text, "field", false).is_ok(), is_valid, "{text}");
+        }
+    }
 
     #[test]
     fn requests_get_none_of_the_tolerance_of_responses() {
