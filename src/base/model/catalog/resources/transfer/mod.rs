@@ -406,6 +406,7 @@ Examples:
         self.validate_mode()?;
         let pattern = self.source.validate().map_err(|error| error.within("source"))?;
         self.validate_dates()?;
+        steps::validate_conversions(&self.steps)?;
         self.batch.validate().map_err(|error| error.within("batch"))?;
         if let Some(rename) = &self.rename {
             let template = NameTemplate::parse(rename, None).map_err(|error| FieldError::new("rename", error))?;
@@ -423,6 +424,7 @@ Examples:
             destination
                 .validate(pattern.as_ref())
                 .map_err(|error| error.within(&field))?;
+            steps::validate_conversions(&destination.steps).map_err(|error| error.within(&field))?;
             if self.destinations[..index].iter().any(|other| {
                 other.has_same_names(destination)
                     && (&other.include, &other.exclude) == (&destination.include, &destination.exclude)

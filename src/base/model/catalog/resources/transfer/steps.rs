@@ -1,10 +1,11 @@
 //! The steps of a transfer, which check or transform a file before its delivery.
 
+use argosy_util::error::Message;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
 
-use crate::catalog::{AllowList, PgpKey, Ref, Scanner, Script};
+use crate::catalog::{AllowList, FieldError, PgpKey, Ref, Scanner, Script};
 use crate::units::ByteSize;
 
 /// A check or transformation. Each step receives the files that the previous one produced.
@@ -25,7 +26,7 @@ pub enum Step {
     Zip(ZipStep),
     /// Replace a ZIP archive by the files in it.
     Unzip(UnzipStep),
-    /// Convert the character set or the line endings of a text file.
+    /// Convert the character set, the line endings or the fixed-length records of a text file.
     Convert(ConvertStep),
     /// Run a script that can read the file, and can reject it or replace its content.
     Script(ScriptStep),
@@ -151,12 +152,60 @@ pub struct UnzipStep {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ConvertStep {
-    /// The character set of the file. If only `to` is set, UTF-8. Without both, only line endings are converted.
+    /// The character set of the file. By default, that of its byte order mark, or else UTF-8 if `to` is set.
     pub from: Option<Charset>,
-    /// The character set to convert to. If only `from` is set, UTF-8.
+    /// The character set to convert to. If only `from` is set, UTF-8. Without both, the character set is kept.
     pub to: Option<Charset>,
     /// What each line ends with afterwards. By default, line endings are converted like other characters.
     pub line_ending: Option<LineEnding>,
+    /// Read records of this many bytes. Each becomes a line without trailing blanks, which by default ends with LF.
+    #[schemars(range(min = 1, max = 65_535))]
+    pub from_record_length: Option<u32>,
+    /// Pad each line with blanks to a record of this many bytes. Nothing separates records unless `line_ending` is set.
+    #[schemars(range(min = 1, max = 65_535))]
+    pub to_record_length: Option<u32>,
+}
+
+impl ConvertStep {
+    fn validate(&self) -> Result<(), FieldError> {
+        if *self == Self::default() {
+            let reason = "is required unless `from`, `line_ending` or a record length is set";
+            return Err(FieldError::new("to", Message::new(reason)));
+        }
+        let lacks_nel = matches!(self.to, None | Some(Charset::Ascii | Charset::Windows1252));
+        if self.line_ending == Some(LineEnding::Nel) && lacks_nel {
+            let reason = "can be `nel` only if `to` is a character set that has NEL, such as `ibm1047`";
+            return Err(FieldError::new("line_ending", Message::new(reason)));
+        }
+        validate_records("from_record_length", self.from_record_length, self.from)?;
+        validate_records("to_record_length", self.to_record_length, self.to)
+    }
+}
+
+fn validate_records(field: &'static str, length: Option<u32>, charset: Option<Charset>) -> Result<(), FieldError> {
+    let Some(length) = length else { return Ok(()) };
+    let reason = match charset {
+        Some(Charset::Utf16) => Message::hinted(
+            "cannot be combined with `utf-16`, because records have no byte order mark",
+            "use `utf-16le` or `utf-16be`",
+        ),
+        Some(Charset::Utf16Le | Charset::Utf16Be) if length % 2 == 1 => {
+            Message::new("must be even for UTF-16, because it counts bytes")
+        }
+        _ => return Ok(()),
+    };
+    Err(FieldError::new(field, reason))
+}
+
+/// Rejects the `convert` steps among `steps` whose fields contradict each other.
+pub(super) fn validate_conversions(steps: &[Step]) -> Result<(), FieldError> {
+    for (index, step) in steps.iter().enumerate() {
+        if let Step::Convert(step) = step {
+            let field = format!("steps[{index}]");
+            step.validate().map_err(|error| error.within(&field))?;
+        }
+    }
+    Ok(())
 }
 
 /// A character set.
@@ -165,7 +214,10 @@ pub enum Charset {
     /// UTF-8.
     #[serde(rename = "utf-8")]
     Utf8,
-    /// UTF-16, little-endian, as on Windows.
+    /// UTF-16 with a byte order mark. Read in either byte order, and written little-endian, as on Windows.
+    #[serde(rename = "utf-16")]
+    Utf16,
+    /// UTF-16, little-endian.
     #[serde(rename = "utf-16le")]
     Utf16Le,
     /// UTF-16, big-endian.

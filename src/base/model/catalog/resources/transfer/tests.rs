@@ -84,6 +84,36 @@ fn rejects_contradictory_specs() {
 }
 
 #[test]
+fn rejects_contradictory_conversions() {
+    for (mut step, field) in [
+        (json!({}), Some("to")),
+        (json!({ "line_ending": "nel" }), Some("line_ending")),
+        (
+            json!({ "to": "windows-1252", "line_ending": "nel" }),
+            Some("line_ending"),
+        ),
+        (
+            json!({ "from": "utf-16be", "from_record_length": 81 }),
+            Some("from_record_length"),
+        ),
+        (
+            json!({ "to": "utf-16", "to_record_length": 80 }),
+            Some("to_record_length"),
+        ),
+        (json!({ "to": "ibm037", "line_ending": "nel" }), None),
+        (json!({ "from": "utf-16", "to_record_length": 81 }), None),
+    ] {
+        step["type"] = json!("convert");
+        let shared = json!({ "steps": [step] });
+        let own = json!({ "destinations": [{ "storage": "files", "steps": [step] }] });
+        for (changes, parent) in [(shared, "steps[0]"), (own, "destinations[0].steps[0]")] {
+            let path = transfer(&changes).validate().err().map(|error| error.path);
+            assert_eq!(path, field.map(|field| format!("{parent}.{field}")), "{changes}");
+        }
+    }
+}
+
+#[test]
 fn default_archive_is_on_an_own_storage_and_within_the_tenant() {
     use crate::catalog::testing::object;
 
