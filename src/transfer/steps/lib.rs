@@ -76,10 +76,8 @@ pub enum Rejection {
     NotRegularFile { entry: String },
     #[error("the archive has several entries with the same name")]
     DuplicateName,
-    #[error("line {0} is not valid in the step's `from` character set")]
-    InvalidText(u64),
-    #[error("line {line} has the character {character:?}, which the step's `to` character set lacks")]
-    MissingCharacter { line: u64, character: char },
+    #[error(transparent)]
+    Text(text::TextError),
 }
 
 /// Shortens text that can contain parts of a hostile file, and removes its control characters.
