@@ -459,7 +459,7 @@ impl<'a> Run<'a> {
             };
             match visit.await {
                 Err(error) if folder.is_root() => return Err(error.into()),
-                Err(VfsError::StorageDenied) if folder.as_bytes() == b"/lost+found" => {}
+                Err(VfsError::StorageDenied(_)) if folder.as_bytes() == b"/lost+found" => {}
                 result => self.note(&folder, result),
             }
             self.confirm_storage().await?;
@@ -545,7 +545,7 @@ impl<'a> Run<'a> {
             .fetch_or(!matches!(rewritten, Err(VfsError::Undecryptable(_))), Ordering::Relaxed);
         // A file that clients can read must not be left behind.
         let stored = rewritten.map_err(|error| match error {
-            VfsError::StorageDenied => VfsError::Io(Message::new(error.to_string())),
+            VfsError::StorageDenied(_) => VfsError::Io(Message::new(error.to_string())),
             error => error,
         })?;
         self.note_rewritten(&stored);
@@ -574,7 +574,7 @@ impl<'a> Run<'a> {
             | Err(
                 VfsError::NotFound | VfsError::Exists | VfsError::IsFolder | VfsError::NotFolder | VfsError::OutOfMount,
             ) => {}
-            Err(error @ (VfsError::Undecryptable(_) | VfsError::StorageDenied | VfsError::InvalidName(_))) => {
+            Err(error @ (VfsError::Undecryptable(_) | VfsError::StorageDenied(_) | VfsError::InvalidName(_))) => {
                 let mut progress = self.progress.lock();
                 progress.unreadable_files += 1;
                 progress

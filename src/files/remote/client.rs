@@ -5,7 +5,7 @@
 
 use argosy_model::clock::UnixMillis;
 use argosy_net::dial::DialStep;
-use argosy_storage::{FileType, StorageError};
+use argosy_storage::{FileType, Restriction, StorageError};
 use argosy_util::connection;
 use argosy_util::error::{Explain, Message, explained};
 use argosy_util::text::excerpt;
@@ -67,6 +67,26 @@ pub enum RemoteError {
     Busy(usize),
 }
 
+impl RemoteError {
+    /// Returns whether the server has answered and declined.
+    pub fn is_refusal(&self) -> bool {
+        matches!(self, Self::Failed(_) | Self::Denied(_) | Self::Unsupported(_))
+    }
+
+    /// Converts the error. A refusal gets the advice for the restriction that is `suspected` to be its cause.
+    pub(crate) fn with_advice(self, suspected: Option<Restriction>) -> StorageError {
+        let is_refusal = self.is_refusal();
+        let mut error = StorageError::from(self);
+        if is_refusal
+            && let StorageError::Io(message) | StorageError::StorageDenied(message) | StorageError::Unsupported(message) =
+                &mut error
+        {
+            message.hint = suspected.map(|restriction| restriction.hint().to_owned());
+        }
+        error
+    }
+}
+
 impl From<std::io::Error> for RemoteError {
     fn from(error: std::io::Error) -> Self {
         Self::Unreachable(Message::new(format!(
@@ -81,7 +101,8 @@ impl From<RemoteError> for StorageError {
         match error {
             RemoteError::NotFound => Self::NotFound,
             RemoteError::Exists => Self::Exists,
-            RemoteError::Denied(_) => Self::StorageDenied,
+            // Clients see this message, and the server's text may have its paths.
+            RemoteError::Denied(_) => Self::StorageDenied("the remote server denies access".into()),
             RemoteError::Full => Self::Full,
             RemoteError::Unsupported(feature) => Self::unsupported(feature),
             RemoteError::InvalidName(message) => Self::InvalidName(message),

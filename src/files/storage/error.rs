@@ -95,9 +95,11 @@ pub enum StorageError {
     #[error("the last upload to this name was interrupted after {0} bytes and the file is still the previous version")]
     #[hint("upload the complete file again")]
     Interrupted(u64),
-    /// The storage's file system denies access to the user that runs the node. The storage itself works.
-    #[error("the file system of the storage denies access")]
-    StorageDenied,
+    /// The storage's file system or server denies access to the node. The storage itself works. The message is shown to
+    /// the client.
+    #[error("{0}")]
+    #[hint(transparent)]
+    StorageDenied(Message),
     /// A file on an encrypted storage is refused.
     #[error("{0}")]
     Undecryptable(crate::encrypted::DecryptError),
@@ -111,6 +113,11 @@ impl StorageError {
     /// Returns the error for something that a storage cannot do, such as `"symbolic links"`.
     pub fn unsupported(feature: &str) -> Self {
         Self::Unsupported(Message::new(format!("this storage does not support {feature}")))
+    }
+
+    /// Returns the error for a file system that denies access to the user that runs the node.
+    pub fn file_system_denied() -> Self {
+        Self::StorageDenied("the file system of the storage denies access".into())
     }
 
     /// Returns the error for an upload that exceeds `max` bytes.

@@ -17,6 +17,7 @@ mod probe;
 mod ranges;
 mod reorder;
 mod request;
+mod restriction;
 mod rewrite;
 pub mod spool;
 #[cfg(any(test, feature = "testing"))]
@@ -37,6 +38,7 @@ pub use probe::{ProbeError, ProbeTarget, Sharing};
 pub use ranges::ByteRanges;
 pub use reorder::{ReorderBuffer, ReorderLimits};
 pub use request::{Caller, ClientId, Granted, Location, MountedPath, Policy, Request};
+pub use restriction::Restriction;
 pub use rewrite::Rewrite;
 pub use transfer::{
     ASIDE_PREFIX, ByteStream, FileVersion, FileWriter, MAX_LISTED_TEMPORARIES, Move, TemporaryState, TransferBackend,

@@ -41,7 +41,7 @@ fn reason_code(error: &VfsError) -> ReasonCode {
         VfsError::Stale(_) => ReasonCode::Stale,
         VfsError::Unaudited(_) => ReasonCode::JournalFailed,
         VfsError::Full => ReasonCode::StorageFull,
-        VfsError::StorageDenied => ReasonCode::StorageDenied,
+        VfsError::StorageDenied(_) => ReasonCode::StorageDenied,
         VfsError::Io(_) | VfsError::Undecryptable(_) => ReasonCode::StorageError,
     }
 }

@@ -17,7 +17,7 @@ pub fn error_reply(error: &VfsError) -> Reply {
         | VfsError::Denied(_)
         | VfsError::OutOfTokenScope(_)
         | VfsError::Forbidden(_)
-        | VfsError::StorageDenied
+        | VfsError::StorageDenied(_)
         | VfsError::OutOfMount
         | VfsError::CrossesStorages
         | VfsError::Infected { .. }

@@ -19,7 +19,7 @@ pub fn for_error(error: &VfsError) -> (StatusCode, &'static str) {
         VfsError::IsFolder => (StatusCode::CONFLICT, "is-a-folder"),
         VfsError::Exists => (StatusCode::CONFLICT, "exists"),
         VfsError::NotEmpty => (StatusCode::CONFLICT, "not-empty"),
-        VfsError::Denied(_) | VfsError::Forbidden(_) | VfsError::StorageDenied => (StatusCode::FORBIDDEN, "denied"),
+        VfsError::Denied(_) | VfsError::Forbidden(_) | VfsError::StorageDenied(_) => (StatusCode::FORBIDDEN, "denied"),
         VfsError::OutOfTokenScope(_) => (StatusCode::FORBIDDEN, "out-of-token-scope"),
         VfsError::OutOfMount => (StatusCode::FORBIDDEN, "out-of-mount"),
         VfsError::Filtered(_) => (StatusCode::FORBIDDEN, "filtered"),

@@ -9,8 +9,8 @@ use argosy_model::clock::Clock;
 use argosy_model::path::VirtualPath;
 use argosy_net::dial::DialStep;
 use argosy_remote::client::{Client, Connector, Observer, RemoteError, Step, WriteMode};
-use argosy_storage::FileType;
 use argosy_storage::object::Unseal;
+use argosy_storage::{FileType, Restriction};
 use argosy_util::error::{Explain, Message, explained};
 use argosy_vfs::{ProbeError, Vfs, VfsError};
 use bytes::Bytes;
@@ -80,6 +80,19 @@ pub fn tester(vfs: Vfs, unseal: Unseal, gateways: Arc<argosy_gateway::Links>) ->
 
 fn failed_to(action: &'static str) -> impl Fn(RemoteError) -> TestError {
     move |error| TestError::Remote(action, error)
+}
+
+/// Like [`failed_to`], with the advice for `suspected` if the server has refused.
+fn refused_to(action: &'static str, suspected: Restriction) -> impl Fn(RemoteError) -> TestError {
+    move |error| {
+        let is_refusal = error.is_refusal();
+        let error = TestError::Remote(action, error);
+        if is_refusal {
+            TestError::Quirk(suspected.message(error))
+        } else {
+            error
+        }
+    }
 }
 
 impl Test {
@@ -163,7 +176,10 @@ impl Test {
                     .filter(|entry| !matches!(&*entry.name, b"." | b".."))
                     .count())
             };
-            self.listed(list.await.map_err(failed_to("list the root folder"))?);
+            self.listed(
+                list.await
+                    .map_err(refused_to("list the root folder", Restriction::NoListing))?,
+            );
         }
         if !request.write {
             return Ok(());
@@ -206,7 +222,7 @@ impl Test {
             if !has_dot_names && settings.rename {
                 return Err(TestError::Quirk(Message::hinted(
                     "the server refuses names that start with a dot",
-                    "use `--rename false`, or give each transfer another `--temporary-name`",
+                    Restriction::TemporaryNames.hint(),
                 )));
             }
             self.use_file(&*client, storage, settings, &mut path).await?;
@@ -221,7 +237,7 @@ impl Test {
             Ok(()) => "removed it".to_owned(),
             Err(_) => format!("{path} may remain on the server"),
         });
-        used.and(removed.map_err(failed_to("remove the file")))
+        used.and(removed.map_err(refused_to("remove the file", Restriction::NoDelete)))
     }
 
     /// Tries the operations that can be turned off. `path` follows the file.
@@ -251,7 +267,7 @@ impl Test {
                 Err(error @ RemoteError::Unsupported(_)) if matches!(storage.backend, StorageBackend::Http(_)) => {
                     self.step(error.to_string());
                 }
-                Err(error) => return Err(TestError::Remote("rename the file (see `--rename false`)", error)),
+                Err(error) => return Err(refused_to("rename the file", Restriction::NoRename)(error)),
             }
         }
         Ok(())
@@ -267,12 +283,12 @@ impl Test {
     ) -> Result<(), TestError> {
         let query = async |path: &str| match client.stat(path.as_bytes()).await {
             Err(RemoteError::NotFound) => Ok(None),
-            found => found.map(Some).map_err(failed_to("query a file (see `--stat false`)")),
+            found => found.map(Some).map_err(refused_to("query a file", Restriction::NoStat)),
         };
         let gone = || {
             TestError::Quirk(Message::hinted(
                 "the file was gone after its upload",
-                "if the server collects each upload, give transfers `--temporary-name none`",
+                Restriction::CollectsUploads.hint(),
             ))
         };
         let found = query(path).await?.ok_or_else(gone)?;
@@ -284,18 +300,24 @@ impl Test {
         let problem = if found.file_type != FileType::File {
             return Err(TestError::Mismatch);
         } else if found.size != Some(CONTENT.len() as u64) && storage.capabilities().exact_sizes {
-            Message::hinted("the server reports no size or a wrong one", "use `--ignore-sizes true`")
+            Message::hinted(
+                "the server reports no size or a wrong one",
+                Restriction::WrongSizes.hint(),
+            )
         } else if found.modified != again.modified && !settings.ignore_times {
-            Message::hinted("each lookup reports a different time", "use `--ignore-times true`")
+            Message::hinted("each lookup reports a different time", Restriction::WrongTimes.hint())
         } else if !is_http
             && client
                 .stat(folder.as_bytes())
                 .await
                 .is_ok_and(|found| found.file_type == FileType::File)
         {
-            Message::hinted("the server reports a folder as a file", "use `--stat false`")
+            Message::hinted("the server reports a folder as a file", Restriction::NoStat.hint())
         } else if query(&format!("{path}.missing")).await?.is_some() {
-            Message::hinted("the server reports a file that does not exist", "use `--stat false`")
+            Message::hinted(
+                "the server reports a file that does not exist",
+                Restriction::NoStat.hint(),
+            )
         } else {
             self.step("queried its size");
             return Ok(());
@@ -322,7 +344,11 @@ impl Test {
         }
         let is_gone = settings.stat && client.stat(path.as_bytes()).await == Err(RemoteError::NotFound);
         if is_gone {
-            self.step("the server deleted it after the download (see `--read-once true`)");
+            self.step(
+                Restriction::ReadOnce
+                    .message("the server deleted it after the download")
+                    .to_string(),
+            );
         }
         Ok(!is_gone)
     }

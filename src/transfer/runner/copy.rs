@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use argosy_delivery::{Fault, FaultKind};
-use argosy_storage::PrefixHash;
 use argosy_storage::encrypted::{Cipher, Encryptor};
 use argosy_storage::spool::{SPACE_CHECK_BYTES, check_space};
+use argosy_storage::{PrefixHash, Restriction};
 use argosy_util::error::Message;
 use argosy_util::task::blocking;
 use argosy_vfs::{ByteStream, FileWriter, VfsError};
@@ -332,10 +332,9 @@ impl Reader {
         let file = self.content.file();
         let has_any_size = file.is_some_and(|file| !file.endpoint.capabilities().exact_sizes);
         let wrong_size = || {
-            let advice = "if the server's sizes are missing or wrong, set `ignore_sizes`";
             VfsError::Io(Message::hinted(
                 format!("the content does not have its reported size of {size} bytes"),
-                advice,
+                Restriction::WrongSizes.hint(),
             ))
         };
         let error = match chunks.next().await {

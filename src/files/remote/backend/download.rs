@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use argosy_storage::{
-    AttributeChange, Attributes, Caller, Chunk, Committed, File, FileState, OpenResult, StorageError,
+    AttributeChange, Attributes, Caller, Chunk, Committed, File, FileState, OpenResult, Restriction, StorageError,
 };
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -112,9 +112,18 @@ impl Source {
             Some(stream) => stream,
             None => {
                 if std::mem::replace(&mut self.was_opened, true) {
-                    let current = self.server.lookup(&self.path).await?.ok_or_else(changed)?;
-                    if (current.size, current.modified) != (self.version.size, self.version.modified) {
+                    let Some(current) = self.server.lookup(&self.path).await? else {
+                        return Err(StorageError::Io(
+                            Restriction::ReadOnce.message("the file was removed during the download"),
+                        ));
+                    };
+                    if current.size != self.version.size {
                         return Err(changed());
+                    }
+                    if current.modified != self.version.modified {
+                        return Err(StorageError::Io(
+                            Restriction::WrongTimes.message("the file has changed during the download"),
+                        ));
                     }
                 }
                 self.server.read(&self.path, self.end).await?

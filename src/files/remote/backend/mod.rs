@@ -66,6 +66,7 @@ impl RemoteBackend {
             },
             is_http: is_plain_http || matches!(kind, StorageBackend::Webdav(_)),
             is_plain_http,
+            is_ftp: matches!(kind, StorageBackend::Ftp(_)),
             environment,
             pool,
             demand: Arc::default(),
@@ -319,7 +320,7 @@ impl Backend for RemoteBackend {
             None => server.prepare_parent(to).await?,
         }
         server
-            .rename(&from_path, &to_path, renamed.replaced_size.is_some())
+            .rename(&from_path, &to_path, renamed.replaced_size.is_some(), None)
             .await?;
         Ok(renamed)
     }

@@ -10,7 +10,7 @@ use argosy_model::catalog::RemoteSettings;
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::{MAX_COMPONENT_BYTES, fold_case, windows};
 use argosy_storage::names::{join, random_bits, split};
-use argosy_storage::{ASIDE_PREFIX, Attributes, Environment, FileType, MountedPath, StorageError};
+use argosy_storage::{ASIDE_PREFIX, Attributes, Environment, FileType, MountedPath, Restriction, StorageError};
 use futures_util::future::BoxFuture;
 
 use super::listing::Entries;
@@ -31,6 +31,8 @@ pub(super) struct Server {
     pub(super) is_http: bool,
     /// Whether the server has no operations on folders, and may not support ranges.
     pub(super) is_plain_http: bool,
+    /// Whether only a listing shows that a name is free.
+    pub(super) is_ftp: bool,
     pub(super) environment: Environment,
     pub(super) pool: Arc<Pool>,
     /// Has one more reference for each connection that is in use or awaited.
@@ -184,13 +186,19 @@ impl Server {
     }
 
     /// Returns what is at `path`, or `None` if the server has stated that nothing is.
-    pub(super) async fn lookup(&self, path: &[u8]) -> Result<Option<RemoteAttributes>, RemoteError> {
+    pub(super) async fn lookup(&self, path: &[u8]) -> Result<Option<RemoteAttributes>, StorageError> {
         let mut found = Err(RemoteError::Unsupported("stat"));
         if self.settings.stat {
             let stat = self.run_repeatable(path, |client, path| client.stat(path));
             found = stat.await.map(|(found, _)| found);
         }
+        let mut suspected = if self.is_ftp {
+            Restriction::NoListing
+        } else {
+            Restriction::NoStat
+        };
         if let Err(RemoteError::Unsupported(_)) = found {
+            suspected = Restriction::NoListing;
             found = self.find_in_listing(path).await;
         }
         match found {
@@ -199,8 +207,29 @@ impl Server {
                 modified: None,
                 ..found
             })),
-            found => found.map(Some),
+            Ok(found) => Ok(Some(found)),
+            Err(error) => Err(error.with_advice((!self.is_plain_http).then_some(suspected))),
         }
+    }
+
+    /// Like [`RemoteError::with_advice`], for a request that first checks that `path` is free. The caller must not hold
+    /// a connection.
+    pub(super) async fn advise_exclusive(
+        &self,
+        error: RemoteError,
+        path: &[u8],
+        suspected: Option<Restriction>,
+    ) -> StorageError {
+        if self.is_ftp && error.is_refusal() && self.lookup(path).await.is_err() {
+            return error.with_advice(Some(Restriction::NoListing));
+        }
+        error.with_advice(suspected)
+    }
+
+    /// Converts the failure of an upload that has begun. Only an HTTP server refuses a name that late.
+    pub(super) fn upload_error(&self, error: RemoteError, is_direct: bool) -> StorageError {
+        let may_be_name = self.is_http && !is_direct && !matches!(error, RemoteError::Unsupported(_));
+        error.with_advice(may_be_name.then_some(Restriction::TemporaryNames))
     }
 
     async fn find_in_listing(&self, path: &[u8]) -> Result<RemoteAttributes, RemoteError> {
@@ -265,14 +294,22 @@ impl Server {
     }
 
     /// Renames an entry. If the server cannot replace a file in one step, the old one is moved aside first.
-    pub(super) async fn rename(&self, from: &[u8], to: &[u8], replace: bool) -> Result<(), StorageError> {
+    /// A refusal gets the advice for `suspected`.
+    pub(super) async fn rename(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        replace: bool,
+        suspected: Option<Restriction>,
+    ) -> Result<(), StorageError> {
         let _name = self.lock_name(to).await;
         if !replace {
             self.check_free(to).await?;
         }
         match self.rename_once(from, to, replace).await {
             Err(RemoteError::Unsupported(_) | RemoteError::Exists) if replace => {}
-            result => return Ok(result?),
+            Err(error) if !replace => return Err(self.advise_exclusive(error, to, suspected).await),
+            result => return result.map_err(|error| error.with_advice(suspected)),
         }
         // A folder may have taken the name since the caller's lookup, and would stay hidden.
         let current = self.lookup(to).await?;
@@ -280,7 +317,9 @@ impl Server {
             return Err(StorageError::IsFolder);
         }
         let old = temporary_path(to)?;
-        self.rename_once(to, &old, false).await?;
+        self.rename_once(to, &old, false)
+            .await
+            .map_err(|error| error.with_advice(suspected))?;
         let result = self.rename_once(from, to, false).await;
         let cleanup = match result {
             Ok(()) => self.remove(&old).await,
@@ -298,8 +337,9 @@ impl Server {
         if self.settings.stat {
             return Ok(());
         }
+        let entries = Entries::open(self, parent(path)).await;
+        let mut entries = entries.map_err(|error| error.with_advice(Some(Restriction::NoListing)))?;
         // The server may ignore case.
-        let mut entries = Entries::open(self, parent(path)).await?;
         let name = fold_case(split(path).1);
         let mut is_taken = false;
         while let Some(batch) = entries.next().await? {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use argosy_model::clock::UnixMillis;
 use argosy_storage::{
-    ByteStream, FileVersion, FileWriter, MAX_LISTED_TEMPORARIES, MountedPath, Move, Request, StorageError,
+    ByteStream, FileVersion, FileWriter, MAX_LISTED_TEMPORARIES, MountedPath, Move, Request, Restriction, StorageError,
     TemporaryState, TransferBackend,
 };
 use argosy_util::error::Message;
@@ -46,12 +46,15 @@ impl FileWriter for Upload {
 
     async fn write(&mut self, data: Bytes) -> Result<(), StorageError> {
         self.size += data.len() as u64;
-        Ok(self.writer.write(data).await?)
+        let written = self.writer.write(data).await;
+        written.map_err(|error| self.server.upload_error(error, self.is_direct))
     }
 
     async fn finish(self: Box<Self>, verify: bool) -> Result<(), StorageError> {
         let upload = *self;
-        upload.writer.finish().await?;
+        if let Err(error) = upload.writer.finish().await {
+            return Err(upload.server.upload_error(error, upload.is_direct));
+        }
         drop(upload.connection);
         let times = upload.modified.map(|time| (time, time));
         upload.server.try_set_times(&upload.path, times).await;
@@ -73,7 +76,7 @@ impl FileWriter for Upload {
                     stored.size.unwrap_or(0),
                     upload.size
                 ),
-                "if its sizes are wrong, set `ignore_sizes`",
+                Restriction::WrongSizes.hint(),
             ))),
         }
     }
@@ -95,7 +98,7 @@ impl RemoteBackend {
         }
     }
 
-    async fn download(&self, path: &[u8], offset: u64) -> Result<ByteStream, StorageError> {
+    async fn download(&self, path: &[u8], offset: u64) -> Result<ByteStream, RemoteError> {
         let (reader, connection) = self.server.read(path, offset).await?;
         let chunks = stream::try_unfold((reader, connection), |mut state| async move {
             let data = state.0.next().await?;
@@ -112,8 +115,20 @@ impl RemoteBackend {
         }
         let connection = server.connect().await?;
         let size = if let WriteMode::Resume(size) = mode { size } else { 0 };
+        let opened = connection.write(path, mode).await;
+        let writer = match opened {
+            Ok(writer) => writer,
+            Err(error) => {
+                drop(connection);
+                return Err(match mode {
+                    WriteMode::New => server.advise_exclusive(error, path, None).await,
+                    WriteMode::Replace if !is_direct => error.with_advice(Some(Restriction::TemporaryNames)),
+                    WriteMode::Replace | WriteMode::Resume(_) => error.into(),
+                });
+            }
+        };
         Ok(Box::new(Upload {
-            writer: connection.write(path, mode).await?,
+            writer,
             server,
             path: path.to_vec(),
             connection,
@@ -133,16 +148,17 @@ impl TransferBackend for RemoteBackend {
     }
 
     async fn read_file(&self, request: &Request, offset: u64) -> Result<ByteStream, StorageError> {
-        self.download(&self.server.path(&request.mounted)?, offset).await
+        Ok(self.download(&self.server.path(&request.mounted)?, offset).await?)
     }
 
     async fn move_file(&self, request: &Request, to: &MountedPath, how: Move) -> Result<(), StorageError> {
         let from = self.server.path(&request.mounted)?;
         let to = self.server.path(to)?;
         if how.is_unused {
-            return Ok(self.server.connect().await?.rename(&from, &to, true).await?);
+            let renamed = self.server.connect().await?.rename(&from, &to, true).await;
+            return renamed.map_err(|error| error.with_advice(Some(Restriction::NoRename)));
         }
-        self.server.rename(&from, &to, false).await
+        self.server.rename(&from, &to, false, None).await
     }
 
     async fn remove_file(&self, request: &Request, expected: Option<FileVersion>) -> Result<bool, StorageError> {
@@ -181,7 +197,8 @@ impl TransferBackend for RemoteBackend {
         if self.server.settings.read_once {
             return Ok(None);
         }
-        self.download(&self.temporary_path(request, name)?, 0).await.map(Some)
+        let opened = self.download(&self.temporary_path(request, name)?, 0).await.map(Some);
+        opened.map_err(|error| error.with_advice(Some(Restriction::NoReadBack)))
     }
 
     async fn temporary_state(&self, request: &Request, name: &str) -> Result<TemporaryState, StorageError> {
@@ -194,15 +211,18 @@ impl TransferBackend for RemoteBackend {
         }
         // Listings may omit names that begin with a dot.
         match self.download(&path, 0).await {
-            Err(StorageError::NotFound) => Ok(TemporaryState::Missing),
-            opened => opened.map(|_| TemporaryState::Present),
+            Ok(_) => Ok(TemporaryState::Present),
+            Err(RemoteError::NotFound) => Ok(TemporaryState::Missing),
+            Err(error) => Err(error.into()),
         }
     }
 
     async fn publish_temporary(&self, request: &Request, name: &str, replace: bool) -> Result<(), StorageError> {
         let path = self.temporary_path(request, name)?;
         let target = self.server.path(&request.mounted)?;
-        self.server.rename(&path, &target, replace).await
+        self.server
+            .rename(&path, &target, replace, Some(Restriction::NoRename))
+            .await
     }
 
     async fn discard_temporary(&self, request: &Request, name: &str) -> Result<(), StorageError> {

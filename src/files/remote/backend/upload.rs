@@ -6,9 +6,9 @@ use argosy_model::clock::UnixMillis;
 use argosy_storage::limits::FILL_BYTES;
 use argosy_storage::{
     AttributeChange, Attributes, Caller, Chunk, Committed, ExistingFile, File, FileState, FileType, Location,
-    OpenOptions, OpenResult, Precondition, PrefixHash, Published, ReorderBuffer, ReorderLimits, Request, StorageError,
+    OpenOptions, OpenResult, Precondition, PrefixHash, Published, ReorderBuffer, ReorderLimits, Request, Restriction,
+    StorageError,
 };
-use argosy_util::error::Message;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -120,7 +120,9 @@ impl Sink {
         let connection = self.server.connect().await?;
         // The request may create the file even if it fails.
         self.is_removable |= !self.is_direct();
-        let writer = connection.write(&self.path, mode).await?;
+        let suspected = (!self.is_direct() && !self.is_started).then_some(Restriction::TemporaryNames);
+        let writer = connection.write(&self.path, mode).await;
+        let writer = writer.map_err(|error| error.with_advice(suspected))?;
         // An HTTP request that is not completed leaves the old file.
         self.is_removable |= !self.server.is_http;
         self.is_started = true;
@@ -156,7 +158,8 @@ impl Sink {
             if let Some(hash) = &mut self.hash {
                 hash.extend(&data);
             }
-            stream.0.write(data).await?;
+            let written = stream.0.write(data).await;
+            written.map_err(|error| self.server.upload_error(error, self.is_direct()))?;
             next = self.early.take(self.written).map(Bytes::from);
         }
         self.stream = Some(stream);
@@ -191,16 +194,22 @@ impl Sink {
             modified: Some(self.server.environment.clock.now()),
             mode: None,
         };
+        let ignores_sizes = self.server.settings.ignore_sizes;
         match self.server.lookup(&self.path).await? {
-            Some(stored) if stored.size.is_none_or(|size| size == self.written) => Ok(RemoteAttributes {
-                size: sent.size,
-                ..stored
-            }),
+            Some(stored) if ignores_sizes || stored.size.is_none_or(|size| size == self.written) => {
+                Ok(RemoteAttributes {
+                    size: sent.size,
+                    ..stored
+                })
+            }
             // The partner may have collected the file already, and listings may omit names that begin with a dot.
             None if self.is_direct() || !self.server.settings.stat => Ok(sent),
-            stored => Err(StorageError::Io(Message::new(format!(
+            None => Err(StorageError::Io(
+                Restriction::CollectsUploads.message("the temporary file was gone after its upload"),
+            )),
+            Some(stored) => Err(StorageError::Io(Restriction::WrongSizes.message(format!(
                 "the remote server has stored {} bytes of an upload of {} bytes",
-                stored.and_then(|stored| stored.size).unwrap_or(0),
+                stored.size.unwrap_or(0),
                 self.written
             )))),
         }
@@ -224,7 +233,8 @@ impl Sink {
         if self.is_direct() {
             self.authorize_publish(self.existing.as_ref())?;
         }
-        self.finish_stream().await?;
+        let finished = self.finish_stream().await;
+        finished.map_err(|error| self.server.upload_error(error, self.is_direct()))?;
         self.is_removable = true;
         self.server.try_set_times(&self.path, self.times).await;
         let stored = self.verify().await?;
@@ -277,7 +287,12 @@ impl Sink {
     async fn rename(&mut self) -> Result<(), StorageError> {
         self.authorize_publish(self.existing.as_ref())?;
         self.server
-            .rename(&self.path, &self.target, self.existing.is_some())
+            .rename(
+                &self.path,
+                &self.target,
+                self.existing.is_some(),
+                Some(Restriction::NoRename),
+            )
             .await
     }
 
@@ -295,8 +310,9 @@ impl Transfer for Sink {
         if let Some(source) = &mut self.source {
             source.pause().await;
         }
+        let can_resume = !self.server.is_http && self.server.settings.stat && !self.server.settings.ignore_sizes;
         // Closing a file under its final name would present it as complete.
-        if self.stream.is_some() && !self.is_direct() && !self.server.is_http && self.server.settings.stat {
+        if self.stream.is_some() && !self.is_direct() && can_resume {
             let result = self.finish_stream().await;
             let _ = self.record(result.map_err(StorageError::from));
         }

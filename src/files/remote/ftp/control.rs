@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use argosy_net::dial::Stream;
+use argosy_storage::Restriction;
 use argosy_util::error::Message;
 use futures_util::FutureExt;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
@@ -43,9 +44,11 @@ impl Reply {
     pub fn error(&self) -> RemoteError {
         match self.code {
             ..400 => RemoteError::Protocol(Message::new(format!("unexpected reply {}", self.message()))),
-            421 | 425 | 426 => {
-                RemoteError::Unreachable(Message::new(format!("the FTP connection failed: {}", self.message())))
+            421 | 425 => {
+                let detail = format!("the FTP connection failed: {}", self.message());
+                RemoteError::Unreachable(Restriction::FewConnections.message(detail))
             }
+            426 => RemoteError::Unreachable(Message::new(format!("the FTP connection failed: {}", self.message()))),
             452 | 552 => RemoteError::Full,
             502 | 504 => RemoteError::Unsupported("this operation"),
             530 | 532 => RemoteError::Denied(self.message()),

@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use super::control::{Connection, read_line};
 use super::parse;
-use super::session::{Session, is_refusal, is_unknown_command, unless_refused};
+use super::session::{Session, is_unknown_command, unless_refused};
 use crate::client::{RemoteAttributes, RemoteEntry, RemoteError};
 use crate::connect::within;
 
@@ -93,7 +93,7 @@ impl Session {
         }
         match self.start_listing("LIST", b"", new()).await {
             Err(error) if says_empty(&error) => Ok(new()),
-            Err(error) if is_refusal(&error) => {
+            Err(error) if error.is_refusal() => {
                 let mut entries = new();
                 self.add_names(&mut entries).await?.then_some(entries).ok_or(error)
             }

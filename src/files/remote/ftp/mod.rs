@@ -29,7 +29,7 @@ use zeroize::Zeroizing;
 
 use self::control::{Connection, Control, Reply};
 use self::listing::Entries;
-use self::session::{Session, is_refusal, split};
+use self::session::{Session, split};
 use crate::client::{
     Client, Connector, Listing, Observer, Reader, RemoteAttributes, RemoteEntry, RemoteError, Step, WriteMode, Writer,
     printable,
@@ -132,17 +132,26 @@ impl FtpConnector {
         let mut control = Control::new(Box::new(socket), dialer.timeout);
         let is_implicit = matches!(self.security, FtpSecurity::Implicit(_));
         if !is_implicit {
-            read_greeting(&mut control, observer).await?;
+            let hint = "if the server expects TLS from the first byte, set `security: implicit`";
+            let greeting = control.reply().await.map_err(|error| advise_unreachable(error, hint))?;
+            check_greeting(&mut control, greeting, observer).await?;
         }
         if let Some(config) = &tls {
             if !is_implicit {
                 require_protection(&mut control, "AUTH", "TLS", 234).await?;
             }
-            let stream = start_tls(dialer, control.into_stream()?, config.clone(), host, observer).await?;
+            let stream = match start_tls(dialer, control.into_stream()?, config.clone(), host, observer).await {
+                Err(RemoteError::Protocol(message)) if is_implicit => {
+                    let hint = "if the server starts without TLS on this port, set `security: explicit`";
+                    return Err(RemoteError::Protocol(Message::hinted(message.detail, hint)));
+                }
+                stream => stream?,
+            };
             control = Control::new(Box::new(stream), dialer.timeout);
         }
         if is_implicit {
-            read_greeting(&mut control, observer).await?;
+            let greeting = control.reply().await?;
+            check_greeting(&mut control, greeting, observer).await?;
         }
         self.log_in(&mut control).await?;
         observer(Step::LoggedIn("password"));
@@ -177,8 +186,15 @@ impl FtpConnector {
     }
 }
 
-async fn read_greeting(control: &mut Control, observer: &Observer) -> Result<(), RemoteError> {
-    let mut reply = control.reply().await?;
+/// Adds `hint` to the failure of a connection, unless that has one.
+fn advise_unreachable(mut error: RemoteError, hint: &str) -> RemoteError {
+    if let RemoteError::Unreachable(message) = &mut error {
+        message.hint.get_or_insert_with(|| hint.to_owned());
+    }
+    error
+}
+
+async fn check_greeting(control: &mut Control, mut reply: Reply, observer: &Observer) -> Result<(), RemoteError> {
     // "Service ready in N minutes".
     if reply.code == 120 {
         reply = control.reply().await?;
@@ -198,7 +214,7 @@ async fn require_protection(control: &mut Control, verb: &str, argument: &str, c
         reply if reply.code == code => Ok(()),
         reply => Err(RemoteError::Untrusted(Message::hinted(
             format!("it refused {verb} {argument} ({})", reply.message()),
-            "check that it offers TLS on this port",
+            "check that it offers TLS on this port; `security: none` needs no TLS, but encrypts nothing",
         ))),
     }
 }
@@ -212,9 +228,10 @@ impl FtpConnector {
         match (reply.code, &self.account) {
             (332, Some(account)) => reply = send_secret(control, "ACCT", account).await?,
             (332, None) => {
-                return Err(RemoteError::LoginRefused(
-                    "the server requires an FTP account (ACCT)".into(),
-                ));
+                return Err(RemoteError::LoginRefused(Message::hinted(
+                    "the server requires an FTP account (ACCT)",
+                    "set `acct` on the storage (`--acct-file`)",
+                )));
             }
             // Some servers need the account only to store files, and others do not know the command.
             (230, Some(account)) => drop(send_secret(control, "ACCT", account).await?),
@@ -222,6 +239,10 @@ impl FtpConnector {
         }
         match reply.code {
             202 | 230 | 232 => Ok(()),
+            400.. if matches!(self.security, FtpSecurity::Plain) => Err(RemoteError::LoginRefused(Message::hinted(
+                reply.message(),
+                "check `username` and `password`, and set `security: explicit` if the server requires TLS",
+            ))),
             400.. => Err(RemoteError::LoginRefused(Message::new(reply.message()))),
             _ => Err(reply.error()),
         }
@@ -246,6 +267,10 @@ async fn send_secret(control: &mut Control, verb: &str, secret: &str) -> Result<
             "the value for {verb} has a line break or is too long"
         )))),
         Err(RemoteError::Protocol(message)) => Err(RemoteError::Protocol(Message::new(redact(&message.to_string())))),
+        Err(RemoteError::Unreachable(message)) => Err(RemoteError::Unreachable(Message {
+            detail: redact(&message.detail),
+            hint: message.hint,
+        })),
         Err(error) => Err(RemoteError::Unreachable(Message::new(redact(&error.to_string())))),
     }
 }
@@ -356,7 +381,7 @@ impl Client for FtpClient {
     async fn create_folder(&self, path: &[u8]) -> Result<(), RemoteError> {
         let mut session = self.session()?;
         let result = session.request("MKD", path, &[250, 257]).await;
-        if result.as_ref().is_err_and(is_refusal) && session.stat(path).await.is_ok() {
+        if result.as_ref().is_err_and(RemoteError::is_refusal) && session.stat(path).await.is_ok() {
             return Err(RemoteError::Exists);
         }
         session.explain(result, parent(path)).await.map(drop)

@@ -13,7 +13,7 @@ use rustls::pki_types::ServerName;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 
 use super::control::{Connection, Control, check_argument};
-use super::parse;
+use super::{advise_unreachable, parse};
 use crate::client::{RemoteAttributes, RemoteEntry, RemoteError};
 use crate::connect::{start_tls, unobserved, within};
 
@@ -21,14 +21,6 @@ use crate::connect::{start_tls, unobserved, within};
 const SEARCH_TIMEOUTS: u32 = 10;
 /// Maximum size of a chunk of a download.
 const MAX_CHUNK_BYTES: usize = 256 * 1024;
-
-/// Returns whether the server has answered and declined, so that the session can be used to find out why.
-pub(super) fn is_refusal(error: &RemoteError) -> bool {
-    matches!(
-        error,
-        RemoteError::Failed(_) | RemoteError::Denied(_) | RemoteError::Unsupported(_)
-    )
-}
 
 /// Returns whether the server does not know the command, whatever it has announced.
 pub(super) fn is_unknown_command(error: &RemoteError) -> bool {
@@ -39,7 +31,7 @@ pub(super) fn is_unknown_command(error: &RemoteError) -> bool {
 /// Turns a refusal into `None`.
 pub(super) fn unless_refused<T>(result: Result<T, RemoteError>) -> Result<Option<T>, RemoteError> {
     match result {
-        Err(error) if is_refusal(&error) => Ok(None),
+        Err(error) if error.is_refusal() => Ok(None),
         result => result.map(Some),
     }
 }
@@ -229,7 +221,13 @@ impl Session {
             self.set_type(true).await?;
         }
         let port = self.passive_port().await?;
-        let socket = self.dialer.connect(&self.data_host, port, &drop).await?;
+        let socket = self.dialer.connect(&self.data_host, port, &drop).await;
+        let socket = socket.map_err(|error| {
+            advise_unreachable(
+                error.into(),
+                "check that firewalls and proxies allow the server's passive ports",
+            )
+        })?;
         // A normal close would tell the server that an abandoned upload is complete.
         socket.tcp().set_zero_linger()?;
         // Some servers keep the offset of a failed transfer for the next one.
@@ -379,7 +377,7 @@ impl Session {
                 Ok(Some(found)) if refusal.is_none() => return Ok(found),
                 Ok(Some(found)) if found.file_type != FileType::File => break,
                 Ok(_) => return Err(RemoteError::NotFound),
-                Err(error) if is_refusal(&error) => refusal = refusal.or(Some(error)),
+                Err(error) if error.is_refusal() => refusal = refusal.or(Some(error)),
                 Err(error) => return Err(error),
             }
             path = folder;
@@ -410,7 +408,7 @@ impl Session {
 
     /// Replaces a refusal with `NotFound` if `path` is confirmed not to exist.
     pub async fn explain<T>(&mut self, result: Result<T, RemoteError>, path: &[u8]) -> Result<T, RemoteError> {
-        if result.as_ref().is_err_and(is_refusal) && self.stat(path).await == Err(RemoteError::NotFound) {
+        if result.as_ref().is_err_and(RemoteError::is_refusal) && self.stat(path).await == Err(RemoteError::NotFound) {
             return Err(RemoteError::NotFound);
         }
         result

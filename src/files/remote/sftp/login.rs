@@ -114,6 +114,15 @@ pub fn ssh_error(error: russh::Error) -> RemoteError {
     match error {
         Error::IO(error) => error.into(),
         Error::Disconnect | Error::HUP | Error::SendError | Error::RecvError => closed(),
+        Error::NoCommonAlgo { mut ours, theirs, .. } => {
+            // These announce extensions, and are no algorithms.
+            ours.retain(|name| !name.starts_with("ext-info-") && !name.starts_with("kex-strict-"));
+            let offered = printable(theirs.join(", ").as_bytes());
+            RemoteError::Protocol(Message::hinted(
+                format!("it offers only SSH algorithms that are not supported: {offered}"),
+                format!("ask its operator to enable one of {}", ours.join(", ")),
+            ))
+        }
         error => RemoteError::Protocol(Message::new(format!(
             "SSH: {}",
             printable(error.to_string().as_bytes())

@@ -45,6 +45,11 @@ pub struct FtpServer {
 impl FtpServer {
     /// Starts a server whose folder `/files` is writable. Without `implicit`, it accepts plain FTP and explicit TLS.
     pub fn start(program: Program, implicit: bool) -> Self {
+        Self::start_with(program, implicit, "")
+    }
+
+    /// Like [`start`](Self::start), with `extra` lines in the configuration of vsftpd or ProFTPD.
+    pub fn start_with(program: Program, implicit: bool, extra: &str) -> Self {
         let default = || Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../target");
         let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(default, PathBuf::from);
         let folder = tempfile::tempdir().unwrap();
@@ -75,7 +80,7 @@ strict_ssl_read_eof=YES\nssl_ciphers=HIGH\nrsa_cert_file={base}/certificate\nrsa
 implicit_ssl={}\n",
                     if implicit { "YES" } else { "NO" }
                 );
-                write("settings", &settings);
+                write("settings", &(settings + extra));
                 command
                     .arg(target.join("test-tools/vsftpd/usr/sbin/vsftpd"))
                     .arg("settings");
@@ -96,7 +101,7 @@ TLSLog {base}/tls-log\n{}\n",
                     tools.display(),
                     if implicit { "TLSOptions UseImplicitSSL" } else { "" }
                 );
-                write("settings", &settings);
+                write("settings", &(settings + extra));
                 command
                     .arg(tools.join("usr/sbin/proftpd"))
                     .args(["-n", "-c", &format!("{base}/settings")]);

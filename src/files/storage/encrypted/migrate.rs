@@ -101,7 +101,7 @@ impl EncryptedBackend {
             // A file that cannot be read now may use an older key.
             Err(
                 StorageError::Undecryptable(_)
-                | StorageError::StorageDenied
+                | StorageError::StorageDenied(_)
                 | StorageError::Io(_)
                 | StorageError::Busy(_),
             ) => Ok(true),

@@ -223,7 +223,7 @@ impl Roots {
         // Nodes that find the file at the same time write the same number.
         let generation = generation_at(accept_file.ctime).max(previous.saturating_add(1));
         match write_generation(root, generation, Existing::Replace) {
-            Err(StorageError::StorageDenied) => return Err(RootError::NotOwned { root: path.clone() }),
+            Err(StorageError::StorageDenied(_)) => return Err(RootError::NotOwned { root: path.clone() }),
             written => written?,
         }
         let _ = rustix::fs::unlinkat(&folder, ACCEPT_FILE, AtFlags::empty());

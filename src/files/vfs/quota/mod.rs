@@ -214,7 +214,7 @@ impl Inner {
                 Ok(next) => next,
                 // The folder was removed during the scan, or clients cannot reach it either.
                 Err(VfsError::NotFound | VfsError::NotFolder | VfsError::InvalidName(_)) => continue,
-                Err(VfsError::StorageDenied) if path != folder.path => continue,
+                Err(VfsError::StorageDenied(_)) if path != folder.path => continue,
                 Err(error) => return Err(error),
             };
             stack.push((path.clone(), Some(listing)));

@@ -24,7 +24,7 @@ pub fn error_message(error: &VfsError) -> String {
         VfsError::OutOfMount
         | VfsError::Forbidden(_)
         | VfsError::Undecryptable(_)
-        | VfsError::StorageDenied
+        | VfsError::StorageDenied(_)
         | VfsError::OutOfTokenScope(_)
         | VfsError::Revoked(_)
         | VfsError::Filtered(_)

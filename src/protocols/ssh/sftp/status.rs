@@ -11,7 +11,7 @@ pub fn from_error(error: &VfsError) -> (Status, String) {
         VfsError::Denied(_)
         | VfsError::OutOfTokenScope(_)
         | VfsError::Forbidden(_)
-        | VfsError::StorageDenied
+        | VfsError::StorageDenied(_)
         | VfsError::OutOfMount
         | VfsError::Revoked(_)
         | VfsError::Filtered(_)

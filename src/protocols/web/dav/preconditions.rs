@@ -190,7 +190,7 @@ pub async fn locate(ctx: &RequestContext<'_>, path: &VirtualPath) -> Result<Opti
             VfsError::NotFound
             | VfsError::NotFolder
             | VfsError::OutOfMount
-            | VfsError::StorageDenied
+            | VfsError::StorageDenied(_)
             | VfsError::Denied(_)
             | VfsError::OutOfTokenScope(_),
         ) => Ok(None),

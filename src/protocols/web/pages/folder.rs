@@ -147,7 +147,7 @@ fn error_page(connection: &Connection, error: &VfsError, session: &Session) -> R
         VfsError::NotFound | VfsError::NotFolder => {
             "This file or folder doesn’t exist. It may have been moved or deleted."
         }
-        VfsError::Denied(_) | VfsError::OutOfTokenScope(_) | VfsError::OutOfMount | VfsError::StorageDenied => {
+        VfsError::Denied(_) | VfsError::OutOfTokenScope(_) | VfsError::OutOfMount | VfsError::StorageDenied(_) => {
             "You don’t have permission to view this folder."
         }
         VfsError::Stale(_) => {

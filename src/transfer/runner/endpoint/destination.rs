@@ -8,15 +8,15 @@ use argosy_model::catalog::{OverwriteRule, TransferDestination, Verification};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
-use argosy_storage::PrefixHash;
+use argosy_storage::{PrefixHash, Restriction};
 use argosy_util::error::{Explain, Message};
 use argosy_vfs::{Endpoint, FileWriter, TemporaryState, VfsError};
 use futures_util::{StreamExt, TryStreamExt};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    EndpointContext, MAX_KNOWN_FOLDERS, MAX_NAME_ATTEMPTS, OrFault, SourcePath, StoredFile, fault, no_free_name,
-    numbered, short_digest,
+    EndpointContext, MAX_KNOWN_FOLDERS, MAX_NAME_ATTEMPTS, OrFault, SourcePath, StoredFile, fault, is_aside,
+    no_free_name, numbered, short_digest,
 };
 use crate::copy::{Content, CopyError, copy, has_content, hash_prefix};
 
@@ -112,7 +112,7 @@ pub struct Destination<'a> {
 fn vanished() -> Fault {
     Fault::new(
         FaultKind::Vanished,
-        "the temporary file was removed as soon as it was uploaded",
+        Restriction::CollectsUploads.message("the temporary file was removed as soon as it was uploaded"),
     )
 }
 
@@ -155,7 +155,7 @@ impl<'a> Destination<'a> {
             has_content(endpoint.read(path, 0).await?, size, sha256).await
         };
         match matches.await {
-            Err(VfsError::NotFound | VfsError::StorageDenied) => Ok(false),
+            Err(VfsError::NotFound | VfsError::StorageDenied(_)) => Ok(false),
             result => std::future::ready(result).or_fault(endpoint).await,
         }
     }
@@ -431,7 +431,7 @@ impl<'a> Destination<'a> {
         match writer.finish(false).await {
             Ok(()) => {}
             // An HTTP server refuses a file only after it has been sent.
-            Err(error @ (VfsError::Exists | VfsError::StorageDenied | VfsError::NotFound))
+            Err(error @ (VfsError::Exists | VfsError::StorageDenied(_) | VfsError::NotFound))
                 if !endpoint.capabilities().visible_uploads =>
             {
                 return Err(fault(endpoint, error).await);
@@ -446,7 +446,7 @@ impl<'a> Destination<'a> {
             && (stored.size > 0 || endpoint.capabilities().visible_uploads)
         {
             let message = format!("the destination has stored {} of {} bytes", stored.size, content.size());
-            return Err(Fault::new(FaultKind::Unknown, message));
+            return Err(Fault::new(FaultKind::Unknown, Restriction::WrongSizes.message(message)));
         }
         let counted = endpoint.count_file(path, content.size(), replaced);
         counted.map_err(|error| Fault::new(FaultKind::Unknown, error))?;
@@ -519,7 +519,7 @@ impl<'a> Destination<'a> {
         let target = target.map_err(|error| Fault::new(FaultKind::Permanent, error))?;
         for name in names {
             let is_needed = needed.iter().any(|handle| handle.temporary.as_ref() == Some(&name));
-            if !is_needed && self.run.is_from_earlier_run(&name) && !name.starts_with(argosy_vfs::ASIDE_PREFIX) {
+            if !is_needed && self.run.is_from_earlier_run(&name) && !is_aside(name.as_bytes()) {
                 endpoint.discard(&target, &name).or_fault(endpoint).await?;
             }
         }

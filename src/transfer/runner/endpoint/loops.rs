@@ -237,7 +237,7 @@ impl Destination<'_> {
             Ok(()) => self.appears_in_source(target, &name).await,
             Err(Fault { kind, message }) => {
                 let problem = Message::hinted(
-                    format!("cannot tell whether {target} is the source itself: {message}"),
+                    format!("cannot tell whether {target} is the source itself: {}", message.detail),
                     "check `temporary_name`",
                 );
                 Err(Fault::new(kind, problem))

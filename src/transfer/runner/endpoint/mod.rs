@@ -17,6 +17,7 @@ use argosy_delivery::{Fault, FaultKind};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
+use argosy_storage::Restriction;
 use argosy_storage::encrypted::{Cipher, EncryptedBackend};
 use argosy_storage::names::random_bits;
 use argosy_util::crypto::sha256;
@@ -29,6 +30,7 @@ use self::copies::Downloads;
 pub use self::copies::{CopyPlace, Salvaged, SharedPlace, SourceCopies, copy_name};
 pub use self::destination::{Destination, Handle};
 use self::loops::OutputPlaces;
+pub(crate) use self::source::is_aside;
 pub use self::source::{Disposal, SourcePath};
 pub(crate) use self::stored::StoredFile;
 use crate::copy::Throttle;
@@ -185,6 +187,9 @@ pub async fn fault(endpoint: &Endpoint, error: VfsError) -> Fault {
     message.hint = match error {
         VfsError::Exists => Some("remove it, or change the destination's `overwrite`".to_owned()),
         VfsError::OutOfMount => Some("transfers do not follow symbolic links".to_owned()),
+        VfsError::NotFolder if endpoint.is_remote() && endpoint.capabilities().lookups => {
+            Some(Restriction::NoStat.hint().to_owned())
+        }
         _ => message.hint,
     };
     Fault::new(kind, message)

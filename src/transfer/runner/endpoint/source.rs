@@ -8,6 +8,7 @@ use argosy_delivery::{Fault, FaultKind, SetAside, Source};
 use argosy_model::catalog::{OverwriteRule, StoragePath, TransferDestination};
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
+use argosy_storage::Restriction;
 use argosy_util::error::Message;
 use argosy_vfs::{ASIDE_PREFIX, Endpoint, FileVersion, Move, VfsError};
 use aws_lc_rs::hmac;
@@ -25,6 +26,19 @@ const LISTING_BATCH: usize = 1000;
 const MAX_ASIDE_FILES: usize = 10_000;
 /// Number of hexadecimal digits at the end of the ID of such a file that authenticate its name.
 const SIGNATURE_DIGITS: usize = 12;
+/// Replaces [`ASIDE_PREFIX`] on a server that refuses names with a leading dot.
+const VISIBLE_ASIDE_PREFIX: &str = "argosy-aside-";
+
+fn aside_prefix(name: &[u8]) -> Option<&'static str> {
+    [ASIDE_PREFIX, VISIBLE_ASIDE_PREFIX]
+        .into_iter()
+        .find(|prefix| name.starts_with(prefix.as_bytes()))
+}
+
+/// Returns whether `name` starts like that of a file that a transfer has set aside.
+pub(crate) fn is_aside(name: &[u8]) -> bool {
+    aside_prefix(name).is_some()
+}
 
 /// What happens to a source file after its delivery, or after its failure.
 #[derive(Clone)]
@@ -43,7 +57,7 @@ pub enum Disposal {
 pub(super) struct AsideListing {
     folder: (Name, VirtualPath),
     started_at: Instant,
-    /// The original path of each file, and its ID.
+    /// The original path of each file, and its ID with the prefix.
     files: Vec<(VirtualPath, String)>,
 }
 
@@ -56,9 +70,10 @@ impl EndpointContext {
         Some(start.to_owned() + &signature[..SIGNATURE_DIGITS])
     }
 
-    /// Returns the original path and the ID of a file that this transfer has set aside at `path`.
+    /// Returns the original path of a file that this transfer has set aside at `path`, and its ID with the prefix.
     pub fn parse_aside(&self, path: &VirtualPath) -> Option<(VirtualPath, String)> {
-        let rest = path.file_name()?.strip_prefix(ASIDE_PREFIX.as_bytes())?;
+        let prefix = aside_prefix(path.file_name()?)?;
+        let rest = path.file_name()?.strip_prefix(prefix.as_bytes())?;
         let (id, name) = rest.split_at_checked(self.tag.len() + ID_DIGITS)?;
         let id = str::from_utf8(id).ok().filter(|id| id.starts_with(&self.tag))?;
         let folder = path.parent()?;
@@ -66,7 +81,7 @@ impl EndpointContext {
         let original = folder.join(name).ok()?;
         let signed = self.sign_aside(id.get(..id.len() - SIGNATURE_DIGITS)?, &original)?;
         aws_lc_rs::constant_time::verify_slices_are_equal(signed.as_bytes(), id.as_bytes()).ok()?;
-        Some((original, signed))
+        Some((original, format!("{prefix}{signed}")))
     }
 }
 
@@ -187,7 +202,7 @@ impl SourcePath {
         let Some(id) = aside else {
             return Ok(self.path.clone());
         };
-        let prefix = format!("{ASIDE_PREFIX}{id}-");
+        let prefix = format!("{id}-");
         let name = [prefix.as_bytes(), self.path.file_name().unwrap_or_default()].concat();
         let path = self.path.parent().unwrap_or_default().join(&name);
         path.map_err(|error| Fault::new(FaultKind::Permanent, error))
@@ -196,6 +211,35 @@ impl SourcePath {
     fn can_set_aside(&self) -> bool {
         let storage = self.endpoint.capabilities();
         storage.atomic_rename && storage.repeatable_reads
+    }
+
+    /// Renames the file to its name with `id` in front.
+    async fn set_aside_as(&self, id: String) -> Result<SetAside, Fault> {
+        // The name may leave no room for the ID.
+        let Ok(aside) = self.locate(Some(&id)) else {
+            return Ok(SetAside::Unsupported);
+        };
+        let how = Move {
+            is_unused: true,
+            version: None,
+        };
+        match self.endpoint.rename(&self.path, &aside, how).await {
+            Ok(()) => Ok(SetAside::Moved(id)),
+            Err(VfsError::NotFound) => Ok(SetAside::Missing),
+            Err(VfsError::Unsupported(_) | VfsError::StorageDenied(_) | VfsError::InvalidName(_)) => {
+                Ok(SetAside::Unsupported)
+            }
+            Err(error) => Err(fault(&self.endpoint, error).await),
+        }
+    }
+
+    /// Returns the fault for a failed rename. `hint` applies if a remote server may have refused it.
+    async fn rename_fault(&self, error: VfsError, hint: &str) -> Fault {
+        let mut fault = fault(&self.endpoint, error).await;
+        if self.endpoint.is_remote() && fault.kind == FaultKind::Failed {
+            fault.message.hint = Some(hint.to_owned());
+        }
+        fault
     }
 
     /// Makes the download the only copy if the file has left its server meanwhile, and moves such a copy to a shared storage.
@@ -253,11 +297,11 @@ impl SourcePath {
         let current = self.confirmed().map_or(parsed, |found| found.version);
         if let Err(error) = endpoint.remove(&path, current, aside.is_none()).await {
             // Each further attempt would only keep the file hidden for longer.
-            let is_denied = error == VfsError::StorageDenied;
+            let is_denied = matches!(error, VfsError::StorageDenied(_));
             let Fault { kind, message } = fault(endpoint, error).await;
             let message = Message::hinted(
                 format!("failed to delete the source: {message}"),
-                "if that is not allowed, use `after: rename` or `keep`",
+                Restriction::NoDelete.hint(),
             );
             return Err(Fault::new(if is_denied { FaultKind::Permanent } else { kind }, message));
         }
@@ -283,7 +327,10 @@ impl SourcePath {
             {
                 Ok(()) | Err(VfsError::NotFound) => return Ok(()),
                 Err(VfsError::Exists) => {}
-                Err(error) => return Err(fault(&self.endpoint, error).await),
+                Err(error) => {
+                    let hint = "if the server does not allow this rename, change the transfer's `rename` or `after`";
+                    return Err(self.rename_fault(error, hint).await);
+                }
             }
         }
         Err(no_free_name())
@@ -301,7 +348,7 @@ impl SourcePath {
                 return Ok(files);
             }
             for entry in entries {
-                if entry.name.starts_with(ASIDE_PREFIX.as_bytes()) {
+                if is_aside(&entry.name) {
                     files.extend(
                         folder
                             .join(&entry.name)
@@ -328,7 +375,7 @@ impl SourcePath {
             // WebDAV servers report a missing folder in many ways.
             if matches!(
                 moved,
-                Err(VfsError::NotFound | VfsError::StorageDenied | VfsError::Io(_))
+                Err(VfsError::NotFound | VfsError::StorageDenied(_) | VfsError::Io(_))
             ) {
                 self.endpoint.create_parent(&target).or_fault(&self.endpoint).await?;
                 moved = self.endpoint.rename(path, &target, how).await;
@@ -338,7 +385,7 @@ impl SourcePath {
                 Err(VfsError::Exists) => {}
                 // The copy finds out whether the file is missing.
                 Err(VfsError::NotFound | VfsError::CrossesStorages | VfsError::Unsupported(_)) => return Ok(false),
-                Err(error) => return Err(fault(&self.endpoint, error).await),
+                Err(error) => return Err(self.rename_fault(error, Restriction::NoRename.hint()).await),
             }
         }
         Err(no_free_name())
@@ -409,30 +456,31 @@ impl Source for SourcePath {
     async fn set_aside(&self) -> Result<SetAside, Fault> {
         self.copies.discard_download();
         let id = self.run.new_id()?;
-        // The tag is followed by random digits and the signature. The name may leave no room for the prefix.
+        // The tag is followed by random digits and the signature.
         let start = [&self.run.tag, &id[id.len() - (ID_DIGITS - SIGNATURE_DIGITS)..]].concat();
         let id = if self.can_set_aside() {
             self.run.sign_aside(&start, &self.path)
         } else {
             None
         };
-        let Some((aside, id)) = id.and_then(|id| Some((self.locate(Some(&id)).ok()?, id))) else {
+        let Some(id) = id else {
             return Ok(SetAside::Unsupported);
         };
         if self.copies.has_only_copy().await? {
             return Ok(SetAside::Unsupported);
         }
-        let how = Move {
-            is_unused: true,
-            version: None,
+        let hidden = self.set_aside_as(format!("{ASIDE_PREFIX}{id}")).await;
+        let may_be_name = match &hidden {
+            Ok(outcome) => *outcome == SetAside::Unsupported,
+            Err(fault) => fault.kind == FaultKind::Failed,
         };
-        match self.endpoint.rename(&self.path, &aside, how).await {
-            Ok(()) => Ok(SetAside::Moved(id)),
-            Err(VfsError::NotFound) => Ok(SetAside::Missing),
-            Err(VfsError::Unsupported(_) | VfsError::StorageDenied | VfsError::InvalidName(_)) => {
-                Ok(SetAside::Unsupported)
-            }
-            Err(error) => Err(fault(&self.endpoint, error).await),
+        if !may_be_name || !self.endpoint.is_remote() {
+            return hidden;
+        }
+        match self.set_aside_as(format!("{VISIBLE_ASIDE_PREFIX}{id}")).await? {
+            // If the first request has failed, it may still have moved the file.
+            SetAside::Unsupported => hidden,
+            outcome => Ok(outcome),
         }
     }
 

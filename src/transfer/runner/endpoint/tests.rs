@@ -471,6 +471,57 @@ async fn ftp_publishes_once_and_verifies() {
 }
 
 #[tokio::test]
+#[ignore = "needs vsftpd"]
+async fn source_is_set_aside_on_a_server_that_refuses_dot_names() {
+    let server = FtpServer::start_with(Program::Vsftpd, false, "deny_file=.*\n");
+    let mut fixture = Fixture::new(ftp(&server));
+    fixture.spec.temporary_name = "{id}.part".to_owned();
+    fixture.spec.overwrite = OverwriteRule::Replace;
+    check_removal(&mut fixture).await;
+
+    // A mount has no other temporary name.
+    let target = path("/mounted");
+    let upload = fixture
+        .endpoint
+        .caller()
+        .create_file::<VfsError>(&target, stream::empty());
+    let expected = Restriction::TemporaryNames.message("the remote server denies access");
+    assert_eq!(upload.await, Err(VfsError::StorageDenied(expected)));
+}
+
+#[tokio::test]
+#[ignore = "needs vsftpd"]
+async fn refusal_names_the_option_that_helps() {
+    for (setting, restriction) in [
+        ("deny_file=.*\n", Restriction::TemporaryNames),
+        ("download_enable=NO\n", Restriction::NoReadBack),
+        ("dirlist_enable=NO\n", Restriction::NoListing),
+        ("cmds_denied=RNFR\n", Restriction::NoRename),
+        ("cmds_denied=DELE\n", Restriction::NoDelete),
+    ] {
+        let server = FtpServer::start_with(Program::Vsftpd, false, setting);
+        let mut fixture = Fixture::new(ftp(&server));
+        fixture.spec.overwrite = OverwriteRule::Fail;
+        fixture.spec.verify = Verification::Hash;
+        let push_and_remove = async {
+            let destination = fixture.destination();
+            let handle = fixture.reserve("/a").await;
+            let written = destination.write(&handle, &bytes(b"abc"), &AtomicU64::new(0)).await?;
+            destination.publish(&written).await?;
+            let source = fixture.source("/a", Disposal::Delete);
+            let version = source.version(None).await?.unwrap();
+            source.dispose(None, &version).await
+        };
+        let fault = push_and_remove.await.unwrap_err();
+        assert_eq!(
+            fault.message.hint.as_deref(),
+            Some(restriction.hint()),
+            "{setting}{fault}"
+        );
+    }
+}
+
+#[tokio::test]
 #[ignore = "needs rclone"]
 async fn webdav_publishes_once() {
     let server = DavServer::start(DavProgram::Rclone, None);

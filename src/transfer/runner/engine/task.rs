@@ -11,6 +11,7 @@ use argosy_events::{Event, EventOutcome, FileOrigin};
 use argosy_model::catalog::{Listings, StoragePath};
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::VirtualPath;
+use argosy_storage::Restriction;
 use argosy_vfs::FileVersion;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -83,7 +84,9 @@ fn report_salvaged(run: &TransferRun, config: &Config) {
     for Salvaged { source, size, copy } in run.endpoints.take_salvaged() {
         let reason = format!(
             "the file was replaced or removed before it was delivered, or did not have its reported size; the download is in \
-             {copy}; if the server gives each file out once, set `read_once`, and if its sizes are wrong, `ignore_sizes`"
+             {copy}; {}; {}",
+            Restriction::ReadOnce.hint(),
+            Restriction::WrongSizes.hint()
         );
         run.record_loss(config.source_storage(), source, size, reason);
     }
@@ -108,12 +111,12 @@ pub(super) async fn rescue_batch(
         if attempt.is_unchanged().await? {
             members.push(member.clone());
         } else if member.copy.is_some() && attempt.source.version(None).await?.is_none() {
-            let reason = "the file left the source before its batch was delivered; if the server deletes each file that is downloaded, set `read_once` on its storage";
+            let reason = Restriction::ReadOnce.message("the file left the source before its batch was delivered");
             run.record_loss(
                 &batch.storage,
                 member.file.path.clone(),
                 member.file.version.size,
-                reason.to_owned(),
+                reason.to_string(),
             );
         }
         has_copies |= attempt.source.copies().has_only_copy().await?;
@@ -327,16 +330,20 @@ impl<'a> Task<'a> {
             self.run.request_scan();
             return Ok(Duration::ZERO);
         }
-        let reason = "the file was not as it was listed, or changed while it was read; raise `stable_for`, or see whether \
-                      `argosy storage test --write` suggests an option";
+        let mut reason =
+            "the file was not as it was listed, or changed while it was read; raise `stable_for`".to_owned();
+        if self.config.source_endpoint().is_ok_and(|endpoint| endpoint.is_remote()) {
+            let hints = [Restriction::WrongTimes, Restriction::WrongSizes, Restriction::NoStat].map(Restriction::hint);
+            reason = format!("{reason}; {}", hints.join("; "));
+        }
         let listed = file.fingerprint();
         let tracking = self.run.identify(self.config, &file).boxed().await;
         let attempt = self.begin(file, listed, tracking)?;
         if attempts < retry.max_attempts {
-            attempt.record_retry(reason.to_owned(), attempts, delay);
+            attempt.record_retry(reason, attempts, delay);
             return Ok(Duration::ZERO);
         }
-        Ok(attempt.fail(reason.to_owned(), attempts).boxed().await?)
+        Ok(attempt.fail(reason, attempts).boxed().await?)
     }
 
     async fn deliver_batch(&self, batch: &Batch) -> Result<Duration, StateError> {

@@ -70,7 +70,7 @@ async fn polls_rechecks_and_backs_off() {
     }
     let error = ScanError {
         folder: VirtualPath::root(),
-        source: StorageError::StorageDenied,
+        source: StorageError::file_system_denied(),
     };
     let attempts = (65..73).filter(|seconds| {
         fixture.at(*seconds);

@@ -33,6 +33,7 @@ pub use self::pending::pending_transfers;
 use self::scan::Sightings;
 pub use self::scan::{Notes, Scan};
 use self::walk::SourceTree;
+use crate::endpoint::is_aside;
 
 /// The start of the names of Argosy's own temporary files, which are never selected.
 const RESERVED_PREFIX: &[u8] = b".argosy-";
@@ -308,7 +309,7 @@ impl Selector {
     fn is_in_source(&self, path: &VirtualPath) -> bool {
         let mut names = path.components().skip(self.source.path.components().count());
         path.is_within(&self.source.path)
-            && names.all(|name| !name.starts_with(RESERVED_PREFIX))
+            && names.all(|name| !name.starts_with(RESERVED_PREFIX) && !is_aside(name))
             && (self.source.recursive || path.parent().as_ref() == Some(&self.source.path))
     }
 

@@ -10,6 +10,7 @@ use argosy_util::crypto::{format_uuid, random_uuid};
 use argosy_util::error::explained;
 
 use super::{RESERVED_PREFIX, SourceFile};
+use crate::endpoint::is_aside;
 
 /// A file cannot be given a name at a destination.
 #[explained]
@@ -137,8 +138,9 @@ impl Namer<'_> {
 
 /// Returns the path of the rendered name `relative` below `folder`.
 pub fn resolve_name(folder: &VirtualPath, relative: &[u8]) -> Result<VirtualPath, NameError> {
-    let is_reserved =
-        |name: &[u8]| matches!(name, b"" | b"." | b"..") || name.starts_with(RESERVED_PREFIX) || is_reserved(name);
+    let is_reserved = |name: &[u8]| {
+        matches!(name, b"" | b"." | b"..") || name.starts_with(RESERVED_PREFIX) || is_aside(name) || is_reserved(name)
+    };
     if relative.split(|byte| *byte == b'/').any(is_reserved) {
         return Err(NameError::Reserved);
     }

@@ -60,7 +60,7 @@ impl SourceTree for MemoryTree {
         let entries = match path.file_name().unwrap() {
             b"endless" => return Ok(Box::new(MemoryFolder(Box::new(std::iter::repeat(own(FileType::Link)))))),
             b"loop" => vec![own(FileType::Folder)],
-            b"denied" => return Err(StorageError::StorageDenied),
+            b"denied" => return Err(StorageError::file_system_denied()),
             b"missing" => return Err(StorageError::NotFound),
             _ => {
                 let all = self.0.lock();
@@ -420,7 +420,10 @@ async fn hostile_listings_end_and_stay_inside_the_source() {
     };
     let missing = scan("/missing").await.unwrap();
     assert!(!missing.is_complete() && missing.problem.is_none());
-    assert_eq!(scan("/denied").await.unwrap_err().source, StorageError::StorageDenied);
+    assert_eq!(
+        scan("/denied").await.unwrap_err().source,
+        StorageError::file_system_denied()
+    );
 }
 
 #[tokio::test]

@@ -8,12 +8,13 @@ use argosy_model::path::VirtualPath;
 use argosy_storage::names::is_staging;
 use argosy_storage::{Attributes, Entry, FileType, Folder, StorageError};
 use argosy_util::error::Message;
-use argosy_vfs::{ASIDE_PREFIX, SystemCaller};
+use argosy_vfs::SystemCaller;
 use async_trait::async_trait;
 use bytes::Bytes;
 
 use super::marker::{FolderMarkers, MAX_LONE_MARKERS, Marker};
 use super::{RESERVED_PREFIX, ScanError, Selector, SourceFile, SourceKind, is_file};
+use crate::endpoint::is_aside;
 
 /// Maximum number of levels of subfolders.
 pub(super) const MAX_DEPTH: usize = 32;
@@ -194,7 +195,7 @@ impl Walk<'_> {
         }
         let unusable = self.list(folder, |walk, path, attributes| {
             let name = path.file_name().unwrap_or_default();
-            let reason = if name.starts_with(ASIDE_PREFIX.as_bytes()) {
+            let reason = if is_aside(name) {
                 // The file may be put back, and then needs its marker.
                 markers.lone.clear();
                 if walk.findings.aside_files.len() < MAX_ASIDE_FILES {

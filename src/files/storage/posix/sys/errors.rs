@@ -10,7 +10,7 @@ pub(crate) fn map_errno(action: &str, errno: Errno) -> StorageError {
     match errno {
         Errno::NOENT => StorageError::NotFound,
         Errno::EXIST => StorageError::Exists,
-        Errno::ACCESS | Errno::PERM => StorageError::StorageDenied,
+        Errno::ACCESS | Errno::PERM => StorageError::file_system_denied(),
         Errno::ISDIR => StorageError::IsFolder,
         Errno::NOTDIR => StorageError::NotFolder,
         Errno::NOTEMPTY => StorageError::NotEmpty,

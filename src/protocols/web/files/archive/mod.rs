@@ -259,7 +259,7 @@ impl ArchiveStreamer {
                 return Ok(None);
             }
             // A file inside a folder is omitted, as it is if a grant denies it. A file that was requested by name is not.
-            Err(VfsError::StorageDenied) if item.name.contains('/') => return Ok(None),
+            Err(VfsError::StorageDenied(_)) if item.name.contains('/') => return Ok(None),
             file => file?,
         };
         let attributes = file.attributes_at_open().await?;

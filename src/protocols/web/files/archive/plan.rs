@@ -118,7 +118,7 @@ impl Planner<'_> {
         }
         let entries = match self.list_sorted(folder).await {
             // The account can see this folder but not list it, so it is archived as an empty folder.
-            Err(VfsError::Denied(Operation::List) | VfsError::StorageDenied) if depth > 0 => return Ok(()),
+            Err(VfsError::Denied(Operation::List) | VfsError::StorageDenied(_)) if depth > 0 => return Ok(()),
             entries => entries?,
         };
         let names = unique_names(entries.iter().map(|entry| &*entry.name));

@@ -7,7 +7,7 @@ use argosy_delivery::{Completion, Content, Destinations, Fault, FaultKind, InDou
 use argosy_events::{Event, TransferredFile};
 use argosy_model::catalog::{AfterDelivery, InDoubtRule, MarkerContent, NameTemplate, OverwriteRule, StoragePath};
 use argosy_model::path::VirtualPath;
-use argosy_storage::PrefixHash;
+use argosy_storage::{PrefixHash, Restriction};
 use argosy_util::crypto::short_hash;
 use argosy_util::error::{Explain, Message};
 use argosy_vfs::QuotaHold;
@@ -544,14 +544,12 @@ impl Destinations for Attempt<'_> {
                 InDoubt::AssumeDelivered => InDoubtRule::AssumeDelivered,
             };
             let reason = match (&handle.temporary, &handle.sha256) {
-                (None, _) => "the upload under the final name was interrupted",
-                (_, None) => {
-                    "the temporary file was gone right after its upload; if the server collects each upload, set `temporary_name: none`"
-                }
-                _ => "the temporary file is gone, and there is no matching file under the final name",
+                (None, _) => Message::new("the upload under the final name was interrupted"),
+                (_, None) => Restriction::CollectsUploads.message("the temporary file was gone right after its upload"),
+                _ => Message::new("the temporary file is gone, and there is no matching file under the final name"),
             };
             let file = self.describe_output(key, handle);
-            let reason = doubt.flatten().unwrap_or_else(|| reason.to_owned());
+            let reason = doubt.flatten().unwrap_or_else(|| reason.to_string());
             (self.run.node.record)(Event::TransferInDoubt { file, action, reason });
         }
         Ok(probe)

@@ -9,6 +9,7 @@ use argosy_api::transfers::FileState;
 use argosy_delivery::{FaultKind, Fenced, Hold, Outcome, Record, Records, Source, Stage};
 use argosy_events::{Event, SourceAction, TransferredFile};
 use argosy_model::catalog::AfterDelivery;
+use argosy_storage::Restriction;
 use argosy_util::backoff;
 use futures_util::FutureExt;
 
@@ -140,7 +141,7 @@ impl Attempt<'_> {
         if endpoint.is_remote() {
             reason += "; a copy may be in transfer-undelivered in the data directory of a node";
             if endpoint.capabilities().repeatable_reads {
-                reason += "; if the server deletes each file that is downloaded, set `read_once` on its storage";
+                reason = format!("{reason}; {}", Restriction::ReadOnce.hint());
             }
         }
         self.record_failure(&reason, 0);

@@ -86,6 +86,29 @@ async fn skipped_source_is_deleted_only_if_the_existing_file_is_the_same() {
     assert_eq!(run.report().failed, 1);
 }
 
+#[tokio::test]
+async fn pull_avoids_a_refused_name_or_names_the_option() {
+    for (refused, is_removed) in [("/.", true), ("/", false)] {
+        let from = Server::default();
+        let to = Server::default();
+        from.disk().refused_names = Some(refused);
+        from.create("in/a", "1");
+        // Another transfer has set this file aside.
+        from.create("in/argosy-aside-1-b", "2");
+        let mut fixture = between_servers(&from, &to, json!({"trigger": {"manual": true}}));
+        let (run, _work) = fixture.start();
+        run_once(&run).await;
+        assert_eq!(to.read("out"), ["a=1"]);
+        if is_removed {
+            assert_eq!(from.read("in"), ["argosy-aside-1-b=2"]);
+        } else {
+            assert_eq!(from.read("in"), ["a=1", "argosy-aside-1-b=2"]);
+            let error = files(&run, None, None).await.0[0].error.clone().unwrap();
+            assert!(error.contains("--rename false"), "{error}");
+        }
+    }
+}
+
 /// Returns a server that deletes its file `a` after the download, and a transfer whose second destination is unavailable.
 fn pull_from_mailbox(settings: Value) -> (Server, Fixture) {
     let mailbox = Server::default();

@@ -49,6 +49,8 @@ pub struct Disk {
     pub missing_bytes: u64,
     pub collects_uploads: bool,
     pub denies_deletion: bool,
+    /// No file can be renamed to a name that contains this.
+    pub refused_names: Option<&'static str>,
     /// Lookups report one byte more than listings.
     pub has_unstable_sizes: bool,
     /// The state of the random numbers.
@@ -223,7 +225,8 @@ impl Client for Server {
             return Err(RemoteError::Exists);
         }
         self.wait().await;
-        if text(to).contains("refused") && !text(to).contains("aside") {
+        let is_refused = self.disk().refused_names.is_some_and(|part| text(to).contains(part));
+        if is_refused || text(to).contains("refused") && !text(to).contains("aside") {
             return Err(RemoteError::Failed("this name is not allowed".to_owned()));
         }
         self.report_change(from, Some(to));
