@@ -113,6 +113,10 @@ pub struct PgpDecryptStep {
     #[default(ByteSize(10 << 30))]
     #[schemars(extend("x-min" = "1KiB", "x-max" = "1TiB"))]
     pub max_size: ByteSize,
+    /// Also accept signatures that use SHA-1 or RIPEMD-160, or an RSA or DSA key with 1024 to 2047 bits.
+    pub allow_weak_signatures: bool,
+    /// Also accept messages without an integrity check (MDC), from old software. Only `signers` then detects a modification.
+    pub allow_missing_integrity_check: bool,
 }
 
 /// Verifies a signed OpenPGP message that is not encrypted.
@@ -127,6 +131,8 @@ pub struct PgpVerifyStep {
     #[default(ByteSize(10 << 30))]
     #[schemars(extend("x-min" = "1KiB", "x-max" = "1TiB"))]
     pub max_size: ByteSize,
+    /// Also accept signatures that use SHA-1 or RIPEMD-160, or an RSA or DSA key with 1024 to 2047 bits.
+    pub allow_weak_signatures: bool,
 }
 
 /// Puts a file into a ZIP archive.
