@@ -4,9 +4,10 @@ use argosy_util::error::Message;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::steps::validate_zip_password;
 use crate::catalog::fields::{FilePattern, deserialize_patterns, serialize_patterns, validate_patterns};
 use crate::catalog::limits::MAX_FILE_PATTERNS;
-use crate::catalog::{FieldError, NameTemplate, Pattern};
+use crate::catalog::{FieldError, NameTemplate, Pattern, Secret};
 
 /// Maximum number of files in a batch. Further files form the next one.
 pub const MAX_BATCH_FILES: usize = 10_000;
@@ -29,11 +30,22 @@ pub struct TransferBatch {
     /// destinations then see the archive.
     #[schemars(length(min = 1, max = 255))]
     pub zip: Option<String>,
+    /// Encrypt the content of that archive with AES-256, which needs a password. The files' names stay readable.
+    #[schemars(extend("x-label" = "Encrypt the ZIP archive"))]
+    pub zip_encrypt: bool,
+    /// The password of the encrypted archive.
+    #[schemars(extend("x-label" = "ZIP password", "minLength" = 1))]
+    pub zip_password: Option<Secret>,
 }
 
 impl TransferBatch {
     pub(super) fn validate(&self) -> Result<(), FieldError> {
         validate_patterns("names", &self.names)?;
+        validate_zip_password("zip_", self.zip_encrypt, self.zip_password.as_ref())?;
+        if self.zip_encrypt && self.zip.is_none() {
+            let reason = Message::new("needs `zip`, the name of the archive");
+            return Err(FieldError::new("zip_encrypt", reason));
+        }
         let Some(zip) = &self.zip else { return Ok(()) };
         let name = NameTemplate::expand_dates(zip, &jiff::ZonedDateTime::UNIX_EPOCH);
         if name

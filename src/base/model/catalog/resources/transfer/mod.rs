@@ -419,8 +419,10 @@ Examples:
             }
         }
         self.trigger.validate().map_err(|error| error.within("trigger"))?;
+        steps::validate_zip_steps(&self.steps)?;
         for (index, destination) in self.destinations.iter().enumerate() {
             let field = format!("destinations[{index}]");
+            steps::validate_zip_steps(&destination.steps).map_err(|error| error.within(&field))?;
             destination
                 .validate(pattern.as_ref())
                 .map_err(|error| error.within(&field))?;

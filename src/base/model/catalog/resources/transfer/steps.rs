@@ -5,7 +5,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
 
-use crate::catalog::{AllowList, FieldError, PgpKey, Ref, Scanner, Script};
+use crate::catalog::{AllowList, FieldError, PgpKey, Ref, Scanner, Script, Secret};
 use crate::units::ByteSize;
 
 /// A check or transformation. Each step receives the files that the previous one produced.
@@ -136,9 +136,44 @@ pub struct PgpVerifyStep {
 }
 
 /// Puts a file into a ZIP archive.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct ZipStep {}
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct ZipStep {
+    /// Encrypt the content with AES-256, which needs a password. The file's name stays readable.
+    pub encrypt: bool,
+    /// The password of an encrypted archive.
+    #[schemars(extend("minLength" = 1))]
+    pub password: Option<Secret>,
+}
+
+/// Checks that the fields `encrypt` and `password`, whose paths start with `prefix`, are set together.
+///
+/// Copies of a spec, such as exports, lack its secrets. The switch prevents them from sending unencrypted archives.
+pub(super) fn validate_zip_password(prefix: &str, encrypt: bool, password: Option<&Secret>) -> Result<(), FieldError> {
+    let reason = match password {
+        None if encrypt => Message::hinted(
+            "is missing, but the archive is to be encrypted",
+            "enter the password; a stored one is not kept if its step or destination changes",
+        ),
+        Some(_) if !encrypt => Message::hinted(
+            "is set, but the archive is not to be encrypted",
+            format!("set `{prefix}encrypt`, or remove the password"),
+        ),
+        _ => return Ok(()),
+    };
+    Err(FieldError::new(format!("{prefix}password"), reason))
+}
+
+/// Checks the passwords of the `zip` steps among `steps`.
+pub(super) fn validate_zip_steps(steps: &[Step]) -> Result<(), FieldError> {
+    for (index, step) in steps.iter().enumerate() {
+        if let Step::Zip(step) = step {
+            let result = validate_zip_password("", step.encrypt, step.password.as_ref());
+            result.map_err(|error| error.within(format!("steps[{index}]")))?;
+        }
+    }
+    Ok(())
+}
 
 /// Extracts a ZIP archive. An archive that has more than 1,000 entries or exceeds a limit is rejected as a whole.
 #[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
@@ -152,6 +187,55 @@ pub struct UnzipStep {
     #[default(100)]
     #[schemars(range(min = 1, max = 10_000))]
     pub max_ratio: u32,
+    /// The password of archives that are encrypted with AES or ZipCrypto. Unencrypted archives are still accepted.
+    #[schemars(extend("minLength" = 1))]
+    pub password: Option<Secret>,
+    /// The encoding of names that the archive does not mark as Unicode. By default, they must be valid UTF-8.
+    pub name_encoding: Option<ZipNameEncoding>,
+}
+
+/// The encoding of the names in a ZIP archive.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum ZipNameEncoding {
+    /// Windows in the US.
+    #[serde(rename = "ibm437")]
+    Ibm437,
+    /// Windows in Western Europe and Latin America.
+    #[serde(rename = "ibm850")]
+    Ibm850,
+    /// Windows in Central Europe.
+    #[serde(rename = "ibm852")]
+    Ibm852,
+    /// Turkish Windows.
+    #[serde(rename = "ibm857")]
+    Ibm857,
+    /// Cyrillic Windows.
+    #[serde(rename = "ibm866")]
+    Ibm866,
+    /// Japanese Windows (code page 932).
+    #[serde(rename = "shift-jis")]
+    ShiftJis,
+    /// Windows in Simplified Chinese (code page 936).
+    #[serde(rename = "gbk")]
+    Gbk,
+    /// Korean Windows (code page 949).
+    #[serde(rename = "euc-kr")]
+    EucKr,
+    /// Windows in Traditional Chinese (code page 950).
+    #[serde(rename = "big5")]
+    Big5,
+    /// Thai Windows.
+    #[serde(rename = "windows-874")]
+    Windows874,
+    /// Some Central European programs.
+    #[serde(rename = "windows-1250")]
+    Windows1250,
+    /// Some Cyrillic programs.
+    #[serde(rename = "windows-1251")]
+    Windows1251,
+    /// Some Western European programs, and Unix with Latin-1.
+    #[serde(rename = "windows-1252")]
+    Windows1252,
 }
 
 /// Converts a text file. A file with a character that is invalid in `from` or missing in `to` is rejected.
