@@ -144,7 +144,10 @@ pub fn read_text(path: &Path) -> Result<String, CliError> {
 /// Like [`read_text`], but fails if the input exceeds `max_bytes`.
 pub fn read_text_limited(path: &Path, max_bytes: u64) -> Result<String, CliError> {
     let bytes = Zeroizing::new(read_bytes_limited(path, max_bytes)?);
-    decode_text(&bytes).ok_or_else(|| CliError::failed(format!("cannot read {}: it is not UTF-8 text", path.display())))
+    decode_text(&bytes).ok_or_else(|| {
+        CliError::failed(format!("cannot read {}: it is not UTF-8 text", path.display()))
+            .with_hint("save it as plain text in UTF-8, or convert it with iconv")
+    })
 }
 
 /// Reads a binary file, or standard input if `path` is `-`.

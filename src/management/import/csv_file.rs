@@ -1,5 +1,8 @@
 //! Reads accounts from a CSV file whose first row names the columns.
 
+use std::collections::BTreeSet;
+use std::io::Read as _;
+
 use argosy_cli::error::CliError;
 use argosy_model::catalog::{Operation, Operations, RequiredAuth};
 use argosy_model::ids::Name;
@@ -10,24 +13,45 @@ use super::rules::Rule;
 
 /// The separators of a list within one cell.
 const SEPARATORS: &[char] = &[';', ',', '\n'];
+/// The separators of cells. Excel uses semicolons in many locales, and tabs for "Unicode Text".
+const DELIMITERS: [u8; 4] = *b",;\t|";
 
 pub fn read(text: &str) -> Result<Import, CliError> {
     let invalid = |error: csv::Error| CliError::failed("invalid CSV").with_source(error);
-    // Spreadsheets use semicolons in many locales.
-    let has_semicolons = text.lines().next().is_some_and(|header| header.contains(';'));
-    let mut builder = csv::ReaderBuilder::new();
-    let mut reader = builder
-        .delimiter(if has_semicolons { b';' } else { b',' })
+    // Excel reads the delimiter from a first line such as `sep=;`.
+    let text = match text.split_once('\n') {
+        Some((first, rest)) if first.trim_start_matches('"').starts_with("sep=") => rest,
+        _ => text,
+    };
+    let header = DELIMITERS.into_iter().find_map(|delimiter| {
+        let mut reader = csv::ReaderBuilder::new()
+            .delimiter(delimiter)
+            .from_reader(text.as_bytes());
+        let columns: Vec<_> = reader
+            .headers()
+            .ok()?
+            .iter()
+            .map(|name| name.trim().to_lowercase())
+            .collect();
+        let name_column = columns.iter().position(|column| column == "name")?;
+        Some((delimiter, columns, name_column))
+    });
+    let (delimiter, mut columns, name_column) = header.ok_or_else(|| {
+        CliError::failed("the first row must name the columns, including `name`")
+            .with_hint("separate them with commas, semicolons or tabs")
+    })?;
+    let mut seen = BTreeSet::new();
+    for (number, column) in (1_usize..).zip(&mut columns) {
+        if column.is_empty() {
+            *column = format!("column {number}");
+        } else if !seen.insert(column.clone()) {
+            return Err(CliError::failed(format!("the column `{column}` appears twice")).with_hint("remove one"));
+        }
+    }
+    check_quotes(text, delimiter)?;
+    let mut reader = csv::ReaderBuilder::new()
+        .delimiter(delimiter)
         .from_reader(text.as_bytes());
-    let columns: Vec<_> = reader
-        .headers()
-        .map_err(invalid)?
-        .iter()
-        .map(|name| name.trim().to_lowercase())
-        .collect();
-    let name_column = columns.iter().position(|column| column == "name");
-    let name_column =
-        name_column.ok_or_else(|| CliError::failed("the first row must name the columns, including `name`"))?;
     let mut import = Import::default();
     for (row, record) in (2_usize..).zip(reader.records()) {
         let record = record.map_err(invalid)?;
@@ -49,6 +73,23 @@ pub fn read(text: &str) -> Result<Import, CliError> {
         import.accounts.push(account);
     }
     Ok(import)
+}
+
+/// Refuses a quote that is not closed. The parser would take all later rows for a part of that cell, so this checks that
+/// it finds an appended row.
+fn check_quotes(text: &str, delimiter: u8) -> Result<(), CliError> {
+    let extended = text.as_bytes().chain(&b"\nend"[..]);
+    let reader = csv::ReaderBuilder::new()
+        .delimiter(delimiter)
+        .has_headers(false)
+        .flexible(true)
+        .from_reader(extended);
+    match (1_usize..).zip(reader.into_records()).last() {
+        Some((row, Ok(record))) if !record.iter().eq(["end"]) => {
+            Err(CliError::failed(format!("row {row} has a quote that is not closed")).with_hint("close or remove it"))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Describes the valid values of a column that `set_column` can reject. None of these columns holds a secret.

@@ -10,6 +10,7 @@ mod openssh;
 mod rules;
 mod sftpgo;
 mod sftpplus;
+mod sftpplus_server;
 mod writer;
 
 use std::path::{Path, PathBuf};
@@ -199,6 +200,10 @@ fn describe(findings: &[Finding]) -> String {
 /// Reads a file of the source, without its byte order mark.
 fn read_source(path: &Path) -> Result<Zeroizing<String>, CliError> {
     let text = Zeroizing::new(input::read_text_limited(path, MAX_MANIFEST_BYTES)?);
+    if text.contains('\0') {
+        let reason = "it has NUL characters, as in UTF-32 or in UTF-16 without a byte order mark";
+        return Err(CliError::failed(format!("cannot read {}: {reason}", path.display())).with_hint("save it as UTF-8"));
+    }
     Ok(Zeroizing::new(text.trim_start_matches('\u{feff}').to_owned()))
 }
 

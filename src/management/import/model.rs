@@ -151,6 +151,12 @@ impl Account {
         self.report(Effect::Disabled, setting, advice);
     }
 
+    /// Disables the account because of a value that the importer does not know. `value` must not be a secret.
+    pub fn unknown_value(&mut self, setting: &str, value: impl Display) {
+        let advice = format!("the value `{value}` is unknown and may restrict access; check what it does");
+        self.report(Effect::Disabled, setting, advice);
+    }
+
     pub fn set(&mut self, field: &str, value: impl Into<Value>) {
         self.fields.insert(field.to_owned(), value.into());
     }
@@ -366,4 +372,23 @@ pub fn parse_bool(text: &str) -> Option<bool> {
         "no" | "false" | "off" | "0" => Some(false),
         _ => None,
     }
+}
+
+/// Returns whether `name` is one of the words of `list`. A word that ends in `*` is a prefix.
+pub fn is_listed(list: &str, name: &str) -> bool {
+    list.split_whitespace().any(|word| {
+        word.strip_suffix('*')
+            .map_or(word == name, |prefix| name.starts_with(prefix))
+    })
+}
+
+/// Returns whether an unknown switch is named like a permission. Only such a switch restricts access when it is off.
+pub fn is_permission_switch(name: &str) -> bool {
+    is_listed("allow* permit* can_* enabled active", &name.to_lowercase())
+}
+
+/// Returns whether an unknown setting of a text file may restrict access.
+pub fn may_restrict(name: &str, value: &str) -> bool {
+    let is_off = parse_bool(value) == Some(false) || is_listed("none disabled", &value.to_lowercase());
+    !value.is_empty() && (!is_off || is_permission_switch(name))
 }

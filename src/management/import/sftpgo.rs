@@ -16,20 +16,37 @@ use salsa20::cipher::{KeyInit, KeyIvInit, StreamCipher};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use super::model::{Account, AddressRule, Effect, Import};
+use super::model::{Account, AddressRule, Effect, Import, is_listed, is_permission_switch};
 use super::rules::{Dialect, Paths, Rule, escape, glob_to_regex, literal_ends};
 
 /// From this version of the backup format on, an allowed network overrides a denied one.
 const ALLOW_OVERRIDES_DENY_SINCE: u32 = 16;
 const PRIMARY_GROUP: u8 = 1;
 const SECONDARY_GROUP: u8 = 2;
+/// A group that contributes no settings.
+const MEMBERSHIP_GROUP: u8 = 3;
 /// Counters, timestamps and options of SFTPGo's own operation.
 const IRRELEVANT: &str = "id created_at updated_at last_login first_download first_upload last_password_change \
     last_quota_update used_quota_size used_quota_files used_upload_data_transfer used_download_data_transfer has_password \
-    expires_in disable_fs_checks external_auth_cache_time user_type default_shares_expiration max_shares_expiration hooks";
+    expires_in disable_fs_checks external_auth_cache_time user_type default_shares_expiration max_shares_expiration custom1 custom_placeholders";
 /// Settings that do not restrict access. They are reported, but do not disable the account.
 const NOT_RESTRICTING: &str = "uid gid role additional_info additional_emails tls_username tls_certs \
     recovery_codes oidc_custom_fields password_strength password_policy";
+/// Fields of groups, folders and roles that only describe them.
+const BOOKKEEPING: &str = "id name description created_at updated_at users groups admins role used_quota_size \
+    used_quota_files last_quota_update";
+/// The parts of a backup that are not imported.
+const OTHER_PARTS: &str = "admins api_keys shares event_actions event_rules roles ip_lists configs";
+/// The fields of a file system that the local provider does not use.
+const OTHER_PROVIDERS: &str =
+    "s3config gcsconfig azblobconfig cryptconfig sftpconfig ftpconfig httpconfig redacted-secret";
+const LOGIN_METHODS: &str = "publickey password password-over-SSH keyboard-interactive publickey+password \
+    publickey+keyboard-interactive TLSCertificate TLSCertificate+password";
+const PERMISSIONS: &str = "list download upload overwrite delete delete_files delete_dirs create_dirs rename rename_files \
+    rename_dirs create_symlinks chmod chown chtimes copy";
+/// The values of `web_client` that do not limit the account's access to files.
+const WEB_CLIENT_FEATURES: &str = "tls-cert-change-disabled mfa-disabled api-key-auth-change-disabled info-change-disabled \
+    password-reset-disabled shares-disabled shares-without-password-disabled shares-require-email-auth wopi-disabled";
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -63,6 +80,8 @@ struct Membership {
     name: String,
     #[serde(rename = "type")]
     kind: u8,
+    #[serde(flatten)]
+    other: Map<String, Value>,
 }
 
 #[derive(Default, Deserialize)]
@@ -72,6 +91,8 @@ struct Group {
     description: String,
     user_settings: Settings,
     virtual_folders: Vec<Folder>,
+    #[serde(flatten)]
+    other: Map<String, Value>,
 }
 
 #[derive(Default, Deserialize)]
@@ -80,9 +101,15 @@ struct Folder {
     name: String,
     mapped_path: String,
     virtual_path: String,
+    /// The part of the folder that is mounted at `virtual_path`.
+    subpath: String,
+    /// The parts of the folder that are mounted below `virtual_path`, each under its own path.
+    exposed_subpaths: Vec<String>,
     quota_size: i64,
     quota_files: i64,
     filesystem: Filesystem,
+    #[serde(flatten)]
+    other: Map<String, Value>,
 }
 
 #[derive(Default, Deserialize)]
@@ -90,6 +117,9 @@ struct Folder {
 struct Filesystem {
     /// 0 is the local file system.
     provider: u8,
+    osconfig: Map<String, Value>,
+    #[serde(flatten)]
+    other: Map<String, Value>,
 }
 
 /// The settings of a user or a group.
@@ -123,6 +153,7 @@ struct Filters {
     require_password_change: bool,
     allow_api_key_auth: bool,
     totp_config: Totp,
+    hooks: Map<String, Value>,
     #[serde(flatten)]
     other: Map<String, Value>,
 }
@@ -134,6 +165,8 @@ struct FilePatterns {
     allowed_patterns: Vec<String>,
     denied_patterns: Vec<String>,
     deny_policy: u8,
+    #[serde(flatten)]
+    other: Map<String, Value>,
 }
 
 #[derive(Default, Deserialize)]
@@ -143,6 +176,8 @@ struct AccessTime {
     day_of_week: usize,
     from: String,
     to: String,
+    #[serde(flatten)]
+    other: Map<String, Value>,
 }
 
 #[derive(Default, Deserialize)]
@@ -150,6 +185,8 @@ struct AccessTime {
 struct Totp {
     enabled: bool,
     secret: Secret,
+    #[serde(flatten)]
+    other: Map<String, Value>,
 }
 
 #[derive(Default, Deserialize)]
@@ -159,11 +196,16 @@ struct Secret {
     payload: String,
     key: String,
     additional_data: String,
+    #[serde(flatten)]
+    other: Map<String, Value>,
 }
 
 pub fn read(text: &str) -> Result<Import, CliError> {
     let invalid = |reason: String| CliError::failed(format!("this is not an SFTPGo backup: {reason}"));
     let mut value: Value = serde_json::from_str(text).map_err(|error| invalid(error.to_string()))?;
+    if !value.is_object() {
+        return Err(invalid("it is not a JSON object".to_owned()).with_hint("use the output of `/api/v2/dumpdata`"));
+    }
     remove_nulls(&mut value);
     // The message of the error could quote a secret.
     let dump: Dump = serde_path_to_error::deserialize(value)
@@ -179,14 +221,7 @@ pub fn read(text: &str) -> Result<Import, CliError> {
     }
     let advice = "is not part of a backup; check it for hooks, plugins and limits that restrict logins or file access";
     import.report(Effect::Note, "server", "sftpgo.json", advice);
-    // Lists of type 1 are the allow list, and entries of mode 2 are denials.
-    let mut entries = dump
-        .other
-        .get("ip_lists")
-        .and_then(Value::as_array)
-        .into_iter()
-        .flatten();
-    let has_ip_lists = entries.any(|entry| entry["type"] == 1 || entry["mode"] == 2);
+    let server = check_server(&dump);
     let groups: BTreeMap<_, _> = dump.groups.iter().map(|group| (group.name.as_str(), group)).collect();
     let folders: BTreeMap<_, _> = dump
         .folders
@@ -211,6 +246,12 @@ pub fn read(text: &str) -> Result<Import, CliError> {
                 continue;
             };
             account.groups.insert(group.name.clone());
+            check_fields(&mut account, "groups.", &membership.other, "");
+            check_fields(&mut account, "groups.", &group.other, BOOKKEEPING);
+            if !(PRIMARY_GROUP..=MEMBERSHIP_GROUP).contains(&membership.kind) {
+                account.unknown_value("groups.type", membership.kind);
+                continue;
+            }
             layers.push(Layer {
                 settings: &group.user_settings,
                 folders: &group.virtual_folders,
@@ -225,13 +266,150 @@ pub fn read(text: &str) -> Result<Import, CliError> {
         add_folders(&mut account, &layers, &folders);
         add_start_folder(&mut account, &layers);
         add_permissions(&mut account, &layers);
-        if has_ip_lists {
-            let advice = "the server's lists are not imported; set --allowed-network on the services, and create bans";
-            account.report(Effect::Disabled, "ip_lists", advice);
+        for layer in &layers {
+            check_settings(&mut account, layer.settings);
+        }
+        for role in dump
+            .entries("roles")
+            .filter(|role| role.get("name") == user.settings.other.get("role"))
+        {
+            check_fields(&mut account, "roles.", role, BOOKKEEPING);
+        }
+        for finding in &server.findings {
+            account.report(finding.effect, &finding.setting, &finding.advice);
         }
         import.accounts.push(account);
     }
     Ok(import)
+}
+
+impl Dump {
+    /// Returns the objects in a part that is not imported.
+    fn entries(&self, part: &str) -> impl Iterator<Item = &Map<String, Value>> {
+        self.other
+            .get(part)
+            .and_then(Value::as_array)
+            .into_iter()
+            .flatten()
+            .filter_map(Value::as_object)
+    }
+}
+
+/// Returns an account that has only the findings that apply to every user.
+fn check_server(dump: &Dump) -> Account {
+    let mut account = Account::default();
+    check_fields(&mut account, "", &dump.other, OTHER_PARTS);
+    for entry in dump.entries("ip_lists") {
+        check_fields(
+            &mut account,
+            "ip_lists.",
+            entry,
+            "ipornet description type mode protocols created_at updated_at",
+        );
+        // Mode 1 exempts addresses from the defender (type 2) or from rate limits (type 3).
+        let number = |field: &str| entry.get(field).and_then(Value::as_u64);
+        if !matches!(number("type"), Some(2 | 3)) || number("mode") != Some(1) {
+            let advice = "the server's lists are not imported; set --allowed-network on the services, and create bans";
+            account.report(Effect::Disabled, "ip_lists", advice);
+        }
+    }
+    for rule in dump
+        .entries("event_rules")
+        .filter(|rule| rule.get("status").is_none_or(is_set))
+    {
+        let events = rule
+            .get("conditions")
+            .and_then(|conditions| conditions["fs_events"].as_array());
+        if events
+            .into_iter()
+            .flatten()
+            .filter_map(Value::as_str)
+            .any(|event| event.starts_with("pre-"))
+        {
+            let advice = "a rule for a `pre-` event can refuse file operations; check what it does";
+            account.report(Effect::Disabled, "event_rules", advice);
+        }
+    }
+    account.findings.sort();
+    account.findings.dedup();
+    account
+}
+
+/// Disables the account for each of `fields` that is not in the list `known` and may restrict access.
+fn check_fields(account: &mut Account, prefix: &str, fields: &Map<String, Value>, known: &str) {
+    for (name, value) in fields {
+        if may_restrict(name, value) && !is_listed(known, name) {
+            account.unsupported(&format!("{prefix}{name}"));
+        }
+    }
+}
+
+fn may_restrict(name: &str, value: &Value) -> bool {
+    is_set(value) || value.is_boolean() && is_permission_switch(name)
+}
+
+fn check_filesystem(account: &mut Account, filesystem: &Filesystem) {
+    if filesystem.provider == 0 {
+        check_fields(account, "filesystem.", &filesystem.other, OTHER_PROVIDERS);
+        check_fields(
+            account,
+            "osconfig.",
+            &filesystem.osconfig,
+            "read_buffer_size write_buffer_size",
+        );
+    }
+}
+
+/// Checks the objects and lists within `settings` for unknown fields and values.
+fn check_settings(account: &mut Account, settings: &Settings) {
+    check_filesystem(account, &settings.filesystem);
+    let filters = &settings.filters;
+    check_fields(
+        account,
+        "hooks.",
+        &filters.hooks,
+        "external_auth_disabled pre_login_disabled check_password_disabled",
+    );
+    check_fields(
+        account,
+        "totp_config.",
+        &filters.totp_config.other,
+        "config_name protocols",
+    );
+    check_fields(
+        account,
+        "totp_config.secret.",
+        &filters.totp_config.secret.other,
+        "mode",
+    );
+    for patterns in &filters.file_patterns {
+        check_fields(account, "file_patterns.", &patterns.other, "");
+    }
+    for period in &filters.access_time {
+        check_fields(account, "access_time.", &period.other, "");
+    }
+    for method in &filters.denied_login_methods {
+        if !is_listed(LOGIN_METHODS, method) {
+            account.unknown_value("denied_login_methods", method);
+        }
+    }
+    for path in settings.permissions.keys().filter(|path| !path.starts_with('/')) {
+        account.unknown_value("permissions", path);
+    }
+    for name in settings.permissions.values().flatten() {
+        if name != "*" && !is_listed(PERMISSIONS, name) {
+            account.unknown_value("permissions", name);
+        }
+    }
+}
+
+/// Returns the name of the first placeholder in `text`, such as `role` for `%role%`.
+fn placeholder(text: &str) -> Option<&str> {
+    let (enclosed, _) = text.rsplit_once('%')?;
+    enclosed
+        .split('%')
+        .skip(1)
+        .find(|name| name.starts_with(char::is_lowercase) && !name.contains(['/', ' ']))
 }
 
 /// The settings of the user (kind 0) or of one of its groups. Earlier layers take precedence, except that the primary
@@ -252,10 +430,10 @@ impl Layer<'_> {
 
     /// Returns the expanded virtual `path`, unless the layer cannot have settings for it.
     fn path(&self, path: &str, account: &mut Account) -> Option<String> {
-        if path.contains("%role%") {
-            account.unsupported("%role%");
-        }
         let path = format!("/{}", self.expand(path, account).trim_matches('/'));
+        if let Some(name) = placeholder(&path) {
+            account.unsupported(&format!("%{name}%"));
+        }
         (path != "/" || self.kind != SECONDARY_GROUP).then_some(path)
     }
 }
@@ -282,6 +460,9 @@ fn is_set(value: &Value) -> bool {
 
 fn add_identity(account: &mut Account, user: &User) {
     account.disabled = user.status != 1;
+    if !matches!(user.status, 0 | 1) {
+        account.unknown_value("status", user.status);
+    }
     account.email.clone_from(&user.email);
     account.description.clone_from(&user.description);
     account.expires_at = (user.expiration_date > 0).then_some(UnixMillis(user.expiration_date));
@@ -375,8 +556,10 @@ fn add_filters(account: &mut Account, layers: &[Layer<'_>], version: u32) {
         match option {
             "password-change-disabled" => account.locked_credentials.push(CredentialKind::Password),
             "publickey-change-disabled" => account.locked_credentials.push(CredentialKind::Keys),
-            "write-disabled" => account.unsupported(option),
-            _ => account.report(Effect::Skipped, "web_client", format!("`{option}` has no equivalent")),
+            _ if is_listed(WEB_CLIENT_FEATURES, option) => {
+                account.report(Effect::Skipped, "web_client", format!("`{option}` has no equivalent"))
+            }
+            _ => account.unsupported(option),
         }
     }
     if !layers.iter().any(|layer| layer.settings.filters.allow_api_key_auth) {
@@ -386,11 +569,10 @@ fn add_filters(account: &mut Account, layers: &[Layer<'_>], version: u32) {
     let others = layers
         .iter()
         .flat_map(|layer| layer.settings.other.iter().chain(&layer.settings.filters.other));
-    for (name, _) in others.filter(|(_, value)| is_set(value)) {
-        let is_in = |list: &str| list.split_whitespace().any(|known| known == name);
+    for (name, _) in others.filter(|(name, value)| may_restrict(name, value)) {
         let advice = match name.as_str() {
-            _ if is_in(IRRELEVANT) => continue,
-            _ if is_in(NOT_RESTRICTING) => {
+            _ if is_listed(IRRELEVANT, name) => continue,
+            _ if is_listed(NOT_RESTRICTING, name) => {
                 account.report(Effect::Skipped, name, "has no equivalent, and does not restrict access");
                 continue;
             }
@@ -491,32 +673,74 @@ fn add_folders(account: &mut Account, layers: &[Layer<'_>], definitions: &BTreeM
             is_local &= layer.settings.filesystem.provider == 0;
         }
         for folder in layer.folders {
-            let Some(path) = layer.path(&folder.virtual_path, account) else {
-                continue;
-            };
             let definition = definitions.get(folder.name.as_str()).copied().unwrap_or(folder);
-            let directory = layer.expand(&definition.mapped_path, account);
-            let is_usable = definition.filesystem.provider == 0 && !directory.contains("%role%");
-            if account.folders.contains_key(&path) {
-                continue;
-            }
-            // -1 makes the folder count towards the user's quota.
-            let limit = if folder.quota_size < 0 && folder.quota_files < 0 {
-                if user_quota.is_set() {
-                    let advice = format!("`{path}` shared the quota of the home, and now has its own of the same size");
-                    account.report(Effect::Note, "quota_size", advice);
-                }
-                user_quota
-            } else {
-                quota(folder.quota_size, folder.quota_files)
-            };
-            account.quotas.insert(path.clone(), limit);
-            account.folders.insert(path, is_usable.then_some(directory));
+            add_virtual_folder(account, layer, folder, definition, user_quota);
         }
     }
     account.quotas.entry("/".to_owned()).or_insert(user_quota);
-    let home = home.filter(|home| is_local && !home.contains("%role%"));
+    let home = home.filter(|home| is_local && placeholder(home).is_none());
     account.folders.entry("/".to_owned()).or_insert(home);
+}
+
+/// Mounts the folder `definition`, or the parts of it that `mapping` selects.
+fn add_virtual_folder(
+    account: &mut Account,
+    layer: &Layer<'_>,
+    mapping: &Folder,
+    definition: &Folder,
+    user_quota: Quota,
+) {
+    for folder in [mapping, definition] {
+        check_fields(account, "virtual_folders.", &folder.other, BOOKKEEPING);
+        check_filesystem(account, &folder.filesystem);
+    }
+    let Some(mount) = layer.path(&mapping.virtual_path, account) else {
+        return;
+    };
+    let root = layer.expand(&definition.mapped_path, account);
+    let is_usable = definition.filesystem.provider == 0 && !root.is_empty() && placeholder(&root).is_none();
+    let is_exposed = !mapping.exposed_subpaths.is_empty();
+    // Only a mapping selects parts, and in only one of the two ways.
+    let is_ambiguous = is_exposed && !mapping.subpath.is_empty()
+        || !definition.subpath.is_empty() && definition.subpath != mapping.subpath
+        || !definition.exposed_subpaths.is_empty() && !is_exposed;
+    let parts = if is_exposed {
+        &mapping.exposed_subpaths[..]
+    } else {
+        std::slice::from_ref(&mapping.subpath)
+    };
+    let join = |base: &str, part: &str| match part.trim_matches('/') {
+        "" => base.to_owned(),
+        part => format!("{}/{part}", base.trim_end_matches('/')),
+    };
+    for part in parts {
+        let part = layer.expand(part, account);
+        let path = if is_exposed { join(&mount, &part) } else { mount.clone() };
+        if account.folders.contains_key(&path) {
+            continue;
+        }
+        let is_plain = !is_ambiguous && placeholder(&part).is_none() && !part.split('/').any(|name| name == "..");
+        if !is_plain {
+            let advice = format!("does not name a definite part of the folder at `{mount}`; add the mount by hand");
+            account.report(Effect::Disabled, "subpath", advice);
+        }
+        // -1 makes the folder count towards the user's quota.
+        let is_included = mapping.quota_size < 0 && mapping.quota_files < 0;
+        let limit = if is_included {
+            user_quota
+        } else {
+            quota(mapping.quota_size, mapping.quota_files)
+        };
+        if limit.is_set() && (is_included || !part.is_empty()) {
+            let owner = if is_included { "home" } else { "whole folder" };
+            let advice = format!("`{path}` shared the quota of the {owner}, and now has its own of the same size");
+            account.report(Effect::Note, "quota_size", advice);
+        }
+        account.quotas.insert(path.clone(), limit);
+        account
+            .folders
+            .insert(path, (is_usable && is_plain).then(|| join(&root, &part)));
+    }
 }
 
 fn add_start_folder(account: &mut Account, layers: &[Layer<'_>]) {
@@ -527,7 +751,7 @@ fn add_start_folder(account: &mut Account, layers: &[Layer<'_>]) {
         .find(|start| !start.is_empty())
         .unwrap_or_default();
     match VirtualPath::parse(start.as_bytes()) {
-        Ok(path) if !start.contains("%role%") => account.set_start_folder(&path),
+        Ok(path) if placeholder(&start).is_none() => account.set_start_folder(&path),
         _ => account.report(
             Effect::Skipped,
             "start_directory",

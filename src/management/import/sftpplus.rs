@@ -9,14 +9,15 @@ use argosy_model::catalog::{CredentialKind, Operation, Operations};
 use argosy_model::path::VirtualPath;
 use serde_json::json;
 
-use super::model::{Account, Effect, Import, items, parse_bool};
+use super::model::{Account, AddressRule, Effect, Import, is_listed, items, may_restrict, parse_bool};
 use super::rules::{Dialect, Paths, Rule, glob_to_regex, literal_ends};
-use super::{read_source, under};
+use super::{read_source, sftpplus_server, under};
 use crate::limits::MAX_IMPORTED_KEY_FILES;
 
 /// The start of a PEM block.
 const BEGIN: &str = "-----BEGIN";
-const HOST_KEY_OPTIONS: [&str; 5] = [
+const HOST_KEY_OPTIONS: [&str; 6] = [
+    "ssh_server_keys",
     "ssh_host_keys",
     "ssh_host_private_keys",
     "rsa_private_key",
@@ -24,20 +25,25 @@ const HOST_KEY_OPTIONS: [&str; 5] = [
     "dsa_private_key",
 ];
 /// The options of accounts and groups that are converted, or that make no difference.
-const HANDLED: &str = "name type enabled description email group password multi_factor_authentication expire_datetime \
-    required_credentials ssh_authorized_keys_content ssh_authorized_keys_path source_ip_filter home_folder_path \
-    virtual_folders permissions file_write_size allow_own_password_change created last_password_update \
-    lock_in_home_folder create_home_folder create_home_folder_owner create_home_folder_group home_folder_structure";
+const HANDLED: &str = "email expire_datetime required_credentials ssh_authorized_keys_content ssh_authorized_keys_path \
+    source_ip_filter home_folder_path virtual_folders permissions default_permissions path_permissions file_write_size \
+    allow_own_password_change last_password_update password_lifetime disable_on_inactivity lock_in_home_folder \
+    create_home_folder create_home_folder_owner create_home_folder_group home_folder_structure";
+/// The options that are converted only for accounts.
+const ACCOUNT_ONLY: &str = "group password multi_factor_authentication";
+/// The options of every component.
+const COMMON: &str = "uuid name type enabled description created changed cluster_activation";
 /// Options that do not restrict access. They are reported, but do not disable the account.
-const NOT_RESTRICTING: &str = "allow_certificate_authentication ssh_delete_delay password_history";
+const NOT_RESTRICTING: &str = "allow_certificate_authentication allow_password_recovery ssh_hostbased_auth ssh_delete_delay \
+    password_history external_groups_association ldap_association home_folder_delete_on_expire as2_*";
 
 /// The options of one section.
 #[derive(Default)]
-struct Section(BTreeMap<String, String>);
+pub struct Section(BTreeMap<String, String>);
 
 impl Section {
     /// Returns the value of an option, unless it is empty, `Disabled` or `None`.
-    fn get(&self, option: &str) -> Option<&str> {
+    pub fn get(&self, option: &str) -> Option<&str> {
         let value = self.0.get(option)?.trim();
         (!["", "disabled", "none"].contains(&value.to_lowercase().as_str())).then_some(value)
     }
@@ -54,6 +60,30 @@ impl Section {
             return None;
         }
         self.get(option)
+    }
+
+    /// Returns the options that may restrict access, other than those in the list `known`.
+    pub fn unknown_options(&self, known: &str) -> impl Iterator<Item = &str> {
+        self.0
+            .iter()
+            .filter(|(option, value)| !self.inherits(option) && may_restrict(option, value.trim()))
+            .map(|(option, _)| option.as_str())
+            .filter(move |option| !is_listed(COMMON, option) && !is_listed(known, option))
+    }
+
+    /// Returns the items of a list.
+    pub fn list(&self, option: &str) -> impl Iterator<Item = &str> {
+        items(self.get(option).unwrap_or_default(), &[',', '\n'])
+    }
+
+    /// Returns the IDs of an account's groups.
+    pub fn group_ids(&self) -> impl Iterator<Item = &str> {
+        items(self.get("group").unwrap_or("DEFAULT_GROUP"), &[',', '\n'])
+    }
+
+    /// Returns whether a switch is explicitly off.
+    pub fn is_off(&self, option: &str) -> bool {
+        self.get(option).and_then(parse_bool) == Some(false)
     }
 
     fn is_enabled(&self) -> bool {
@@ -121,13 +151,17 @@ pub fn read(path: &Path, root: &Path) -> Result<Import, CliError> {
     };
 
     let mut import = Import::default();
-    let mut denied_names = BTreeSet::new();
     add_external_vaults(&mut import, &mut sections, &resolve);
+    let server = sftpplus_server::Server::new(&sections);
     for (id, section) in &sections {
         let kind = id.split('/').next().unwrap_or(id);
         let name = section.get("name").unwrap_or(id);
         match kind {
-            "accounts" => import.accounts.push(account(section, &sections, &resolve)),
+            "accounts" => {
+                let mut account = account(section, &sections, &resolve);
+                server.restrict(&mut account, section);
+                import.accounts.push(account);
+            }
             "groups" => {
                 _ = import.groups.insert(
                     name.to_owned(),
@@ -135,15 +169,7 @@ pub fn read(path: &Path, root: &Path) -> Result<Import, CliError> {
                 )
             }
             _ if !section.is_enabled() => {}
-            "authentications" if section.get("type") == Some("application") => {
-                if section.get("allowed_groups").is_some() {
-                    denied_names.insert("*".to_owned());
-                }
-            }
-            "authentications" if section.get("type") == Some("deny-username") => {
-                denied_names
-                    .extend(items(section.get("usernames").unwrap_or_default(), &[',', '\n']).map(str::to_lowercase));
-            }
+            "authentications" if matches!(section.get("type"), Some("application" | "deny-username")) => {}
             "vault-items" if section.get("type") == Some("ssh-private") => {
                 let advice = "a private SSH key is imported only if the server or a service uses it as a host key";
                 import.report(Effect::Note, name, kind, advice);
@@ -170,17 +196,6 @@ pub fn read(path: &Path, root: &Path) -> Result<Import, CliError> {
                 kind,
                 "only accounts, groups and host keys are imported; recreate what you need",
             ),
-        }
-    }
-    for account in &mut import.accounts {
-        if denied_names.contains(&account.name.to_lowercase()) {
-            account.report(
-                Effect::Disabled,
-                "deny-username",
-                "an authentication method denies this name",
-            );
-        } else if denied_names.contains("*") {
-            account.unsupported("allowed_groups");
         }
     }
     Ok(import)
@@ -253,7 +268,7 @@ fn add_host_keys(
 fn account(section: &Section, sections: &BTreeMap<String, Section>, resolve: &dyn Fn(&str) -> PathBuf) -> Account {
     let mut account = Account::new(section.get("name").unwrap_or_default());
     let mut groups = Vec::new();
-    for id in items(section.get("group").unwrap_or("DEFAULT_GROUP"), &[',', '\n']) {
+    for id in section.group_ids() {
         let key = format!("groups/{id}");
         match sections.get(&key) {
             Some(group) => {
@@ -304,32 +319,78 @@ fn account(section: &Section, sections: &BTreeMap<String, Section>, resolve: &dy
     add_networks(&mut account, section, &groups);
     add_folders(&mut account, section, &groups);
     add_new_folders(&mut account, section, &groups);
-    add_permissions(&mut account, section, &groups);
+    let has = |option: &str| {
+        groups
+            .iter()
+            .chain([&section])
+            .any(|source| source.get(option).is_some())
+    };
+    if has("default_permissions") || has("path_permissions") {
+        add_split_permissions(&mut account, section, &groups);
+    } else {
+        add_permissions(&mut account, section, &groups);
+    }
 
-    for source in groups.iter().copied().chain([section]) {
-        let is_set = |option: &&String| source.own(option).is_some_and(|value| value != "0");
-        for option in source.0.keys().filter(is_set) {
-            let is_in = |list: &str| list.split_whitespace().any(|known| known == option);
-            if is_in(NOT_RESTRICTING) || option.starts_with("as2_") {
-                if source.own(option).and_then(parse_bool) != Some(false) {
-                    account.report(
-                        Effect::Skipped,
-                        option,
-                        "is not converted, and does not restrict access",
-                    );
-                }
-            } else if ["password_lifetime", "disable_on_inactivity"].contains(&option.as_str()) {
-                account.report(
-                    Effect::Disabled,
-                    option,
-                    "set this limit for all accounts with `argosy settings set`",
-                );
-            } else if !is_in(HANDLED) {
-                account.unsupported(option);
-            }
+    for option in ["password_lifetime", "disable_on_inactivity"] {
+        if inherited(option).is_some_and(|value| may_restrict(option, value)) {
+            account.report(
+                Effect::Disabled,
+                option,
+                "set this limit for all accounts with `argosy settings set`",
+            );
+        }
+    }
+    check_options(&mut account, section, ACCOUNT_ONLY);
+    for group in groups {
+        check_options(&mut account, group, "");
+        if let Some(kind) = group.get("type").filter(|kind| *kind != "group") {
+            account.unknown_value("type", kind);
         }
     }
     account
+}
+
+/// Reports the options of an account or a group that are neither converted nor in the list `known`.
+fn check_options(account: &mut Account, source: &Section, known: &str) {
+    for option in source
+        .unknown_options(HANDLED)
+        .filter(|option| !is_listed(known, option))
+    {
+        if !is_listed(NOT_RESTRICTING, option) {
+            account.unsupported(option);
+        } else if !source.is_off(option) {
+            account.report(
+                Effect::Skipped,
+                option,
+                "is not converted, and does not restrict access",
+            );
+        }
+    }
+    for option in [
+        "enabled",
+        "allow_own_password_change",
+        "lock_in_home_folder",
+        "create_home_folder",
+    ] {
+        if let Some(value) = source.own(option).filter(|value| parse_bool(value).is_none()) {
+            account.unknown_value(option, value);
+        }
+    }
+}
+
+/// Parses the `source_ip_filter` of a section.
+pub fn address_filter(account: &mut Account, source: &Section) -> Vec<AddressRule> {
+    const OPTION: &str = "source_ip_filter";
+    let parse = |entry: &str| match entry.to_lowercase().split_once(char::is_whitespace) {
+        None => account.address_rule(OPTION, true, entry),
+        Some((action, network)) => {
+            if !matches!(action, "allow" | "deny") {
+                account.unknown_value(OPTION, action);
+            }
+            account.address_rule(OPTION, action == "allow", network.trim())
+        }
+    };
+    source.list(OPTION).filter_map(parse).collect()
 }
 
 /// Replaces `${USER}` with the name, in which SFTPPlus replaces the characters that a file name cannot have.
@@ -392,20 +453,16 @@ fn add_keys(account: &mut Account, section: &Section, primary: &Section, resolve
 /// Applies the filters of the account and of all its groups. SFTPPlus leaves out only the groups that deny an address.
 fn add_networks(account: &mut Account, section: &Section, groups: &[&Section]) {
     const OPTION: &str = "source_ip_filter";
-    for text in groups
+    for source in groups
         .iter()
         .copied()
         .chain([section])
-        .filter_map(|source| source.own(OPTION))
+        .filter(|source| source.own(OPTION).is_some())
     {
-        let parse = |entry: &str| match entry.to_lowercase().split_once(char::is_whitespace) {
-            None => account.address_rule(OPTION, true, entry),
-            Some((action, network)) => account.address_rule(OPTION, action == "allow", network.trim()),
-        };
-        let filter: Vec<_> = items(text, &[',', '\n']).filter_map(parse).collect();
+        let filter = address_filter(account, source);
         account.restrict_networks(&filter);
     }
-    let has_several = groups.len() > 1 || !section.inherits(OPTION);
+    let has_several = groups.len() > 1 || section.own(OPTION).is_some();
     if has_several && groups.iter().any(|group| group.own(OPTION).is_some()) {
         let advice = "an address must pass the filters of the account and of all its groups; review the networks";
         account.report(Effect::Narrowed, OPTION, advice);
@@ -483,6 +540,43 @@ fn add_permissions(account: &mut Account, section: &Section, groups: &[&Section]
     account.rules.extend(Rule::folder("/", fallback));
 }
 
+/// Adds the rules of version 6.1 and later, which split `permissions` into `default_permissions` and `path_permissions`.
+fn add_split_permissions(account: &mut Account, section: &Section, groups: &[&Section]) {
+    fn unsplit(source: &Section) -> impl Iterator<Item = &str> {
+        items(source.get("permissions").unwrap_or_default(), &['\n'])
+    }
+    fn defaults(source: &Section) -> Option<&str> {
+        let names = source.get("default_permissions").or(unsplit(source).next());
+        names.filter(|names| !items(names, &[',']).any(|name| name.eq_ignore_ascii_case("inherit")))
+    }
+    let own = defaults(section);
+    let inherited = if own.is_none() || section.inherits("virtual_folders") {
+        groups
+    } else {
+        &[]
+    };
+    for source in [&section].into_iter().chain(inherited) {
+        if source.own("permissions").is_some() && source.get("default_permissions").is_some() {
+            account.report(
+                Effect::Disabled,
+                "permissions",
+                "is set together with `default_permissions`; remove one",
+            );
+        }
+        for line in items(source.get("path_permissions").unwrap_or_default(), &['\n']) {
+            add_path_rules(account, line, true);
+        }
+        for line in unsplit(source).skip(1) {
+            add_path_rules(account, line, defaults(source).is_some());
+        }
+    }
+    let of_group = groups
+        .first()
+        .map(|group| defaults(group).unwrap_or("allow-full-control"));
+    let fallback = operations(account, own.or(of_group).unwrap_or_default());
+    account.rules.extend(Rule::folder("/", fallback));
+}
+
 fn add_path_rules(account: &mut Account, line: &str, may_allow: bool) {
     // The expression may contain commas.
     let is_permission = |text: &str| {
@@ -536,9 +630,12 @@ fn operations(account: &mut Account, names: &str) -> Operations {
             "allow-delete-folder" => operations.push(RemoveFolder),
             "allow-set-attributes" => operations.push(SetAttributes),
             "deny-full-control" => return Operations::NONE,
-            _ => {
+            "allow-traverse" => {
                 let advice = format!("`{name}` has no equivalent and is left out; review the grants");
                 account.report(Effect::Narrowed, "permissions", advice);
+            }
+            _ => {
+                account.unknown_value("permissions", name);
                 if name.starts_with("deny") {
                     return Operations::NONE;
                 }

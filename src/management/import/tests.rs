@@ -640,3 +640,239 @@ fn csv_rows_storages_and_accepted_settings() {
     );
     assert!(csv_file::read("user\nann\n").is_err() && csv_file::read("name,email\nann\n").is_err());
 }
+
+/// Returns the JSON pointers of all objects in `value`.
+fn object_pointers(value: &Value, at: &str) -> Vec<String> {
+    match value {
+        Value::Object(map) => map
+            .iter()
+            .flat_map(|(name, inner)| object_pointers(inner, &format!("{at}/{name}")))
+            .chain([at.to_owned()])
+            .collect(),
+        Value::Array(list) => list
+            .iter()
+            .enumerate()
+            .flat_map(|(index, inner)| object_pointers(inner, &format!("{at}/{index}")))
+            .collect(),
+        _ => Vec::new(),
+    }
+}
+
+/// Asserts that `novel` is reported and disables `ann`, and `bob` only if it `is_global`.
+#[track_caller]
+fn assert_novel_disables(converted: &Converted, is_global: bool, place: &str) {
+    let report = describe(&converted.findings);
+    assert!(report.contains("novel"), "{place}: {report}");
+    assert_eq!(converted.spec("ann")["enabled"], false, "{place}: {report}");
+    assert_eq!(converted.spec("bob")["enabled"], !is_global, "{place}: {report}");
+}
+
+#[test]
+fn sftpgo_unknown_field_at_every_level() {
+    let filesystem = json!({ "provider": 0, "osconfig": { "read_buffer_size": 1 } });
+    let filters = json!({ "hooks": { "pre_login_disabled": true }, "totp_config": { "secret": {} },
+        "enforce_secure_algorithms": false, "tls_username": "None", "web_client": ["mfa-disabled"],
+        "denied_login_methods": ["TLSCertificate"], "file_patterns": [{ "path": "/", "denied_patterns": ["*.exe"] }],
+        "access_time": [{ "day_of_week": 1, "from": "08:00", "to": "18:00" }] });
+    let mapping = json!([{ "id": 1, "name": "all", "virtual_path": "/all", "filesystem": filesystem }]);
+    let dump = json!({ "version": 17, "admins": [],
+        "users": [{ "id": 1, "username": "ann", "status": 1, "home_dir": "/srv/ann", "created_at": 1, "role": "r",
+            "permissions": { "/": ["*"] }, "filters": filters, "filesystem": filesystem, "virtual_folders": mapping,
+            "groups": [{ "name": "g", "type": 1 }] }],
+        "groups": [{ "id": 1, "name": "g", "updated_at": 1, "users": ["ann"], "virtual_folders": mapping,
+            "user_settings": { "filters": filters, "filesystem": filesystem } }],
+        "folders": [{ "name": "all", "mapped_path": "/srv/all", "used_quota_size": 9, "filesystem": filesystem }],
+        "roles": [{ "id": 1, "name": "r" }], "ip_lists": [{ "ipornet": "10.0.0.0/8", "type": 2, "mode": 1 }] });
+    let convert = |pointer: &str, field: &str, value: Value| {
+        let mut dump = dump.clone();
+        dump.pointer_mut(pointer).unwrap()[field] = value;
+        let bob = json!({ "username": "bob", "status": 1, "home_dir": "/srv/bob" });
+        dump["users"].as_array_mut().unwrap().push(bob);
+        Converted::of(sftpgo::read(&dump.to_string()))
+    };
+    for pointer in object_pointers(&dump, "") {
+        let is_global = ["", "/ip_lists/0"].contains(&pointer.as_str());
+        assert_novel_disables(&convert(&pointer, "novel", json!(["list"])), is_global, &pointer);
+        if !pointer.ends_with("permissions") {
+            convert(&pointer, "novel", json!(false)).assert_account("ann", &[], &json!({}));
+            assert_novel_disables(&convert(&pointer, "allow_novel", json!(false)), is_global, &pointer);
+        }
+    }
+    for (pointer, field, value) in [
+        ("/users/0/filters", "web_client", json!(["novel"])),
+        ("/users/0/filters", "denied_login_methods", json!(["novel"])),
+        ("/users/0/permissions", "/", json!(["*", "novel"])),
+        ("/groups/0/user_settings", "permissions", json!({ "/%novel%": [] })),
+    ] {
+        assert_novel_disables(&convert(pointer, field, value), false, field);
+    }
+    convert("/users/0/groups/0", "type", json!(4)).assert_account("ann", &["groups.type"], &json!({}));
+    let rules = json!([{ "status": 1, "conditions": { "fs_events": ["pre-upload"] } }]);
+    convert("", "event_rules", rules).assert_account("ann", &["event_rules"], &json!({}));
+}
+
+#[test]
+fn sftpgo_mounts_only_subpaths() {
+    for (field, value, expected) in [
+        ("subpath", json!("/ann"), json!([["/v", "/all/ann"]])),
+        ("subpath", json!("/t/%username%"), json!([["/v", "/all/t/ann"]])),
+        (
+            "exposed_subpaths",
+            json!(["/a", "/b/c"]),
+            json!([["/v/a", "/all/a"], ["/v/b/c", "/all/b/c"]]),
+        ),
+        ("subpath", json!("/../x"), json!([])),
+        ("subpath", json!("/%custom1%"), json!([])),
+    ] {
+        let dump = json!({ "folders": [{ "name": "all", "mapped_path": "/srv/all" }],
+            "groups": [{ "name": "g", "virtual_folders": [{ "name": "all", "virtual_path": "/v", field: value }] }] });
+        let converted = sftpgo_user(&json!({ "groups": [{ "name": "g", "type": 2 }] }), dump);
+        let mounts = converted.spec("ann")["mounts"].as_array().into_iter().flatten();
+        let mounts: Vec<_> = mounts.map(|mount| [&mount["path"], &mount["folder"]]).collect();
+        assert_eq!(json!(mounts), expected);
+        assert_eq!(converted.spec("ann")["enabled"], !mounts.is_empty());
+    }
+}
+
+const SFTPPLUS_6: &str = "[server]\numask = 022\n[services/1]\ntype = ssh\nport = 22\n\
+    [authentications/1]\ntype = application\nuse_as_second_factor = No\n[authentications/2]\ntype = deny-username\n\
+    [security-policies/DEFAULT-SECURITY-POLICY]\ndeny_usernames = root\nsource_ip_ban_interval = 3600\n\
+    [groups/1]\nname = g\nssh_hostbased_auth = no\nallow_password_recovery = No\npassword_lifetime = 0\n\
+    default_permissions = allow-read\npath_permissions =\n  /in/*, allow-write\n\
+    [accounts/1]\nname = ann\ngroup = 1\nhome_folder_path = /srv/ann\ndefault_permissions = inherit\npath_permissions =\n";
+
+/// Converts `SFTPPLUS_6` and `more`, with the unrelated account `bob`.
+fn sftpplus_with(more: &str) -> Converted {
+    let folder = tempfile::tempdir().unwrap();
+    let bob = "[groups/2]\nname = h\n[accounts/2]\nname = bob\ngroup = 2\nhome_folder_path = /srv/bob\n";
+    let text = format!("\u{feff}{SFTPPLUS_6}{bob}{more}\n").replace('\n', "\r\n");
+    write(folder.path(), "server.ini", &text);
+    Converted::of(sftpplus::read(&folder.path().join("server.ini"), folder.path()))
+}
+
+#[test]
+fn sftpplus_unknown_field_at_every_level() {
+    for header in SFTPPLUS_6.lines().filter(|line| line.starts_with('[')) {
+        let is_global = !["[groups/1]", "[accounts/1]"].contains(&header);
+        for line in ["novel = 1", "allow_novel = No"] {
+            assert_novel_disables(&sftpplus_with(&format!("{header}\n{line}")), is_global, header);
+        }
+        let harmless = format!("{header}\nnovel = No\ncreated = 2025-08-11\nchanged = 2025-08-12 10:00:00Z");
+        sftpplus_with(&harmless).assert_account("ann", &[], &json!({}));
+    }
+    for (more, is_global) in [
+        ("[novel/1]", true),
+        ("[authentications/3]\ntype = novel", true),
+        ("[groups/1]\nenabled = novel", false),
+        ("[groups/1]\ndefault_permissions = allow-read, novel", false),
+        ("[accounts/1]\nsource_ip_filter = novel 10.0.0.1, allow ::1", false),
+    ] {
+        assert_novel_disables(&sftpplus_with(more), is_global, more);
+    }
+}
+
+#[test]
+fn sftpplus_split_permissions_and_policies() {
+    for (options, outside, inside) in [
+        ("", "read", "write overwrite append"),
+        ("path_permissions = /in/f, deny-full-control", "read", ""),
+        ("default_permissions = allow-list", "list", "write overwrite append"),
+        ("default_permissions = allow-list\nvirtual_folders =", "list", "list"),
+    ] {
+        sftpplus_with(&format!("[accounts/1]\n{options}")).assert_allows("ann", &[("/f", outside), ("/in/f", inside)]);
+    }
+    let converted = sftpplus_with(
+        "[services/1]\nsecurity_policy = p\n[authentications/1]\nallowed_groups = 1\n\
+         [security-policies/p]\ndeny_usernames = Bob\nsource_ip_filter = deny 0.0.0.0/1",
+    );
+    converted.assert_account("ann", &[], &json!({ "allowed_networks": ["128.0.0.0/1", "::/0"] }));
+    converted.assert_account("bob", &["allowed_groups", "deny_usernames"], &json!({}));
+}
+
+#[test]
+fn openssh_unknown_field_at_every_level() {
+    let folder = tempfile::tempdir().unwrap();
+    let root = folder.path();
+    let check = |config: &str, shadow: &str, disabling: &[&str]| {
+        openssh_user(root, config, shadow, "KEY").assert_account("ann", disabling, &json!({}));
+    };
+    for block in [
+        "",
+        "Match All",
+        "Match User ann",
+        "Match Group sftp",
+        "Match Address ::1",
+        "Match Novel x",
+    ] {
+        check(&format!("{block}\nNovel yes"), "*", &["Novel"]);
+        check(&format!("{block}\nPermitNovel no"), "*", &["PermitNovel"]);
+        check(&format!("{block}\nNovel no\nX11Forwarding yes\nPermitTTY no"), "*", &[]);
+    }
+    check("Match User bob\nNovel yes", "*", &[]);
+    check("StrictModes novel", "*", &["StrictModes"]);
+    check("Subsystem sftp internal-sftp -N", "*", &["Subsystem"]);
+    for field in 1..10 {
+        check("", &format!("*{}novel", ":".repeat(field)), &["shadow"]);
+    }
+    openssh_user(root, "", "*", "novel KEY").assert_account("ann", &[], &json!({ "keys": null }));
+    let stack = [
+        (
+            "/etc/pam.d/b",
+            "auth requisite pam_succeed_if.so uid >= 1000 quiet_success\n",
+        ),
+        (
+            "/etc/pam.d/a",
+            "auth [success=1 default=ignore] pam_unix.so\nauth substack b\n",
+        ),
+        ("/etc/pam.d/sshd", "@include a\n# account required pam_access.so\n"),
+    ];
+    for (file, text) in stack {
+        write(root, file, text);
+    }
+    for (file, text) in stack {
+        write(root, file, &format!("{text}account required pam_novel.so\n"));
+        check("", "*", &["pam_novel"]);
+        write(root, file, text);
+    }
+    write(root, "/etc/group", "sftp:x:61002:ann:novel\n");
+    assert!(openssh::read(root, 1000).is_err());
+}
+
+#[test]
+fn csv_unknown_field_at_every_position() {
+    for position in 0..=2 {
+        let mut rows = [vec!["name", "home"], vec!["ann", "/srv/ann"], vec!["bob", "/srv/bob"]];
+        for (row, cell) in rows.iter_mut().zip(["novel", "x", ""]) {
+            row.insert(position, cell);
+        }
+        let text = rows.map(|row| row.join(",")).join("\n");
+        assert_novel_disables(&Converted::of(csv_file::read(&text)), false, &text);
+    }
+}
+
+#[test]
+fn spreadsheet_exports_are_read_or_refused_with_the_reason() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let read = |bytes: Vec<u8>| {
+        std::fs::write(file.path(), bytes).unwrap();
+        csv_file::read(&read_source(file.path())?)
+    };
+    let utf16 = |text: &str| Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes));
+    for bytes in [
+        "\u{feff}Name;Description;;\r\nann;\"ä;b\";;\r\n;;;\r\n".into(),
+        "sep=;\r\nname;description\r\nann;\"ä;b\"".into(),
+        "name,description\rann,ä;b\r".into(),
+        utf16("\u{feff}name\tdescription\r\nann\tä;b\r\n"),
+    ] {
+        Converted::of(read(bytes)).assert_account("ann", &[], &json!({ "description": "ä;b" }));
+    }
+    for (bytes, reason) in [
+        (utf16("name\nann\n"), "UTF-16 without a byte order mark"),
+        (b"name\nj\xf6rg\n".to_vec(), "not UTF-8"),
+        ("name,enabled,Enabled\nann,no,yes\n".into(), "`enabled` appears twice"),
+        ("name,description\nann,\"a\nbob,b\n".into(), "row 2 has a quote"),
+    ] {
+        let message = read(bytes).err().unwrap().message;
+        assert!(message.contains(reason), "{message}");
+    }
+}

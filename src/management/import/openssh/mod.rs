@@ -2,6 +2,7 @@
 
 mod config;
 mod modes;
+mod pam;
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
@@ -16,7 +17,7 @@ use argosy_model::path::VirtualPath;
 
 use self::config::{Directive, matches, matches_list};
 use self::modes::{Scan, SharedListings};
-use super::model::{Account, AddressRule, Effect, Import, items, parse_time};
+use super::model::{Account, AddressRule, Effect, Import, is_listed, items, may_restrict, parse_time};
 use super::rules::Rule;
 use super::{read_source, under};
 
@@ -25,12 +26,24 @@ const MILLIS_PER_DAY: i64 = 86_400_000;
 /// The keywords that determine who can log in and what they can reach.
 const EVALUATED: &str = "AllowUsers AllowGroups DenyUsers DenyGroups AuthenticationMethods PasswordAuthentication \
     PubkeyAuthentication AuthorizedKeysFile ChrootDirectory ForceCommand Subsystem StrictModes UsePAM HostKey \
-    RevokedKeys RefuseConnection MaxSessions PubkeyAuthOptions";
+    RevokedKeys RefuseConnection MaxSessions PubkeyAuthOptions PAMServiceName";
 /// Shells that let a user run `scp` and `sftp-server`.
 const SHELLS: [&str; 10] = ["", "sh", "ash", "bash", "dash", "zsh", "ksh", "csh", "tcsh", "fish"];
-/// PAM modules that deny logins or ask for a second factor.
-const RESTRICTING_PAM_MODULES: &str = "pam_access pam_listfile pam_time pam_succeed_if pam_exec pam_google_authenticator \
-    pam_oath pam_duo pam_yubico pam_u2f pam_radius_auth";
+/// The other keywords, in lower case, including obsolete ones and those that distributions add. They configure the
+/// connection, shells and further ways to log in.
+const NOT_RESTRICTING: &str = "acceptenv addressfamily allowagentforwarding allowstreamlocalforwarding allowtcpforwarding \
+    authorizedkeyscommand* authorizedkeysfile2 authorizedprincipals* banner casignaturealgorithms \
+    challengeresponseauthentication channeltimeout ciphers clientalive* compression debianbanner disableforwarding \
+    exposeauthinfo fingerprinthash gatewayports gssapi* hostbased* hostcertificate hostkeyagent hostkeyalgorithms \
+    ignorerhosts ignoreuserknownhosts ipqos kbdinteractiveauthentication keepalive kerberos* kexalgorithms \
+    keyregenerationinterval listenaddress logingracetime loglevel logverbose macs maxauthtries maxstartups modulifile \
+    permitemptypasswords permitlisten permitopen permitrootlogin permittty permittunnel permituserenvironment permituserrc \
+    persource* pidfile port printlastlog printmotd protocol pubkeyaccepted* rdomain rekeylimit requiredrsasize rhosts* \
+    rsaauthentication rsaminsize securitykeyprovider serverkeybits setenv showpatchlevel sshdauthpath sshdsessionpath \
+    streamlocalbind* syslogfacility tcpkeepalive trustedusercakeys unusedconnectiontimeout useblacklist useblocklist \
+    usedns uselogin useprivilegeseparation versionaddendum x11* xauthlocation";
+/// The evaluated keywords that take `yes` or `no`, in lower case.
+const SWITCHES: &str = "passwordauthentication pubkeyauthentication strictmodes usepam refuseconnection";
 
 /// A line of `passwd`, with the user's groups and the directives that apply to the user.
 struct User<'a> {
@@ -106,20 +119,26 @@ pub fn read(root: &Path, min_uid: u32) -> Result<Import, CliError> {
     directives.sort_by_key(Directive::is_global);
     let mut import = Import::default();
     add_server(&mut import, root, &directives);
-    let pam = input::read_text(&under(root, "/etc/pam.d/sshd")).unwrap_or_default();
-    let is_active = |module: &&str| {
-        records(&pam)
-            .flatten()
-            .any(|line| line.contains(&format!("{module}.so")))
-    };
-    let pam_modules: Vec<_> = RESTRICTING_PAM_MODULES.split_whitespace().filter(is_active).collect();
+    let mut pam_modules = BTreeMap::new();
 
     let shadow: BTreeMap<_, _> = records(&shadow).map(|fields| (fields[0], fields)).collect();
     let mut group_names = BTreeMap::<u32, Vec<&str>>::new();
     let mut memberships = BTreeMap::<&str, Vec<u32>>::new();
     for fields in records(&group) {
-        let [name, _, gid, members] = fields[..] else { continue };
-        let Ok(gid) = gid.parse() else { continue };
+        // Lines that start with a sign refer to NIS.
+        if fields[0].starts_with(['+', '-']) {
+            continue;
+        }
+        let malformed = || {
+            CliError::failed(format!("the line of `{}` in /etc/group is malformed", fields[0]))
+                .with_hint("correct it, because a group can restrict its members")
+        };
+        let (name, gid, members) = match fields[..] {
+            [name, _, gid] => (name, gid, ""),
+            [name, _, gid, members] => (name, gid, members),
+            _ => return Err(malformed()),
+        };
+        let gid = gid.parse().map_err(|_| malformed())?;
         group_names.entry(gid).or_default().push(name);
         items(members, &[',']).for_each(|member| memberships.entry(member).or_default().push(gid));
     }
@@ -162,6 +181,7 @@ pub fn read(root: &Path, min_uid: u32) -> Result<Import, CliError> {
             .copied()
             .collect();
         let mut account = Account::new(name);
+        check_directives(&mut account, &directives, &groups);
         let directives = select_directives(&mut account, &directives, &groups);
         let user = User {
             name,
@@ -198,12 +218,12 @@ pub fn read(root: &Path, min_uid: u32) -> Result<Import, CliError> {
         add_keys(&mut account, &user, root);
         add_folder(&mut account, &user, root, &mut shared);
         if user.flag("UsePAM", false) {
-            for module in pam_modules.iter() {
-                account.report(
-                    Effect::Disabled,
-                    module,
-                    "this PAM module may restrict logins; check /etc/pam.d/sshd",
-                );
+            let service = user.value("PAMServiceName").unwrap_or("sshd");
+            let modules = pam_modules
+                .entry(service.to_owned())
+                .or_insert_with(|| pam::restrictions(root, service));
+            for (setting, advice) in modules.iter() {
+                account.report(Effect::Disabled, setting, advice);
             }
         }
         import.accounts.push(account);
@@ -229,6 +249,22 @@ fn add_server(import: &mut Import, root: &Path, directives: &[Directive]) {
     }
     let advice = "accounts can use every service, not only SSH; limit the others with `argosy service set NAME --account none --group GROUP`";
     import.report(Effect::Note, "server", "protocols", advice);
+}
+
+/// Disables the account for the unknown keywords and values that may apply to it.
+fn check_directives(account: &mut Account, directives: &[Directive], groups: &[&str]) {
+    for directive in directives {
+        if directive.applies_to(&account.name, groups) == Some(false) {
+            continue;
+        }
+        let keyword = directive.keyword.to_lowercase();
+        let value = directive.arguments.join(" ").to_lowercase();
+        if is_listed(SWITCHES, &keyword) && !is_listed("yes no", &value) {
+            account.unknown_value(&directive.keyword, value);
+        } else if !is_evaluated(directive) && !is_listed(NOT_RESTRICTING, &keyword) && may_restrict(&keyword, &value) {
+            account.unsupported(&directive.keyword);
+        }
+    }
 }
 
 /// Returns the directives that apply to the account. A `Match` on the connection cannot be expressed, so its stricter
@@ -272,10 +308,10 @@ fn check_lists(account: &mut Account, user: &User<'_>) -> Result<(), &'static st
         };
         for (keyword, allow) in [("DenyGroups", false), ("AllowGroups", true)] {
             let patterns = list(keyword);
-            let is_listed = patterns
+            let is_member = patterns
                 .iter()
                 .any(|pattern| user.groups.iter().any(|group| matches(pattern, group)));
-            if !patterns.is_empty() && is_listed != allow {
+            if !patterns.is_empty() && is_member != allow {
                 return Err(keyword);
             }
         }
@@ -335,6 +371,14 @@ fn host_filter(account: &mut Account, setting: &str, patterns: &str, allow: bool
 
 /// Applies the fields of a line of `shadow`. See shadow(5).
 fn add_password(account: &mut Account, user: &User<'_>, fields: &[&str]) {
+    let is_number = |field: &&str| field.is_empty() || field.parse::<i64>().is_ok();
+    if !fields.iter().skip(2).all(is_number) || fields.iter().skip(9).any(|field| !field.is_empty()) {
+        account.report(
+            Effect::Disabled,
+            "shadow",
+            "the line has an unknown field or value; correct it",
+        );
+    }
     let days = |index: usize| fields.get(index)?.parse::<i64>().ok().filter(|days| *days >= 0);
     account.expires_at = days(7).map(|days| UnixMillis(days.saturating_mul(MILLIS_PER_DAY)));
     let hash = fields.get(1).copied().unwrap_or_default();
