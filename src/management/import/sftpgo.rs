@@ -28,7 +28,8 @@ const MEMBERSHIP_GROUP: u8 = 3;
 /// Counters, timestamps and options of SFTPGo's own operation.
 const IRRELEVANT: &str = "id created_at updated_at last_login first_download first_upload last_password_change \
     last_quota_update used_quota_size used_quota_files used_upload_data_transfer used_download_data_transfer has_password \
-    expires_in disable_fs_checks external_auth_cache_time user_type default_shares_expiration max_shares_expiration custom1 custom_placeholders";
+    expires_in disable_fs_checks external_auth_cache_time user_type default_shares_expiration max_shares_expiration \
+    custom1 custom_placeholders";
 /// Settings that do not restrict access. They are reported, but do not disable the account.
 const NOT_RESTRICTING: &str = "uid gid role additional_info additional_emails tls_username tls_certs \
     recovery_codes oidc_custom_fields password_strength password_policy";
