@@ -21,7 +21,7 @@ const PUSH: &str = r#"touch "$1.pending"
 until [ -s "$1.answer" ] || [ ! -e "$1.pending" ]; do sleep 0.05; done
 answer="$(cat "$1.answer")"; rm "$1.answer" "$1.pending"; exit "$answer""#;
 
-/// A server that knows every name. Users whose name starts with `carol` get a challenge. See `radiusd.conf`.
+/// A server that knows every name. Users whose name starts with `carol` get a challenge, and `erin` gets two. See `radiusd.conf`.
 pub(super) struct FreeRadius {
     address: Ipv4Addr,
     process: Process,
@@ -198,6 +198,27 @@ fn users_log_in_with_groups_challenges_and_failover() {
         let fields = [("ticket", &*ticket(page, QUESTION)), ("response", response)];
         assert_eq!(submit(&cluster, &http, 1, "/sign-in/challenge", &fields).0, expected);
     }
+
+    // The response to a challenge can be empty.
+    let erin = credentials(&cluster, "erin");
+    converse(
+        &by_password(&erin),
+        &[("Password:", &erin.password), ("Press Enter", ""), (QUESTION, CODE)],
+    );
+    let mut page = submit(
+        &cluster,
+        &http,
+        0,
+        "/sign-in",
+        &[("name", "erin"), ("password", &erin.password)],
+    );
+    for (question, response) in [("Press Enter", ""), (QUESTION, CODE)] {
+        assert!(!page.1.contains("required>"), "{page:?}");
+        let asked = ticket(page, question);
+        let fields = [("ticket", &*asked), ("response", response)];
+        page = submit(&cluster, &http, 1, "/sign-in/challenge", &fields);
+    }
+    assert_eq!(page.0, 303, "{page:?}");
 
     first.process.pause();
     by_password(&bob).attempt().unwrap();

@@ -290,7 +290,7 @@ pub fn record_failed_login(connection: &Connection, claimed_user: &str, method: 
 
 /// Records a failed login when dropped before the password verification completes.
 ///
-/// The request future is dropped if the client disconnects before it gets the response.
+/// The request future is dropped if the connection or its HTTP/2 stream ends before the response.
 struct PendingLogin<'a> {
     connection: &'a Connection,
     claimed_user: &'a str,
@@ -427,7 +427,7 @@ async fn verify_session_credentials(
         match progress {
             Ok(AuthProgress::Complete(principal)) => return Ok(AuthOutcome::Authenticated(principal, "certificate")),
             Ok(AuthProgress::Partial(principal, _)) => partial = Some(principal),
-            Err(error) if password.is_empty() => return Err(error),
+            Err(error) if password.is_empty() && prompt.is_none() => return Err(error),
             // A certificate that does not authenticate the account may still accompany a password.
             Err(_) => {}
         }

@@ -121,8 +121,7 @@ impl Authenticator {
         client: &'a LoginClient,
     ) -> BoxFuture<'a, Result<Principal, AuthError>> {
         Box::pin(async move {
-            // Clients cancel a prompt with an empty response.
-            if response.is_empty() {
+            if response.is_empty() && !prompt.challenge.allows_blank() {
                 return Err(AuthError::EmptyPassword);
             }
             let attempt = LoginAttempt {

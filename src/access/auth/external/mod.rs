@@ -223,7 +223,7 @@ impl Authenticator {
         has_session: bool,
     ) -> Result<PasswordOutcome, AuthError> {
         let password = match &attempt.credential {
-            LoginCredential::Password(password) if !password.is_empty() => password.clone(),
+            LoginCredential::Password(password) if !password.is_empty() || attempt.allows_blank() => password.clone(),
             _ => return Err(AuthError::EmptyPassword),
         };
         let throttle = &self.throttle;
@@ -399,7 +399,9 @@ impl Authenticator {
         let view = self.inner.node.view();
         check_name(&view, &attempt.username, false)?;
         match &attempt.credential {
-            LoginCredential::Password(password) if password.is_empty() => return Err(AuthError::EmptyPassword),
+            LoginCredential::Password(password) if password.is_empty() && !attempt.allows_blank() => {
+                return Err(AuthError::EmptyPassword);
+            }
             LoginCredential::Password(password) if password.len() > MAX_PASSWORD_BYTES => {
                 return Err(AuthError::WrongPassword);
             }

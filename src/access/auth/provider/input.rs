@@ -43,6 +43,9 @@ pub(super) fn check(attempt: &LoginAttempt) -> Result<(), ProviderError> {
     if let LoginCredential::Password(password) = &attempt.credential
         && !is_sendable_password(password)
     {
+        if attempt.allows_blank() && password.bytes().all(|byte| byte == b' ') {
+            return Ok(());
+        }
         let reason = "the password was not sent, because it is blank, has a control character or is not UTF-8";
         return Err(ProviderError::denied(ReasonCode::WrongPassword, reason, None));
     }
@@ -51,7 +54,37 @@ pub(super) fn check(attempt: &LoginAttempt) -> Result<(), ProviderError> {
 
 #[cfg(test)]
 mod tests {
+    use argosy_model::ids::Name;
+
     use super::*;
+    use crate::provider::Challenge;
+
+    #[test]
+    fn only_the_response_to_a_challenge_with_state_may_be_blank() {
+        for (state, password, is_sent) in [
+            (None, "", false),
+            (Some(""), "", false),
+            (Some(""), " ", false),
+            (Some("state"), "", true),
+            (Some("state"), " ", true),
+            (Some("state"), "\0", false),
+        ] {
+            let attempt = LoginAttempt {
+                username: "ann".to_owned(),
+                credential: LoginCredential::Password(zeroize::Zeroizing::new(password.to_owned())),
+                challenge: state.map(|state: &str| Challenge {
+                    text: "Press Enter".to_owned(),
+                    server: None,
+                    state: state.as_bytes().to_vec(),
+                    round: 1,
+                }),
+                protocol: "sftp",
+                service: Name::parse("sftp").unwrap(),
+                peer: "192.0.2.1:1024".parse().unwrap(),
+            };
+            assert_eq!(check(&attempt).is_ok(), is_sent, "{state:?} {password:?}");
+        }
+    }
 
     #[test]
     fn ordinary_names_and_passwords_are_sendable() {

@@ -97,10 +97,17 @@ pub struct LoginAttempt {
     pub peer: SocketAddr,
 }
 
+impl LoginAttempt {
+    /// Returns whether the password is the response to a challenge that allows a blank one.
+    pub(crate) fn allows_blank(&self) -> bool {
+        self.challenge.as_ref().is_some_and(Challenge::allows_blank)
+    }
+}
+
 /// The credential of a [`LoginAttempt`].
 #[derive(Clone)]
 pub enum LoginCredential {
-    /// A password, which is never empty.
+    /// A password, which is never empty, or the response to a challenge.
     Password(Zeroizing<String>),
     /// An SSH public key.
     SshKey {
@@ -124,6 +131,14 @@ pub struct Challenge {
     pub state: Vec<u8>,
     /// The number of the server's challenges in this login so far.
     pub round: u8,
+}
+
+impl Challenge {
+    /// Returns whether the response may be blank, as to "press Enter". Without its state, a server would take the
+    /// response for the password of a new login.
+    pub fn allows_blank(&self) -> bool {
+        !self.state.is_empty()
+    }
 }
 
 /// What a directory holds about a user.

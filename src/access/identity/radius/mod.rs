@@ -267,7 +267,7 @@ impl RadiusClient {
         let round = earlier.map_or(0, |challenge| challenge.round) + 1;
         match response.verdict {
             // A server may quote what it was sent.
-            Verdict::Reject if text.is_empty() || text.contains(password.as_str()) => {
+            Verdict::Reject if text.is_empty() || (!password.is_empty() && text.contains(password.as_str())) => {
                 Err(deny(wrong, "the server rejected the login"))
             }
             Verdict::Reject => Err(deny(wrong, &format!("the server rejected the login: {text}"))),

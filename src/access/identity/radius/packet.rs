@@ -77,6 +77,8 @@ fn hide_password(password: &[u8], secret: &[u8], mut previous: [u8; 16]) -> Vec<
         previous.iter_mut().zip(chunk).for_each(|(mask, byte)| *mask ^= byte);
         previous
     };
+    // The attribute has at least one block (RFC 2865, section 5.2).
+    let password: &[u8] = if password.is_empty() { &[0] } else { password };
     password.chunks(16).flat_map(hide).collect()
 }
 
@@ -188,6 +190,8 @@ mod tests {
         let authenticator = 0x0f403f9473978057bd83d5cb98f4227a_u128.to_be_bytes();
         let hidden = hide_password(b"arctangent", b"xyzzy5461", authenticator);
         assert_eq!(hex::encode(hidden), "0dbe708d93d413ce3196e43f782a0aee");
+        let empty = hide_password(b"", b"xyzzy5461", authenticator);
+        assert_eq!(empty, hide_password(&[0; 16], b"xyzzy5461", authenticator));
         let short = hmac_md5(b"Jefe", b"what do ya want for nothing?");
         assert_eq!(hex::encode(short), "750c783e6ab0b503eaa86e310a5db738");
         let long = hmac_md5(&[0xaa; 80], b"Test Using Larger Than Block-Size Key - Hash Key First");

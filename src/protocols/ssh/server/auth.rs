@@ -160,8 +160,10 @@ impl ConnectionHandler {
                 .await;
         }
         if self.login.awaiting_code().is_some() {
+            // Apps show a code in two groups.
+            let password = Zeroizing::new(password.replace(' ', ""));
             // A client that sends its password again is not guessing a code.
-            let code = split_suffix(password).map_or("", |(_, code)| code);
+            let code = split_suffix(&password).map_or("", |(_, code)| code);
             return self.handle_code(user, Zeroizing::new(code.to_owned())).await;
         }
         let authenticator = self.service.node.authenticator.clone();
@@ -223,7 +225,10 @@ impl ConnectionHandler {
                 self.handle_code(user, code).await
             }
             PendingPrompt::Challenge(challenge) => {
-                let [response] = <[_; 1]>::try_from(responses).unwrap_or_default();
+                // An empty response can be an answer, but a client that sends none has cancelled the prompt.
+                let Ok([response]) = <[Zeroizing<String>; 1]>::try_from(responses) else {
+                    return self.fail_login(user, KEYBOARD_INTERACTIVE, Reason::from(&AuthError::EmptyPassword));
+                };
                 self.answer_challenge(user, challenge, response, KEYBOARD_INTERACTIVE)
                     .await
             }

@@ -38,6 +38,7 @@ struct Ticket {
 struct ChallengePage<'a> {
     layout: Layout<'a>,
     question: &'a str,
+    allows_blank: bool,
     message: &'a str,
     ticket: &'a str,
     next: &'a str,
@@ -52,6 +53,7 @@ impl<'a> ChallengePage<'a> {
         Self {
             layout: Layout::new(connection, None),
             question: prompt.challenge.text.trim_end_matches(':'),
+            allows_blank: prompt.challenge.allows_blank(),
             message: "",
             ticket,
             next,
