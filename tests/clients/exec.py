@@ -1,7 +1,7 @@
 """Runs commands over one SSH connection, each on its own channel. Reports {"command", "out", "err", "status"} for each.
 
-Arguments: {"commands": [{"command", "send", "keep"}]}. `send` is written to the command's stdin as Latin-1, followed by
-EOF unless `keep` is set.
+Arguments: {"commands": [{"command", "send", "keep", "close"}]}. `send` is written to the command's stdin as Latin-1, followed by
+EOF unless `keep` is set. With `close`, the channel is closed at once and nothing is reported.
 """
 
 import threading
@@ -25,6 +25,10 @@ for case in ARGS["commands"]:
     channel = connection.open_session(timeout=20)
     channel.settimeout(30)
     channel.exec_command(case["command"])
+    if case.get("close"):
+        channel.sendall(case["send"].encode("latin-1"))
+        channel.close()
+        continue
     sender = threading.Thread(target=write_stdin, args=(channel, case), daemon=True)
     sender.start()
     out = err = b""

@@ -77,7 +77,6 @@ fn malformed_records_are_rejected_and_leave_no_files() {
         ("C99999 1 a\n", "\x02", "mode"),
         ("T-1 0 1 0\n", "\x02", "times"),
         ("T99999999999999999999 0 1 0\n", "\x02", "times"),
-        ("E\n", "\x02", "unexpected end-of-folder record"),
         ("hello\n", "\x02", "does not start with C, D, E or T"),
         ("\n", "\x02", "does not start with C, D, E or T"),
         ("SSH-2.0-x\r\n", "\x02", "does not start with C, D, E or T"),
@@ -147,6 +146,7 @@ fn unsupported_commands_and_flags_are_rejected_with_hint() {
         ("/usr/bin/scp -f file", "\0\0\0", 0, "content"),
         ("md5sum file", "", 0, "9a0364b9e99bb480dd25e1f0284c8555  file\n"),
         ("scp -t file", "C0644 7 file\nlibssh2", 0, "\0\0\0"),
+        ("scp -t file", "C0644 4 file\njava\0E\n", 0, "\0\0\0\0"),
         ("scp -t *", "C0644 7 new\nreplace\0", 0, ""),
     ];
     let mut commands: Vec<_> = cases
@@ -179,6 +179,28 @@ fn unsupported_commands_and_flags_are_rejected_with_hint() {
     assert_eq!(files_in(&root), [PathBuf::from("file")]);
     assert_eq!(std::fs::read(root.join("file")).unwrap(), b"replace");
     shared.assert_no_panics();
+}
+
+#[test]
+fn complete_upload_is_published_if_client_closes_without_waiting() {
+    let shared = shared_cluster();
+    let account = Account::create(&shared);
+    let uploads = [
+        "C0644 4 short\nabc",
+        "C0644 3 first\nabc\0C0644 3 second\nabc\0",
+        "C0644 3 third\nabc",
+    ];
+    let commands = uploads.map(|upload| json!({"command": "scp -t .", "send": upload, "close": true}));
+    // The last command has a reply, which shows that the server has read the others.
+    let commands = [&commands[..], &[json!({"command": "id"})]].concat();
+    Login::new(&shared, &account, 0)
+        .python("exec.py", json!({"commands": commands}))
+        .assert_ok();
+    account.await_no_sessions(&shared, 0);
+    for name in ["first", "second", "third"] {
+        assert_eq!(std::fs::read(account.home.join(name)).unwrap(), b"abc", "{name}");
+    }
+    assert!(!account.home.join("short").exists());
 }
 
 #[test]

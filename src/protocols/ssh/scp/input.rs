@@ -103,10 +103,12 @@ impl<'a, C: Channel> InputReader<'a, C> {
     /// Reads the status that the sender appends to a file's data.
     ///
     /// EOF counts as success, because phpseclib and all libssh2-based clients (including curl) send only EOF here. A
-    /// broken connection does not produce an EOF.
+    /// broken connection does not.
     pub(super) async fn read_file_status(&mut self) -> Result<Ack, ScpError> {
         if self.fill().await {
             self.read_ack().await
+        } else if self.channel.is_broken() {
+            Err(ScpError::Disconnected)
         } else {
             Ok(Ack::Ok)
         }

@@ -43,6 +43,10 @@ pub trait Channel: Send + Sync + 'static {
 
     /// Returns the next chunk of standard input, or `None` at EOF.
     fn receive(&self) -> impl Future<Output = Option<Bytes>> + Send;
+    /// Returns `true` if the input has ended because the connection was lost, and not with the client's EOF.
+    fn is_broken(&self) -> bool {
+        false
+    }
     /// Writes to standard output. Waits while the client is not reading.
     fn send(&self, bytes: Bytes) -> impl Future<Output = Result<(), DisconnectedError>> + Send;
     /// Writes to standard error.

@@ -62,6 +62,7 @@ impl<C: Channel> Receiver<'_, '_, C> {
                 .map_err(|error| ScpError::Fatal(Message::new(format!("protocol error: {error}"))))?;
             match state.handle_record(record) {
                 SinkAction::Ack => self.send_ok().await?,
+                SinkAction::Finish => return self.send_ok().await,
                 SinkAction::ClientError => self.errors += 1,
                 SinkAction::Reject { name, reason } => self.send_error(&name, &reason).await?,
                 SinkAction::ReceiveFile(file) => self.receive_file(&file).await?,

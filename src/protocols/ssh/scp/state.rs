@@ -72,6 +72,8 @@ pub enum SinkAction {
     EnterFolder(IncomingFolder),
     /// Apply the final attributes of this folder.
     LeaveFolder(IncomingFolder),
+    /// Acknowledge the record and end the transfer.
+    Finish,
     /// The client reported an error, which is not acknowledged.
     ClientError,
     /// Reject this file or folder and continue.
@@ -137,7 +139,8 @@ impl SinkState {
             Record::Folder { mode, name } => self.handle_folder(mode, name),
             Record::EndFolder => match self.folders.pop() {
                 Some(folder) => SinkAction::LeaveFolder(folder),
-                None => SinkAction::Abort(Some("unexpected end-of-folder record".to_owned())),
+                // Some Java libraries end every upload with this record, which OpenSSH accepts.
+                None => SinkAction::Finish,
             },
             Record::Error => {
                 // The entry that the times belonged to will not be sent.
@@ -283,10 +286,7 @@ mod tests {
         assert_eq!(expect_file(sink.handle_record(file("a"))).path, path("/t/d/a"));
         assert_eq!(sink.handle_record(Record::EndFolder), SinkAction::LeaveFolder(outer));
         assert!(!sink.is_inside_folder());
-        assert!(matches!(
-            sink.handle_record(Record::EndFolder),
-            SinkAction::Abort(Some(_))
-        ));
+        assert_eq!(sink.handle_record(Record::EndFolder), SinkAction::Finish);
     }
 
     #[test]

@@ -41,6 +41,7 @@ pub(super) enum Subsystem {
     Program {
         input: Arc<ChannelInput>,
         worker: JoinHandle<()>,
+        is_upload: bool,
     },
 }
 
@@ -49,6 +50,9 @@ impl Drop for Subsystem {
         match self {
             // The worker ends once it has completed the uploads that the client has sent in full.
             Self::Sftp { inbox, .. } => inbox.disconnect(),
+            Self::Program {
+                input, is_upload: true, ..
+            } => input.disconnect(),
             Self::Program { worker, .. } => worker.abort(),
         }
     }
@@ -98,8 +102,13 @@ impl Subsystem {
             flow,
             is_last,
         };
+        let is_upload = matches!(program, scp::Program::Sink { .. });
         let worker = spawn(exec::run(program, scp::ScpContext { vfs, session }, channel));
-        Self::Program { input, worker }
+        Self::Program {
+            input,
+            worker,
+            is_upload,
+        }
     }
 
     /// Starts SFTP for a client whose SSH identification string is `version`. See [`sftp::SftpChannel`] for

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use argosy_vfs::Chunk;
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 use super::limits::{INPUT_BUFFER_BYTES, SMALL_INPUT_BUFFER_BYTES};
 use crate::sftp::flow::{BufferGuard, FlowControl};
@@ -21,6 +21,7 @@ pub(super) struct ChannelInput {
     flow: Arc<FlowControl>,
     state: Mutex<InputState>,
     arrived: Notify,
+    is_disconnected: watch::Sender<bool>,
 }
 
 #[derive(Debug, Default)]
@@ -28,6 +29,7 @@ struct InputState {
     full: VecDeque<InputBuffer>,
     filling: Option<InputBuffer>,
     eof: bool,
+    is_broken: bool,
 }
 
 /// A buffer whose full capacity counts toward flow control until it is dropped.
@@ -79,6 +81,7 @@ impl ChannelInput {
             flow,
             state: Mutex::default(),
             arrived: Notify::new(),
+            is_disconnected: watch::Sender::new(false),
         })
     }
 
@@ -112,6 +115,26 @@ impl ChannelInput {
     pub(super) fn set_eof(&self) {
         self.lock().eof = true;
         self.arrived.notify_one();
+    }
+
+    /// Records that the channel is gone. The data that has arrived can still be read.
+    pub(super) fn disconnect(&self) {
+        let mut state = self.lock();
+        state.is_broken = !state.eof;
+        drop(state);
+        self.is_disconnected.send_replace(true);
+        self.set_eof();
+    }
+
+    /// Waits until [`disconnect`](Self::disconnect) has been called.
+    pub(super) async fn disconnected(&self) {
+        let mut receiver = self.is_disconnected.subscribe();
+        let _ = receiver.wait_for(|is_disconnected| *is_disconnected).await;
+    }
+
+    /// Returns `true` if the channel was gone before the peer had sent EOF.
+    pub(super) fn is_broken(&self) -> bool {
+        self.lock().is_broken
     }
 
     /// Discards buffered data and any that arrives later. Called when the program has exited.

@@ -16,6 +16,7 @@ use super::channel_output::ChannelOutput;
 use super::limits::{EXIT_STATUS_DELAY, MAX_ERROR_TEXT_BYTES};
 use crate::scp::{self, Channel, CommandError, DisconnectedError, Program, ScpContext};
 use crate::sftp::flow::{BufferGuard, FlowControl, ReadGuard};
+use crate::sftp::limits::COMPLETION_TIMEOUT;
 use crate::sftp::{ReplySink, SftpExit};
 
 /// The channel that a program runs on.
@@ -40,8 +41,17 @@ impl Channel for ProgramChannel {
         self.input.recv().await
     }
 
+    fn is_broken(&self) -> bool {
+        self.input.is_broken()
+    }
+
     async fn send(&self, bytes: Bytes) -> Result<(), DisconnectedError> {
-        self.outlet.send(bytes).await.map_err(|_| DisconnectedError)
+        tokio::select! {
+            biased;
+            // An upload continues without its acknowledgements.
+            () = self.input.disconnected() => Ok(()),
+            sent = self.outlet.send(bytes) => sent.map_err(|_| DisconnectedError),
+        }
     }
 
     async fn send_stderr(&self, text: Bytes) -> Result<(), DisconnectedError> {
@@ -66,7 +76,16 @@ pub(super) async fn run(program: Program, context: ScpContext, channel: ProgramC
     let vfs = context.vfs.clone();
     let session = context.session.clone();
     let running = AssertUnwindSafe(scp::run(program, context, &channel)).catch_unwind();
-    let status = running.await.unwrap_or_else(|_| {
+    let mut running = std::pin::pin!(running);
+    let outcome = tokio::select! {
+        biased;
+        () = channel.input.disconnected() => {
+            let _ = tokio::time::timeout(COMPLETION_TIMEOUT, running.as_mut()).await;
+            return;
+        }
+        outcome = running.as_mut() => outcome,
+    };
+    let status = outcome.unwrap_or_else(|_| {
         tracing::error!(session = %session.id, "program on an SSH channel panicked; other channels are not affected");
         1
     });

@@ -322,11 +322,9 @@ impl russh::server::Handler for ConnectionHandler {
         Ok(())
     }
 
-    async fn channel_close(&mut self, channel: ChannelId, _russh: &mut Session) -> Result<(), Self::Error> {
+    async fn channel_close(&mut self, channel: ChannelId, russh: &mut Session) -> Result<(), Self::Error> {
         // A client may close a channel without sending EOF first (RFC 4254, section 5.3).
-        if let Some(Subsystem::Sftp { inbox, .. }) = self.subsystem(channel) {
-            inbox.mark_eof();
-        }
+        self.channel_eof(channel, russh).await?;
         self.channels.remove(&channel);
         Ok(())
     }
