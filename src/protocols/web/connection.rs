@@ -300,6 +300,8 @@ fn builder(spec: &Service, stall: Duration) -> auto::Builder<TokioExecutor> {
     // Do not enable `pipeline_flush`: it makes hyper buffer an entire response body, however slowly the peer reads.
     builder
         .http1()
+        // A client may close its side after the request and still read the response (RFC 9112, section 9.6).
+        .half_close(true)
         .timer(TokioTimer::new())
         .header_read_timeout(header_timeout)
         .max_buf_size(CONNECTION_BUFFER_BYTES);
@@ -386,14 +388,44 @@ async fn discard_body(body: &mut Incoming, max_bytes: usize, max_time: Duration)
     false
 }
 
-/// Returns an error response if the body length is ambiguous (request smuggling) or the request head is too large.
-fn reject_invalid_head(head: &Parts) -> Option<Response> {
+/// Returns an error response if the body length is ambiguous (request smuggling), or if the body would be read as other
+/// content than the client means.
+fn reject_invalid_framing(head: &Parts) -> Option<Response> {
     let headers = &head.headers;
     let is_http1 = head.version <= Version::HTTP_11;
     let both = headers.contains_key(header::TRANSFER_ENCODING) && headers.contains_key(header::CONTENT_LENGTH);
     if is_http1 && (both || headers.get_all(header::CONTENT_LENGTH).iter().count() > 1) {
         let detail = "the request specifies its body length more than once";
-        let mut response = response::problem(StatusCode::BAD_REQUEST, "ambiguous-length", detail);
+        return Some(response::problem(StatusCode::BAD_REQUEST, "ambiguous-length", detail));
+    }
+    // hyper reads a body that only the end of the connection delimits as empty.
+    if head.version == Version::HTTP_10 && head.method == Method::PUT && !headers.contains_key(header::CONTENT_LENGTH) {
+        let detail = "an upload over HTTP/1.0 needs a Content-Length header";
+        return Some(response::problem(
+            StatusCode::LENGTH_REQUIRED,
+            "ambiguous-length",
+            detail,
+        ));
+    }
+    let is_decoded = |coding: &[u8]| {
+        matches!(
+            &coding.trim_ascii().to_ascii_lowercase()[..],
+            b"" | b"chunked" | b"identity"
+        )
+    };
+    for codings in headers.get_all(header::TRANSFER_ENCODING) {
+        if !codings.as_bytes().split(|byte| *byte == b',').all(is_decoded) {
+            let detail = "the transfer coding is not supported; use only `chunked`";
+            return Some(response::problem(StatusCode::NOT_IMPLEMENTED, "unsupported", detail));
+        }
+    }
+    None
+}
+
+/// Returns an error response if the framing of the body is invalid or the request head is too large.
+fn reject_invalid_head(head: &Parts) -> Option<Response> {
+    let headers = &head.headers;
+    if let Some(mut response) = reject_invalid_framing(head) {
         response::set_header(&mut response, header::CONNECTION, "close");
         return Some(response);
     }

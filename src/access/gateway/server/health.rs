@@ -104,7 +104,10 @@ impl Server {
         let respond =
             |request: Request<Incoming>| std::future::ready(Ok::<_, Infallible>(self.respond(request.uri().path())));
         let mut builder = http1::Builder::new();
-        builder.keep_alive(false).max_buf_size(MAX_REQUEST_BYTES);
+        builder
+            .keep_alive(false)
+            .half_close(true)
+            .max_buf_size(MAX_REQUEST_BYTES);
         let _ = builder
             .serve_connection(TokioIo::new(socket), hyper::service::service_fn(respond))
             .await;

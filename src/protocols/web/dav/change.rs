@@ -139,8 +139,9 @@ async fn apply_mtime_header(ctx: &RequestContext<'_>, file: &OpenFile) -> bool {
 }
 
 /// Handles MKCOL.
-pub async fn mkcol(ctx: &RequestContext<'_>, body: &Incoming) -> Result<Response, ErrorResponse> {
-    if !body.is_end_stream() {
+pub async fn mkcol(ctx: &RequestContext<'_>, body: &mut Incoming) -> Result<Response, ErrorResponse> {
+    // Without a length, only reading shows that the body is empty.
+    if !matches!(super::read_xml(body, 0).await, Ok(None)) {
         let detail = "MKCOL must not have a request body";
         return Err(response::error(StatusCode::UNSUPPORTED_MEDIA_TYPE, "body", detail));
     }
@@ -403,7 +404,7 @@ async fn join_task<T>(task: JoinHandle<Result<T, VfsError>>) -> Result<T, VfsErr
 /// place.
 ///
 /// Within one storage, the move completes and releases the locks on the old paths even if the client disconnects. A
-/// source on another storage is copied first, and the move is abandoned if the client disconnects during the copy.
+/// source on another storage is copied first, and the move is abandoned if the request is cancelled during the copy.
 async fn move_over(
     ctx: &RequestContext<'_>,
     (from, source): (&VirtualPath, &Attributes),

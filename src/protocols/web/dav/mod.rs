@@ -221,7 +221,7 @@ async fn get(ctx: &RequestContext<'_>) -> Result<Response, ErrorResponse> {
     Ok(file_response(file, ctx.guard.clone(), name, &attributes, ctx.head))
 }
 
-/// Reads and parses an XML body of at most `max` bytes. Returns `None` if the body is empty.
+/// Reads and parses an XML body of at most `max` bytes. Returns `None` if the body is blank.
 async fn read_xml(body: &mut Incoming, max: usize) -> Result<Option<xml::Element>, ErrorResponse> {
     if body.size_hint().lower() > max as u64 {
         return Err(body_too_large(max));
@@ -231,7 +231,7 @@ async fn read_xml(body: &mut Incoming, max: usize) -> Result<Option<xml::Element
         Err(error) if error.is::<http_body_util::LengthLimitError>() => return Err(body_too_large(max)),
         Err(error) => return Err(bad_request(format!("failed to read the request body: {error}"))),
     };
-    if bytes.is_empty() {
+    if bytes.trim_ascii().is_empty() {
         return Ok(None);
     }
     xml::parse(&bytes).map(Some).map_err(|error| bad_request(&error.0))

@@ -279,3 +279,78 @@ async fn redirecting_service_only_redirects() {
         Some("https://files.example.org:8443/api/files/v1/tree/a?b=c")
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn half_closed_request_is_served_unless_its_body_is_in_doubt() {
+    let fixture = Fixture::new();
+    let authorization = basic_auth("alice", "secret");
+    let sized = "Content-Length: 3\r\n\r\nabc";
+    // The method, the name, the version, the rest of the request, and the status.
+    for (method, name, version, rest, status) in [
+        ("PUT", "sized", "1.1", sized, 201),
+        ("PUT", "old", "1.0", sized, 201),
+        ("PUT", "line", "1.1", "Content-Length: 3\r\n\r\nabc\r\n", 201),
+        (
+            "PUT",
+            "trailer",
+            "1.1",
+            "Transfer-Encoding: chunked\r\n\r\n3;a=b\r\nabc\r\n0\r\nX: y\r\n\r\n",
+            201,
+        ),
+        ("GET", "sized", "1.1", "\r\n", 200),
+        (
+            "MKCOL",
+            "folder",
+            "1.1",
+            "Transfer-Encoding: chunked\r\n\r\n0\r\n\r\n",
+            201,
+        ),
+        (
+            "MKCOL",
+            "other",
+            "1.1",
+            "Transfer-Encoding: chunked\r\n\r\n1\r\na\r\n0\r\n\r\n",
+            415,
+        ),
+        (
+            "PROPFIND",
+            "sized",
+            "1.1",
+            "Depth: 0\r\nContent-Length: 2\r\n\r\n\r\n",
+            207,
+        ),
+        ("PUT", "short", "1.1", "Content-Length: 4\r\n\r\nabc", 400),
+        (
+            "PUT",
+            "unfinished",
+            "1.1",
+            "Transfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n",
+            400,
+        ),
+        ("PUT", "unsized", "1.0", "\r\nabc", 411),
+        (
+            "PUT",
+            "coded",
+            "1.1",
+            "Transfer-Encoding: gzip, chunked\r\n\r\n3\r\nabc\r\n0\r\n\r\n",
+            501,
+        ),
+    ] {
+        let request =
+            format!("{method} /dav/{name} HTTP/{version}\r\nHost: h\r\nAuthorization: {authorization}\r\n{rest}");
+        let mut stream = fixture.connect().await;
+        stream.write_all(request.as_bytes()).await.unwrap();
+        stream.shutdown().await.unwrap();
+        let mut response = String::new();
+        let read = tokio::time::timeout(Duration::from_secs(60), stream.read_to_string(&mut response));
+        read.await.unwrap().unwrap();
+        assert!(
+            response.starts_with(&format!("HTTP/{version} {status}")),
+            "{method} {name}: {response}"
+        );
+        if method == "PUT" {
+            let stored = std::fs::read_to_string(fixture.file(name)).ok();
+            assert_eq!(stored.as_deref(), (status == 201).then_some("abc"), "{name}");
+        }
+    }
+}
