@@ -73,24 +73,37 @@ fn files_are_exchanged_with_gnupg() {
     .assert_ok();
 
     outgoing.put(json!({"steps": [
-        {"type": "zip"},
+        {"type": "zip", "encrypt": true, "password": "for-partner"},
         {"type": "pgp-encrypt", "recipients": [theirs], "sign_with": ours},
     ]}));
+    // The password is never shown, survives other changes, and cannot be removed by itself.
+    outgoing.cli(0, "pause").assert_ok();
+    outgoing.cli(0, "resume").assert_ok();
+    let shown = outgoing.cli(0, "show -o json").stdout;
+    assert!(
+        shown.contains("\"password_set\": true") && !shown.contains("for-partner"),
+        "{shown}"
+    );
+    let mut spec = outgoing.spec.clone();
+    spec["steps"][0]["password"] = json!(null);
+    let refused = cluster.api(0).put(&outgoing.api_path(), &spec);
+    assert!(refused.text().contains("is to be encrypted"), "{}", refused.text());
     outgoing.upload(0, &[("in/invoice.csv", b"total,7\n")]);
     await_names(&outgoing.path("out"), &["invoice.csv.zip.pgp"]);
     await_names(&outgoing.path("in"), &[]);
     let received = partner.run(&format!(
-        "gpg --status-file status --decrypt {} > invoice.zip; grep -q 'GOODSIG .* argosy' status; unzip -p invoice.zip",
+        "gpg --status-file status --decrypt {} > invoice.zip; grep -q 'GOODSIG .* argosy' status
+         7z l -slt invoice.zip | grep -q AES-256; 7z x -so -pfor-partner invoice.zip",
         outgoing.path("out/invoice.csv.zip.pgp").display()
     ));
     assert_eq!(received, "total,7\n");
 
     incoming.put(json!({"steps": [
         {"type": "pgp-decrypt", "keys": [ours], "signers": [theirs]},
-        {"type": "unzip"},
+        {"type": "unzip", "password": "from-partner"},
     ]}));
     partner.run(
-        "mkdir orders; echo 1 > orders/a.csv; echo 2 > b.csv; python3 -m zipfile -c good.zip orders b.csv
+        "mkdir orders; echo 1 > orders/a.csv; echo 2 > b.csv; 7z a -mem=AES256 -pfrom-partner good.zip orders b.csv
          gpg -se -r argosy good.zip; gpg -e -r argosy -o unsigned.gpg invoice.zip; gpg -se -r argosy invoice.zip",
     );
     let mut modified = partner.read("invoice.zip.gpg");

@@ -159,8 +159,9 @@ fn files_are_followed_into_an_archive_and_out_of_it() {
     let cluster = shared_cluster();
     let mut zip = Fixture::new(&cluster);
     let mut unzip = Fixture::new(&cluster);
-    unzip.put(json!({"steps": [{"type": "unzip"}]}));
-    zip.put(json!({"batch": {"min_files": 2, "zip": "all.zip"}, "destinations": [unzip.folder("in")]}));
+    unzip.put(json!({"steps": [{"type": "unzip", "password": "secret"}]}));
+    let batch = json!({"min_files": 2, "zip": "all.zip", "zip_encrypt": true, "zip_password": "secret"});
+    zip.put(json!({"batch": batch, "destinations": [unzip.folder("in")]}));
     zip.upload(0, &[("in/a.csv", b"1"), ("in/b.csv", b"22")]);
     unzip.await_row("all.zip", "delivered", &["out/a.csv", "out/b.csv"]);
     for name in ["a.csv", "b.csv"] {

@@ -62,10 +62,29 @@ pub enum Rejection {
     UnacceptableSignature,
     #[error("the message is signed by pgp-key \"{name}\", which {problem}")]
     UnusableSigner { name: String, problem: openpgp::KeyError },
-    #[error(
-        "the file is not a valid ZIP archive, or uses encryption or a compression method other than Deflate: {reason}"
-    )]
+    #[error("the file is not a valid ZIP archive: {reason}")]
     InvalidArchive { reason: String },
+    #[error("the file has the format {0}, which is not supported by this step")]
+    #[hint("ask the sender for a ZIP archive")]
+    NotZip(&'static str),
+    #[error("the file is a part of a split archive, which is not supported")]
+    #[hint("ask the sender for an archive in one file")]
+    SplitArchive,
+    #[error("the archive's compression method {number} ({name}) is not supported")]
+    #[hint("ask the sender to use Deflate")]
+    ArchiveMethod { number: u16, name: &'static str },
+    #[error("the archive has PKWARE's Strong Encryption, which is not supported")]
+    #[hint("ask the sender for WinZip AES")]
+    StrongArchiveEncryption,
+    #[error("the archive is encrypted")]
+    #[hint("set the step's `password`")]
+    NoArchivePassword,
+    #[error("the step's `password` does not decrypt the archive")]
+    #[hint("if it is the sender's password and is ASCII, the archive is damaged")]
+    WrongArchivePassword,
+    #[error("the name of the archive's entry \"{entry}\" has an unknown encoding")]
+    #[hint("set the step's `name_encoding` to the sender's, such as `ibm850` or `shift-jis`")]
+    NameEncoding { entry: String },
     #[error("the archive has more than {0} entries")]
     TooManyEntries(u32),
     #[error("the archive expands by more than the step's `max_ratio` of {0}")]

@@ -90,6 +90,11 @@ fn without_old_credentials(old: &Spec, current: Option<&Spec>) -> Option<Rollbac
     skipped.extend(copy_secrets(&current_value, &mut value, &pointers));
     if !pointers.is_empty() {
         spec = spec.kind().deserialize_spec(&value).ok()?;
+        // A transfer would go on running, although its archives need the passwords.
+        if matches!(spec, Spec::Transfer(_)) && (spec.secrets().len() < old.secrets().len() || spec.validate().is_err())
+        {
+            return None;
+        }
     }
     let skipped = if spec == *old { Vec::new() } else { skipped };
     Some(RollbackTarget {
@@ -191,6 +196,20 @@ mod tests {
         copy_secrets(&current, &mut old, &pointers.into());
         let targets = json!([{ "url": "same", "key": "current" }, { "url": "old", "key": null }]);
         assert_eq!(old, json!({ "token": "current", "targets": targets }));
+    }
+
+    #[test]
+    fn transfer_is_not_restored_without_its_password() {
+        let password = argosy_model::catalog::Secret::new(vec![1]);
+        let stored = json!({
+            "source": { "storage": "s", "path": "/in" },
+            "destinations": [{ "storage": "s", "path": "/out" }],
+            "steps": [{ "type": "zip", "encrypt": true, "password": password }],
+        });
+        let old = Kind::Transfer.deserialize_spec(&stored).unwrap();
+        let result = target(&key(Kind::Transfer), Some(&old), None, false);
+        assert_eq!(result.spec, None);
+        assert_eq!(result.skipped, ["everything"]);
     }
 
     #[test]

@@ -325,7 +325,7 @@ pub fn secret_field_names() -> &'static BTreeSet<String> {
         let mut names = BTreeSet::new();
         for kind in Kind::ALL {
             for_each_node(&mut kind.schema().clone(), &mut |node| {
-                let secret = properties(node).filter(|(_, field)| secrets::has_any(field));
+                let secret = properties(node).filter(|(_, field)| secrets::holds_directly(field));
                 names.extend(secret.map(|(name, _)| format!("\"{name}\"")));
             });
         }

@@ -3,7 +3,7 @@
 use argosy_api::Problem;
 use argosy_api::kinds::schema::is_secret;
 use argosy_model::catalog::{Secret, Spec};
-use argosy_model::schema::{for_each_node, is_required, member, omit_defaults, properties, retain, variant};
+use argosy_model::schema::{for_each_node, is_required, member, omit_defaults, properties, retain, tag, variant};
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
@@ -19,10 +19,14 @@ pub(super) fn has_any(schema: &Value) -> bool {
     found
 }
 
+/// Returns whether `field` is a secret, or a list or map of secrets.
+pub(super) fn holds_directly(field: &Value) -> bool {
+    is_secret(field) || is_secret(&field["items"]) || is_secret(&field["additionalProperties"])
+}
+
 /// Replaces each plaintext secret in `value` with its sealed form, and takes omitted secrets from `current`.
 ///
-/// An item of a list keeps its secrets only if the rest of it is unchanged, so that reordering a list cannot attach a
-/// secret to another item.
+/// An item of a list takes them from the item that [`stored_index`] finds.
 pub(super) fn seal_all(
     schema: &Value,
     value: &mut Value,
@@ -40,24 +44,8 @@ pub(super) fn seal_all(
             *value = json!(seal(plaintext.as_bytes())?);
         }
         Value::Array(items) => {
-            for (index, item) in items.iter_mut().enumerate() {
-                let unchanged =
-                    |old: &&Value| without_secrets(&schema["items"], old) == without_secrets(&schema["items"], item);
-                let old = current
-                    .as_array()
-                    .into_iter()
-                    .flatten()
-                    .skip(index)
-                    .take(1)
-                    .find(unchanged);
-                seal_all(
-                    &schema["items"],
-                    item,
-                    old.unwrap_or(&Value::Null),
-                    &format!("{path}[{index}]"),
-                    seal,
-                )?;
-            }
+            let stored = current.as_array().map(Vec::as_slice).unwrap_or_default();
+            seal_items(&schema["items"], items, stored, path, seal)?;
         }
         Value::Object(fields) => {
             for (name, field) in properties(schema) {
@@ -82,6 +70,71 @@ pub(super) fn seal_all(
         _ => {}
     }
     Ok(())
+}
+
+/// Seals the items of a list. Fails if an item omits a secret that it may have had, but cannot keep.
+fn seal_items(
+    schema: &Value,
+    items: &mut [Value],
+    stored: &[Value],
+    path: &str,
+    seal: Seal<'_>,
+) -> Result<(), Problem> {
+    let has_secrets = stored.iter().any(|old| !Secret::find_all(old).is_empty());
+    let stored = if has_secrets { stored } else { &[] };
+    let origins: Vec<_> = (0..items.len())
+        .map(|index| stored_index(schema, items, index, stored))
+        .collect();
+    for (index, item) in items.iter_mut().enumerate() {
+        let path = format!("{path}[{index}]");
+        let origin = origins[index].map(|origin| &stored[origin]);
+        let mut replaced = (0..stored.len()).filter(|old| !origins.contains(&Some(*old)));
+        if origin.is_none()
+            && let Some(pointer) = replaced.find_map(|old| omitted_secret(schema, &stored[old], item))
+        {
+            let field = join(&path, &super::field_name(&pointer));
+            return Err(Problem::invalid(
+                &field,
+                "must be given again or removed, because its entry of the list changes",
+            ));
+        }
+        seal_all(schema, item, origin.unwrap_or(&Value::Null), &path, seal)?;
+    }
+    Ok(())
+}
+
+/// Returns the position in `stored` of the item that `items[index]` continues, if that is unambiguous: it is unchanged,
+/// or the only one of its type. A secret is thus never attached to another item.
+fn stored_index(schema: &Value, items: &[Value], index: usize, stored: &[Value]) -> Option<usize> {
+    if stored.is_empty() {
+        return None;
+    }
+    let bare = without_secrets(schema, &items[index]);
+    let item_type = tag(variant(schema, &items[index]));
+    let is_equal = |other: &Value| without_secrets(schema, other) == bare;
+    let has_same_type = |other: &Value| item_type.is_some() && tag(variant(schema, other)) == item_type;
+    let find = |is_like: &dyn Fn(&Value) -> bool| {
+        let before: Vec<_> = (0..stored.len()).filter(|at| is_like(&stored[*at])).collect();
+        let after: Vec<_> = (0..items.len()).filter(|at| is_like(&items[*at])).collect();
+        if before.len() == 1 && after.len() == 1 {
+            Some(before[0])
+        } else if after.starts_with(&before) && stored.get(index).is_some_and(is_equal) {
+            Some(index)
+        } else {
+            None
+        }
+    };
+    find(&is_equal).or_else(|| find(&has_same_type))
+}
+
+/// Returns the JSON pointer of a secret of `old` that `new` has a field for, but does not mention.
+fn omitted_secret(schema: &Value, old: &Value, new: &Value) -> Option<String> {
+    Secret::find_all(old).into_iter().find_map(|(pointer, _)| {
+        let (parent, _) = pointer.rsplit_once('/')?;
+        let has_field = std::ptr::eq(schema_at(schema, old, parent)?, schema_at(schema, new, parent)?);
+        let is_omitted = has_field && new.pointer(&pointer).is_none();
+        is_omitted.then_some(pointer)
+    })
 }
 
 /// Returns the fields of the struct `schema` that decide who receives its field `secret`, and whether that is encrypted
@@ -251,7 +304,7 @@ mod tests {
                 &["/token=new"],
             ),
             (
-                json!({ "proxy": { "password": null }, "targets": [{ "url": "a" }, { "url": "other" }] }),
+                json!({ "proxy": { "password": null }, "targets": [{ "url": "a" }, { "url": "other", "key": null }] }),
                 &["/targets/0/key=ka", "/token=t"],
             ),
         ] {
@@ -259,6 +312,42 @@ mod tests {
         }
         for (input, current) in [(json!({}), Value::Null), (json!({ "token": null }), sample())] {
             assert_eq!(put(input, &current).unwrap_err().detail, "`spec.token` is missing");
+        }
+    }
+
+    #[test]
+    fn password_follows_its_step_or_is_asked_for() {
+        let seal = |plaintext: &[u8]| Ok(Secret::new(plaintext.to_vec()));
+        let put = |mut input: Value, current: &Value| {
+            let result = seal_all(Kind::Transfer.schema(), &mut input, current, "spec", &seal);
+            result.ok().map(|()| input)
+        };
+        let unzip = json!({ "type": "unzip" });
+        let with = |password: &str| json!({ "type": "unzip", "password": password });
+        let to = |path: &str, step: &Value| json!({ "storage": "s", "path": path, "steps": [step] });
+        let one = json!({ "steps": [with("a")] });
+        let two = json!({ "steps": [with("a"), with("b")] });
+        let partners = json!({ "destinations": [to("/a", &with("a")), to("/b", &with("b"))] });
+        let edited = json!({ "steps": [{ "type": "zip" }, { "type": "unzip", "max_ratio": 5 }] });
+        for (current, input, expected) in [
+            (&one, edited, Some("/steps/1/password=a")),
+            (&one, json!({ "steps": [{ "type": "zip" }] }), Some("")),
+            (
+                &two,
+                json!({ "steps": [unzip, unzip] }),
+                Some("/steps/0/password=a /steps/1/password=b"),
+            ),
+            (&two, json!({ "steps": [unzip] }), None),
+            (
+                &partners,
+                json!({ "destinations": [to("/b", &unzip)] }),
+                Some("/destinations/0/steps/0/password=b"),
+            ),
+            (&partners, json!({ "destinations": [to("/c", &unzip)] }), None),
+        ] {
+            let current = put(current.clone(), &Value::Null).unwrap();
+            let kept = put(input.clone(), &current).map(|stored| secrets(&stored).join(" "));
+            assert_eq!(kept.as_deref(), expected, "{input}");
         }
     }
 
@@ -314,6 +403,7 @@ mod tests {
             "storage proxy_password: proxy",
             "storage secret_access_key: endpoint node_endpoints type",
             "storage service_account_key: endpoint type",
+            "transfer password: type",
             "vault-server access_token: url",
         ];
         assert_eq!(Vec::from_iter(found), expected);

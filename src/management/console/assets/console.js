@@ -119,12 +119,27 @@ on("keydown", "#search", (dialog, event) => {
 
 // The server never sends a secret back, so a form that it draws again gets them from the previous one.
 let kept = [];
-document.addEventListener("argosy:updating", () => {
+let listChange = null;
+
+// Returns the ID that a control has after an entry of a list was removed or moved up, or "" if it was in the removed entry.
+function idAfterListChange(id) {
+  const [, action, list, position] = listChange ?? [];
+  if (!list || !id.startsWith(list)) return id;
+  const changed = Number(position);
+  const index = parseInt(id.slice(list.length), 10);
+  const movedTo = (next) => id.replace(list + index, list + next);
+  if (index === changed) return action === "remove" ? "" : movedTo(index - 1);
+  if (action === "remove") return index > changed ? movedTo(index - 1) : id;
+  return index === changed - 1 ? movedTo(changed) : id;
+}
+
+document.addEventListener("argosy:updating", (event) => {
+  listChange = event.detail?.match(/\?(remove|up)=(.+\.)(\d+)$/);
   kept = [...document.querySelectorAll(".generated :is([data-keep], details)")];
 });
 document.addEventListener("argosy:updated", () => {
   for (const old of kept.filter((element) => !element.isConnected)) {
-    const current = document.getElementById(old.id);
+    const current = document.getElementById(idAfterListChange(old.id));
     if (old.open && current) current.open = true;
     else if (current?.matches("[data-keep]")) Object.assign(current, { value: old.value, checked: old.checked });
   }

@@ -54,7 +54,7 @@ function receive(source, { headers, ok, status }, text) {
   const focused = document.activeElement;
   const { selectionStart, selectionEnd } = focused;
   document.title = [...content.children].find((child) => child.matches("title"))?.textContent ?? document.title;
-  notify(target, "argosy:updating");
+  notify(target, "argosy:updating", source.dataset.post);
   let updated = target;
   if (!selector) target.replaceChildren(content);
   else if (!fresh) target.remove();

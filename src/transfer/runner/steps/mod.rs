@@ -16,7 +16,7 @@ use argosy_automation::actions::Unsealer;
 use argosy_automation::scan::{ScanContext, ScanError, ScanFile, Scanners, Verdict};
 use argosy_automation::script::{self, Invocation, ScriptError, ScriptPolicy};
 use argosy_events::{Event, EventOutcome, ReasonCode};
-use argosy_model::catalog::{Kind, PgpKey, Ref, ScanFailurePolicy, Secret, Step, View};
+use argosy_model::catalog::{Kind, PgpKey, Ref, ScanFailurePolicy, Secret, Step, TransferBatch, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
@@ -51,7 +51,7 @@ pub struct PipelineParts {
     pub scanners: Arc<Scanners>,
     /// What the node allows scripts to do.
     pub scripts: ScriptPolicy,
-    /// Decrypts private keys and the secrets of scripts.
+    /// Decrypts private keys, the passwords of archives and the secrets of scripts.
     pub unsealer: Unsealer,
     /// Records an event.
     pub record: Arc<dyn Fn(Event) + Send + Sync>,
@@ -200,9 +200,11 @@ impl Pipeline {
     pub async fn bundle(
         &self,
         source: &StepInput<'_>,
+        batch: &TransferBatch,
         files: Vec<(Vec<u8>, UnixMillis, StepOutput)>,
     ) -> Result<StepOutputs, StepError> {
         let run = Run::new(self, source, [0; 32]);
+        let password = run.zip_password(batch.zip_encrypt, batch.zip_password.as_ref()).await?;
         let spool = run.spool.clone();
         let tenant_permit = self.tenants.transformations.acquire(run.tenant).await;
         let permit = self.transformations.clone().acquire_owned().await;
@@ -222,7 +224,7 @@ impl Pipeline {
                     spool.open(&input.file)?,
                 ))
             });
-            archive::write_archive(inputs, &mut output)?;
+            archive::write_archive(inputs, &mut output, password.as_deref().map(Vec::as_slice))?;
             output.finish()
         };
         let file = blocking(write).await??;
@@ -423,6 +425,11 @@ impl<'a> Run<'a> {
     async fn transform(&self, step: &Step, files: Vec<StepOutput>) -> Result<(Vec<StepOutput>, String), StepError> {
         let public_keys = self.keys(transform::public_keys(step), false).await?;
         let private_keys = self.keys(step.private_keys(), true).await?;
+        let password = match step {
+            Step::Zip(step) => self.zip_password(step.encrypt, step.password.as_ref()).await?,
+            Step::Unzip(step) => self.zip_password(false, step.password.as_ref()).await?,
+            _ => None,
+        };
         let tenant_permit = self.pipeline.tenants.transformations.acquire(self.tenant).await;
         let permit = self.pipeline.transformations.clone().acquire_owned().await;
         let spool = self.spool.clone();
@@ -430,7 +437,7 @@ impl<'a> Run<'a> {
         let work = move || {
             let _permit = permit;
             let _tenant_permit = tenant_permit;
-            Transformation::new(spool, &public_keys, &private_keys)?.run(&step, files)
+            Transformation::new(spool, &public_keys, &private_keys, password)?.run(&step, files)
         };
         blocking(work).await?
     }
@@ -449,6 +456,18 @@ impl<'a> Run<'a> {
             });
         }
         Ok(keys)
+    }
+
+    async fn zip_password(
+        &self,
+        is_required: bool,
+        password: Option<&Secret>,
+    ) -> Result<Option<Zeroizing<Vec<u8>>>, StepError> {
+        if is_required && password.is_none() {
+            let reason = Message::hinted("the archive cannot be encrypted", "set its password in the transfer");
+            return Err(StepError::Unavailable(reason));
+        }
+        self.unseal(Kind::Transfer, self.source.transfer, password).await
     }
 
     async fn unseal(

@@ -107,8 +107,15 @@ fn archive(name: &str) -> Vec<u8> {
         modified,
         level,
     };
-    write_archive([Ok((entry, &b"x"[..]))], &mut archive).unwrap();
+    write_archive([Ok((entry, &b"x"[..]))], &mut archive, None).unwrap();
     archive.into_inner()
+}
+
+#[tokio::test]
+async fn archive_is_not_written_without_its_password() {
+    let fixture = Fixture::new();
+    let result = fixture.run("a", b"x", json!([{"type": "zip", "encrypt": true}])).await;
+    assert!(matches!(result, Err(StepError::Unavailable(_))), "{result:?}");
 }
 
 #[tokio::test]

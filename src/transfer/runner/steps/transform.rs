@@ -7,7 +7,7 @@ use argosy_model::catalog::{PgpKey, Ref, Step};
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_steps::TransformError;
-use argosy_steps::archive::{self, ExtractLimits, NewEntry};
+use argosy_steps::archive::{self, ExtractLimits, ExtractOptions, NewEntry};
 use argosy_steps::openpgp::{self, Key, ReadOptions, WriteOptions};
 use argosy_util::error::Message;
 use jiff::Timestamp;
@@ -66,6 +66,8 @@ pub(super) struct Transformation {
     spool: Spool,
     public_keys: Vec<Key>,
     private_keys: Vec<Key>,
+    /// The password of ZIP archives.
+    password: Option<Zeroizing<Vec<u8>>>,
     now: Timestamp,
     outputs: BTreeMap<VirtualPath, Arc<SpoolFile>>,
     /// The keys that were used, for the event.
@@ -73,12 +75,18 @@ pub(super) struct Transformation {
 }
 
 impl Transformation {
-    pub fn new(spool: Spool, public_keys: &[StoredKey], private_keys: &[StoredKey]) -> Result<Self, StepError> {
+    pub fn new(
+        spool: Spool,
+        public_keys: &[StoredKey],
+        private_keys: &[StoredKey],
+        password: Option<Zeroizing<Vec<u8>>>,
+    ) -> Result<Self, StepError> {
         let parse = |keys: &[StoredKey]| keys.iter().map(StoredKey::parse).collect::<Result<Vec<_>, _>>();
         Ok(Self {
             spool,
             public_keys: parse(public_keys)?,
             private_keys: parse(private_keys)?,
+            password,
             now: Timestamp::now(),
             outputs: BTreeMap::new(),
             detail: String::new(),
@@ -126,7 +134,8 @@ impl Transformation {
                     modified: self.now,
                     level: super::ZIP_LEVEL,
                 };
-                archive::write_archive([Ok((entry, reader))], &mut output)?;
+                let password = self.password.as_deref().map(Vec::as_slice);
+                archive::write_archive([Ok((entry, reader))], &mut output, password)?;
                 ".zip"
             }
             Step::Unzip(step) => {
@@ -135,9 +144,13 @@ impl Transformation {
                     max_size: self.remaining(step.max_size.0),
                     max_ratio: step.max_ratio,
                 };
+                let options = ExtractOptions {
+                    password: self.password.as_deref().map(Vec::as_slice),
+                    name_encoding: step.name_encoding,
+                };
                 let mut entries = Vec::new();
                 let finish = |name, file: SpoolWriter| file.finish().map(|file| entries.push((name, file)));
-                archive::extract(reader, limits, || self.spool.create(), finish)?;
+                archive::extract(reader, limits, options, || self.spool.create(), finish)?;
                 let folder = input.name.parent().unwrap_or_default();
                 return entries.into_iter().try_for_each(|(name, file): (String, _)| {
                     self.add(&[folder.as_bytes(), b"/", name.as_bytes()].concat(), file)

@@ -8,7 +8,7 @@ use argosy_api::transfers::{
     ActiveFile, FileFilter, FileState, GetTransferStatus, ListTransferFiles, ListTransferStatus, MAX_NOTED_FILES,
     NotedFile, RecordedFile, RunSummary, TransferStatus,
 };
-use argosy_model::catalog::{Transfer, TransferDestination, TransferMode, TransferTrigger};
+use argosy_model::catalog::{Transfer, TransferBatch, TransferDestination, TransferMode, TransferTrigger};
 use argosy_model::ids::Name;
 use argosy_util::text::{compact_size, plural};
 use serde_json::{Value, json};
@@ -66,6 +66,11 @@ pub fn describe(fields: &mut Value) {
     fields["node"] = status[field!(TransferStatus, node)].take();
     fields["error"] = status[field!(TransferStatus, error)].take();
     fields[field!(Transfer, paused)].take();
+    let batch = &mut fields[field!(Transfer, batch)];
+    batch["zip_password_set"].take();
+    if batch[field!(TransferBatch, zip)].is_null() {
+        batch[field!(TransferBatch, zip_encrypt)].take();
+    }
     let trigger = &mut fields[field!(Transfer, trigger)];
     let is_manual = trigger[field!(TransferTrigger, manual)] == true;
     let has_cron = trigger[field!(TransferTrigger, cron)].is_string();

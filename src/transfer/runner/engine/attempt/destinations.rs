@@ -218,7 +218,7 @@ impl Attempt<'_> {
                             .map(|file| (name.clone(), member.file.version.modified, file)),
                     );
                 }
-                pipeline.bundle(&source, files).await?
+                pipeline.bundle(&source, &self.config.spec.batch, files).await?
             } else {
                 let content = self.source.content(content).map_err(unreadable)?;
                 self.spool(content.repeatable().await.map_err(unreadable)?).await?

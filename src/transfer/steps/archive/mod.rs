@@ -1,16 +1,21 @@
 //! Writes ZIP archives, and extracts untrusted ones.
 
+mod diagnosis;
+mod names;
+
 use std::cell::Cell;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 
+use argosy_model::catalog::ZipNameEncoding;
 use argosy_model::path::windows;
 use argosy_util::percent;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
-use zip::result::ZipError;
+use zip::read::ZipFileEntry;
 use zip::write::SimpleFileOptions;
-use zip::{CompressionMethod, DateTime, ZipArchive, ZipWriter};
+use zip::{AesMode, CompressionMethod, DateTime, ZipArchive, ZipReadOptions, ZipWriter};
 
+use self::diagnosis::{invalid, invalid_because, invalid_encrypted};
 use crate::{Rejection, TransformError, copy_checked, quote};
 
 /// Maximum size of the central directory, which is kept in memory, with the records that follow it.
@@ -21,6 +26,8 @@ const MAX_ANNOUNCED_ENTRIES: u64 = 1 << 18;
 const RATIO_EXEMPT_BYTES: u64 = 1 << 20;
 /// Size from which an entry is written as ZIP64. Deflate can make data slightly larger.
 const ZIP64_BYTES: u64 = 0xf000_0000;
+/// Marks an entry that has the Strong Encryption of PKWARE (APPNOTE.TXT, section 4.4.4).
+const STRONG_ENCRYPTION_FLAG: u16 = 1 << 6;
 
 /// A file in a new archive.
 #[derive(Debug, Clone, Copy)]
@@ -36,14 +43,21 @@ pub struct NewEntry<'a> {
 }
 
 /// Writes an archive that contains each input under its entry. They are opened one after the other.
+///
+/// With a password, the contents are encrypted with AES-256 in the format of WinZip, and differ each time.
 pub fn write_archive<'a>(
     inputs: impl IntoIterator<Item = io::Result<(NewEntry<'a>, impl Read)>>,
     output: impl Write + Seek,
+    password: Option<&[u8]>,
 ) -> io::Result<()> {
     let mut archive = ZipWriter::new(output);
     for input in inputs {
         let (entry, mut input) = input?;
-        archive.start_file(entry.portable_name(), entry.options())?;
+        let options = match password {
+            Some(password) => entry.options().with_aes_encryption_bytes(AesMode::Aes256, password),
+            None => entry.options(),
+        };
+        archive.start_file(entry.portable_name(), options)?;
         io::copy(&mut input, &mut archive)?;
     }
     archive.finish()?;
@@ -85,15 +99,29 @@ pub struct ExtractLimits {
     pub max_ratio: u32,
 }
 
+/// What is needed to read the archives of one sender.
+#[derive(Clone, Copy, Default)]
+pub struct ExtractOptions<'a> {
+    /// The password of encrypted entries.
+    pub password: Option<&'a [u8]>,
+    /// The encoding of names that are not marked as UTF-8.
+    pub name_encoding: Option<ZipNameEncoding>,
+}
+
 /// Extracts each file of an archive into a writer from `create`, and passes that to `finish` with the file's name.
 ///
 /// A name is a relative path with `/` as its separator, and without empty, `.` or `..` components. Folders are skipped.
 pub fn extract<W: Write>(
     mut input: impl Read + Seek,
     limits: ExtractLimits,
+    options: ExtractOptions<'_>,
     mut create: impl FnMut() -> io::Result<W>,
     mut finish: impl FnMut(String, W) -> io::Result<()>,
 ) -> Result<(), TransformError> {
+    let mut head = Vec::new();
+    input.rewind()?;
+    input.by_ref().take(diagnosis::HEAD_BYTES).read_to_end(&mut head)?;
+    diagnosis::check_format(&head)?;
     let archive_size = input.seek(SeekFrom::End(0))?;
     let start = Cell::new(input.seek(SeekFrom::Start(archive_size.saturating_sub(MAX_DIRECTORY_BYTES)))?);
     let mut tail = Vec::new();
@@ -101,34 +129,23 @@ pub fn extract<W: Write>(
     if announces_too_many_entries(&tail) {
         return Err(Rejection::TooManyEntries(limits.max_entries).into());
     }
-    let mut archive = ZipArchive::new(TailReader { input, start: &start }).map_err(invalid)?;
-    start.set(0);
-    if archive.len() > limits.max_entries as usize {
-        return Err(Rejection::TooManyEntries(limits.max_entries).into());
-    }
-    if archive.has_duplicate_names() {
-        return Err(Rejection::DuplicateName.into());
-    }
-    // Overlapping entries would let an archive use the same input many times without producing output.
-    if archive.has_overlapping_files().map_err(invalid)? {
-        let reason = "its entries overlap".to_owned();
-        return Err(Rejection::InvalidArchive { reason }.into());
-    }
+    let reader = TailReader { input, start: &start };
+    let mut archive = open(reader, &head, limits.max_entries).map_err(|rejection| match rejection {
+        Rejection::InvalidArchive { .. } if diagnosis::is_split(&head, &tail) => Rejection::SplitArchive,
+        other => other,
+    })?;
     let max_expanded = archive_size.saturating_mul(limits.max_ratio.into());
     let mut size = 0;
     for index in 0..archive.len() {
-        let mut entry = archive.by_index(index).map_err(invalid)?;
-        let name = entry.name().map_err(invalid)?.into_owned();
-        // The type bits of `st_mode` are unknown, a folder or a regular file.
-        if !matches!(entry.unix_mode().unwrap_or(0) & 0o170_000, 0 | 0o040_000 | 0o100_000) {
-            return Err(Rejection::NotRegularFile { entry: quote(name) }.into());
-        }
-        if entry.is_dir() {
+        let entry = archive.by_index_data(index).map_err(invalid)?;
+        let Some(name) = check_entry(&entry, options)? else {
             continue;
-        }
-        let name = safe_name(&name).ok_or_else(|| Rejection::UnsafeName { entry: quote(&name) })?;
+        };
+        let describe: fn(io::Error) -> Rejection = if entry.encrypted() { invalid_encrypted } else { invalid };
+        let read_options = ZipReadOptions::new().password(options.password);
+        let mut content = archive.by_index_with_options(index, read_options).map_err(invalid)?;
         let mut output = create()?;
-        copy_checked(&mut entry, &mut output, invalid, |length| {
+        copy_checked(&mut content, &mut output, describe, |length| {
             size += length;
             if size > limits.max_size {
                 Err(Rejection::TooLarge(limits.max_size))
@@ -143,20 +160,64 @@ pub fn extract<W: Write>(
     Ok(())
 }
 
-/// Describes an error of the library, whose own messages name its internal structures.
-fn invalid(error: impl Into<ZipError>) -> Rejection {
-    let reason = match error.into() {
-        ZipError::Io(error) if error.kind() == io::ErrorKind::FileTooLarge || error.raw_os_error().is_some() => {
-            error.to_string()
-        }
-        ZipError::Io(_) => "its content is incomplete or damaged".to_owned(),
-        ZipError::CompressionMethodNotSupported(method) => format!("an entry has the compression method {method}"),
-        ZipError::UnsupportedArchive(_) | ZipError::InvalidPassword => {
-            "it needs a password or an unsupported feature".to_owned()
-        }
-        _ => "its central directory or a header is missing or damaged".to_owned(),
-    };
-    Rejection::InvalidArchive { reason }
+/// Reads and checks the central directory of the file that starts with `head`.
+fn open<'a, R: Read + Seek>(
+    reader: TailReader<'a, R>,
+    head: &[u8],
+    max_entries: u32,
+) -> Result<ZipArchive<TailReader<'a, R>>, Rejection> {
+    let start = reader.start;
+    let mut archive = ZipArchive::new(reader).map_err(invalid)?;
+    start.set(0);
+    if archive.len() > max_entries as usize {
+        return Err(Rejection::TooManyEntries(max_entries));
+    }
+    if archive.has_duplicate_names() {
+        return Err(Rejection::DuplicateName);
+    }
+    // The library skips whatever precedes an archive. If that is another one, its files would be lost.
+    let starts_with_entry =
+        head.starts_with(diagnosis::ENTRY_SIGNATURE) || head.starts_with(diagnosis::SPLIT_SIGNATURE);
+    if starts_with_entry && (archive.is_empty() || archive.offset() > diagnosis::SPLIT_SIGNATURE.len() as u64) {
+        return Err(invalid_because("it is incomplete, or consists of several archives"));
+    }
+    // Overlapping entries would let an archive use the same input many times without producing output.
+    if archive.has_overlapping_files().map_err(invalid)? {
+        return Err(invalid_because("its entries overlap"));
+    }
+    Ok(archive)
+}
+
+/// Returns the name under which an entry is extracted, or `None` for a folder.
+fn check_entry(entry: &ZipFileEntry<'_>, options: ExtractOptions<'_>) -> Result<Option<String>, Rejection> {
+    // The type bits of `st_mode`.
+    const PIPE: u32 = 0o010_000;
+    const FOLDER: u32 = 0o040_000;
+    const REGULAR: u32 = 0o100_000;
+    const SOCKET: u32 = 0o140_000;
+
+    let name = names::entry_name(entry, options.name_encoding)?;
+    let file_type = entry.unix_mode().unwrap_or(0) & 0o170_000;
+    // A program that compresses its standard input records the type of that.
+    if !matches!(file_type, 0 | FOLDER | REGULAR | PIPE | SOCKET) {
+        return Err(Rejection::NotRegularFile { entry: quote(name) });
+    }
+    if name.ends_with(['/', '\\']) || (file_type == FOLDER && entry.size() == 0) {
+        return Ok(None);
+    }
+    if entry.encrypted() && entry.flags().as_u16() & STRONG_ENCRYPTION_FLAG != 0 {
+        return Err(Rejection::StrongArchiveEncryption);
+    }
+    #[allow(deprecated, reason = "nothing else yields the number of the method")]
+    if let CompressionMethod::Unsupported(number) = entry.compression() {
+        let name = diagnosis::method_name(number);
+        return Err(Rejection::ArchiveMethod { number, name });
+    }
+    if entry.encrypted() && options.password.is_none() {
+        return Err(Rejection::NoArchivePassword);
+    }
+    let safe = safe_name(&name).ok_or_else(|| Rejection::UnsafeName { entry: quote(&name) })?;
+    Ok(Some(safe))
 }
 
 /// Normalizes a name. Returns `None` if it could lead outside the destination, which may be a Windows server.
@@ -246,7 +307,11 @@ mod tests {
             files.push((name, content));
             Ok(())
         };
-        match extract(Cursor::new(archive), LIMITS, || Ok(Vec::new()), finish) {
+        let options = ExtractOptions {
+            password: Some(b"secret"),
+            name_encoding: None,
+        };
+        match extract(Cursor::new(archive), LIMITS, options, || Ok(Vec::new()), finish) {
             Ok(()) => Ok(files),
             Err(TransformError::Rejected(rejection)) => Err(rejection),
             Err(error) => panic!("{error}"),
@@ -341,6 +406,27 @@ mod tests {
         }
     }
 
+    /// AES entries have no CRC, so the authentication code must be checked even if the decompressor stops before it.
+    #[test]
+    fn modified_encrypted_content_is_rejected() {
+        for size in [1, 8187, 100_000] {
+            let content = random(size);
+            let entry = NewEntry {
+                name: b"a",
+                size: size as u64,
+                modified: Timestamp::UNIX_EPOCH,
+                level: 6,
+            };
+            let mut output = Cursor::new(Vec::new());
+            write_archive([Ok((entry, &content[..]))], &mut output, Some(b"secret")).unwrap();
+            let end = ZipArchive::new(&mut output).unwrap().central_directory_start();
+            let mut bytes = output.into_inner();
+            assert!(unzip(&bytes) == Ok(vec![("a".to_owned(), content)]));
+            bytes[usize::try_from(end).unwrap() - 1] ^= 1;
+            assert_eq!(unzip(&bytes).err(), Some(Rejection::WrongArchivePassword));
+        }
+    }
+
     #[test]
     #[ignore = "needs python3"]
     fn archives_are_exchanged_with_python() {
@@ -360,7 +446,7 @@ mod tests {
                 level,
             };
             let output = std::fs::File::create(folder.path().join("ours.zip")).unwrap();
-            write_archive([Ok((entry, &content[..]))], output).unwrap();
+            write_archive([Ok((entry, &content[..]))], output, None).unwrap();
             python("-e ours.zip folder");
             python("-c theirs.zip folder");
             let files = unzip(&std::fs::read(folder.path().join("theirs.zip")).unwrap()).unwrap();
