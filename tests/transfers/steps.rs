@@ -153,8 +153,19 @@ fn files_are_exchanged_with_gnupg() {
         "{shown}"
     );
 
+    // A key to which nothing can be encrypted is reported before the first file.
+    let bank = format!("{theirs}-bank");
+    let key = partner.run("gpg --passphrase= --quick-generate-key bank ed25519 sign >&2; gpg --export --armor bank");
+    let warning = format!("nothing can be encrypted to `{bank}`");
+    let imported = cli(format!("pgp-key create {bank} --public-key-file -"), key.as_bytes());
+    assert!(imported.combined().contains(&warning), "{}", imported.combined());
+    let mut spec = outgoing.spec.clone();
+    spec["steps"][1]["recipients"] = json!([bank]);
+    let saved = cluster.api(0).put(&outgoing.api_path(), &spec);
+    assert!(saved.text().contains(&warning), "{}", saved.text());
+
     drop((outgoing, incoming));
-    for key in [ours, theirs] {
+    for key in [ours, theirs, bank] {
         cluster.api(0).delete(&format!("/api/v1/pgp-keys/{key}")).assert_ok();
     }
 }

@@ -177,7 +177,9 @@ fn read_bytes_limited(path: &Path, max_bytes: u64) -> Result<Vec<u8>, CliError> 
 /// Reads a PEM file. DER content is converted to PEM with the given `label`.
 pub fn read_pem(path: &Path, label: &str) -> Result<String, CliError> {
     let bytes = Zeroizing::new(read_bytes(path)?);
-    let text = decode_text(&bytes).filter(|text| text.contains("-----BEGIN"));
+    // Comments and the text around a block can be in any character set.
+    let text = decode_text(&bytes).or_else(|| Some(String::from_utf8_lossy(&bytes).into_owned()));
+    let text = text.filter(|text| text.contains("-----BEGIN"));
     Ok(text.unwrap_or_else(|| argosy_crypto::certificates::pem::encode(label, &bytes)))
 }
 

@@ -55,11 +55,28 @@ pub enum Rejection {
     NoDecryptionKey { key_ids: String },
     #[error("the message is not signed")]
     NotSigned,
-    #[error("the message has no valid signature by one of the step's `signers`")]
-    NoValidSignature,
-    #[error("the signature has expired or uses MD5, SHA-1 or RIPEMD-160")]
-    #[hint("ask the sender to sign with SHA-256")]
-    UnacceptableSignature,
+    #[error("the message uses {feature}, which is not supported")]
+    #[hint("ask the sender to {request}")]
+    UnsupportedMessage { feature: String, request: &'static str },
+    #[error("the file is text in UTF-16 or EBCDIC, which is not supported for OpenPGP")]
+    #[hint("add a `convert` step before this one")]
+    ArmorNotAscii,
+    #[error("the file has several OpenPGP messages, which is not supported")]
+    #[hint("ask the sender for one message in each file")]
+    SeveralMessages,
+    #[error("the message has no integrity check (MDC)")]
+    #[hint("ask the sender to turn it on, or set `allow_missing_integrity_check` in the step")]
+    NoIntegrityCheck,
+    #[error("the message is signed by the key IDs [{key_ids}], and by none of the step's `signers`")]
+    #[hint("if the sender has a new key or subkey, import it with `argosy pgp-key set`")]
+    UnknownSigner { key_ids: String },
+    #[error("the signature by pgp-key \"{name}\" is not valid for this content")]
+    WrongSignature { name: String },
+    #[error("the signature uses {0}, which is weak and not supported by default")]
+    #[hint("ask the sender for SHA-256 and a key of at least 2048 bits, or set `allow_weak_signatures` in the step")]
+    WeakSignature(String),
+    #[error("the signature has expired")]
+    ExpiredSignature,
     #[error("the message is signed by pgp-key \"{name}\", which {problem}")]
     UnusableSigner { name: String, problem: openpgp::KeyError },
     #[error("the file is not a valid ZIP archive: {reason}")]

@@ -115,7 +115,7 @@ pub async fn dry_run(api: &AdminApi, caller: &Caller, transaction: Transaction) 
 pub struct Review {
     /// The plan.
     pub plan: Plan,
-    /// Identifies all of `plan`, except for the warnings that depend on what other servers respond.
+    /// Identifies all of `plan`, except for the warnings that depend on the time or on what other servers respond.
     pub digest: String,
     revision: u64,
     needs_approval: bool,
@@ -144,6 +144,8 @@ pub async fn review(api: &AdminApi, caller: &Caller, transaction: Transaction) -
     let digest = hex::encode(sha256(&encoded));
     let observed = hazards::of_servers(api, [&view, &after], &changed).boxed().await;
     add_warnings(&mut plan, observed);
+    let recipients = super::pgp_recipients::hazards(after.clone(), &changed).await;
+    add_warnings(&mut plan, recipients);
     Ok(Review {
         plan,
         digest,

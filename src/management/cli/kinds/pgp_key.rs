@@ -52,13 +52,7 @@ impl<const IS_NEW: bool> ToPatch for ImportArgs<IS_NEW> {
 
 /// Reads a `public` or `private` key, and converts a binary one to ASCII armor.
 fn read_key(file: &Path, part: &str) -> Result<String, CliError> {
-    let text = input::read_pem(file, &format!("PGP {} KEY BLOCK", part.to_uppercase()))?;
-    // Unlike PEM, armor has an empty line before its data.
-    Ok(if text.lines().any(|line| line.trim().is_empty()) {
-        text
-    } else {
-        text.replacen('\n', "\n\n", 1)
-    })
+    input::read_pem(file, &format!("PGP {} KEY BLOCK", part.to_uppercase()))
 }
 
 /// Additional subcommands of `argosy pgp-key`.

@@ -125,8 +125,8 @@ impl Transformation {
                 self.add(name, input.file.clone())?;
                 if step.armor { ".asc" } else { ".sig" }
             }
-            Step::PgpDecrypt(step) => return self.read_message(input, output, step.max_size.0),
-            Step::PgpVerify(step) => return self.read_message(input, output, step.max_size.0),
+            Step::PgpDecrypt(decrypt) => return self.read_message(step, input, output, decrypt.max_size.0),
+            Step::PgpVerify(verify) => return self.read_message(step, input, output, verify.max_size.0),
             Step::Zip(_) => {
                 let entry = NewEntry {
                     name: input.name.file_name().unwrap_or_default(),
@@ -185,11 +185,23 @@ impl Transformation {
         Ok(if armor { ".asc" } else { ".pgp" })
     }
 
-    fn read_message(&mut self, input: &StepOutput, mut output: SpoolWriter, max_size: u64) -> Result<(), StepError> {
+    fn read_message(
+        &mut self,
+        step: &Step,
+        input: &StepOutput,
+        mut output: SpoolWriter,
+        max_size: u64,
+    ) -> Result<(), StepError> {
         let options = ReadOptions {
             keys: &self.private_keys,
             signers: &self.public_keys,
             max_size: self.remaining(max_size),
+            allow_weak_signatures: match step {
+                Step::PgpDecrypt(step) => step.allow_weak_signatures,
+                Step::PgpVerify(step) => step.allow_weak_signatures,
+                _ => false,
+            },
+            allow_missing_integrity_check: matches!(step, Step::PgpDecrypt(step) if step.allow_missing_integrity_check),
             now: self.now,
         };
         if let Some(signer) = openpgp::read_message(self.spool.open(&input.file)?, &mut output, options)? {

@@ -2,6 +2,7 @@
 //!
 //! The `pgp` crate only parses keys. Self-signatures, key flags, expiry and revocation are checked here.
 
+use std::io::{self, Read};
 use std::time::Duration;
 
 use argosy_util::error::explained;
@@ -14,8 +15,7 @@ use pgp::crypto::ecc_curve::ECCCurve;
 use pgp::crypto::hash::HashAlgorithm;
 use pgp::crypto::public_key::PublicKeyAlgorithm;
 use pgp::crypto::sym::SymmetricKeyAlgorithm;
-use pgp::packet::{PublicSubkey, Signature, SignatureType, Subpacket, SubpacketData};
-use pgp::ser::Serialize;
+use pgp::packet::{PacketParser, PublicSubkey, Signature, SignatureType, Subpacket, SubpacketData};
 use pgp::types::{
     CompressionAlgorithm, DecryptionKey, ExpirationDuration, KeyDetails, KeyVersion, Password, S2kParams, SecretParams,
     SignedUser, SigningKey, StringToKey, Tag, VerifyingKey,
@@ -23,6 +23,9 @@ use pgp::types::{
 use rand::rngs::OsRng;
 use zeroize::Zeroizing;
 
+use super::algorithm::{algorithm_name, check_hash, check_strength, check_support};
+use super::armor::{Armor, is_filler};
+use super::signature::normalized;
 use crate::{TransformError, quote};
 
 /// The expiry of a key that does not expire.
@@ -35,24 +38,6 @@ pub fn algorithms(public: &str) -> String {
     };
     let subkeys = key.public_subkeys.iter().map(|subkey| subkey.algorithm());
     Vec::from_iter([key.algorithm()].into_iter().chain(subkeys).map(algorithm_name)).join(", ")
-}
-
-/// Returns the name of a public-key algorithm (RFC 9580, section 9.1).
-fn algorithm_name(algorithm: PublicKeyAlgorithm) -> String {
-    let name = match algorithm {
-        PublicKeyAlgorithm::RSA | PublicKeyAlgorithm::RSAEncrypt | PublicKeyAlgorithm::RSASign => "RSA",
-        PublicKeyAlgorithm::Elgamal | PublicKeyAlgorithm::ElgamalEncrypt => "Elgamal",
-        PublicKeyAlgorithm::DSA => "DSA",
-        PublicKeyAlgorithm::ECDH => "ECDH",
-        PublicKeyAlgorithm::ECDSA => "ECDSA",
-        PublicKeyAlgorithm::EdDSALegacy => "EdDSALegacy",
-        PublicKeyAlgorithm::X25519 => "X25519",
-        PublicKeyAlgorithm::X448 => "X448",
-        PublicKeyAlgorithm::Ed25519 => "Ed25519",
-        PublicKeyAlgorithm::Ed448 => "Ed448",
-        other => return format!("algorithm {}", u8::from(other)),
-    };
-    name.to_owned()
 }
 
 /// Why a key cannot be imported or used. A message follows the name of the key.
@@ -76,8 +61,15 @@ pub enum KeyError {
     #[error("has been revoked")]
     #[hint("import a new key with `argosy pgp-key set`")]
     Revoked,
-    #[error("has no subkey for this purpose that uses elliptic curves, or RSA with at least 2048 bits")]
+    #[error("uses {0}, which is not supported")]
+    #[hint("ask its owner for a version 4 key that uses Curve25519, or RSA with 2048 to 4096 bits")]
+    Unsupported(String),
+    #[error("has no subkey for encryption")]
+    #[hint("ask its owner to add one that uses Curve25519, or RSA with 2048 to 4096 bits")]
     NoSuitableSubkey,
+    #[error("does not certify that subkey for signing")]
+    #[hint("ask its owner to sign with a cross-certified signing key")]
+    NotForSigning,
     #[error("has no private key for this purpose")]
     #[hint("import it with `argosy pgp-key set --private-key-file`")]
     NoPrivateKey,
@@ -116,7 +108,7 @@ pub(super) struct Component<'a> {
     pub key: &'a dyn VerifyingKey,
     subkey: Option<&'a PublicSubkey>,
     pub can_sign: bool,
-    can_encrypt: bool,
+    pub can_encrypt: bool,
     /// Unix time in seconds, or [`NEVER`].
     expires_at: i64,
     is_revoked: bool,
@@ -163,30 +155,49 @@ impl Key {
 
     /// Parses an armored public key.
     pub fn from_public(armored: &str) -> Result<Self, KeyError> {
-        Self::new(parse_one(armored)?, None)
+        match &read_blocks(armored)?[..] {
+            [] => Err(KeyError::Invalid),
+            [block] => Self::new(parse_one(block)?, None),
+            _ => Err(KeyError::NotOneKey),
+        }
     }
 
-    /// Parses an armored private key, and removes its passphrase.
+    /// Parses an armored private key, and removes its passphrase. Its public key may be in a second block, as PGP exports it.
     pub fn from_private(armored: &str, passphrase: &str) -> Result<Self, KeyError> {
-        let mut secret = parse_one::<SignedSecretKey>(armored)?;
+        let mut blocks = read_blocks(armored)?;
+        blocks.sort_by_key(|block| !block.is_private);
+        let (private, others) = blocks.split_first().ok_or(KeyError::Invalid)?;
+        let mut secret = parse_one::<SignedSecretKey>(private)?;
+        check_support(secret.primary_key.public_key())?;
         let password = Password::from(passphrase);
         if !is_stub(secret.primary_key.secret_params()) {
             let unlocked = secret.primary_key.remove_password(&password);
             unlocked.map_err(|_| KeyError::WrongPassphrase)?;
         }
         for subkey in &mut secret.secret_subkeys {
-            if !is_stub(subkey.key.secret_params()) {
+            if !is_stub(subkey.key.secret_params()) && check_support(subkey.key.public_key()).is_ok() {
                 let unlocked = subkey.key.remove_password(&password);
                 unlocked.map_err(|_| KeyError::WrongPassphrase)?;
             }
         }
-        Self::new(secret.to_public_key(), Some(secret))
+        let mut key = Self::new(secret.to_public_key(), Some(secret))?;
+        for block in others {
+            if block.is_private || !key.merge(&Self::new(parse_one(block)?, None)?) {
+                return Err(KeyError::NotOneKey);
+            }
+        }
+        Ok(key)
     }
 
     fn new(public: SignedPublicKey, secret: Option<SignedSecretKey>) -> Result<Self, KeyError> {
+        check_support(&public.primary_key)?;
         let name = String::new();
         let key = Self { name, public, secret };
         if key.components().is_empty() {
+            let signatures = key.public.details.users.iter().flat_map(|user| &user.signatures);
+            for hash in signatures.filter_map(Signature::hash_alg) {
+                check_hash(&key.public.primary_key, hash).map_err(KeyError::Unsupported)?;
+            }
             Err(KeyError::NoSelfSignature)
         } else {
             Ok(key)
@@ -260,7 +271,7 @@ impl Key {
     /// time in seconds.
     pub fn expires_at(&self) -> Option<i64> {
         let mut components = self.components();
-        components.retain(|component| !component.is_revoked);
+        components.retain(|component| !component.is_revoked && check_support(component.key).is_ok());
         let last = |is_capable: fn(&Component<'_>) -> bool| {
             let capable = components.iter().filter(|component| is_capable(component));
             capable.map(|component| component.expires_at).max().unwrap_or(NEVER)
@@ -272,7 +283,8 @@ impl Key {
     /// Returns whether the primary key has revoked itself.
     pub fn is_revoked(&self) -> bool {
         let mut revocations = self.public.details.revocation_signatures.iter();
-        revocations.any(|signature| signature.verify_key(&self.public.primary_key).is_ok())
+        let key = &self.public.primary_key;
+        revocations.any(|signature| normalized(signature, key).verify_key(key).is_ok())
     }
 
     pub(super) fn error(&self, problem: KeyError) -> TransformError {
@@ -280,12 +292,16 @@ impl Key {
         TransformError::Key { name, problem }
     }
 
+    /// Fails with the reason if nothing can be encrypted to this key at `now`.
+    pub fn check_encryption(&self, now: Timestamp) -> Result<(), KeyError> {
+        self.encryption_subkey(now).map(drop)
+    }
+
     /// Returns the subkey to encrypt to, or `None` for the primary key.
-    pub(super) fn encryption_subkey(&self, now: Timestamp) -> Result<Option<&PublicSubkey>, TransformError> {
+    pub(super) fn encryption_subkey(&self, now: Timestamp) -> Result<Option<&PublicSubkey>, KeyError> {
         let mut components = self.components();
         components.retain(|component| component.can_encrypt);
-        let newest = newest_valid(&components, now).map_err(|problem| self.error(problem))?;
-        Ok(newest.subkey)
+        Ok(newest_valid(&components, now)?.subkey)
     }
 
     /// Returns the private key to sign with.
@@ -304,17 +320,22 @@ impl Key {
         key.ok_or_else(|| self.error(KeyError::NoPrivateKey))
     }
 
-    /// Returns the private keys for decryption. Expired and revoked ones still decrypt, as in GnuPG.
+    /// Returns the private keys for decryption. Expired, revoked and short ones still decrypt, as in GnuPG.
     pub(super) fn decryption_keys(&self) -> Result<Vec<&dyn DecryptionKey>, TransformError> {
-        let components = self.components();
+        let mut components = self.components();
+        components.retain(|component| component.can_encrypt);
+        let unsupported = components
+            .iter()
+            .find_map(|component| check_support(component.key).err());
+        components.retain(|component| check_support(component.key).is_ok());
         let can_decrypt = |key: &&dyn DecryptionKey| {
             let mut components = components.iter();
-            components.any(|component| component.can_encrypt && component.key.fingerprint() == key.fingerprint())
+            components.any(|component| component.key.fingerprint() == key.fingerprint())
         };
         let keys = self.private_keys().into_iter().map(|(_, key)| key);
         let keys: Vec<_> = keys.filter(can_decrypt).collect();
         if keys.is_empty() {
-            Err(self.error(KeyError::NoPrivateKey))
+            Err(self.error(unsupported.unwrap_or(KeyError::NoPrivateKey)))
         } else {
             Ok(keys)
         }
@@ -340,7 +361,10 @@ impl Key {
         let is_revocation = |signature: &Signature| signature.typ() == Some(SignatureType::CertRevocation);
         let users = self.public.details.users.iter().filter_map(|user| {
             let valid = user.signatures.iter().filter(|signature| {
-                (signature.verify_certification(&self.public.primary_key, Tag::UserId, &user.id)).is_ok()
+                let key = &self.public.primary_key;
+                normalized(signature, key)
+                    .verify_certification(key, Tag::UserId, &user.id)
+                    .is_ok()
             });
             let latest = valid.max_by_key(|signature| (signed_at(signature), is_revocation(signature)))?;
             (!is_revocation(latest)).then_some((user, latest))
@@ -352,7 +376,7 @@ impl Key {
     pub(super) fn components(&self) -> Vec<Component<'_>> {
         let key = &self.public.primary_key;
         let direct = self.public.details.direct_signatures.iter();
-        let direct = direct.filter(|signature| signature.verify_key(key).is_ok());
+        let direct = direct.filter(|signature| normalized(signature, key).verify_key(key).is_ok());
         let direct = direct.max_by_key(|signature| signed_at(signature));
         let certification = self.primary_user().map(|(_, signature)| signature);
         let signatures: Vec<_> = certification.into_iter().chain(direct).collect();
@@ -369,7 +393,11 @@ impl Key {
         let key = &subkey.key;
         let primary_key = &self.public.primary_key;
         let valid = subkey.signatures.iter();
-        let valid = valid.filter(|signature| signature.verify_subkey_binding(primary_key, key).is_ok());
+        let valid = valid.filter(|signature| {
+            normalized(signature, primary_key)
+                .verify_subkey_binding(primary_key, key)
+                .is_ok()
+        });
         let (revocations, bindings): (Vec<&Signature>, Vec<&Signature>) =
             valid.partition(|signature| signature.typ() == Some(SignatureType::SubkeyRevocation));
         let binding = bindings.into_iter().max_by_key(|signature| signed_at(signature))?;
@@ -378,8 +406,11 @@ impl Key {
         component.expires_at = component.expires_at.min(primary.expires_at);
         // Without this signature, anyone could claim another person's signing key as a subkey.
         let back_signature = binding.embedded_signature();
-        component.can_sign &=
-            back_signature.is_some_and(|back| back.verify_primary_key_binding(key, primary_key).is_ok());
+        component.can_sign &= back_signature.is_some_and(|back| {
+            normalized(back, key)
+                .verify_primary_key_binding(key, primary_key)
+                .is_ok()
+        });
         Some(component)
     }
 }
@@ -387,26 +418,19 @@ impl Key {
 impl<'a> Component<'a> {
     /// Takes each property from the first of `signatures` that has it.
     fn new(key: &'a dyn VerifyingKey, signatures: &[&Signature], is_revoked: bool) -> Self {
-        use PublicKeyAlgorithm::{DSA, ECDH, RSA, RSAEncrypt, RSASign, X448, X25519};
+        use PublicKeyAlgorithm::{DSA, ECDSA, Ed448, Ed25519, EdDSALegacy, RSASign};
         let configs = signatures.iter().filter_map(|signature| signature.config());
         let flags =
             (configs.flat_map(|config| config.hashed_subpackets())).find_map(|subpacket| match &subpacket.data {
                 SubpacketData::KeyFlags(flags) => Some(flags),
                 _ => None,
             });
-        // The public parameters have one number of the key's size for RSA, and three for DSA.
-        let is_strong = match key.algorithm() {
-            RSA | RSAEncrypt | RSASign => key.public_params().write_len() >= 2048 / 8,
-            DSA => key.public_params().write_len() >= 3 * 2048 / 8,
-            _ => true,
-        };
         let validity = signatures.iter().find_map(|signature| signature.key_expiration_time());
         Self {
             key,
             subkey: None,
-            can_sign: is_strong && key.algorithm().can_sign() && flags.is_none_or(|flags| flags.sign()),
-            can_encrypt: is_strong
-                && matches!(key.algorithm(), RSA | RSAEncrypt | ECDH | X25519 | X448)
+            can_sign: key.algorithm().can_sign() && flags.is_none_or(|flags| flags.sign()),
+            can_encrypt: !matches!(key.algorithm(), DSA | ECDSA | Ed448 | Ed25519 | EdDSALegacy | RSASign)
                 && flags.is_none_or(|flags| flags.encrypt_comms() || flags.encrypt_storage()),
             expires_at: expiry(key.created_at().as_secs(), validity),
             is_revoked,
@@ -425,9 +449,14 @@ impl<'a> Component<'a> {
 
 /// Returns the newest valid component, or the problem of the newest one.
 fn newest_valid<'a, 'k>(components: &'a [Component<'k>], now: Timestamp) -> Result<&'a Component<'k>, KeyError> {
-    let rank = |component: &&Component<'_>| (component.check(now).is_ok(), component.key.created_at().as_secs());
+    let check = |component: &Component<'_>| {
+        check_support(component.key)?;
+        check_strength(component.key)?;
+        component.check(now)
+    };
+    let rank = |component: &&Component<'_>| (check(component).is_ok(), component.key.created_at().as_secs());
     let newest = components.iter().max_by_key(rank).ok_or(KeyError::NoSuitableSubkey)?;
-    newest.check(now).map(|()| newest)
+    check(newest).map(|()| newest)
 }
 
 /// Returns the creation time of a signature as Unix time in seconds.
@@ -441,12 +470,58 @@ pub(super) fn expiry(start: u32, validity: Option<ExpirationDuration>) -> i64 {
     seconds.map_or(NEVER, |seconds| i64::from(start) + i64::from(seconds))
 }
 
-fn parse_one<T: Deserializable>(armored: &str) -> Result<T, KeyError> {
-    let (mut keys, _) = T::from_string_many(armored)?;
-    match (keys.next(), keys.next()) {
-        (Some(Err(error)), _) => Err(error.into()),
-        (Some(Ok(key)), None) if armored.matches("-----BEGIN PGP").count() == 1 => Ok(key),
-        _ => Err(KeyError::NotOneKey),
+/// The content of one block of armor.
+struct KeyBlock {
+    packets: Zeroizing<Vec<u8>>,
+    is_private: bool,
+}
+
+fn read_blocks(armored: &str) -> Result<Vec<KeyBlock>, KeyError> {
+    let mut input = armored.as_bytes();
+    let mut armor = Armor::new(&mut input);
+    let mut blocks = Vec::new();
+    while armor.next_block().map_err(invalid)?.is_some() {
+        let mut bytes = Zeroizing::new(Vec::with_capacity(armored.len()));
+        armor.read_to_end(&mut bytes).map_err(invalid)?;
+        blocks.push(read_block(&bytes)?);
+    }
+    Ok(blocks)
+}
+
+/// Removes padding and the trust packets of a keyring, at which the library would stop reading.
+fn read_block(mut rest: &[u8]) -> Result<KeyBlock, KeyError> {
+    let mut packets = Zeroizing::new(Vec::with_capacity(rest.len()));
+    let mut is_private = false;
+    while !rest.iter().copied().all(is_filler) {
+        let start = rest;
+        let mut body = PacketParser::new(&mut rest).next_owned().ok_or(KeyError::Invalid)??;
+        let tag = body.packet_header().tag();
+        if matches!(tag, Tag::PublicKey | Tag::SecretKey) {
+            let mut version = [0];
+            body.read_exact(&mut version).map_err(invalid)?;
+            if !matches!(version, [2..=4 | 6]) {
+                return Err(KeyError::Unsupported(format!(
+                    "version {} of the key format",
+                    version[0]
+                )));
+            }
+        }
+        io::copy(&mut body, &mut io::sink()).map_err(invalid)?;
+        is_private |= tag == Tag::SecretKey;
+        if tag != Tag::Trust {
+            packets.extend_from_slice(&start[..start.len() - rest.len()]);
+        }
+    }
+    Ok(KeyBlock { packets, is_private })
+}
+
+fn parse_one<T: Deserializable>(block: &KeyBlock) -> Result<T, KeyError> {
+    let mut keys = T::from_bytes_many(&block.packets[..])?;
+    let key = keys.next().ok_or(KeyError::Invalid)??;
+    if keys.next().is_some() {
+        Err(KeyError::NotOneKey)
+    } else {
+        Ok(key)
     }
 }
 

@@ -1,7 +1,10 @@
 //! OpenPGP (RFC 9580), in the formats that GnuPG reads and writes.
 
+mod algorithm;
+mod armor;
 mod key;
 mod read;
+mod signature;
 
 use std::io::{self, Read, Write};
 
@@ -14,7 +17,7 @@ use rand::rngs::OsRng;
 
 pub use self::key::{Key, KeyAlgorithm, KeyError, algorithms};
 pub use self::read::{ReadOptions, read_message};
-use crate::TransformError;
+use crate::{Rejection, TransformError};
 
 /// How a message is written.
 #[derive(Clone, Copy)]
@@ -56,7 +59,8 @@ fn write_message_dyn(
     }
     let mut builder = builder.seipd_v1(OsRng, SymmetricKeyAlgorithm::AES256);
     for recipient in options.recipients {
-        let added = match recipient.encryption_subkey(options.now)? {
+        let subkey = recipient.encryption_subkey(options.now);
+        let added = match subkey.map_err(|problem| recipient.error(problem))? {
             Some(subkey) => builder.encrypt_to_key(OsRng, subkey),
             None => builder.encrypt_to_key(OsRng, &recipient.public),
         };
@@ -96,6 +100,20 @@ pub fn write_signature(
         }
     });
     Ok(written.map_err(io::Error::other)?)
+}
+
+fn invalid(reason: impl ToString) -> Rejection {
+    Rejection::InvalidMessage {
+        reason: reason.to_string(),
+    }
+}
+
+/// `request` is what the sender should do instead.
+fn unsupported(feature: impl ToString, request: &'static str) -> Rejection {
+    Rejection::UnsupportedMessage {
+        feature: feature.to_string(),
+        request,
+    }
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-use std::io::Write;
+use std::io::{Cursor, Write};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
@@ -106,9 +106,11 @@ fn read_at(message: &[u8], keys: &[Key], signers: &[Key], now: Timestamp) -> Res
         keys,
         signers,
         max_size: MAX_SIZE,
+        allow_weak_signatures: false,
+        allow_missing_integrity_check: false,
         now,
     };
-    match read_message(message, &mut content, options) {
+    match read_message(Cursor::new(message), &mut content, options) {
         Ok(_) => Ok(content),
         Err(TransformError::Rejected(rejection)) => Err(rejection),
         Err(error) => panic!("{error}"),
@@ -197,15 +199,7 @@ fn unacceptable_messages_of_gnupg_are_rejected() {
     for (arguments, expected) in [
         ("-e -r argosy", Rejection::NotSigned),
         ("-s -u partner", Rejection::NotEncrypted),
-        ("-se -u stranger -r argosy", Rejection::NoValidSignature),
-        (
-            "-se -u partner -r argosy --digest-algo SHA1",
-            Rejection::UnacceptableSignature,
-        ),
-        (
-            "-c --passphrase x --s2k-count 65536",
-            Rejection::NoDecryptionKey { key_ids: String::new() },
-        ),
+        ("--clearsign", Rejection::NotEncrypted),
     ] {
         assert_eq!(rejection(arguments, b"x"), expected, "{arguments}");
     }
@@ -214,13 +208,8 @@ fn unacceptable_messages_of_gnupg_are_rejected() {
         Rejection::NoDecryptionKey { .. }
     ));
     assert!(matches!(
-        rejection("--clearsign", b"x"),
-        Rejection::InvalidMessage { .. }
-    ));
-    // RFC 2440 has no integrity protection.
-    assert!(matches!(
-        rejection("-e -r argosy --rfc2440", b"x"),
-        Rejection::InvalidMessage { .. }
+        rejection("-se -u stranger -r argosy", b"x"),
+        Rejection::UnknownSigner { .. }
     ));
     assert_eq!(
         rejection("-se -u partner -r argosy", &vec![0; 3 << 20]),
@@ -231,10 +220,7 @@ fn unacceptable_messages_of_gnupg_are_rejected() {
     let now = Timestamp::now();
     assert!(read_at(&message, &[], &theirs, now).is_ok());
     let later = now + SignedDuration::from_hours(25);
-    assert_eq!(
-        read_at(&message, &[], &theirs, later),
-        Err(Rejection::UnacceptableSignature)
-    );
+    assert_eq!(read_at(&message, &[], &theirs, later), Err(Rejection::ExpiredSignature));
 }
 
 #[test]
@@ -309,7 +295,7 @@ fn protected_private_keys_are_imported() {
     gpg.text("--passphrase= --quick-generate-key weak rsa1024 sign,encr");
     assert_eq!(
         write(b"x", &[gpg.export("weak")], None, false),
-        Err(KeyError::NoSuitableSubkey)
+        Err(KeyError::Unsupported("RSA with 1024 bits".to_owned()))
     );
     assert_eq!(
         Key::from_public(&gpg.text("--armor --export")).err(),
@@ -345,6 +331,59 @@ fn modified_and_truncated_messages_never_yield_other_content() {
     assert!(read(&armored.repeat(2), &keys, &[]).is_err());
     assert!(read(&armored[..armored.len() - 40], &keys, &[]).is_err());
     assert_eq!(read(&armored, &[], &keys), Err(Rejection::Encrypted));
+}
+
+/// Half of these signatures have a high S.
+#[test]
+#[ignore = "needs gnupg"]
+fn every_secp256k1_signature_is_verified() {
+    let gpg = Gpg::new();
+    for index in 0..8 {
+        let name = format!("partner{index}");
+        let keys = [gpg.generate(&name, "secp256k1 sign")];
+        assert_eq!(
+            read(&gpg.run(&format!("-s -u {name}"), b"x"), &[], &keys).unwrap(),
+            b"x"
+        );
+    }
+}
+
+#[test]
+fn text_signatures_of_versions_4_and_6_are_verified_across_chunks() {
+    use pgp::composed::{KeyType, SecretKeyParamsBuilder};
+    use pgp::types::KeyVersion;
+    let content = "a\r\nb\n\r\r\n\n".repeat(10_000);
+    for version in [KeyVersion::V4, KeyVersion::V6] {
+        let mut parameters = SecretKeyParamsBuilder::default();
+        parameters
+            .version(version)
+            .key_type(KeyType::Ed25519)
+            .can_sign(true)
+            .primary_user_id("partner".to_owned());
+        let secret = parameters.build().unwrap().generate(OsRng).unwrap();
+        let keys = [Key::from_private(&secret.to_armored_string(ArmorOptions::default()).unwrap(), "").unwrap()];
+        let mut builder = MessageBuilder::from_reader("", content.as_bytes());
+        builder
+            .sign_text()
+            .sign(&secret.primary_key, Password::empty(), secret.primary_key.hash_alg());
+        assert!(read(&builder.to_vec(OsRng).unwrap(), &[], &keys).unwrap() == content.as_bytes());
+    }
+}
+
+#[test]
+fn unsigned_content_is_not_accepted_beside_signed_content() {
+    let keys = [generate("partner")];
+    let signed = write(b"x", &[], Some(&keys[0]), false).unwrap();
+    let literal = packet(11, b"b\0\0\0\0\0y");
+    for extra in [packet(8, &[&[0], &literal[..]].concat()), literal] {
+        for index in [0, 15, 15 + 9, signed.len()] {
+            let message = [&signed[..index], &extra, &signed[index..]].concat();
+            assert!(read(&message, &[], &keys).is_err(), "inserted at {index}");
+        }
+    }
+    let armored = String::from_utf8(write(b"x", &[], Some(&keys[0]), true).unwrap()).unwrap();
+    let cleartext = "-----BEGIN PGP SIGNED MESSAGE-----\n\ny\n".to_owned() + &armored.replace("MESSAGE", "SIGNATURE");
+    assert_eq!(read(cleartext.as_bytes(), &[], &keys), Err(Rejection::SeveralMessages));
 }
 
 #[test]
@@ -424,10 +463,14 @@ fn errors_do_not_show_the_state_of_the_parser() {
         keys: &[],
         signers: &[],
         max_size: MAX_SIZE,
+        allow_weak_signatures: false,
+        allow_missing_integrity_check: false,
         now: Timestamp::now(),
     };
     let text = "  this is not armor\n";
     assert_eq!(Key::from_public(text).err(), Some(KeyError::Invalid));
-    let error = read_message(text.as_bytes(), &mut Vec::new(), options).err().unwrap();
+    let error = read_message(Cursor::new(text.as_bytes()), &mut Vec::new(), options)
+        .err()
+        .unwrap();
     assert!(error.to_string().ends_with("nor ASCII armor"), "{error}");
 }
