@@ -1,6 +1,6 @@
 //! Names public-key algorithms, and tells which of them the `pgp` crate can compute with. It parses more than those.
 
-use pgp::crypto::ecc_curve::ECCCurve;
+use pgp::crypto::ecc_curve::{ECCCurve, ecc_curve_from_oid};
 use pgp::crypto::hash::HashAlgorithm;
 use pgp::crypto::public_key::PublicKeyAlgorithm;
 use pgp::ser::Serialize;
@@ -36,6 +36,9 @@ pub(super) fn describe(key: &dyn VerifyingKey) -> String {
         (Some(ECCCurve::Unknown(oid)), _) => format!("{name} with the curve {oid}"),
         (Some(curve), _) => format!("{name} with the curve {}", curve.name()),
         (None, Some(bits)) => format!("{name} with {bits} bits"),
+        (None, None) if matches!(key.public_params(), PublicParams::Unknown { .. }) => {
+            format!("{name} with unusual parameters")
+        }
         (None, None) => name,
     }
 }
@@ -45,6 +48,10 @@ fn curve(key: &dyn VerifyingKey) -> Option<ECCCurve> {
         PublicParams::ECDSA(parameters) => Some(parameters.curve()),
         PublicParams::ECDH(parameters) => Some(parameters.curve()),
         PublicParams::EdDSALegacy(parameters) => Some(parameters.curve()),
+        PublicParams::Unknown { data } if key.algorithm() == PublicKeyAlgorithm::ECDH => {
+            let (length, rest) = data.split_first()?;
+            ecc_curve_from_oid(rest.get(..usize::from(*length))?)
+        }
         _ => None,
     }
 }

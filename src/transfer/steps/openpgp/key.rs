@@ -2,7 +2,7 @@
 //!
 //! The `pgp` crate only parses keys. Self-signatures, key flags, expiry and revocation are checked here.
 
-use std::io::{self, Read};
+use std::io::Read;
 use std::time::Duration;
 
 use argosy_util::error::explained;
@@ -15,10 +15,13 @@ use pgp::crypto::ecc_curve::ECCCurve;
 use pgp::crypto::hash::HashAlgorithm;
 use pgp::crypto::public_key::PublicKeyAlgorithm;
 use pgp::crypto::sym::SymmetricKeyAlgorithm;
-use pgp::packet::{PacketParser, PublicSubkey, Signature, SignatureType, Subpacket, SubpacketData};
+use pgp::errors::Error;
+use pgp::packet::{
+    Packet, PacketParser, PubKeyInner, PublicSubkey, Signature, SignatureType, Subpacket, SubpacketData,
+};
 use pgp::types::{
-    CompressionAlgorithm, DecryptionKey, ExpirationDuration, KeyDetails, KeyVersion, Password, S2kParams, SecretParams,
-    SignedUser, SigningKey, StringToKey, Tag, VerifyingKey,
+    CompressionAlgorithm, DecryptionKey, ExpirationDuration, KeyDetails, KeyVersion, Password, PublicParams, S2kParams,
+    SecretParams, SignedUser, SigningKey, StringToKey, Tag, VerifyingKey,
 };
 use rand::rngs::OsRng;
 use zeroize::Zeroizing;
@@ -33,7 +36,8 @@ const NEVER: i64 = i64::MAX;
 
 /// Returns the algorithms of a public key in ASCII armor and of its subkeys, or an empty string if it is invalid.
 pub fn algorithms(public: &str) -> String {
-    let Ok((key, _)) = SignedPublicKey::from_string(public) else {
+    let blocks = read_blocks(public).unwrap_or_default();
+    let Some(Ok(key)) = blocks.first().map(parse_one::<SignedPublicKey>) else {
         return String::new();
     };
     let subkeys = key.public_subkeys.iter().map(|subkey| subkey.algorithm());
@@ -64,7 +68,7 @@ pub enum KeyError {
     #[error("uses {0}, which is not supported")]
     #[hint("ask its owner for a version 4 key that uses Curve25519, or RSA with 2048 to 4096 bits")]
     Unsupported(String),
-    #[error("has no subkey for encryption")]
+    #[error("has no supported subkey for encryption")]
     #[hint("ask its owner to add one that uses Curve25519, or RSA with 2048 to 4096 bits")]
     NoSuitableSubkey,
     #[error("does not certify that subkey for signing")]
@@ -75,8 +79,8 @@ pub enum KeyError {
     NoPrivateKey,
 }
 
-impl From<pgp::errors::Error> for KeyError {
-    fn from(error: pgp::errors::Error) -> Self {
+impl From<Error> for KeyError {
+    fn from(error: Error) -> Self {
         invalid(error)
     }
 }
@@ -472,7 +476,7 @@ pub(super) fn expiry(start: u32, validity: Option<ExpirationDuration>) -> i64 {
 
 /// The content of one block of armor.
 struct KeyBlock {
-    packets: Zeroizing<Vec<u8>>,
+    packets: Vec<Packet>,
     is_private: bool,
 }
 
@@ -488,35 +492,54 @@ fn read_blocks(armored: &str) -> Result<Vec<KeyBlock>, KeyError> {
     Ok(blocks)
 }
 
-/// Removes padding and the trust packets of a keyring, at which the library would stop reading.
+/// Skips padding, the trust packets of a keyring and what is not supported. The library would stop reading at some of these.
 fn read_block(mut rest: &[u8]) -> Result<KeyBlock, KeyError> {
-    let mut packets = Zeroizing::new(Vec::with_capacity(rest.len()));
-    let mut is_private = false;
+    let mut packets = Vec::new();
     while !rest.iter().copied().all(is_filler) {
-        let start = rest;
-        let mut body = PacketParser::new(&mut rest).next_owned().ok_or(KeyError::Invalid)??;
-        let tag = body.packet_header().tag();
-        if matches!(tag, Tag::PublicKey | Tag::SecretKey) {
-            let mut version = [0];
-            body.read_exact(&mut version).map_err(invalid)?;
-            if !matches!(version, [2..=4 | 6]) {
-                return Err(KeyError::Unsupported(format!(
-                    "version {} of the key format",
-                    version[0]
-                )));
+        let parsed = PacketParser::new(rest).next().ok_or(KeyError::Invalid)?;
+        let mut reader = PacketParser::new(&mut rest).next_owned().ok_or(KeyError::Invalid)??;
+        let mut body = Zeroizing::new(Vec::new());
+        reader.read_to_end(&mut body).map_err(invalid)?;
+        match (reader.packet_header().tag(), parsed) {
+            (Tag::Trust | Tag::Marker | Tag::Padding, _) | (Tag::SecretSubkey | Tag::UserAttribute, Err(_)) => {}
+            (_, Ok(packet)) => packets.push(packet),
+            (Tag::PublicKey | Tag::SecretKey, Err(_)) => {
+                return Err(match body.first() {
+                    Some(5) => KeyError::Unsupported("version 5 of the key format".to_owned()),
+                    _ => KeyError::Invalid,
+                });
             }
-        }
-        io::copy(&mut body, &mut io::sink()).map_err(invalid)?;
-        is_private |= tag == Tag::SecretKey;
-        if tag != Tag::Trust {
-            packets.extend_from_slice(&start[..start.len() - rest.len()]);
+            (Tag::PublicSubkey, Err(_)) => packets.extend(opaque_subkey(&body).map(Packet::PublicSubkey)),
+            (_, Err(error)) if is_skipped(&error) => {}
+            (_, Err(error)) => return Err(error.into()),
         }
     }
+    let is_private = packets.iter().any(|packet| matches!(packet, Packet::SecretKey(_)));
     Ok(KeyBlock { packets, is_private })
 }
 
+/// Returns whether a key remains usable without the packet that caused `error`.
+fn is_skipped(error: &Error) -> bool {
+    match error {
+        Error::InvalidPacketContent { source } => is_skipped(source),
+        other => matches!(other, Error::Unsupported { .. } | Error::PacketIncomplete { .. }),
+    }
+}
+
+/// Keeps a version 4 subkey whose parameters the library refuses, so that errors can name its algorithm.
+fn opaque_subkey(body: &[u8]) -> Option<PublicSubkey> {
+    let (created, rest) = body.strip_prefix(&[4])?.split_first_chunk()?;
+    let (algorithm, parameters) = rest.split_first()?;
+    let created = pgp::types::Timestamp::from_secs(u32::from_be_bytes(*created));
+    let parameters = PublicParams::Unknown {
+        data: parameters.to_vec().into(),
+    };
+    let inner = PubKeyInner::new(KeyVersion::V4, (*algorithm).into(), created, None, parameters);
+    PublicSubkey::from_inner(inner.ok()?).ok()
+}
+
 fn parse_one<T: Deserializable>(block: &KeyBlock) -> Result<T, KeyError> {
-    let mut keys = T::from_bytes_many(&block.packets[..])?;
+    let mut keys = T::from_packets(block.packets.iter().cloned().map(Ok).peekable());
     let key = keys.next().ok_or(KeyError::Invalid)??;
     if keys.next().is_some() {
         Err(KeyError::NotOneKey)

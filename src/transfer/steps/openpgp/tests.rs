@@ -387,6 +387,15 @@ fn unsigned_content_is_not_accepted_beside_signed_content() {
 }
 
 #[test]
+fn version_5_key_is_named() {
+    use base64::prelude::{BASE64_STANDARD, Engine};
+    let data = BASE64_STANDARD.encode(packet(6, &[5, 0, 0, 0, 0, 22, 0, 0, 0, 0]));
+    let armored = format!("-----BEGIN PGP PUBLIC KEY BLOCK-----\n\n{data}\n-----END PGP PUBLIC KEY BLOCK-----");
+    let expected = KeyError::Unsupported("version 5 of the key format".to_owned());
+    assert_eq!(Key::from_public(&armored).err(), Some(expected));
+}
+
+#[test]
 fn subkey_of_another_key_is_ignored() {
     let mut key = generate("partner");
     let attacker = generate("attacker");

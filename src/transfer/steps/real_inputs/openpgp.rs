@@ -417,7 +417,7 @@ fn keys() -> Vec<Case> {
             command: "cat nistp521.asc > input",
             transform: encrypt,
             expected: Reason(
-                "pgp-key \"partner\" has no subkey for encryption; ask its owner to add one that uses Curve25519, or RSA with 2048 to 4096 bits",
+                "pgp-key \"partner\" has no supported subkey for encryption; ask its owner to add one that uses Curve25519, or RSA with 2048 to 4096 bits",
             ),
         },
         Case {
