@@ -384,7 +384,9 @@ pub fn is_listed(list: &str, name: &str) -> bool {
 
 /// Returns whether an unknown switch is named like a permission. Only such a switch restricts access when it is off.
 pub fn is_permission_switch(name: &str) -> bool {
-    is_listed("allow* permit* can_* enabled active", &name.to_lowercase())
+    let name = name.to_lowercase();
+    let is_permission = |word| is_listed("allow* permit* writ* upload* download*", word);
+    is_listed("can_* enabled active", &name) || name.split(['_', '-']).any(is_permission)
 }
 
 /// Returns whether an unknown setting of a text file may restrict access.

@@ -346,7 +346,16 @@ fn check_fields(account: &mut Account, prefix: &str, fields: &Map<String, Value>
 }
 
 fn may_restrict(name: &str, value: &Value) -> bool {
-    is_set(value) || value.is_boolean() && is_permission_switch(name)
+    match value {
+        // `enabled` turns off the feature that it is in.
+        Value::Object(map) => {
+            is_set(value)
+                || map
+                    .iter()
+                    .any(|(name, value)| name != "enabled" && may_restrict(name, value))
+        }
+        _ => is_set(value) || value.is_boolean() && is_permission_switch(name),
+    }
 }
 
 fn check_filesystem(account: &mut Account, filesystem: &Filesystem) {

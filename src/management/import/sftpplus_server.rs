@@ -50,6 +50,13 @@ impl<'a> Server<'a> {
                 ("server" | "services", _) => {
                     server.unknown.extend(section.unknown_options(SERVER_OPTIONS));
                     policies.extend(section.get("security_policy"));
+                    if section.is_off("enable_password_authentication") {
+                        server.unknown.insert("enable_password_authentication");
+                    }
+                    // The service then requires a client certificate.
+                    if section.get("ssl_certificate_authority").is_some() {
+                        server.unknown.insert("ssl_certificate_authority");
+                    }
                 }
                 ("authentications", "deny-username") => {
                     server

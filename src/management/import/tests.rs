@@ -787,6 +787,13 @@ fn sftpplus_split_permissions_and_policies() {
     );
     converted.assert_account("ann", &[], &json!({ "allowed_networks": ["128.0.0.0/1", "::/0"] }));
     converted.assert_account("bob", &["allowed_groups", "deny_usernames"], &json!({}));
+    for (option, value) in [
+        ("enable_password_authentication", "No"),
+        ("ssl_certificate_authority", "ca.pem"),
+        ("upload_allowed", "No"),
+    ] {
+        sftpplus_with(&format!("[services/1]\n{option} = {value}")).assert_account("ann", &[option], &json!({}));
+    }
 }
 
 #[test]

@@ -30,9 +30,12 @@ const SIGNATURE_DIGITS: usize = 12;
 const VISIBLE_ASIDE_PREFIX: &str = "argosy-aside-";
 
 fn aside_prefix(name: &[u8]) -> Option<&'static str> {
-    [ASIDE_PREFIX, VISIBLE_ASIDE_PREFIX]
-        .into_iter()
-        .find(|prefix| name.starts_with(prefix.as_bytes()))
+    if name.starts_with(ASIDE_PREFIX.as_bytes()) {
+        return Some(ASIDE_PREFIX);
+    }
+    // This prefix is not reserved, so without an ID it starts an ordinary name.
+    let id = name.strip_prefix(VISIBLE_ASIDE_PREFIX.as_bytes())?.get(..ID_DIGITS)?;
+    id.iter().all(u8::is_ascii_hexdigit).then_some(VISIBLE_ASIDE_PREFIX)
 }
 
 /// Returns whether `name` starts like that of a file that a transfer has set aside.

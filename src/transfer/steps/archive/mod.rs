@@ -202,8 +202,12 @@ fn check_entry(entry: &ZipFileEntry<'_>, options: ExtractOptions<'_>) -> Result<
     if !matches!(file_type, 0 | FOLDER | REGULAR | PIPE | SOCKET) {
         return Err(Rejection::NotRegularFile { entry: quote(name) });
     }
-    if name.ends_with(['/', '\\']) || (file_type == FOLDER && entry.size() == 0) {
+    let has_folder_name = name.ends_with(['/', '\\']);
+    if entry.size() == 0 && (has_folder_name || file_type == FOLDER) {
         return Ok(None);
+    }
+    if has_folder_name {
+        return Err(Rejection::UnsafeName { entry: quote(name) });
     }
     if entry.encrypted() && entry.flags().as_u16() & STRONG_ENCRYPTION_FLAG != 0 {
         return Err(Rejection::StrongArchiveEncryption);
@@ -284,6 +288,14 @@ mod tests {
         max_size: 4 << 20,
         max_ratio: 100,
     };
+
+    #[test]
+    fn content_under_the_name_of_a_folder_is_not_skipped() {
+        assert!(matches!(
+            unzip(&archive(&[("a\\", b"x")])),
+            Err(Rejection::UnsafeName { .. })
+        ));
+    }
 
     #[test]
     fn library_wording_is_not_shown() {

@@ -141,6 +141,7 @@ impl<'a> MessageReader<'a, '_> {
 
     fn read_cleartext(&mut self, input: &mut (dyn BufRead + Send)) -> Result<(), TransformError> {
         self.start_content()?;
+        self.signatures.require_text();
         let mut armor = Armor::new(input);
         armor.next_block()?;
         let mut separator: &[u8] = b"";
@@ -203,7 +204,13 @@ impl<'a> MessageReader<'a, '_> {
                 }
             }
             Tag::Signature => {
-                let signature = Signature::try_from_reader(header, &mut body).map_err(unreadable)?;
+                // After the content, the layer's allowance is too large for a packet that is kept in memory.
+                let mut packet = Vec::new();
+                let mut limited = Read::take(&mut body, MAX_HEADER_BYTES as u64);
+                if limited.read_to_end(&mut packet).map_err(unreadable)? == MAX_HEADER_BYTES {
+                    return Err(invalid("its signature is too large").into());
+                }
+                let signature = Signature::try_from_reader(header, &packet[..]).map_err(unreadable)?;
                 if self.has_content {
                     self.signatures.add_trailing(signature)?;
                 } else {

@@ -142,6 +142,12 @@ impl Signatures {
         Ok(())
     }
 
+    /// Makes signatures of binary data invalid. They cover line endings, which cleartext does not preserve.
+    pub fn require_text(&mut self) {
+        self.hashes
+            .retain(|hash| hash.method.signature_type == SignatureType::Text);
+    }
+
     /// Hashes the next part of the content.
     pub fn update(&mut self, content: &[u8]) {
         self.hashes.iter_mut().for_each(|hash| hash.update(content));

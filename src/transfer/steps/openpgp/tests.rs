@@ -387,6 +387,27 @@ fn unsigned_content_is_not_accepted_beside_signed_content() {
 }
 
 #[test]
+fn signature_cannot_be_oversized_or_reused_for_cleartext() {
+    use base64::prelude::{BASE64_STANDARD, Engine};
+    let keys = [generate("partner")];
+    let signed = write(b"x", &[], Some(&keys[0]), false).unwrap();
+    let (content, signature) = signed.split_at(15 + 9);
+    let oversized = [content, &packet(2, &vec![6; 1 << 20])].concat();
+    assert_eq!(
+        read(&oversized, &[], &keys),
+        Err(super::invalid("its signature is too large"))
+    );
+    let signature = BASE64_STANDARD.encode(signature);
+    let cleartext = format!(
+        "-----BEGIN PGP SIGNED MESSAGE-----\n\nx\n-----BEGIN PGP SIGNATURE-----\n\n{signature}\n-----END PGP SIGNATURE-----\n"
+    );
+    assert!(matches!(
+        read(cleartext.as_bytes(), &[], &keys),
+        Err(Rejection::WrongSignature { .. })
+    ));
+}
+
+#[test]
 fn version_5_key_is_named() {
     use base64::prelude::{BASE64_STANDARD, Engine};
     let data = BASE64_STANDARD.encode(packet(6, &[5, 0, 0, 0, 0, 22, 0, 0, 0, 0]));

@@ -16,6 +16,10 @@ const NEL: char = '\u{85}';
 /// Ctrl-Z, with which DOS programs end a file.
 const END_OF_FILE: char = '\x1a';
 
+/// How many bytes of padding a file may get for each byte of its text, besides [`EXEMPT_PADDING_BYTES`].
+const MAX_PADDING_RATIO: usize = 100;
+const EXEMPT_PADDING_BYTES: usize = 16 << 20;
+
 /// Why a file cannot be converted without damage.
 #[explained]
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -48,6 +52,9 @@ pub enum TextError {
     LoneCarriageReturn(u64),
     #[error("line {line} is longer than the step's `to_record_length` of {length} bytes")]
     LineTooLong { line: u64, length: usize },
+    #[error("padding would make the file more than {MAX_PADDING_RATIO} times as large")]
+    #[hint("check the step's `to_record_length`")]
+    TooMuchPadding,
     #[error("the last record has only {actual} of {length} bytes")]
     #[hint("check the step's `from_record_length`, and that the file is complete")]
     IncompleteRecord { actual: usize, length: u32 },
@@ -254,6 +261,8 @@ struct Writer<'a> {
     /// The number of the current line, from 1.
     line: u64,
     line_bytes: usize,
+    /// How many more bytes of padding may be written.
+    padding_allowance: usize,
 }
 
 impl<'a> Writer<'a> {
@@ -273,6 +282,7 @@ impl<'a> Writer<'a> {
             buffer: Vec::new(),
             line: 1,
             line_bytes: 0,
+            padding_allowance: EXEMPT_PADDING_BYTES,
         }
     }
 
@@ -308,6 +318,9 @@ impl<'a> Writer<'a> {
     }
 
     fn end_line(&mut self) -> Result<(), TransformError> {
+        let padding = self.record_length.unwrap_or(0).saturating_sub(self.line_bytes);
+        let allowance = self.padding_allowance + MAX_PADDING_RATIO * self.line_bytes;
+        self.padding_allowance = allowance.checked_sub(padding).ok_or(TextError::TooMuchPadding)?;
         while self.line_bytes < self.record_length.unwrap_or(0) {
             self.push(' ')?;
         }
@@ -380,6 +393,19 @@ mod tests {
         for (step, input, expected) in cases {
             assert_eq!(run(step.clone(), input), expected.map(Vec::from), "{step}");
         }
+    }
+
+    #[test]
+    fn padding_is_limited() {
+        let step = ConvertStep {
+            to_record_length: Some(32_000),
+            ..ConvertStep::default()
+        };
+        let result = convert(&mut &[b'\n'; 600][..], &mut std::io::sink(), &step);
+        assert!(matches!(
+            result,
+            Err(TransformError::Rejected(Rejection::Text(TextError::TooMuchPadding)))
+        ));
     }
 
     #[test]

@@ -94,15 +94,18 @@ async fn pull_avoids_a_refused_name_or_names_the_option() {
         from.disk().refused_names = Some(refused);
         from.create("in/a", "1");
         // Another transfer has set this file aside.
-        from.create("in/argosy-aside-1-b", "2");
+        from.create("in/argosy-aside-0123456789abcdef0123456789abcdef-b", "2");
         let mut fixture = between_servers(&from, &to, json!({"trigger": {"manual": true}}));
         let (run, _work) = fixture.start();
         run_once(&run).await;
         assert_eq!(to.read("out"), ["a=1"]);
         if is_removed {
-            assert_eq!(from.read("in"), ["argosy-aside-1-b=2"]);
+            assert_eq!(from.read("in"), ["argosy-aside-0123456789abcdef0123456789abcdef-b=2"]);
         } else {
-            assert_eq!(from.read("in"), ["a=1", "argosy-aside-1-b=2"]);
+            assert_eq!(
+                from.read("in"),
+                ["a=1", "argosy-aside-0123456789abcdef0123456789abcdef-b=2"]
+            );
             let error = files(&run, None, None).await.0[0].error.clone().unwrap();
             assert!(error.contains("--rename false"), "{error}");
         }
