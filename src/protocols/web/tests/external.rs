@@ -21,6 +21,7 @@ fn cookie_of_carol(fixture: &Fixture, provider: &str, id: u64) -> String {
     let now = Clock::system().now();
     let session = json!({
         "id": id,
+        "object_id": provider.id,
         "account": "carol",
         "external": ExternalIdentity::new(provider.name.clone(), "carol".parse().unwrap(), UnixMillis(now.0 - 60_000)),
         "single_sign_on": true,

@@ -99,7 +99,8 @@ impl Fixture {
 fn archive(name: &str) -> Vec<u8> {
     let mut archive = io::Cursor::new(Vec::new());
     let modified = jiff::Timestamp::UNIX_EPOCH;
-    let size = 1;
+    let content: &[u8] = if name.ends_with('/') { b"" } else { b"x" };
+    let size = content.len() as u64;
     let level = 0;
     let entry = NewEntry {
         name: name.as_bytes(),
@@ -107,7 +108,7 @@ fn archive(name: &str) -> Vec<u8> {
         modified,
         level,
     };
-    write_archive([Ok((entry, &b"x"[..]))], &mut archive, None).unwrap();
+    write_archive([Ok((entry, content))], &mut archive, None).unwrap();
     archive.into_inner()
 }
 

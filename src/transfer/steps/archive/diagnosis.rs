@@ -27,6 +27,34 @@ const OTHER_FORMATS: [(&str, usize, &[u8]); 10] = [
     ("tar", 257, b"ustar"),
 ];
 
+/// Rejects a file with more than the `entries` that the library has found, because the others would be lost.
+///
+/// `rest` is the file from the start of its central directory (APPNOTE.TXT, sections 4.3.12 and 4.3.16).
+pub(super) fn check_directory(mut rest: &[u8], entries: usize) -> Result<(), Rejection> {
+    const HEADER_BYTES: usize = 46;
+    const END_RECORD_BYTES: usize = 22;
+    let mut count = 0;
+    while rest.starts_with(b"PK\x01\x02") && rest.len() >= HEADER_BYTES {
+        // The lengths of the name, the extra field and the comment.
+        let lengths = [28, 30, 32].map(|at| usize::from(u16::from_le_bytes([rest[at], rest[at + 1]])));
+        rest = rest
+            .get(HEADER_BYTES + lengths.iter().sum::<usize>()..)
+            .unwrap_or_default();
+        count += 1;
+    }
+    if count != entries {
+        return Err(invalid_because("it states a wrong number of entries"));
+    }
+    let from_end_record = rest.windows(4).skip_while(|bytes| *bytes != b"PK\x05\x06");
+    if from_end_record
+        .skip(END_RECORD_BYTES)
+        .any(|bytes| bytes == ENTRY_SIGNATURE)
+    {
+        return Err(invalid_because("it is incomplete, or consists of several archives"));
+    }
+    Ok(())
+}
+
 /// Rejects other formats. The library would extract a ZIP archive inside them, and ignore their other files.
 pub(super) fn check_format(head: &[u8]) -> Result<(), Rejection> {
     if head.is_empty() {

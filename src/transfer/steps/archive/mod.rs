@@ -134,6 +134,11 @@ pub fn extract<W: Write>(
         Rejection::InvalidArchive { .. } if diagnosis::is_split(&head, &tail) => Rejection::SplitArchive,
         other => other,
     })?;
+    let directory_length = archive_size.saturating_sub(archive.central_directory_start());
+    let directory = &tail[tail
+        .len()
+        .saturating_sub(usize::try_from(directory_length).unwrap_or(usize::MAX))..];
+    diagnosis::check_directory(directory, archive.len())?;
     let max_expanded = archive_size.saturating_mul(limits.max_ratio.into());
     let mut size = 0;
     for index in 0..archive.len() {
@@ -295,6 +300,18 @@ mod tests {
             unzip(&archive(&[("a\\", b"x")])),
             Err(Rejection::UnsafeName { .. })
         ));
+    }
+
+    #[test]
+    fn entries_beyond_the_announced_number_are_not_skipped() {
+        let mut bytes = archive(&[("a", b"x"), ("b", b"y")]);
+        let end_record = bytes.len() - 22;
+        bytes[end_record + 8] = 1;
+        bytes[end_record + 10] = 1;
+        assert_eq!(
+            unzip(&bytes),
+            Err(invalid_because("it states a wrong number of entries"))
+        );
     }
 
     #[test]

@@ -152,6 +152,7 @@ pub(super) fn cases() -> Vec<Case> {
         case("last part", "cp split.zip input", unzip, SPLIT),
         case("appended archive", "zip -q - long | cat - plain.zip > input", unzip, SEVERAL),
         case("appended archive of the same size", "cat plain.zip plain.zip > input", unzip, SEVERAL),
+        case("appended part of an archive", "head -c 40 plain.zip | cat plain.zip - > input", unzip, SEVERAL),
         case("cut off after an inner archive", "zip -q -0 - plain.zip long > input; truncate -s 999 input",
             unzip, SEVERAL),
         case("7z", "sh seven -t7z a", unzip,

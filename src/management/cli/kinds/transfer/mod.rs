@@ -127,7 +127,8 @@ fn print_plan(context: &Context, name: &Name, plan: &TransferPlan, document: &Va
 
 fn held_error(count: u64, name: &Name) -> CliError {
     let message = format!("the transfer holds {} as failed or in doubt", plural(count, "file"));
-    CliError::new(Exit::Partial, message).with_hint(format!("run `argosy transfer status {name}`"))
+    let hint = format!("run `argosy transfer status {name}` for the cause, correct it, and use `argosy file retry`");
+    CliError::new(Exit::Partial, message).with_hint(hint)
 }
 
 /// Waits for the end of the run that was requested at `requested_at`, and prints its result.
