@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use argosy_api::kinds::Shown;
 use argosy_api::objects::Object as ApiObject;
 use argosy_cli::sys;
 use argosy_events::tracking::Tracking;
@@ -12,12 +13,13 @@ use argosy_events::{
     ArrivalRoute, DeadlineProgress, Event, EventOutcome, FileDetails, FileOperation, FileOrigin, FileVerb, Journal,
     ReasonCode, SourceAction, TransferredFile,
 };
-use argosy_model::catalog::{Account, Kind, Object, ObjectId, ObjectKey, StoragePath, View};
+use argosy_model::catalog::{Account, Kind, Object, ObjectId, ObjectKey, StoragePath, Transfer, View};
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::ids::{Name, SessionId};
 use argosy_model::path::VirtualPath;
 use argosy_server::config::NodeConfig;
 use argosy_util::crypto::sha256;
+use serde::Deserialize;
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -41,6 +43,7 @@ fn view_of(objects: &[ApiObject]) -> Result<View> {
         let spec = match object.kind {
             // The API omits their secrets.
             Kind::Account => Account::default().into(),
+            Kind::Transfer => Shown::<Transfer>::deserialize(&object.spec)?.resource.into(),
             kind => kind.deserialize_spec(&object.spec)?,
         };
         let restored = Object {
