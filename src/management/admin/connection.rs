@@ -72,7 +72,7 @@ pub async fn serve<S>(
             })
         })
     });
-    let builder = builder(origin);
+    let builder = builder();
     let connection = builder.serve_connection(TokioIo::new(LingeringStream::new(stream)), service);
     let mut connection = std::pin::pin!(connection);
     let result = tokio::select! {
@@ -93,13 +93,10 @@ pub async fn serve<S>(
     }
 }
 
-fn builder(origin: Origin) -> auto::Builder<TokioExecutor> {
+fn builder() -> auto::Builder<TokioExecutor> {
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder
         .http1()
-        // A client may close its side after the request and still read the response (RFC 9112, section 9.6). On the
-        // local socket, the end of the input means that the command was interrupted.
-        .half_close(!matches!(origin, Origin::Local { .. }))
         .timer(TokioTimer::new())
         .header_read_timeout(limits::HEADER_DEADLINE)
         .max_buf_size(limits::MAX_HEADER_BYTES);
