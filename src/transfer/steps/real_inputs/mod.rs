@@ -38,7 +38,11 @@ fn shell(folder: &Path, command: &str) -> Vec<u8> {
         .env("LC_ALL", "C.UTF-8")
         .output()
         .unwrap();
-    assert!(output.status.success(), "{command}: {}", String::from_utf8_lossy(&output.stderr));
+    assert!(
+        output.status.success(),
+        "{command}: {}",
+        String::from_utf8_lossy(&output.stderr)
+    );
     output.stdout
 }
 
@@ -67,7 +71,10 @@ fn real_inputs_have_their_exact_output_or_reason() {
     for (setup, cases) in tables {
         let folder = tempfile::tempdir().unwrap();
         let folder = folder.path();
-        std::fs::DirBuilder::new().mode(0o700).create(folder.join(GNUPG_HOME)).unwrap();
+        std::fs::DirBuilder::new()
+            .mode(0o700)
+            .create(folder.join(GNUPG_HOME))
+            .unwrap();
         shell(folder, setup);
         mismatches.extend(cases.iter().filter_map(|case| mismatch(folder, case)));
         shell(folder, "gpgconf --kill all");
