@@ -18,6 +18,7 @@ pub mod limits;
 mod memo;
 mod object_id;
 mod object_map;
+mod partners;
 pub mod rejection;
 pub mod resource;
 mod resources;

@@ -31,6 +31,9 @@ trait AnyObject: Any + Debug + Send + Sync {
     fn revision(&self) -> u64;
 
     fn tenant(&self) -> Option<&Name>;
+
+    fn partner(&self) -> Option<&Name>;
+
     fn equals(&self, other: &Entry) -> bool;
 }
 
@@ -41,6 +44,10 @@ impl<T: Registered> AnyObject for Arc<Object<T>> {
 
     fn tenant(&self) -> Option<&Name> {
         self.spec.tenant()
+    }
+
+    fn partner(&self) -> Option<&Name> {
+        self.spec.partner()
     }
 
     fn equals(&self, other: &Entry) -> bool {
@@ -154,6 +161,14 @@ impl<T: Registered> ObjectStore for ObjectMap<T> {
         names_in(&self.entries, tenants)
     }
 
+    fn partner(&self, name: &str) -> Option<Name> {
+        self.entries.get(name)?.0.partner().cloned()
+    }
+
+    fn names_of_partner(&self, partner: &Name) -> Vec<Name> {
+        names_of_partner(&self.entries, partner)
+    }
+
     fn store(&mut self, object: &Object<Spec>, _row: &Arc<[u8]>) {
         if let Some(spec) = T::from_spec(&object.spec) {
             self.insert(object.name.clone(), Arc::new(object.clone().map_spec(|_| spec.clone())));
@@ -179,6 +194,11 @@ fn names_in<'a>(entries: &'a OrdMap<Name, Entry>, tenants: &TenantSet) -> Vec<&'
         .iter()
         .filter(|(_, entry)| entry.0.tenant().is_some_and(|tenant| tenants.contains(tenant)));
     own.map(|(name, _)| name.as_str()).collect()
+}
+
+fn names_of_partner(entries: &OrdMap<Name, Entry>, partner: &Name) -> Vec<Name> {
+    let own = entries.iter().filter(|(_, entry)| entry.0.partner() == Some(partner));
+    own.map(|(name, _)| name.clone()).collect()
 }
 
 fn changed(entries: &OrdMap<Name, Entry>, next: &OrdMap<Name, Entry>) -> Vec<Changed> {

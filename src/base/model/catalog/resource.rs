@@ -41,6 +41,11 @@ pub trait Resource:
         None
     }
 
+    /// Returns the partner that the object belongs to. See [`KindMetadata::allows_partner`].
+    fn partner(&self) -> Option<&Name> {
+        None
+    }
+
     /// Prepares an earlier version for a rollback that must not restore credentials, by taking them from `current`
     /// (`None` if the object has been deleted). Returns the names of the fields concerned.
     ///
@@ -75,6 +80,8 @@ pub struct KindMetadata {
     /// Whether objects can belong to a tenant. If not, a tenant's administrators cannot change any, and see only those that
     /// are shared with them.
     pub allows_tenant: bool,
+    /// Whether objects can belong to a partner, with which they are disabled, exported and deleted.
+    pub allows_partner: bool,
     /// The name of the only object, if there can be only one.
     pub singleton: Option<&'static str>,
     /// Whether a rollback skips these objects unless restoring credentials is requested.
@@ -100,6 +107,7 @@ impl KindMetadata {
             summary,
             write_role: AdminRole::Owner,
             allows_tenant: false,
+            allows_partner: false,
             singleton: None,
             is_credential: false,
             is_declarative: true,
@@ -217,6 +225,13 @@ macro_rules! registry {
             pub fn tenant(&self) -> Option<&$crate::ids::Name> {
                 match self {
                     $(Self::$type(spec) => spec.tenant(),)*
+                }
+            }
+
+            /// See [`Resource::partner`].
+            pub fn partner(&self) -> Option<&$crate::ids::Name> {
+                match self {
+                    $(Self::$type(spec) => spec.partner(),)*
                 }
             }
 

@@ -110,6 +110,12 @@ pub trait ObjectStore {
     /// Returns the names of the objects that belong to one of `tenants`.
     fn names_in(&self, tenants: &TenantSet) -> Vec<&str>;
 
+    /// Returns the partner that the object `name` belongs to.
+    fn partner(&self, name: &str) -> Option<Name>;
+
+    /// Returns the names of the objects that belong to `partner`, in order.
+    fn names_of_partner(&self, partner: &Name) -> Vec<Name>;
+
     /// Returns the encoded row of the object `name`, if this store retains rows.
     fn row(&self, _name: &str) -> Option<Arc<[u8]>> {
         None

@@ -31,6 +31,8 @@ pub struct Accounts {
     by_tenant: OrdMap<Name, OrdMap<AccountRow, u64>>,
     /// The size of the other rows.
     central_bytes: usize,
+    /// The names of the accounts of each partner.
+    by_partner: OrdMap<Name, OrdSet<Name>>,
     /// The case-folded form of each name that differs from it, with the number of such names.
     folded: OrdMap<Vec<u8>, usize>,
     /// The accounts whose home or mounts have a quota.
@@ -131,13 +133,14 @@ impl Accounts {
         Self {
             rows: OrdMap::unions(by_tenant.values().cloned()),
             by_tenant,
+            by_partner: self.by_partner.clone(),
             homes: self.homes.clone(),
             cache: self.cache.clone(),
             ..Self::default()
         }
     }
 
-    /// Removes the current home and tenant of the account `name` from their indexes.
+    /// Removes the current home, partner and tenant of the account `name` from their indexes.
     fn forget(&mut self, name: &[u8]) {
         let Some((row, _)) = self.rows.get_key_value(name) else {
             return;
@@ -151,6 +154,14 @@ impl Accounts {
         if let Some(home) = &account.spec.home {
             self.homes
                 .remove(&(folders::key(home).into(), Some(account.name.clone())));
+        }
+        if let Some(partner) = account.spec.partner.as_deref()
+            && let Some(names) = self.by_partner.get_mut(partner)
+        {
+            names.remove(&account.name);
+            if names.is_empty() {
+                self.by_partner.remove(partner);
+            }
         }
         if let Some(tenant) = account.spec.tenant.as_deref()
             && let Some(rows) = self.by_tenant.get_mut(tenant)
@@ -285,6 +296,16 @@ impl ObjectStore for Accounts {
         rows.flat_map(OrdMap::keys).map(AccountRow::name).collect()
     }
 
+    fn partner(&self, name: &str) -> Option<Name> {
+        self.get(name)?.spec.partner.as_deref().cloned()
+    }
+
+    fn names_of_partner(&self, partner: &Name) -> Vec<Name> {
+        let names = self.by_partner.get(partner).into_iter().flatten();
+        // The view of a tenant has the whole index, but only its own rows.
+        names.filter(|name| self.contains_key(name)).cloned().collect()
+    }
+
     fn row(&self, name: &str) -> Option<Arc<[u8]>> {
         let (row, _) = self.rows.get_key_value(name.as_bytes())?;
         Some(row.0.clone())
@@ -295,6 +316,12 @@ impl ObjectStore for Accounts {
         if let Spec::Account(Account { home: Some(home), .. }) = &object.spec {
             self.homes
                 .insert((folders::key(home).into(), Some(object.name.clone())));
+        }
+        if let Some(partner) = object.spec.partner() {
+            self.by_partner
+                .entry(partner.clone())
+                .or_default()
+                .insert(object.name.clone());
         }
         if let Some(tenant) = object.spec.tenant() {
             self.by_tenant

@@ -11,7 +11,8 @@ use crate::catalog::limits::{
 };
 use crate::catalog::{
     AccountToken, AdminRole, AllowList, BoxedDefault, CredentialKind, FieldError, Grant, Group, KindMetadata, Mount,
-    Network, PasswordHash, Ref, Resource, Restrictions, Sharing, TemporaryCredential, Tenant, USERNAME_PLACEHOLDER,
+    Network, Partner, PasswordHash, Ref, Resource, Restrictions, Sharing, TemporaryCredential, Tenant,
+    USERNAME_PLACEHOLDER,
 };
 use crate::clock::UnixMillis;
 use crate::credential::Credential;
@@ -21,12 +22,14 @@ use crate::units::TimeSpan;
 use crate::x509::limits::MAX_NAME_BYTES;
 use crate::x509::{self, ClientCertificate};
 
-/// A partner or user who uploads and downloads files.
+/// The login of a person or program that uploads and downloads files.
 #[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Account {
     /// The tenant that it belongs to.
     pub tenant: Option<Ref<Tenant>>,
+    /// The partner that it belongs to.
+    pub partner: Option<Ref<Partner>>,
     /// Free-form description, such as the name of the person or company.
     #[schemars(length(max = MAX_TEXT_BYTES), extend("x-multiline" = true))]
     pub description: String,
@@ -144,6 +147,7 @@ impl Account {
 impl Resource for Account {
     const METADATA: KindMetadata = KindMetadata {
         allows_tenant: true,
+        allows_partner: true,
         write_role: AdminRole::Operator,
         columns: &[
             ("NAME", "name"),
@@ -169,6 +173,10 @@ Examples:
             "Manage the accounts that access files, and their credentials",
         )
     };
+
+    fn partner(&self) -> Option<&Name> {
+        self.partner.as_deref()
+    }
 
     fn tenant(&self) -> Option<&Name> {
         self.tenant.as_deref()

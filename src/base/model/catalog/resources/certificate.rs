@@ -7,8 +7,9 @@ use smart_default::SmartDefault;
 
 use crate::catalog::fields::base64_bytes;
 use crate::catalog::limits::{MAX_CERTIFICATE_NAMES, MAX_RENEWAL_MARGIN_MILLIS};
-use crate::catalog::{FieldError, KindMetadata, Resource, Secret};
+use crate::catalog::{FieldError, KindMetadata, Partner, Ref, Resource, Secret};
 use crate::clock::UnixMillis;
+use crate::ids::Name;
 use crate::units::TimeSpan;
 use crate::x509::{self, CertificateMetadata};
 
@@ -16,6 +17,9 @@ use crate::x509::{self, CertificateMetadata};
 #[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Certificate {
+    /// The partner that it belongs to.
+    #[serde(default)]
+    pub partner: Option<Ref<Partner>>,
     /// The chain that services present. `None` until the first request has been signed.
     #[schemars(skip)]
     pub issued: Option<IssuedCertificate>,
@@ -194,6 +198,7 @@ pub struct CertificateKey {
 
 impl Resource for Certificate {
     const METADATA: KindMetadata = KindMetadata {
+        allows_partner: true,
         is_credential: true,
         columns: &[
             ("NAME", "name"),
@@ -216,6 +221,10 @@ Examples:
             "Manage TLS certificates and trusted authorities",
         )
     };
+
+    fn partner(&self) -> Option<&Name> {
+        self.partner.as_deref()
+    }
 
     fn validate(&mut self) -> Result<(), FieldError> {
         let Some(acme) = &mut self.acme else { return Ok(()) };

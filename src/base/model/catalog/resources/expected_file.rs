@@ -12,7 +12,8 @@ use crate::access::Access;
 use crate::catalog::fields::{FilePattern, deserialize_patterns, serialize_patterns, validate_patterns};
 use crate::catalog::limits::MAX_FILE_PATTERNS;
 use crate::catalog::{
-    Account, AdminRole, Calendar, FieldError, KindMetadata, Pattern, Ref, Resource, StoragePath, Tenant, Transfer, View,
+    Account, AdminRole, Calendar, FieldError, KindMetadata, Partner, Pattern, Ref, Resource, StoragePath, Tenant,
+    Transfer, View,
 };
 use crate::clock::UnixMillis;
 use crate::ids::Name;
@@ -26,6 +27,9 @@ pub struct ExpectedFile {
     /// The tenant that it belongs to.
     #[serde(default)]
     pub tenant: Option<Ref<Tenant>>,
+    /// The partner that it belongs to.
+    #[serde(default)]
+    pub partner: Option<Ref<Partner>>,
     /// The account into whose `folder` the files are uploaded, or delivered by a transfer.
     #[serde(default)]
     #[schemars(extend("x-filter" = true))]
@@ -105,6 +109,7 @@ impl Resource for ExpectedFile {
     const METADATA: KindMetadata = KindMetadata {
         command: "file expected",
         allows_tenant: true,
+        allows_partner: true,
         write_role: AdminRole::Operator,
         columns: &[
             ("NAME", "name"),
@@ -127,6 +132,10 @@ Examples:
             "Manage the files that must arrive by a certain time",
         )
     };
+
+    fn partner(&self) -> Option<&Name> {
+        self.partner.as_deref()
+    }
 
     fn tenant(&self) -> Option<&Name> {
         self.tenant.as_deref()

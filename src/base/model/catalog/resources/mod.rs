@@ -18,6 +18,7 @@ registry! {
     certificate::Certificate in certificates,
     authority::Authority in authorities,
     tenant::Tenant in tenants,
+    partner::Partner in partners,
     group::Group in groups,
     administrator::Administrator in administrators,
     api_token::ApiToken in api_tokens,

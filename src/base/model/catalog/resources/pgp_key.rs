@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::{KindMetadata, Ref, Resource, Secret, Tenant};
+use crate::catalog::{KindMetadata, Partner, Ref, Resource, Secret, Tenant};
 use crate::clock::UnixMillis;
 use crate::ids::Name;
 
@@ -14,6 +14,9 @@ pub struct PgpKey {
     /// The tenant that it belongs to.
     #[serde(default)]
     pub tenant: Option<Ref<Tenant>>,
+    /// The partner that it belongs to.
+    #[serde(default)]
+    pub partner: Option<Ref<Partner>>,
     /// The public key with its subkeys, in ASCII armor.
     pub public_key: String,
     /// The private key in ASCII armor, without a passphrase.
@@ -37,6 +40,7 @@ pub struct PgpKey {
 impl Resource for PgpKey {
     const METADATA: KindMetadata = KindMetadata {
         allows_tenant: true,
+        allows_partner: true,
         is_credential: true,
         columns: &[
             ("NAME", "name"),
@@ -55,6 +59,10 @@ Examples:
   argosy pgp-key create old-server --private-key-file secret.asc --passphrase-file passphrase.txt",
         ..KindMetadata::new("pgp-key", "pgp-keys", "Manage the OpenPGP keys of transfers")
     };
+
+    fn partner(&self) -> Option<&Name> {
+        self.partner.as_deref()
+    }
 
     fn tenant(&self) -> Option<&Name> {
         self.tenant.as_deref()

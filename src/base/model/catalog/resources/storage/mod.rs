@@ -15,7 +15,7 @@ use smart_default::SmartDefault;
 pub use self::capabilities::{Listings, StorageCapabilities};
 pub use self::object::*;
 pub use self::remote::*;
-use crate::catalog::{FieldError, KindMetadata, Ref, Resource, Scanner, Tenant, VaultServer};
+use crate::catalog::{FieldError, KindMetadata, Partner, Ref, Resource, Scanner, Tenant, VaultServer};
 use crate::ids::Name;
 use crate::path::{PathError, VirtualPath};
 use crate::units::ByteSize;
@@ -28,6 +28,8 @@ use crate::units::ByteSize;
 pub struct Storage {
     /// The tenant that it belongs to. Only for the types `sftp`, `ftp`, `webdav` and `http`.
     pub tenant: Option<Ref<Tenant>>,
+    /// The partner whose server or bucket it is.
+    pub partner: Option<Ref<Partner>>,
     /// Keep interrupted uploads so that they can be resumed.
     #[default(true)]
     pub keep_partial_uploads: bool,
@@ -145,6 +147,7 @@ pub enum Durability {
 impl Resource for Storage {
     const METADATA: KindMetadata = KindMetadata {
         allows_tenant: true,
+        allows_partner: true,
         columns: &[
             ("NAME", "name"),
             ("TYPE", "spec.type"),
@@ -163,6 +166,10 @@ Examples:
             "Manage the storages that hold files, and their encryption",
         )
     };
+
+    fn partner(&self) -> Option<&Name> {
+        self.partner.as_deref()
+    }
 
     fn tenant(&self) -> Option<&Name> {
         self.tenant.as_deref()

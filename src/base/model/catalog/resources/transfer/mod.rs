@@ -27,7 +27,8 @@ pub use self::source::*;
 pub use self::steps::*;
 use crate::catalog::folders::physical_key;
 use crate::catalog::{
-    Calendar, FieldError, JobId, KindMetadata, NameTemplate, Ref, Resource, Script, Storage, StoragePath, Tenant, View,
+    Calendar, FieldError, JobId, KindMetadata, NameTemplate, Partner, Ref, Resource, Script, Storage, StoragePath,
+    Tenant, View,
 };
 use crate::ids::Name;
 use crate::path::VirtualPath;
@@ -43,6 +44,9 @@ pub struct Transfer {
     /// The tenant that it belongs to.
     #[serde(default)]
     pub tenant: Option<Ref<Tenant>>,
+    /// The partner that it belongs to.
+    #[serde(default)]
+    pub partner: Option<Ref<Partner>>,
     /// A paused transfer starts no further file.
     #[serde(default)]
     #[schemars(extend("x-filter" = true))]
@@ -376,7 +380,7 @@ impl Transfer {
 
 impl Resource for Transfer {
     const METADATA: KindMetadata = KindMetadata {
-        allows_tenant: true,
+        allows_tenant: true, allows_partner: true,
         columns: &[
             ("NAME", "name"),
             ("FROM", "from"),
@@ -397,6 +401,10 @@ Examples:
   argosy transfer create clean-up --mode retention --from files:/archive --recursive true --min-age 90d --after delete",
         ..KindMetadata::new("transfer", "transfers", "Manage the transfers that push, pull and dispatch files")
     };
+
+    fn partner(&self) -> Option<&Name> {
+        self.partner.as_deref()
+    }
 
     fn tenant(&self) -> Option<&Name> {
         self.tenant.as_deref()

@@ -1,0 +1,82 @@
+//! The `partner` resource.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use smart_default::SmartDefault;
+
+use crate::catalog::limits::MAX_TEXT_BYTES;
+use crate::catalog::{AdminRole, KindMetadata, Ref, Resource, Tenant};
+use crate::ids::Name;
+
+/// A company with which files are exchanged. The accounts, servers, keys and transfers that exist for it belong to it.
+#[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct Partner {
+    /// The tenant that it belongs to.
+    pub tenant: Option<Ref<Tenant>>,
+    /// The name of the company, such as Acme Corp.
+    #[schemars(length(max = 200))]
+    pub company: String,
+    /// The people at the partner.
+    #[schemars(length(max = 20))]
+    pub contacts: Vec<Contact>,
+    /// Notes for administrators. The partner never sees them.
+    #[schemars(length(max = MAX_TEXT_BYTES), extend("x-multiline" = true))]
+    pub notes: String,
+    /// A disabled partner cannot log in or use AS2, its transfers wait, and none of its files is late.
+    #[default(true)]
+    #[schemars(extend("x-filter" = true))]
+    pub enabled: bool,
+}
+
+/// A person or team at a partner.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+#[schemars(extend("required" = ["email"]))]
+pub struct Contact {
+    /// The e-mail address.
+    #[schemars(length(max = 254), extend("format" = "email", "x-label" = "E-mail address", "x-hint" = ""))]
+    pub email: String,
+    /// The name of the person or team.
+    #[schemars(length(max = 200), extend("x-hint" = ""))]
+    pub name: String,
+    /// What to contact them about.
+    #[schemars(extend("x-hint" = ""))]
+    pub purpose: ContactPurpose,
+    /// Send them mail about the partner's failed and late files and its expiring credentials.
+    pub notify: bool,
+}
+
+/// What a contact is responsible for.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum ContactPurpose {
+    /// Connections and file formats.
+    #[default]
+    Technical,
+    /// The contents of the files.
+    Business,
+    /// Keys, certificates and incidents.
+    Security,
+}
+
+impl Resource for Partner {
+    const METADATA: KindMetadata = KindMetadata {
+        allows_tenant: true,
+        write_role: AdminRole::Operator,
+        columns: &[
+            ("NAME", "name"),
+            ("COMPANY", "spec.company"),
+            ("ENABLED", "spec.enabled"),
+        ],
+        ..KindMetadata::new(
+            "partner",
+            "partners",
+            "Onboard, check and remove the companies that you exchange files with",
+        )
+    };
+
+    fn tenant(&self) -> Option<&Name> {
+        self.tenant.as_deref()
+    }
+}
