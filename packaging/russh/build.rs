@@ -23,6 +23,34 @@ const SERVICE_ARM: &str = r#"
     }
 "#;
 
+/// The match arm for a global request before which [`PROOF_ARM`] is inserted.
+const FORWARD_ARM: &str = r#""cancel-tcpip-forward" => {"#;
+/// Passes a request for proofs of host keys to [`PROOF_CALLBACK`].
+const PROOF_ARM: &str = "
+    crate::host_keys::PROOF_REQUEST if self.common.wants_reply => {
+        let mut keys = Vec::new();
+        while !r.is_finished() {
+            keys.push(map_err!(Vec::<u8>::decode(r))?);
+        }
+        let challenge = self.host_key_challenge()?;
+        match handler.prove_host_keys(&keys, challenge).await {
+            Some(proofs) => self.send_host_key_proofs(&proofs)?,
+            None => self.request_failure(),
+        }
+        Ok(())
+    }
+";
+/// A method for the server's `Handler`.
+const PROOF_CALLBACK: &str = "
+    fn prove_host_keys(
+        &mut self,
+        _keys: &[Vec<u8>],
+        _challenge: crate::host_keys::Challenge,
+    ) -> impl Future<Output = Option<Vec<Vec<u8>>>> + Send {
+        async { None }
+    }
+";
+
 fn main() -> Result<()> {
     println!("cargo::rerun-if-changed=Cargo.toml");
     let metadata = metadata()?;
@@ -35,16 +63,44 @@ fn main() -> Result<()> {
     let manifest = Path::new(package["manifest_path"].as_str().ok_or("russh has no manifest")?);
     let copy = PathBuf::from(env::var("OUT_DIR")?).join("src");
     copy_folder(&manifest.with_file_name("src"), &copy)?;
-    replace(
-        &copy.join("server/encrypted.rs"),
-        AUTH_ARM,
-        &format!("{SERVICE_ARM}{AUTH_ARM}"),
-    )?;
+    insert_before(&copy.join("server/encrypted.rs"), AUTH_ARM, SERVICE_ARM)?;
+    add_host_key_proofs(&copy)?;
+
     replace(
         &copy.join("cipher/mod.rs"),
         "buffer.buffer.resize(buffer.len + 4, 0)",
         "crate::resize(&mut buffer.buffer, buffer.len + 4)",
     )
+}
+
+/// Connects `host_keys.rs`, which needs to know the negotiated algorithm of the host key.
+fn add_host_key_proofs(copy: &Path) -> Result<()> {
+    insert_before(&copy.join("server/encrypted.rs"), FORWARD_ARM, PROOF_ARM)?;
+    insert_before(
+        &copy.join("server/mod.rs"),
+        "type Error: From<crate::Error> + Send;",
+        PROOF_CALLBACK,
+    )?;
+    let session = copy.join("session.rs");
+    insert_before(
+        &session,
+        "pub rekey_wanted: bool,",
+        "pub host_key_algorithm: ssh_key::Algorithm,",
+    )?;
+    insert_before(
+        &session,
+        "key: newkeys.key,",
+        "host_key_algorithm: newkeys.names.key.clone(),",
+    )?;
+    insert_before(
+        &session,
+        "enc.key = newkeys.key;",
+        "enc.host_key_algorithm = newkeys.names.key.clone();",
+    )
+}
+
+fn insert_before(file: &Path, anchor: &str, text: &str) -> Result<()> {
+    replace(file, anchor, &format!("{text}{anchor}"))
 }
 
 /// Replaces `old`, which must occur exactly once in the file.

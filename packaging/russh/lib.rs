@@ -5,6 +5,8 @@
 
 include!(concat!(env!("OUT_DIR"), "/src/lib_inner.rs"));
 
+pub mod host_keys;
+
 /// Extends `buffer` with zeros. Its caller is generic, and so is compiled in a crate that the `dev` profile does not
 /// optimize, where `Vec::resize` writes one byte at a time.
 #[inline(never)]

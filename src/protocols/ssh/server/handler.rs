@@ -11,6 +11,7 @@ use std::time::Duration;
 use argosy_net::AcceptedConnection;
 use argosy_session::RegisteredSession;
 use bytes::Bytes;
+use russh::host_keys::Challenge;
 use russh::keys::Certificate;
 use russh::server::{Auth, ChannelOpenHandle, Msg, PublicKeyOffer, Response, Session, VerifiedPublicKey};
 use russh::{Channel, ChannelId, ChannelOpenFailure, Disconnect, Pty, Sig};
@@ -21,6 +22,7 @@ use zeroize::Zeroizing;
 use super::auth_state::LoginState;
 use super::channel::{OpenChannel, Subsystem};
 use super::channel_output::{ChannelOutput, ChannelWriter};
+use super::host_keys::Announcement;
 use super::limits::{MAX_CHANNELS, MAX_PROMPT_RESPONSES, MIN_UPLOAD_PACKET_BYTES};
 use super::rejected_channels::RejectedChannels;
 use super::socket::SocketControl;
@@ -56,6 +58,7 @@ pub(super) struct ConnectionHandler {
     /// The peer's shortest response time so far. It includes the path through any load balancer or jump host.
     round_trip: Duration,
     rejected_channels: RejectedChannels,
+    announcement: Announcement,
     min_window: u32,
     window_tuner: WindowTuner,
     /// The number of channels that the server has closed.
@@ -98,6 +101,7 @@ impl ConnectionHandler {
             authenticated_at: None,
             round_trip: Duration::MAX,
             rejected_channels: RejectedChannels::default(),
+            announcement: Announcement::default(),
             min_window: 0,
             closed_channels: 0,
             is_last: Arc::default(),
@@ -261,9 +265,15 @@ impl russh::server::Handler for ConnectionHandler {
         let is_last =
             self.closed_channels >= self.service.closed_channels_soft_limit && self.channels.values().all(is_sftp);
         self.is_last.store(is_last, Ordering::Relaxed);
+        self.announcement.send(&self.prepared.host_keys, russh)?;
+
         self.channels.insert(channel.id(), OpenChannel::new(channel).await);
         reply.accept().await;
         Ok(())
+    }
+
+    async fn prove_host_keys(&mut self, keys: &[Vec<u8>], challenge: Challenge) -> Option<Vec<Vec<u8>>> {
+        self.announcement.prove(keys, challenge).await
     }
 
     async fn channel_open_x11(

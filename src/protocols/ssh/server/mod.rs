@@ -15,6 +15,8 @@ mod channel_output;
 mod connection;
 mod exec;
 mod handler;
+mod host_keys;
+
 mod limits;
 mod rejected_channels;
 mod socket;
@@ -39,10 +41,11 @@ use russh::keys::{Algorithm, Certificate, PrivateKey};
 use russh::server::Config;
 use russh::{Limits, MethodKind, MethodSet, SshId};
 
+pub use self::host_keys::HostKeys;
 use super::sftp::flow::{INITIAL_WINDOW, NodeFlowControl};
 
-/// Returns the current host keys, at most one per algorithm. Called for each accepted connection.
-pub type HostKeySource = Arc<dyn Fn() -> Arc<Vec<Arc<HostIdentity>>> + Send + Sync>;
+/// Returns the current host keys. Called for each accepted connection.
+pub type HostKeySource = Arc<dyn Fn() -> Arc<HostKeys> + Send + Sync>;
 
 /// A service of type `sftp`.
 pub struct SshService {
@@ -66,7 +69,7 @@ pub struct SshService {
 /// keep the one that they started with.
 struct PreparedConfig {
     settings: Arc<Object<Service>>,
-    host_keys: Arc<Vec<Arc<HostIdentity>>>,
+    host_keys: Arc<HostKeys>,
     /// The earliest expiry of a host certificate in use. The configuration must then be rebuilt without that
     /// certificate.
     valid_until: Option<UnixMillis>,
@@ -77,17 +80,12 @@ struct PreparedConfig {
 }
 
 impl PreparedConfig {
-    fn new(
-        settings: Arc<Object<Service>>,
-        host_keys: Arc<Vec<Arc<HostIdentity>>>,
-        rekey: Limits,
-        now: UnixMillis,
-    ) -> Self {
+    fn new(settings: Arc<Object<Service>>, host_keys: Arc<HostKeys>, rekey: Limits, now: UnixMillis) -> Self {
         // Omit host keys that have no enabled signature algorithm. Otherwise russh would exclude their algorithm for
         // user keys too.
         let is_allowed =
             |identity: &&Arc<HostIdentity>| allows_host_key(&settings.spec.ssh, identity.algorithm().as_str());
-        let allowed_keys: Vec<_> = host_keys.iter().filter(is_allowed).cloned().collect();
+        let allowed_keys: Vec<_> = host_keys.presented.iter().filter(is_allowed).cloned().collect();
         let algorithms: Vec<_> = allowed_keys.iter().map(|identity| identity.algorithm()).collect();
         let offer = OfferedAlgorithms::new(&settings.spec.ssh, &algorithms);
         let is_unexpired =
@@ -115,7 +113,11 @@ impl PreparedConfig {
         let expiries = allowed_keys
             .iter()
             .filter_map(|identity| identity.certificate_expires_at());
-        let all_algorithms: Vec<_> = host_keys.iter().map(|identity| identity.algorithm()).collect();
+        let all_algorithms: Vec<_> = host_keys
+            .presented
+            .iter()
+            .map(|identity| identity.algorithm())
+            .collect();
         let names: Vec<&str> = all_algorithms.iter().map(|algorithm| algorithm.as_str()).collect();
         let config_error = if names.is_empty() {
             Some("the service has no host key".to_owned())

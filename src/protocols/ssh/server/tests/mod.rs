@@ -1,5 +1,6 @@
 //! Tests that run the OpenSSH and russh clients against a service on an ephemeral port.
 
+mod announcements;
 mod high_latency;
 mod scp;
 
@@ -104,7 +105,10 @@ impl Fixture {
             move || disk_full.load(Ordering::SeqCst)
         };
         let host_key = generate_host_key(HostKeyAlgorithm::Ed25519).unwrap().private;
-        let host_keys = Arc::new(vec![Arc::new(HostIdentity::parse(&host_key, None).unwrap())]);
+        let host_keys = Arc::new(HostKeys {
+            presented: vec![Arc::new(HostIdentity::parse(&host_key, None).unwrap())],
+            announced: Vec::new(),
+        });
         let registry = Arc::new(Registry::default());
         let journal = Journal::default();
         let clock = Clock::system();
