@@ -166,8 +166,8 @@ impl Event {
             Self::As2Received { message, .. }
             | Self::As2Sent { message, .. }
             | Self::As2ReceiptReceived { message, .. }
-            | Self::As2ReceiptSent { message, .. } => (Kind::As2Partner, message.partner.as_str()),
-            Self::As2Rejected { partner: Some(partner), .. } | Self::As2PartnerTested { partner, .. } => (Kind::As2Partner, partner.as_str()),
+            | Self::As2ReceiptSent { message, .. } => (Kind::Partner, message.partner.as_str()),
+            Self::As2Rejected { partner: Some(partner), .. } | Self::As2PartnerTested { partner, .. } => (Kind::Partner, partner.as_str()),
             _ => (Kind::Transfer, self.transferred_file()?.transfer.as_str()),
         })
     }

@@ -62,7 +62,6 @@ extended! {
     Account: account::Input, account::Output;
     Administrator: administrator::Input, administrator::Output;
     ApiToken: api_token::Input, NoFields;
-    As2Partner: NoFields, NoFields;
     Authority: authority::Pem, authority::Output;
     Ban: NoFields, NoFields;
     Certificate: certificate::Input, certificate::Output;
@@ -71,6 +70,7 @@ extended! {
     Group: NoFields, NoFields;
     HostKey: host_key::Input, host_key::Output;
     JoinToken: NoFields, join_token::Output;
+    Partner: NoFields, NoFields;
     PgpKey: pgp_key::Input, NoFields;
     Service: NoFields, NoFields;
     Settings: NoFields, NoFields;

@@ -1,15 +1,16 @@
 //! Changes to several objects, their history, and the export and backup of the catalog.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use argosy_model::catalog::limits::MAX_TRANSACTION_STEPS;
 use argosy_model::catalog::{Justification, Kind, MIN_BACKUP_PASSPHRASE_CHARS, ObjectKey};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
+use argosy_model::path::VirtualPath;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::Open;
 use crate::objects::{NamePattern, Object};
@@ -287,7 +288,7 @@ pub struct SkippedFields {
 /// Changes that are applied together. An export can be sent back unchanged.
 #[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-#[schemars(extend("x-ignored" = ["revision", "omitted", "next"]))]
+#[schemars(extend("x-ignored" = ["revision", "omitted", "next", "folders"]))]
 pub struct ApplyDocument {
     /// The objects to create or replace. An unchanged one keeps its revision, unless it is also in `expected`.
     #[schemars(length(max = MAX_TRANSACTION_STEPS))]
@@ -298,6 +299,32 @@ pub struct ApplyDocument {
     /// The preconditions.
     #[schemars(length(max = MAX_TRANSACTION_STEPS))]
     pub expected: Vec<Expected>,
+    /// What the objects need. All that is missing is reported in one error.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = MAX_TRANSACTION_STEPS))]
+    pub requires: Vec<Prerequisite>,
+}
+
+/// An object, or a secret of one, that must be in the cluster or in the document that is applied.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+pub struct Prerequisite {
+    /// The kind of the object.
+    pub kind: String,
+    /// The name of the object.
+    pub name: Name,
+    /// The dotted path of the secret in the spec, such as `as2.password`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 200))]
+    pub field: Option<String>,
+}
+
+impl std::fmt::Display for Prerequisite {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        if let Some(field) = &self.field {
+            write!(f, "`{field}` of ")?;
+        }
+        write!(f, "{} `{}`", self.kind, self.name)
+    }
 }
 
 /// An object to create or replace.
@@ -354,6 +381,8 @@ pub struct ExportOptions {
     pub kind: Option<Kind>,
     /// Only the object with this name. Requires `kind`.
     pub name: Option<Name>,
+    /// Only this partner and the objects that belong to it, in a form that another cluster accepts.
+    pub partner: Option<Name>,
 }
 
 /// One page of an export.
@@ -365,8 +394,56 @@ pub struct ExportPage {
     pub objects: Vec<Open<DesiredObject>>,
     /// What the objects lack.
     pub omitted: Vec<Omission>,
+    /// With `partner`: the shared objects and the secrets that another cluster must have or be given.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub requires: BTreeSet<Prerequisite>,
+    /// With `partner`: the folders of each account, which the client creates after it has applied the objects.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub folders: BTreeMap<String, Vec<VirtualPath>>,
     /// The value of `after` for the next page, if there may be one.
     pub next: Option<String>,
+}
+
+impl ExportPage {
+    /// Returns the content of a file for `argosy apply`.
+    pub fn document(&self) -> Value {
+        let mut document = json!({ "revision": self.revision, "objects": self.objects });
+        if !self.requires.is_empty() {
+            document["requires"] = json!(self.requires);
+        }
+        if !self.folders.is_empty() {
+            document["folders"] = json!(self.folders);
+        }
+        document
+    }
+
+    /// Returns the YAML comment at the start of the export of `partner`.
+    pub fn header(&self, partner: &Name) -> String {
+        let required = |is_secret: bool| {
+            let items = self.requires.iter().filter(|item| item.field.is_some() == is_secret);
+            Vec::from_iter(items.map(ToString::to_string))
+        };
+        let omitted = self
+            .omitted
+            .iter()
+            .map(|item| format!("{} `{}`: {}", item.kind, item.name, item.description));
+        let mut text =
+            format!("# Partner `{partner}`. Review it on the other cluster with `argosy apply --dry-run -f FILE`.\n");
+        text += "# Addresses, and the partner's keys and certificates, are those that this cluster uses.\n";
+        for (title, lines) in [
+            ("These shared objects must exist there", required(false)),
+            ("Add these secrets below, unless they are stored there", required(true)),
+            ("Also not included", omitted.collect()),
+        ] {
+            if !lines.is_empty() {
+                text += &format!("#\n# {title}:\n");
+            }
+            for line in lines {
+                text += &format!("#   {}\n", line.replace(char::is_whitespace, " "));
+            }
+        }
+        text
+    }
 }
 
 /// A part of an object that an export leaves out.

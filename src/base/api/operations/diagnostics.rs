@@ -29,8 +29,6 @@ operations! {
         OptionalBody options: SmtpTestOptions,
     } -> TestReport;
 
-    /// Send the file `argosy-test.txt` from this node to an AS2 partner, and check its receipt.
-    TestAs2Partner: POST "/api/v1/as2-partners/{name}/test", Owner + Tenants { Path name: Name } -> TestReport;
 
     /// Get the free space of a storage, and the objects that use it.
     GetStorageUsage: GET "/api/v1/storages/{name}/usage", Viewer + Tenants { Path name: Name } -> StorageUsage;

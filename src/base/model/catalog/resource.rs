@@ -351,7 +351,7 @@ impl Kind {
     }
 
     /// Returns all kinds, each after the kinds that it refers to, so that an export can be applied in batches.
-    /// A tenant refers to kinds that it can have itself, so a client that makes batches must put its objects after it.
+    /// Tenants and partners refer to kinds that can belong to them, so a client that makes batches must follow references.
     pub fn export_order() -> &'static [Self] {
         fn add(kind: Kind, visited: &mut BTreeSet<Kind>, order: &mut Vec<Kind>) {
             if visited.insert(kind) {
@@ -359,6 +359,7 @@ impl Kind {
                     .referenced_kinds()
                     .iter()
                     .filter(|to| **to != Kind::Tenant || !kind.metadata().allows_tenant)
+                    .filter(|to| **to != Kind::Partner || !kind.metadata().allows_partner)
                 {
                     add(*referenced, visited, order);
                 }

@@ -178,7 +178,7 @@ fn variable_size(mut spec: Spec) -> usize {
             }
             account.password_state.previous_hashes = previous;
         }
-        Spec::As2Partner(partner) => partner.enabled = true,
+        Spec::Partner(partner) => partner.enabled = true,
         Spec::EventHandler(handler) => handler.enabled = true,
         Spec::Transfer(transfer) => transfer.paused = false,
         _ => {}
@@ -309,10 +309,10 @@ pub(super) fn limit_dead_letters<'a>(
 /// Forgets old AS2 messages of the tenant for which `operation` has stored one.
 pub(super) fn trim_as2_messages(view: &mut View, operation: &OperationalOp, changes: &mut Vec<Change>) {
     if let OperationalOp::As2(change) = operation
-        && let Some(tenant) = view.tenant_of(&ObjectKey::new(Kind::As2Partner, &change.key.0))
+        && let Some(tenant) = view.tenant_of(&ObjectKey::new(Kind::Partner, &change.key.0))
     {
         let max = view.budget(&tenant, Budget::As2Rows);
-        let partners = &view.as2_partners;
+        let partners = &view.partners;
         let is_own = |name: &Name| {
             partners
                 .get(name)

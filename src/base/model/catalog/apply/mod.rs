@@ -362,9 +362,15 @@ fn prepare(view: &View, revision: u64, command: &EncodedCommand, author: &str) -
     rules::encryption::check(view, &next, &touched, &command.transaction)?;
     if touched
         .keys()
-        .any(|key| matches!(key.kind, Kind::As2Partner | Kind::Certificate))
+        .any(|key| matches!(key.kind, Kind::Partner | Kind::Certificate))
     {
         super::check_as2_partners(&next)?;
+    }
+    if touched
+        .keys()
+        .any(|key| matches!(key.kind, Kind::Partner | Kind::Transfer))
+    {
+        super::check_as2_destinations(&next)?;
     }
     let ephemeral = change_ephemeral(&mut next, command, &touched)?;
     let operational = change_operational(view, &mut next, revision, command, &touched)?;
@@ -526,9 +532,10 @@ fn change_operational(
         let id = next.totps.get(&key.name).map(|totp| totp.spec.id);
         next.operational.totp.follow(&key.name, id, &mut changes);
     }
+    // Messages outlast the AS2 settings, so that restoring those neither admits a replay nor loses a receipt.
     for key in touched
         .keys()
-        .filter(|key| key.kind == Kind::As2Partner && !next.as2_partners.contains_key(&key.name))
+        .filter(|key| key.kind == Kind::Partner && !next.partners.contains_key(&key.name))
     {
         next.operational
             .as2_messages
@@ -536,7 +543,7 @@ fn change_operational(
         if let Some(tenant) = before.tenant_of(key) {
             // Partners that this change has yet to remove still count as existing.
             let exists = |name: &Name| {
-                next.as2_partners.contains_key(name) || *name > key.name && before.as2_partners.contains_key(name)
+                next.partners.contains_key(name) || *name > key.name && before.partners.contains_key(name)
             };
             next.operational
                 .as2_messages
@@ -708,8 +715,30 @@ fn authorize_role(view: &View, command: &Command) -> Result<(), Denial> {
             actor: command.actor.to_string(),
             role,
         }),
+        None if role < AdminRole::Owner && rights.tenants.is_none() => check_as2_unchanged(view, transaction),
         None => Ok(()),
     }
+}
+
+/// Checks that `transaction` changes no AS2 settings, nor the tenant that limits them.
+fn check_as2_unchanged(view: &View, transaction: &Transaction) -> Result<(), Denial> {
+    let denial = |name: &Name| Denial::As2ByOperator { partner: name.clone() };
+    for (name, spec) in &transaction.puts {
+        let Spec::Partner(partner) = spec else { continue };
+        let moves = view
+            .partners
+            .get(name)
+            .is_some_and(|old| old.spec.tenant != partner.tenant);
+        if partner.as2.as_ref() != view.as2_settings(name) || moves && partner.as2.is_some() {
+            return Err(denial(name));
+        }
+    }
+    for key in &transaction.deletes {
+        if key.kind == Kind::Partner && view.as2_settings(&key.name).is_some() {
+            return Err(denial(&key.name));
+        }
+    }
+    Ok(())
 }
 
 /// Authorizes what an administrator's command leads to, which the kinds of its objects do not show.

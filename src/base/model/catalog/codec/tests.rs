@@ -465,8 +465,9 @@ fn export_order_puts_referenced_kinds_first() {
     assert!(order.windows(cycle.len()).any(|kinds| kinds == cycle), "{order:?}");
     for kind in Kind::ALL {
         for referenced in kind.referenced_kinds() {
-            let is_in_cycle =
-                cycle.contains(&kind) && cycle.contains(referenced) || [kind, *referenced].contains(&Kind::Tenant);
+            let is_in_cycle = cycle.contains(&kind) && cycle.contains(referenced)
+                || [kind, *referenced].contains(&Kind::Tenant)
+                || *referenced == Kind::Partner && kind.metadata().allows_partner;
             assert!(
                 is_in_cycle || position(referenced) <= position(&kind),
                 "{kind} refers to {referenced}"

@@ -117,6 +117,10 @@ pub enum Denial {
     Restricted { key: ObjectKey, target: ObjectKey },
     #[error("ban `{ban}` also applies to the admin API, so only an owner may set or change it")]
     AdministratorBan { ban: Name },
+    #[error(
+        "only an owner may add, change or remove the AS2 settings of partner `{partner}`, or move them to or from a tenant"
+    )]
+    As2ByOperator { partner: Name },
     #[error("a session cannot change its own second factor this way")]
     #[hint("use your profile in the console, or `argosy login --enroll-totp`")]
     OwnSecondFactor,
@@ -361,14 +365,21 @@ pub enum Violation {
         "AS2 partner `{partner}` cannot use certificate `{certificate}`, because it needs an RSA key and must not \
          be renewed automatically"
     )]
-    #[hint("create one with `argosy as2-partner certificate`")]
+    #[hint(
+        "create one with `argosy certificate create NAME --self-signed --name HOST --algorithm rsa-3072 --auto-renew false`"
+    )]
     As2Certificate { certificate: Name, partner: Name },
     #[error(
         "an AS2 partner with `allow_weak_algorithms` or without `require_signature` cannot share a certificate of \
          ours with another"
     )]
-    #[hint("create a new one with `argosy as2-partner certificate`")]
+    #[hint(
+        "create one with `argosy certificate create NAME --self-signed --name HOST --algorithm rsa-3072 --auto-renew false`"
+    )]
     As2SharedKey,
+    #[error("transfer `{transfer}` sends to partner `{partner}`, which must therefore have AS2 settings")]
+    #[hint("give the partner AS2 settings, or the transfer another destination")]
+    NoAs2Settings { transfer: Name, partner: Name },
     #[error("the state of the AS2 message has changed in the meantime")]
     As2MessageChanged,
     #[error("you have too many pending change requests")]

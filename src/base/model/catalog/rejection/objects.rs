@@ -83,6 +83,7 @@ impl Denial {
                 Object(Kind::Administrator, administrator),
             ],
             Self::Restricted { key, target } => vec![object(key), object(target)],
+            Self::As2ByOperator { partner } => vec![Object(Kind::Partner, partner)],
             Self::AdministratorBan { ban } => vec![Object(Kind::Ban, ban)],
             Self::EphemeralOfOthers { account }
             | Self::NotSelfService { account }
@@ -209,10 +210,12 @@ impl Violation {
             Self::TooManyTenantAccounts { tenant, max: _ } | Self::TooManyTenantObjects { tenant } => {
                 vec![Object(Kind::Tenant, tenant)]
             }
-            Self::As2Certificate { certificate, partner } => vec![
-                Object(Kind::Certificate, certificate),
-                Object(Kind::As2Partner, partner),
-            ],
+            Self::NoAs2Settings { transfer, partner } => {
+                vec![Object(Kind::Transfer, transfer), Object(Kind::Partner, partner)]
+            }
+            Self::As2Certificate { certificate, partner } => {
+                vec![Object(Kind::Certificate, certificate), Object(Kind::Partner, partner)]
+            }
             Self::TooManySteps { steps: _ }
             | Self::UsageReportTooLarge
             | Self::TooManyEphemeralOps

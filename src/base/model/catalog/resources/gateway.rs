@@ -131,11 +131,11 @@ impl Gateway {
 }
 
 impl Spec {
-    /// Returns the gateways that a service or storage uses. They may have been deleted.
+    /// Returns the gateways that a service, storage or partner uses. They may have been deleted.
     pub fn gateways(&self) -> &[Name] {
         match self {
             Self::Service(service) => &service.gateways,
-            Self::As2Partner(partner) => &partner.gateways,
+            Self::Partner(partner) => partner.as2.as_ref().map_or(&[], |as2| &as2.gateways),
             Self::Storage(storage) => storage.remote().map_or(&[], |remote| &remote.gateways),
             _ => &[],
         }

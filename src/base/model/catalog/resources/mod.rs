@@ -31,7 +31,6 @@ registry! {
     pgp_key::PgpKey in pgp_keys,
     smtp_server::SmtpServer in smtp_servers,
     event_handler::EventHandler in event_handlers,
-    as2_partner::As2Partner in as2_partners,
     calendar::Calendar in calendars,
     transfer::Transfer in transfers,
     expected_file::ExpectedFile in expected_files,

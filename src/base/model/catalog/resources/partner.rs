@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
 
 use crate::catalog::limits::MAX_TEXT_BYTES;
-use crate::catalog::{AdminRole, KindMetadata, Ref, Resource, Tenant};
+use crate::catalog::{AdminRole, As2Settings, FieldError, KindMetadata, Ref, Resource, Tenant};
 use crate::ids::Name;
 
 /// A company with which files are exchanged. The accounts, servers, keys and transfers that exist for it belong to it.
@@ -27,6 +27,9 @@ pub struct Partner {
     #[default(true)]
     #[schemars(extend("x-filter" = true))]
     pub enabled: bool,
+    /// The settings for exchanging files over AS2. Changing them needs the same role as changing a transfer.
+    #[schemars(title = "AS2", extend("x-label" = "AS2", "x-flag-group" = true))]
+    pub as2: Option<As2Settings>,
 }
 
 /// A person or team at a partner.
@@ -78,5 +81,13 @@ impl Resource for Partner {
 
     fn tenant(&self) -> Option<&Name> {
         self.tenant.as_deref()
+    }
+
+    fn validate(&mut self) -> Result<(), FieldError> {
+        if let Some(as2) = &self.as2 {
+            as2.validate(self.tenant.as_deref())
+                .map_err(|error| error.within("as2"))?;
+        }
+        Ok(())
     }
 }

@@ -635,7 +635,8 @@ pub struct HttpSettings {
     /// Serve the file API under `/api/files/v1`.
     #[default(true)]
     pub file_api: bool,
-    /// Accept AS2 messages and receipts at `/as2`.
+    /// Accept AS2 messages and receipts at `/as2`, once a partner has AS2 settings.
+    #[default(true)]
     pub as2: bool,
     /// Serve WebDAV under `/dav`.
     #[default(true)]

@@ -22,13 +22,15 @@ pub(super) fn authorize(view: &View, rights: &Rights, key: &ObjectKey, spec: &Sp
             tenant: tenant.clone(),
         });
     }
-    if let Spec::As2Partner(partner) = spec {
-        let current = view.as2_partners.get(&key.name).map(|object| &object.spec);
+    if let Spec::Partner(partner) = spec
+        && let Some(as2) = &partner.as2
+    {
+        let current = view.as2_settings(&key.name);
         let keeps_names =
-            current.is_some_and(|old| old.local_name == partner.local_name && old.partner_name == partner.partner_name);
-        if !keeps_names && !has_prefix(&partner.local_name) {
+            current.is_some_and(|old| old.local_name == as2.local_name && old.partner_name == as2.partner_name);
+        if !keeps_names && !has_prefix(&as2.local_name) {
             return Err(Denial::As2NameOutsideTenant {
-                local_name: partner.local_name.clone(),
+                local_name: as2.local_name.clone(),
                 tenant: tenant.clone(),
             });
         }
@@ -51,8 +53,10 @@ pub(super) fn check(before: &View, next: &View, touched: &Touched) -> Result<(),
         } else if key.kind.metadata().allows_tenant && key.kind != Kind::Totp {
             let spec = &put.object.spec;
             check_owner(next, key, key.name.as_str(), spec.tenant())?;
-            if let Spec::As2Partner(partner) = spec {
-                check_owner(next, key, &partner.local_name, spec.tenant())?;
+            if let Spec::Partner(partner) = spec
+                && let Some(as2) = &partner.as2
+            {
+                check_owner(next, key, &as2.local_name, spec.tenant())?;
             }
         }
     }
@@ -84,9 +88,9 @@ fn check_existing(view: &View, created: &TenantSet) -> Result<(), Violation> {
             check_owner(view, &key, key.name.as_str(), view.tenant_of(&key).as_ref())?;
         }
     }
-    for partner in view.as2_partners.values() {
-        let key = ObjectKey::new(Kind::As2Partner, &partner.name);
-        check_owner(view, &key, &partner.spec.local_name, partner.spec.tenant.as_deref())?;
+    for (partner, as2) in view.partners_with_as2() {
+        let key = ObjectKey::new(Kind::Partner, &partner.name);
+        check_owner(view, &key, &as2.local_name, partner.spec.tenant.as_deref())?;
     }
     Ok(())
 }

@@ -104,7 +104,13 @@ pub(in crate::catalog) fn check(before: &View, next: &View, touched: &Touched) -
     {
         checker.check(key, spec)?;
         if before.objects(key.kind).tenant(key.name.as_str()).as_ref() != spec.tenant() {
-            let has_records = matches!(key.kind, Kind::Transfer | Kind::EventHandler | Kind::As2Partner);
+            let has_records = match key.kind {
+                Kind::Transfer | Kind::EventHandler => true,
+                Kind::Partner => {
+                    before.as2_settings(&key.name).is_some() || before.operational.as2_messages.has_any_of(&key.name)
+                }
+                _ => false,
+            };
             if has_records && spec.tenant().is_some() && before.contains(key.kind, &key.name) {
                 return Err(Violation::MovesRecords { key: key.clone() });
             }
@@ -228,7 +234,7 @@ fn check_fields(key: &ObjectKey, spec: &Spec, name: &Name, tenant: &Tenant) -> R
                 });
             }
         },
-        Spec::As2Partner(partner) => partner.allow_private_network,
+        Spec::Partner(partner) => partner.as2.as_ref().is_some_and(|as2| as2.allow_private_network),
         Spec::EventHandler(handler) => match &handler.action {
             ActionSpec::Webhook(webhook) => webhook.allow_private_network,
             ActionSpec::Email(_) => false,

@@ -280,6 +280,11 @@ impl As2Messages {
         &self.owed
     }
 
+    /// Returns whether a message of `partner` is remembered.
+    pub(crate) fn has_any_of(&self, partner: &Name) -> bool {
+        self.by_age.get(partner).is_some_and(|rows| !rows.is_empty())
+    }
+
     /// Returns whether another partner than that of `key` has a row with the same ID.
     pub fn is_used_by_another_partner(&self, key: &MessageKey) -> bool {
         let mut others = self.by_age.keys().filter(|partner| **partner != key.0);

@@ -5,6 +5,7 @@ use crate::catalog::*;
 use crate::path::VirtualPath;
 
 mod approvers;
+mod as2;
 mod bans;
 mod budgets;
 mod crls;

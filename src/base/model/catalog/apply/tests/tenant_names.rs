@@ -23,8 +23,8 @@ fn group_in(tenant: Option<&str>) -> Spec {
 }
 
 fn partner_in(tenant: Option<&str>, local_name: &str, partner_name: &str) -> Spec {
-    let spec = json!({"tenant": tenant, "local_name": local_name, "partner_name": partner_name});
-    Spec::As2Partner(serde_json::from_value(spec).unwrap())
+    let spec = json!({"tenant": tenant, "as2": {"local_name": local_name, "partner_name": partner_name}});
+    Spec::Partner(serde_json::from_value(spec).unwrap())
 }
 
 /// Returns an owner with a token that is limited to `farm`.
@@ -154,7 +154,7 @@ fn new_tenant_gets_no_name_of_another() {
         ("bob@example", Violation::TenantName),
         ("farrn", confusable),
         ("hr", reserved(Kind::Account, "HR.bob", "hr")),
-        ("edi", reserved(Kind::As2Partner, "acme", "edi")),
+        ("edi", reserved(Kind::Partner, "acme", "edi")),
         ("old", listed),
     ] {
         assert_eq!(fixture.apply_as_root(tenant(text)), Outcome::Rejected(violation.into()));
@@ -197,14 +197,14 @@ fn object_with_records_can_leave_a_tenant_but_enter_none() {
     let move_to = |tenant: Option<&str>| put("acme", partner_in(tenant, "US", "ACME"));
     let mut fixture = with_tenants(vec![move_to(Some("farm"))]);
     let violation = Violation::MovesRecords {
-        key: key(Kind::As2Partner, "acme"),
+        key: key(Kind::Partner, "acme"),
     };
     let refused = Outcome::Rejected(violation.into());
     for (change, expected) in [
         (move_to(Some("sales")), &refused),
         (move_to(None), &Outcome::Applied),
         (move_to(Some("sales")), &refused),
-        (delete(Kind::As2Partner, "acme"), &Outcome::Applied),
+        (delete(Kind::Partner, "acme"), &Outcome::Applied),
         (move_to(Some("sales")), &Outcome::Applied),
     ] {
         assert_eq!(&fixture.apply_as_root(change), expected);

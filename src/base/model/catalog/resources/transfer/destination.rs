@@ -7,7 +7,7 @@ use super::Step;
 use super::source::is_recognizable;
 use crate::catalog::fields::{FilePattern, deserialize_patterns, serialize_patterns, validate_patterns};
 use crate::catalog::limits::MAX_FILE_PATTERNS;
-use crate::catalog::{As2Partner, FieldError, NameTemplate, Pattern, Ref, Storage};
+use crate::catalog::{As2Settings, FieldError, NameTemplate, Partner, Pattern, Ref, Storage};
 use crate::ids::Name;
 use crate::path::VirtualPath;
 
@@ -23,9 +23,9 @@ pub struct TransferDestination {
     /// The storage, unless the files go to an `as2_partner`.
     #[serde(default)]
     pub storage: Option<Ref<Storage>>,
-    /// The AS2 partner to which the files are sent instead.
+    /// The partner to which the files are sent over AS2 instead.
     #[serde(default)]
-    pub as2_partner: Option<Ref<As2Partner>>,
+    pub as2_partner: Option<Ref<Partner>>,
     /// The folder within the storage, created on first use. It can contain dates, such as `/in/{date:%Y%m}`.
     #[serde(default)]
     #[schemars(extend("x-label" = "Folder"))]
@@ -167,7 +167,7 @@ impl TransferDestination {
     pub fn storage_name(&self) -> Name {
         match (&self.storage, &self.as2_partner) {
             (Some(storage), _) => storage.name().clone(),
-            (None, Some(partner)) => As2Partner::storage_name(partner),
+            (None, Some(partner)) => As2Settings::storage_name(partner),
             (None, None) => Name::placeholder(),
         }
     }

@@ -1,4 +1,4 @@
-//! The `as2-partner` resource (RFC 4130).
+//! The AS2 settings of a partner (RFC 4130).
 
 use argosy_util::error::Message;
 use schemars::JsonSchema;
@@ -6,10 +6,8 @@ use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
 
 use crate::catalog::fields::parse_pem;
-use crate::catalog::limits::{MAX_TENANT_AS2_MESSAGE_BYTES, MAX_TEXT_BYTES};
-use crate::catalog::{
-    Account, Certificate, ClientTls, FieldError, KindMetadata, Ref, Resource, Secret, Tenant, View, Violation,
-};
+use crate::catalog::limits::MAX_TENANT_AS2_MESSAGE_BYTES;
+use crate::catalog::{Account, Certificate, ClientTls, FieldError, Object, Partner, Ref, Secret, View, Violation};
 use crate::clock::UnixMillis;
 use crate::ids::Name;
 use crate::path::VirtualPath;
@@ -22,19 +20,11 @@ const STORAGE_PREFIX: &str = "as2:";
 /// Maximum number of certificates in one field, including those of CAs.
 const MAX_CERTIFICATES: usize = 8;
 
-/// A trading partner with which files are exchanged as signed and encrypted AS2 messages.
+/// How files are exchanged with a partner as signed and encrypted AS2 messages.
 #[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("required" = ["local_name", "partner_name"]))]
-pub struct As2Partner {
-    /// The tenant that it belongs to.
-    pub tenant: Option<Ref<Tenant>>,
-    /// Free-form description.
-    #[schemars(length(max = MAX_TEXT_BYTES), extend("x-multiline" = true))]
-    pub description: String,
-    /// Whether messages are sent and accepted.
-    #[default(true)]
-    pub enabled: bool,
+pub struct As2Settings {
     /// Our AS2 name, as the partner knows it. Case matters.
     #[schemars(length(min = 1, max = 128), extend("x-label" = "Our AS2 name"))]
     pub local_name: String,
@@ -65,7 +55,7 @@ pub struct As2Partner {
     /// The password for HTTP authentication at the partner.
     pub password: Option<Secret>,
     /// The CAs that verify the partner's HTTPS server, and a client certificate.
-    #[schemars(title = "TLS")]
+    #[schemars(title = "AS2 over HTTPS")]
     pub tls: ClientTls,
     /// Gateways through which the partner is reached, in order of preference.
     #[schemars(length(max = 8), extend("uniqueItems" = true, "x-names" = "gateway"))]
@@ -77,10 +67,10 @@ pub struct As2Partner {
     #[schemars(extend("x-min" = "1s", "x-max" = "1h"))]
     pub timeout: TimeSpan,
     /// What is required of the partner's messages, and where their files go.
-    #[schemars(title = "Receiving")]
+    #[schemars(title = "AS2 receiving")]
     pub receive: As2Receiving,
     /// How messages are sent.
-    #[schemars(title = "Sending")]
+    #[schemars(title = "AS2 sending")]
     pub send: As2Sending,
 }
 
@@ -217,7 +207,7 @@ pub enum As2Receipt {
     None,
 }
 
-impl As2Partner {
+impl As2Settings {
     /// Returns what stands for the storage in the events of transfers to the partner `name`.
     pub fn storage_name(name: &Name) -> Name {
         Name::parse(&format!("{STORAGE_PREFIX}{name}")).unwrap_or_else(|_| name.clone())
@@ -328,7 +318,8 @@ impl As2Partner {
                 "certificates",
                 Message::hinted(
                     "is needed to sign and decrypt",
-                    "create one with `argosy as2-partner certificate`",
+                    "create one with `argosy certificate create NAME --self-signed --name HOST \
+                     --algorithm rsa-3072 --auto-renew false`",
                 ),
             )
         } else if verifies && self.partner_certificates.is_none() {
@@ -424,33 +415,8 @@ fn is_printable(text: &str) -> bool {
     text.bytes().all(|byte| (b' '..=b'~').contains(&byte))
 }
 
-impl Resource for As2Partner {
-    const METADATA: KindMetadata = KindMetadata {
-        allows_tenant: true,
-        columns: &[
-            ("NAME", "name"),
-            ("ENABLED", "spec.enabled"),
-            ("OUR AS2 NAME", "spec.local_name"),
-            ("THEIR AS2 NAME", "spec.partner_name"),
-            ("URL", "spec.url"),
-            ("ACCOUNT", "spec.receive.account"),
-        ],
-        example: "\
-Example:
-  argosy as2-partner create acme --local-name EXAMPLE --partner-name ACME --certificate as2-acme \\
-    --partner-certificate-file acme.pem --url https://as2.acme.example/as2 --account acme",
-        ..KindMetadata::new(
-            "as2-partner",
-            "as2-partners",
-            "Manage the partners that exchange files over AS2",
-        )
-    };
-
-    fn tenant(&self) -> Option<&Name> {
-        self.tenant.as_deref()
-    }
-
-    fn validate(&mut self) -> Result<(), FieldError> {
+impl As2Settings {
+    pub(super) fn validate(&self, tenant: Option<&Name>) -> Result<(), FieldError> {
         for (field, name) in [("local_name", &self.local_name), ("partner_name", &self.partner_name)] {
             if !is_printable(name) || name.trim() != name {
                 return Err(FieldError::new(
@@ -465,7 +431,7 @@ Example:
         ] {
             self.validate_certificates(field, text.as_deref())?;
         }
-        if self.tenant.is_some() && self.receive.max_size.0 > MAX_TENANT_AS2_MESSAGE_BYTES {
+        if tenant.is_some() && self.receive.max_size.0 > MAX_TENANT_AS2_MESSAGE_BYTES {
             let reason = format!("must be at most {} GiB in a tenant", MAX_TENANT_AS2_MESSAGE_BYTES >> 30);
             return Err(FieldError::new("receive.max_size", Message::new(reason)));
         }
@@ -474,12 +440,41 @@ Example:
     }
 }
 
+impl View {
+    /// Returns the AS2 settings of the partner `name`, if it exists and has them.
+    pub fn as2_settings(&self, name: &Name) -> Option<&As2Settings> {
+        self.partners.get(name)?.spec.as2.as_ref()
+    }
+
+    /// Iterates over the partners that have AS2 settings, including disabled ones.
+    pub fn partners_with_as2(&self) -> impl Iterator<Item = (&Object<Partner>, &As2Settings)> {
+        let partners = self.partners.values();
+        partners.filter_map(|partner| Some((&**partner, partner.spec.as2.as_ref()?)))
+    }
+}
+
+/// Checks that every partner to which a transfer sends has AS2 settings.
+pub(crate) fn check_as2_destinations(view: &View) -> Result<(), Violation> {
+    for transfer in view.transfers.values() {
+        for destination in &transfer.spec.destinations {
+            if let Some(partner) = destination.as2_partner.as_deref()
+                && view.as2_settings(partner).is_none()
+            {
+                return Err(Violation::NoAs2Settings {
+                    transfer: transfer.name.clone(),
+                    partner: partner.clone(),
+                });
+            }
+        }
+    }
+    Ok(())
+}
+
 /// Checks that a message identifies one partner, that our certificates are fit for AS2, and that no partner weakens another.
 pub(crate) fn check_as2_partners(view: &View) -> Result<(), Violation> {
     let mut names = std::collections::BTreeSet::new();
     let mut first_users = std::collections::BTreeMap::new();
-    for partner in view.as2_partners.values() {
-        let spec = &partner.spec;
+    for (partner, spec) in view.partners_with_as2() {
         if !names.insert((&spec.local_name, &spec.partner_name)) {
             return Err(Violation::As2NamesTaken);
         }
@@ -499,8 +494,8 @@ pub(crate) fn check_as2_partners(view: &View) -> Result<(), Violation> {
                 });
             }
             let key = leaf.and_then(x509::Certificate::metadata).map(|leaf| &leaf.spki);
-            let first = *first_users.entry(key).or_insert(partner);
-            if first.name != partner.name && (first.spec.needs_own_key() || spec.needs_own_key()) {
+            let (first, first_spec) = *first_users.entry(key).or_insert((partner, spec));
+            if first.name != partner.name && (first_spec.needs_own_key() || spec.needs_own_key()) {
                 return Err(Violation::As2SharedKey);
             }
         }
