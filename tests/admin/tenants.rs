@@ -85,7 +85,7 @@ pub fn populate(cluster: &Cluster) -> Victim {
         ("transfers", json!({"tenant": VICTIM, "source": at(VICTIM), "destinations": [at(SECRET)], "after": "keep"})),
         ("event-handlers", json!({"tenant": VICTIM, "max_attempts": 1, "filter": {"events": ["file-arrived"]},
             "action": {"type": "webhook", "url": "http://127.0.0.1:1/hush", "allow_private_network": true}})),
-        ("as2-partners", json!({"tenant": VICTIM, "local_name": SECRET, "partner_name": SECRET})),
+        ("partners", json!({"tenant": VICTIM, "as2": {"local_name": SECRET, "partner_name": SECRET}})),
         ("smtp-servers", json!({"host": "hush.invalid", "from": "a@example.org"})),
         ("scripts", json!({"source": "#!/bin/sh\necho hush\n"})),
         ("scanners", json!({"type": "clamd", "address": "hush.invalid:1"})),

@@ -68,7 +68,7 @@ def own_objects():
         "storages": {"type": "sftp", "host": "localhost", "username": noise[:20], "password": "x"},
         "transfers": {"source": folder("in"), "destinations": [folder(noise)], "after": "delete"},
         "event-handlers": {"action": {"type": "webhook", "url": "https://hook.invalid/" + noise}},
-        "as2-partners": {"local_name": "finance." + noise[:20], "partner_name": noise[20:40]},
+        "partners": {"as2": {"local_name": "finance." + noise[:20], "partner_name": noise[20:40]}},
     }
 
 

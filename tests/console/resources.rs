@@ -347,7 +347,7 @@ fn samples(cluster: &Cluster) -> Vec<(&'static str, &'static str, Value)> {
         ("storages", "s3", json!({ "type": "s3", "bucket": "b", "endpoint": "https://127.0.0.1:1", "access_key_id": "a", "secret_access_key": SECRET, "required": false, "tls": { "ca_certificates": ca } })),
         ("vault-servers", "corp", json!({ "url": "https://127.0.0.1:1", "access_token": SECRET })),
         ("gateways", "dmz", json!({ "address": "127.0.0.1:1", "weights": { "n1": 0 } })),
-        ("as2-partners", "acme", json!({ "local_name": "US", "partner_name": "THEM", "username": "u", "password": SECRET })),
+        ("partners", "acme", json!({ "as2": { "local_name": "US", "partner_name": "THEM", "username": "u", "password": SECRET } })),
         ("host-keys", "new", json!({})),
         ("certificates", "web", json!({ "self_signed": { "names": ["localhost"] } })),
         ("authorities", "ssh", json!({ "keys": [key], "revoked_serials": [u64::MAX] })),

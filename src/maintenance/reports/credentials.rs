@@ -156,15 +156,14 @@ pub fn of_administrators(view: &View) -> Vec<Credential> {
             )
             .valid(Some(key.spec.created_at), key.spec.expires_at)
     });
-    let certificates = view.as2_partners.iter().flat_map(|(name, partner)| {
-        let mut certificates = partner.spec.verifying_certificates();
-        let others = partner
-            .spec
+    let certificates = view.partners_with_as2().flat_map(|(partner, as2)| {
+        let mut certificates = as2.verifying_certificates();
+        let others = as2
             .encrypting_certificates()
             .into_iter()
             .filter(|one| !certificates.contains(one));
         certificates.extend(Vec::from_iter(others));
-        let owner = Owner(Kind::As2Partner, name);
+        let owner = Owner(Kind::Partner, &partner.name);
         certificates
             .into_iter()
             .filter_map(move |one| Some(owner.certificate("as2-certificate", one.metadata()?)))

@@ -10,15 +10,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use argosy_model::catalog::limits::MAX_TENANT_AS2_MESSAGE_BYTES;
-use argosy_model::catalog::{As2Partner, Object, View};
+use argosy_model::catalog::{As2Settings, View};
 use argosy_model::ids::Name;
 use argosy_net::LogLimiter;
 use argosy_util::address::client_network;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::Error;
 use crate::blob::CHUNK_BYTES;
+use crate::{As2Partner, Error};
 
 /// Maximum numbers of messages that are decrypted at the same time.
 const PARTNER_VERIFICATIONS: usize = 4;
@@ -93,9 +93,7 @@ impl Budgets {
 
     /// Drops the budgets of deleted partners and tenants.
     pub fn forget_deleted(&self, view: &View) {
-        self.partners
-            .lock()
-            .retain(|name, _| view.as2_partners.contains_key(name));
+        self.partners.lock().retain(|name, _| view.partners.contains_key(name));
         self.tenants.lock().retain(|name, _| view.tenants.contains_key(name));
     }
 
@@ -108,13 +106,13 @@ impl Budgets {
         budget
     }
 
-    pub fn share_of_partner(&self, partner: &Object<As2Partner>) -> Share {
+    pub fn share_of_partner(&self, partner: &As2Partner) -> Share {
         let limit = Limit {
             budget: self.partner(&partner.name),
             max_bytes: partner.spec.receive.max_size.0.saturating_mul(2).max(MIN_PARTNER_BYTES),
         };
         let mut limits = vec![limit];
-        if let Some(tenant) = partner.spec.tenant.as_deref() {
+        if let Some(tenant) = &partner.tenant {
             let mut tenants = self.tenants.lock();
             let budget = tenants
                 .entry(tenant.clone())
@@ -128,11 +126,10 @@ impl Budgets {
     }
 
     /// An address has room for one message of any size, because the stranger may be the partner.
-    pub fn share_of_stranger(&self, address: IpAddr, partner: &As2Partner, view: &View) -> Share {
+    pub fn share_of_stranger(&self, address: IpAddr, partner: &As2Settings, view: &View) -> Share {
         let sizes = view
-            .as2_partners
-            .values()
-            .map(|partner| partner.spec.receive.max_size.0);
+            .partners_with_as2()
+            .map(|(_, settings)| settings.receive.max_size.0);
         let own = Limit {
             budget: self.address(address),
             max_bytes: partner.receive.max_size.0.max(MIN_ADDRESS_BYTES),
@@ -193,7 +190,6 @@ impl Drop for Share {
 
 #[cfg(test)]
 mod tests {
-    use argosy_model::catalog::testing::object;
     use argosy_model::clock::Clock;
     use argosy_model::ingress::Ingress;
     use argosy_node::testing::FakeCluster;
@@ -203,15 +199,13 @@ mod tests {
 
     #[tokio::test]
     async fn request_draws_only_on_the_budget_of_its_ingress() {
-        let spec = As2Partner {
-            enabled: true,
+        let spec = As2Settings {
             partner_name: "acme".to_owned(),
             local_name: "us".to_owned(),
-            ..As2Partner::default()
+            ..As2Settings::default()
         };
-        let partner = object("acme", spec);
         let mut view = View::default();
-        view.as2_partners.insert(partner.name.clone(), partner);
+        As2Partner::insert(&mut view, "acme", spec);
         let view = Arc::new(view);
         let node = FakeCluster::with_views(Arc::new(move || view.clone())).handle(Clock::system());
         let as2 = crate::As2::new(node, &std::env::temp_dir(), Box::new(|_| panic!("nothing is sent")));
@@ -233,9 +227,8 @@ mod tests {
     #[tokio::test]
     async fn strangers_take_nothing_from_the_partner() {
         let budgets = Budgets::default();
-        let partner = object("acme", As2Partner::default());
         let mut view = View::default();
-        view.as2_partners.insert(partner.name.clone(), partner.clone());
+        let partner = As2Partner::insert(&mut view, "acme", As2Settings::default());
         let stranger = |host| budgets.share_of_stranger([192, 0, 2, host].into(), &partner.spec, &view);
         let mut held = Vec::new();
         for host in [1, 2] {
@@ -259,11 +252,9 @@ mod tests {
     fn partners_of_a_tenant_share_its_budget() {
         let budgets = Budgets::default();
         let share = |name: &str, tenant: &str| {
-            let spec = As2Partner {
-                tenant: Some(Name::parse(tenant).unwrap().into()),
-                ..As2Partner::default()
-            };
-            budgets.share_of_partner(&object(name, spec))
+            let mut partner = As2Partner::insert(&mut View::default(), name, As2Settings::default());
+            partner.tenant = Some(Name::parse(tenant).unwrap());
+            budgets.share_of_partner(&partner)
         };
         let mut held = share("unit.a", "unit");
         held.grow(MAX_TENANT_BYTES + 1).unwrap();

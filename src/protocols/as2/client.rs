@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use argosy_model::catalog::{As2Partner, Kind, Object};
+use argosy_model::catalog::{As2Settings, Kind};
 use argosy_net::dial::{AddressPolicy, Dialer};
 use argosy_net::http_client::{self, OpenError, Tls};
 use argosy_net::outbound::client_config;
@@ -21,7 +21,7 @@ use hyper::body::Frame;
 use crate::blob::{Blob, CHUNK_BYTES};
 use crate::mime::{Headers, quote};
 use crate::receipt::MAX_RECEIPT_BYTES;
-use crate::{As2, Error, spelling};
+use crate::{As2, As2Partner, Error, spelling};
 
 /// Time allowed for connecting.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -48,7 +48,7 @@ fn has_origin_of(url: &Uri, other: &str) -> bool {
 }
 
 /// Returns whether an administrator has given exactly this `url`, so that no request has chosen any part of it.
-pub fn is_configured(partner: &As2Partner, url: &str) -> bool {
+pub fn is_configured(partner: &As2Settings, url: &str) -> bool {
     let Ok(url) = url.parse::<Uri>() else { return false };
     let has_same_target = |known: Uri| known.path() == url.path() && known.query() == url.query();
     let mut configured = partner.url.iter().chain(&partner.receive.receipt_urls);
@@ -56,7 +56,7 @@ pub fn is_configured(partner: &As2Partner, url: &str) -> bool {
 }
 
 /// Returns whether `partner` may have receipts sent to `url`, which its request names.
-pub fn allows_receipts_at(partner: &As2Partner, url: &str) -> bool {
+pub fn allows_receipts_at(partner: &As2Settings, url: &str) -> bool {
     if url.len() > MAX_URL_BYTES {
         return false;
     }
@@ -80,7 +80,7 @@ pub fn allows_receipts_at(partner: &As2Partner, url: &str) -> bool {
 }
 
 /// Returns the headers that every message and receipt has.
-pub fn envelope_headers(partner: &As2Partner, message_id: &str) -> Headers {
+pub fn envelope_headers(partner: &As2Settings, message_id: &str) -> Headers {
     let name = |name: &str| {
         if name.contains([' ', '"', '\\']) {
             quote(name)
@@ -114,7 +114,7 @@ pub struct Reply {
 }
 
 impl As2 {
-    pub(crate) async fn connect(&self, partner: &Object<As2Partner>, url: &str) -> Result<Connection, Error> {
+    pub(crate) async fn connect(&self, partner: &As2Partner, url: &str) -> Result<Connection, Error> {
         let spec = &partner.spec;
         let invalid = || Error::Unavailable("the URL is invalid".into());
         let url: Uri = url.parse().map_err(|_| invalid())?;
@@ -126,7 +126,7 @@ impl As2 {
             gateways: spec.gateways.iter().map(&*self.gateway).collect(),
             proxy: None,
             timeout: CONNECT_TIMEOUT.min(spec.timeout.0),
-            policy: match spec.tenant {
+            policy: match partner.tenant {
                 None => AddressPolicy::Any,
                 Some(_) if spec.allow_private_network => AddressPolicy::Private,
                 Some(_) => AddressPolicy::Public,
@@ -135,7 +135,7 @@ impl As2 {
         let mut tls = None;
         if scheme == "https" {
             let key = self
-                .unseal(Kind::As2Partner, &partner.name, spec.tls.client_key.as_ref())
+                .unseal(Kind::Partner, &partner.name, spec.tls.client_key.as_ref())
                 .await?;
             let config = client_config(&spec.tls, key.as_ref().map(|key| &key[..]))
                 .map_err(|error| failed(&error.to_string()))?;
@@ -151,7 +151,7 @@ impl As2 {
         let connection = opened.map_err(|error| match error {
             OpenError::Tls(error) => failed(&Message::hinted(
                 error.to_string(),
-                "if the server has a private CA, set `tls.ca_certificates` (--ca-file)",
+                "if the server has a private CA, set `as2.tls.ca_certificates` (--as2-ca-file)",
             )),
             error => failed(&error.to_string()),
         })?;
@@ -161,7 +161,7 @@ impl As2 {
         if let Some(user) = spec.username.as_ref()
             && spec.url.iter().any(|own| has_origin_of(&url, own))
             && let Some(password) = self
-                .unseal(Kind::As2Partner, &partner.name, spec.password.as_ref())
+                .unseal(Kind::Partner, &partner.name, spec.password.as_ref())
                 .await?
         {
             request = request.header(

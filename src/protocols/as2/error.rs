@@ -116,7 +116,7 @@ pub enum Refusal {
     #[error("the same signed or encrypted content has already been received under another Message-ID or AS2 name")]
     Replayed,
     #[error("receipts may not be sent to {url}")]
-    #[hint("the receiver of the message must allow that URL (`receive.receipt_urls`, --allowed-receipt-url)")]
+    #[hint("the receiver of the message must allow that URL (`receive.receipt_urls`, --as2-allowed-receipt-url)")]
     ReceiptUrl { url: String },
     #[error(transparent)]
     Storage(VfsError),

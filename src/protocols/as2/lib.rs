@@ -14,6 +14,7 @@ mod keys;
 mod mime;
 mod owed;
 mod pack;
+mod partner;
 mod receipt;
 mod receive;
 mod send;
@@ -28,7 +29,7 @@ use std::time::Duration;
 
 use argosy_events::{Event, Stage};
 use argosy_model::catalog::tables::as2_messages::{As2Message, As2Op, As2State, MessageKey};
-use argosy_model::catalog::{As2Partner, Kind, ObjectId, OperationalOp, Rejection, Secret, Violation};
+use argosy_model::catalog::{As2Settings, Kind, ObjectId, OperationalOp, Rejection, Secret, Violation};
 use argosy_model::ids::Name;
 use argosy_model::ingress::PerIngress;
 use argosy_net::gateway::Gateway;
@@ -42,6 +43,7 @@ use self::budget::Budgets;
 use self::error::{Error, Refusal};
 use self::keys::Identity;
 pub use self::owed::ReceiptJob;
+pub use self::partner::As2Partner;
 use self::receive::attempts::Attempts;
 pub use self::receive::{Answer, Incoming, Opened, Spooled, Verified};
 pub use self::send::{Outgoing, Progress, SendError};
@@ -119,7 +121,7 @@ impl As2 {
     }
 
     /// Loads the certificate with which we sign for `partner`, if there is one.
-    async fn signer(&self, partner: &As2Partner) -> Result<Option<Identity>, Error> {
+    async fn signer(&self, partner: &As2Settings) -> Result<Option<Identity>, Error> {
         match partner.signer() {
             Some(name) => self.identity(name).await.map(Some),
             None => Ok(None),

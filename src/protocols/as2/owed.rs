@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use argosy_events::{As2Subject, Event, EventOutcome, ReasonCode};
 use argosy_model::catalog::tables::as2_messages::{As2State, Inbound, MessageKey};
-use argosy_model::catalog::{As2Partner, Object, View};
+use argosy_model::catalog::{As2Settings, View};
 use argosy_model::ids::Name;
 use argosy_node::jobs::{Job, JobError, Lease};
 use argosy_util::backoff;
@@ -20,7 +20,7 @@ use crate::client::{allows_receipts_at, envelope_headers};
 use crate::digest::NamedDigest;
 use crate::mime::{Entity, Headers, decode_text};
 use crate::receipt::Statement;
-use crate::{As2, Error};
+use crate::{As2, As2Partner, Error};
 
 /// How long a receipt is tried.
 const MAX_AGE: Duration = Duration::from_secs(24 * 3600);
@@ -45,7 +45,7 @@ impl Job for ReceiptJob {
     }
 
     fn instances(&self, view: &View) -> Vec<Name> {
-        if view.as2_partners.is_empty() {
+        if view.partners_with_as2().next().is_none() {
             return Vec::new();
         }
         Name::parse("receipts").into_iter().collect()
@@ -92,7 +92,7 @@ impl As2 {
         let mut failures = 0;
         loop {
             let message = self.message(key)?;
-            let partner = self.node.view().as2_partners.get(&key.0)?.clone();
+            let partner = As2Partner::find(&self.node.view(), &key.0)?;
             let As2State::Inbound(inbound) = &message.state else {
                 return None;
             };
@@ -145,7 +145,7 @@ impl As2 {
         }
     }
 
-    pub(crate) async fn build_receipt(&self, partner: &As2Partner, statement: Statement) -> Result<OwnReceipt, Error> {
+    pub(crate) async fn build_receipt(&self, partner: &As2Settings, statement: Statement) -> Result<OwnReceipt, Error> {
         let signer = match statement.digest {
             Some(_) => self.signer(partner).await?,
             None => None,
@@ -157,12 +157,7 @@ impl As2 {
         Ok(OwnReceipt { headers, entity })
     }
 
-    pub(crate) async fn post_receipt(
-        &self,
-        partner: &Object<As2Partner>,
-        url: &str,
-        receipt: OwnReceipt,
-    ) -> Result<(), Error> {
+    pub(crate) async fn post_receipt(&self, partner: &As2Partner, url: &str, receipt: OwnReceipt) -> Result<(), Error> {
         if !allows_receipts_at(&partner.spec, url) {
             return Err(Error::Unavailable("the URL is no longer allowed".into()));
         }

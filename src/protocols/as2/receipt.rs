@@ -1,7 +1,7 @@
 //! Writes and reads receipts: message disposition notifications (RFC 4130, section 7; RFC 8098).
 
 use argosy_model::catalog::tables::as2_messages::{As2Verdict, Outbound};
-use argosy_model::catalog::{As2Partner, As2Receipt, As2Sending};
+use argosy_model::catalog::{As2Receipt, As2Sending, As2Settings};
 use argosy_model::clock::UnixMillis;
 use argosy_util::text::{excerpt, sanitize};
 use base64::Engine;
@@ -33,7 +33,7 @@ pub struct Statement {
 
 impl Statement {
     /// Returns the receipt. The same statement and signer always yield the same bytes.
-    pub fn to_receipt(&self, partner: &As2Partner, signer: Option<&Identity>) -> Result<Entity, Error> {
+    pub fn to_receipt(&self, partner: &As2Settings, signer: Option<&Identity>) -> Result<Entity, Error> {
         let recipient = format!("rfc822; {}", partner.local_name);
         let sender = Headers::new(&[
             ("Reporting-UA", "Argosy"),

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use argosy_events::{As2Subject, Event, EventOutcome, ReasonCode};
 use argosy_model::catalog::tables::as2_messages::{As2State, As2Verdict, MessageKey, Outbound};
-use argosy_model::catalog::{As2Digest, As2Partner, As2Receipt, As2Sending, Object};
+use argosy_model::catalog::{As2Digest, As2Receipt, As2Sending, As2Settings};
 use argosy_model::ids::Name;
 use argosy_util::error::{Explain, Message, explained};
 use argosy_util::task::blocking;
@@ -22,7 +22,7 @@ use crate::digest::{Digest, NamedDigest};
 use crate::mime::{Entity, Headers};
 use crate::pack::{Packed, Packer};
 use crate::receipt::{Channel, MAX_RECEIPT_BYTES, Receipt, find_original_id, from_evidence};
-use crate::{As2, Error, Refusal};
+use crate::{As2, As2Partner, Error, Refusal};
 
 /// The longest pause before a message is sent again after its request has failed.
 const RESEND_DELAY: Duration = Duration::from_secs(10);
@@ -151,7 +151,7 @@ fn subject(key: &MessageKey, message: &Outbound) -> As2Subject {
     }
 }
 
-fn request_headers(partner: &As2Partner, message_id: &str, date: String, entity: &Entity) -> Headers {
+fn request_headers(partner: &As2Settings, message_id: &str, date: String, entity: &Entity) -> Headers {
     let mut headers = envelope_headers(partner, message_id);
     let send = &partner.send;
     let options = format!(
@@ -216,14 +216,12 @@ impl As2 {
         content: BoxStream<'_, io::Result<Bytes>>,
     ) -> Result<Progress, SendError> {
         let key = file.key();
-        let view = self.node.view();
-        let partner = view
-            .as2_partners
-            .get(file.partner)
-            .filter(|partner| partner.spec.enabled);
-        let target = partner.and_then(|partner| Some((partner, partner.spec.url.as_ref()?)));
+        let partner = As2Partner::find(&self.node.view(), file.partner).filter(|partner| partner.enabled);
+        let target = partner
+            .as_ref()
+            .and_then(|partner| Some((partner, partner.spec.url.as_ref()?)));
         let (partner, url) =
-            target.ok_or_else(|| SendError::Unavailable("the partner is disabled, or has no `url`".into()))?;
+            target.ok_or_else(|| SendError::Unavailable("the partner is disabled, or has no `as2.url`".into()))?;
         if let Some(progress) = self.progress_without_request(partner, &key).await? {
             return Ok(progress);
         }
@@ -277,7 +275,7 @@ impl As2 {
     /// Returns the state of the message, or `None` if it is to be sent.
     async fn progress_without_request(
         &self,
-        partner: &Object<As2Partner>,
+        partner: &As2Partner,
         key: &MessageKey,
     ) -> Result<Option<Progress>, SendError> {
         let known = self.outbound(key).unwrap_or_default().1;
@@ -307,7 +305,7 @@ impl As2 {
 
     async fn pack(
         &self,
-        partner: &As2Partner,
+        partner: &As2Settings,
         file: &Outgoing<'_>,
         mut content: BoxStream<'_, io::Result<Bytes>>,
     ) -> Result<Prepared, SendError> {
@@ -352,7 +350,7 @@ impl As2 {
     /// Decides what follows from the response to a request, or from its lack.
     async fn conclude(
         &self,
-        partner: &Object<As2Partner>,
+        partner: &As2Partner,
         key: &MessageKey,
         reply: Option<Reply>,
         failure: Option<String>,
@@ -458,7 +456,7 @@ impl As2 {
             .then(|| message.problem.unwrap_or_else(|| "no receipt has arrived".to_owned()))
     }
 
-    async fn read_receipt(&self, partner: &As2Partner, entity: Entity) -> Result<Receipt, Error> {
+    async fn read_receipt(&self, partner: &As2Settings, entity: Entity) -> Result<Receipt, Error> {
         let trust = Trust::of(partner, self.node.clock.now());
         let spool = self.spool(2 * MAX_RECEIPT_BYTES as u64);
         blocking(move || Receipt::read(&entity, &trust, &spool)).await?
@@ -472,7 +470,7 @@ impl As2 {
     }
 
     /// Handles a receipt that has arrived in a request of its own.
-    pub(crate) async fn accept_asynchronous(&self, partner: &Object<As2Partner>, entity: Entity) -> Result<(), Error> {
+    pub(crate) async fn accept_asynchronous(&self, partner: &As2Partner, entity: Entity) -> Result<(), Error> {
         let receipt = self.read_receipt(&partner.spec, entity).await?;
         let id = receipt.message_id.as_deref().ok_or(Refusal::UnreadableReceipt)?;
         let key = key_of(&partner.name, id);
@@ -487,7 +485,7 @@ impl As2 {
     /// message from being sent again.
     async fn accept(
         &self,
-        partner: &Object<As2Partner>,
+        partner: &As2Partner,
         key: &MessageKey,
         receipt: &Receipt,
         channel: Channel,
@@ -568,9 +566,8 @@ impl As2 {
             self.doubt(&file),
             self.node
                 .view()
-                .as2_partners
-                .get(partner)
-                .map(|partner| partner.spec.send.receipt),
+                .as2_settings(partner)
+                .map(|settings| settings.send.receipt),
         ) {
             (Some(problem), _) => Err(SendError::InDoubt(Message::new(problem))),
             (None, Some(As2Receipt::Signed)) => Ok("the partner has confirmed argosy-test.txt with a signed receipt"),

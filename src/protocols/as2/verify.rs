@@ -5,7 +5,7 @@
 use std::ops::Range;
 
 use argosy_model::catalog::tables::as2_messages::{MAX_CLOCK_LEAD, MAX_SIGNATURE_AGE};
-use argosy_model::catalog::{As2Digest, As2Partner};
+use argosy_model::catalog::{As2Digest, As2Settings};
 use argosy_model::clock::UnixMillis;
 use argosy_util::text::is_hidden;
 use base64::Engine;
@@ -87,7 +87,7 @@ pub struct Verifier {
 
 impl Verifier {
     /// `identities` decrypt, and `spool` limits the size of each layer.
-    pub fn new(partner: &As2Partner, identities: Vec<Identity>, now: UnixMillis, spool: Spool) -> Self {
+    pub fn new(partner: &As2Settings, identities: Vec<Identity>, now: UnixMillis, spool: Spool) -> Self {
         Self {
             identities,
             trust: Trust::of(partner, now),

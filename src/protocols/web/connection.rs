@@ -237,8 +237,9 @@ pub async fn serve(service: Arc<HttpService>, settings: Arc<Object<Service>>, ac
         })
     });
     let stream = CountingStream::new(LingeringStream::new(stream), activity.clone());
+    let serves_as2 = spec.http.as2 && as2::is_in_use(&connection);
     let serving = builder.serve_connection(
-        TokioIo::new(as2::UnfoldingStream::new(stream, spec.http.as2)),
+        TokioIo::new(as2::UnfoldingStream::new(stream, serves_as2)),
         http_service,
     );
     let mut serving = std::pin::pin!(serving);
@@ -252,7 +253,7 @@ pub async fn serve(service: Arc<HttpService>, settings: Arc<Object<Service>>, ac
                 if let Err(error) = result {
                     // Connection errors are caused by the peer. Rejected requests have already received a response.
                     tracing::debug!(%peer, %error, "HTTP connection failed");
-                    if spec.http.as2 && error.downcast_ref().is_some_and(hyper::Error::is_parse) {
+                    if serves_as2 && error.downcast_ref().is_some_and(hyper::Error::is_parse) {
                         as2::record_rejection(&connection, &format!("the request is not valid HTTP: {error}"));
                     }
                 }
@@ -459,6 +460,7 @@ async fn route(connection: &Arc<Connection>, http: &HttpSettings, head: &Parts, 
     if let Some(endpoint) = connection.service.as2.as_ref()
         && http.as2
         && as2::PATHS.contains(&path)
+        && as2::is_in_use(connection)
     {
         return as2::handle(connection, endpoint, head, body).boxed().await;
     } else if path.strip_prefix(files::PREFIX).is_some_and(is_segment_boundary) {

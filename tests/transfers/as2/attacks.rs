@@ -57,7 +57,9 @@ fn weak_partner_cannot_share_our_certificate() {
         let mut spec = exchange.spec.clone();
         spec["local_name"] = "OTHER".into();
         merge(&mut spec, fields);
-        let response = cluster.api(0).put("/api/v1/as2-partners/weak?dry_run=true", &spec);
+        let response = cluster
+            .api(0)
+            .put("/api/v1/partners/weak?dry_run=true", &json!({"as2": spec}));
         assert_eq!(response.status < 300, is_allowed, "{}", response.text());
     }
 }

@@ -101,17 +101,16 @@ impl<'a> Exchange<'a> {
         let mut peer = Peer::start();
         let name = transfer.name.clone();
         let partner = peer.call("describe", json!({}));
-        peer.trust(
-            &cluster
-                .cli(0, &["as2-partner", "certificate", &name], b"")
-                .assert_ok()
-                .stdout,
-        );
+        let line =
+            format!("certificate create {name} --self-signed --name as2.test --algorithm rsa-3072 --auto-renew false");
+        cluster.cli(0, &words(&line), b"").assert_ok();
+        let certificate = cluster.api(0).get(&format!("/api/v1/certificates/{name}")).json();
+        peer.trust(certificate["spec"]["chain"].as_str().unwrap());
         let spec = json!({
             "local_name": "ARGOSY", "partner_name": partner["name"], "url": format!("{}/as2", partner["url"].as_str().unwrap()),
             "certificates": [name], "partner_certificates": partner["certificate"], "receive": {"account": name, "folder": "/out"},
         });
-        let service = Service::create_as(cluster, "http", &json!({"http": {"as2": true}}));
+        let service = Service::create_as(cluster, "http", &json!({}));
         let mut exchange = Self {
             transfer,
             service,
@@ -130,8 +129,8 @@ impl<'a> Exchange<'a> {
         merge(&mut self.spec, fields);
         put_object(
             self.transfer.cluster,
-            &format!("as2-partners/{}", self.transfer.name),
-            &self.spec,
+            &format!("partners/{}", self.transfer.name),
+            &json!({"as2": self.spec}),
         );
     }
 
@@ -220,7 +219,7 @@ impl Drop for Exchange<'_> {
     fn drop(&mut self) {
         let api = self.transfer.cluster.api(0);
         let name = &self.transfer.name;
-        for collection in ["transfers", "as2-partners", "certificates"] {
+        for collection in ["transfers", "partners", "certificates"] {
             let _ = api.request("DELETE", &format!("/api/v1/{collection}/{name}"), &[], b"");
         }
     }
@@ -320,7 +319,7 @@ fn bouncy_castle_and_openssl_agree() {
     }
     // pyas2lib cannot read GCM, but keeps the request.
     exchange.put(json!({"send": {"cipher": "aes-256-gcm", "compression": "none"}}));
-    cluster.cli(0, &["as2-partner", "test", &exchange.transfer.name], b"");
+    cluster.cli(0, &["partner", "test", &exchange.transfer.name], b"");
     let test_file = b"This is a test of the AS2 connection. It can be deleted.\r\n";
     assert_eq!(
         exchange.peer.call("open_with", json!({"engine": "openssl"})),
@@ -442,8 +441,8 @@ fn file_is_delivered_only_with_a_valid_receipt() {
             .ok_or_else(|| file.to_string())
     });
     exchange.peer.call("behave", json!({"behavior": "wrong-digest"}));
-    let test = ["as2-partner", "test", &exchange.transfer.name];
-    assert!(cluster.cli(1, &test, b"").assert_failed().stderr.contains("digest"));
+    let test = ["partner", "test", &exchange.transfer.name];
+    assert!(cluster.cli(1, &test, b"").assert_failed().stdout.contains("digest"));
     exchange.peer.call("behave", json!({"behavior": ""}));
     assert!(
         cluster

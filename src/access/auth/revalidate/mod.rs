@@ -276,12 +276,9 @@ impl<'a> AuthContext<'a> {
                 }
             }
             Credential::As2(partner) => {
-                let partner = self
-                    .view
-                    .as2_partners
-                    .get(partner)
-                    .filter(|partner| partner.spec.enabled);
-                let is_linked = partner.is_some_and(|partner| partner.spec.receive.account.as_deref() == Some(name));
+                let partner = self.view.partners.get(partner).filter(|partner| partner.spec.enabled);
+                let as2 = partner.and_then(|partner| partner.spec.as2.as_ref());
+                let is_linked = as2.is_some_and(|as2| as2.receive.account.as_deref() == Some(name));
                 is_linked.then_some(()).ok_or(AuthError::NoCredential)
             }
             Credential::Share(id) => {

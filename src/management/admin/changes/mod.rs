@@ -13,6 +13,7 @@ pub mod history;
 pub mod merge;
 mod pgp_recipients;
 pub mod plan;
+pub mod prerequisites;
 pub mod propose;
 pub mod retry;
 pub mod rollback;

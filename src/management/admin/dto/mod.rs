@@ -167,7 +167,7 @@ pub struct Export {
 }
 
 impl Export {
-    fn set(&mut self, field: &str, value: impl Serialize) {
+    pub(crate) fn set(&mut self, field: &str, value: impl Serialize) {
         if let Some(spec) = &mut self.spec {
             spec[field] = json!(value);
         }

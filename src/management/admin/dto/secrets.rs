@@ -380,7 +380,6 @@ mod tests {
             });
         }
         let expected = [
-            "as2-partner password: url",
             "certificate eab_key: directory",
             "event-handler password: driver host port tls_mode type",
             "event-handler secret_headers: type url",
@@ -390,6 +389,7 @@ mod tests {
             "identity-provider client_secret: issuer type",
             "identity-provider secret_headers: type url",
             "identity-provider shared_secret: servers type",
+            "partner password: url",
             "smtp-server oauth_client_secret: host oauth_token_url port security",
             "smtp-server oauth_service_account_key: host oauth_token_url port security",
             "smtp-server password: host oauth_token_url port security",

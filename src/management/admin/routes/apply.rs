@@ -18,7 +18,7 @@ use argosy_model::catalog::{ObjectKey, Precondition, Transaction, View};
 
 use crate::changes::build::{DesiredSpec, add_puts, build};
 use crate::changes::propose::Change;
-use crate::changes::{plan, propose};
+use crate::changes::{plan, prerequisites, propose};
 use crate::request::dispatch::{Call, Route, change_route};
 use crate::request::options;
 
@@ -30,6 +30,10 @@ async fn apply(call: Call, operation: Apply) -> Result<Changed<Planned>, Problem
     let document = operation.document;
     let wait = options::wait(&operation.write)?;
     let request = call.fingerprint("apply").await?;
+    if !document.requires.is_empty() {
+        let view = options::current_view(&call).await?;
+        prerequisites::check(&view, &document)?;
+    }
     let expected = document.expected.into_iter().enumerate().map(parse_precondition);
     let mut transaction = Transaction {
         expected: expected.collect::<Result<_, _>>()?,

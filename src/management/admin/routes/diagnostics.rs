@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use argosy_api::Problem;
 use argosy_api::diagnostics::{
-    MountAccess, ProviderTest, StorageTest, StorageTestOptions, TestAs2Partner, TestLogin, TestProvider, TestReport,
-    TestScanner, TestSmtpServer, TestStorage, UserAccess,
+    MountAccess, ProviderTest, StorageTest, StorageTestOptions, TestLogin, TestProvider, TestReport, TestScanner,
+    TestSmtpServer, TestStorage, UserAccess,
 };
 use argosy_auth::provider::{ExternalIdentity, LoginCredential, ProviderError};
 use argosy_auth::{AuthError, LoginClient};
@@ -37,7 +37,6 @@ pub(super) fn routes() -> Vec<Route> {
         route(test_scanner),
         route(test_provider),
         route(test_smtp_server),
-        route(test_as2_partner),
     ]
 }
 
@@ -94,21 +93,6 @@ async fn test_smtp_server(call: Call, TestSmtpServer { name, options }: TestSmtp
         smtp_server: name,
         email: options.to.unwrap_or_default(),
     });
-    Ok(report)
-}
-
-async fn test_as2_partner(call: Call, TestAs2Partner { name }: TestAs2Partner) -> Result<TestReport, Problem> {
-    call.confirm_role().await?;
-    let id = find(&current_view(&call).await?.as2_partners, &name)?.id;
-    let mut report = (call.as2_tester)(name.clone()).await;
-    report.node = call.node.name.clone();
-    call.node.journal.record_for(
-        Some(id),
-        Event::As2PartnerTested {
-            request: audit(&call, &report),
-            partner: name,
-        },
-    );
     Ok(report)
 }
 

@@ -3,6 +3,8 @@
 //! Credentials are included only if an owner requests them, and are then in plaintext so that the target cluster can seal
 //! them with its own key. Private keys of certificates are never included. `omitted` lists what is missing.
 
+use std::collections::BTreeSet;
+
 use argosy_api::Open;
 use argosy_api::Problem;
 use argosy_api::changes::{DesiredObject, Export, ExportOptions, ExportPage, Omission};
@@ -12,7 +14,7 @@ use argosy_model::catalog::{AdminRole, Kind, Object, ObjectKey, Secret, Spec, Vi
 use argosy_model::ids::Name;
 use serde_json::Value;
 
-use crate::changes::approval;
+use crate::changes::{approval, prerequisites};
 use crate::request::dispatch::{Call, Route, route};
 use crate::request::options;
 use crate::request::options::read_view;
@@ -43,7 +45,8 @@ async fn export_page(call: &Call, request: &Export) -> Result<ExportPage, Proble
     let limit = request.page.limit.unwrap_or(MAX_PAGE_SIZE);
     let after = options::cursor(&request.page, parse_cursor)?;
     let view = read_view(call, &request.read).await?;
-    let selected = selected_name(call, &view, &request.options)?;
+    let selected = selected_objects(call, &view, &request.options)?;
+    let is_selected = |key: &ObjectKey| selected.as_ref().is_none_or(|keys| keys.contains(key));
     let kinds = Kind::export_order()
         .iter()
         .copied()
@@ -51,6 +54,7 @@ async fn export_page(call: &Call, request: &Export) -> Result<ExportPage, Proble
     let kinds = kinds.skip_while(|kind| after.as_ref().is_some_and(|key| key.kind != *kind));
     let mut objects = Vec::new();
     let mut omitted = Vec::new();
+    let mut requires = BTreeSet::new();
     let mut last = None;
     let mut next = None;
     'kinds: for kind in kinds.collect::<Vec<_>>() {
@@ -64,8 +68,7 @@ async fn export_page(call: &Call, request: &Export) -> Result<ExportPage, Proble
                 store.names(cursor.as_ref()).next().and_then(|name| store.object(name))
             };
             let Some(object) = object else { break };
-            let is_selected = selected.as_ref().is_none_or(|name| *name == object.name);
-            if !is_selected || !call.caller.rights.covers(object.spec.tenant()) {
+            if !is_selected(&ObjectKey::new(kind, &object.name)) || !call.caller.rights.covers(object.spec.tenant()) {
                 cursor = Some(object.name);
                 continue;
             }
@@ -73,7 +76,11 @@ async fn export_page(call: &Call, request: &Export) -> Result<ExportPage, Proble
                 next = last;
                 break 'kinds;
             }
-            let export = dto::export(&object.spec, request.options.with_credentials);
+            let mut export = dto::export(&object.spec, request.options.with_credentials);
+            if request.options.partner.is_some() {
+                requires.extend(prerequisites::shared_objects(&object.spec, is_selected));
+                requires.extend(prerequisites::secrets(&object, &mut export));
+            }
             let name = &object.name;
             omitted.extend(export.omitted.iter().map(|description| Omission {
                 kind: kind.into(),
@@ -103,19 +110,32 @@ async fn export_page(call: &Call, request: &Export) -> Result<ExportPage, Proble
         revision: view.revision,
         objects,
         omitted,
+        requires,
         next,
     })
 }
 
-/// Checks the kind and the name that `options` select. Returns the stored name of the object, if they select one.
-fn selected_name(call: &Call, view: &View, options: &ExportOptions) -> Result<Option<Name>, Problem> {
+/// Checks what `options` select. Returns the objects, if they name one or a partner.
+fn selected_objects(call: &Call, view: &View, options: &ExportOptions) -> Result<Option<BTreeSet<ObjectKey>>, Problem> {
+    if let Some(name) = &options.partner {
+        if options.kind.is_some() || options.name.is_some() {
+            return Err(Problem::invalid("partner", "cannot be combined with `kind` or `name`"));
+        }
+        let partner = options::find(&view.partners, name)?;
+        let mut keys = BTreeSet::from_iter(view.objects_of_partner(&partner.name));
+        keys.insert(ObjectKey::new(Kind::Partner, &partner.name));
+        keys.retain(|key| call.caller.rights.covers(view.tenant_of(key).as_ref()));
+        return Ok(Some(keys));
+    }
     match (options.kind, &options.name) {
         (Some(kind), _) if !kind.metadata().is_declarative => Err(Problem::invalid(
             "kind",
             format!("cannot be `{kind}`, because such objects are never exported"),
         )),
         (Some(kind), Some(name)) => match view.objects(kind).object(name.as_str()) {
-            Some(object) if call.caller.rights.covers(object.spec.tenant()) => Ok(Some(object.name)),
+            Some(object) if call.caller.rights.covers(object.spec.tenant()) => {
+                Ok(Some(BTreeSet::from([ObjectKey::new(kind, &object.name)])))
+            }
             _ => Err(Problem::not_found(kind, name)),
         },
         (None, Some(_)) => Err(Problem::invalid("name", "needs `kind`")),

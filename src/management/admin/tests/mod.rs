@@ -10,6 +10,7 @@ mod join_tokens;
 mod lists;
 mod nodes;
 mod objects;
+mod partner_export;
 mod patches;
 mod reviews;
 mod rollbacks;

@@ -5,17 +5,18 @@ use std::path::PathBuf;
 
 use argosy_api::Operation;
 use argosy_api::accounts::{self, CreateFolders};
-use argosy_api::changes::{Apply, ApplyDocument, Changed, DesiredObject, Expected, Planned};
+use argosy_api::changes::{Apply, ApplyDocument, Changed, DesiredObject, Expected, Export, Planned};
 use argosy_api::limits::MAX_CREATED_FOLDERS;
 use argosy_api::options::DryRun;
+use argosy_model::catalog::Kind;
 use argosy_model::catalog::limits::MAX_TRANSACTION_STEPS;
-use argosy_model::catalog::{Account, Administrator, Kind};
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use clap::Args;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::batches::{key_of, split, split_deletes};
 use crate::client::Reply;
 use crate::confirm::ConfirmArgs;
 use crate::error::{CliError, Exit};
@@ -48,6 +49,7 @@ struct Manifest {
     objects: Vec<Value>,
     deletes: Vec<Value>,
     expected: Vec<Value>,
+    requires: Vec<Value>,
     folders: Folders,
 }
 
@@ -71,7 +73,11 @@ impl Run for ApplyArgs {
             message: format!("{}: {}", self.file.display(), error.message),
             ..error
         })?;
-        let body = json!({ "objects": manifest.objects, "deletes": manifest.deletes, "expected": manifest.expected });
+        let mut body =
+            json!({ "objects": manifest.objects, "deletes": manifest.deletes, "expected": manifest.expected });
+        if !manifest.requires.is_empty() {
+            body[field!(ApplyDocument, requires)] = json!(manifest.requires);
+        }
         if self.change.dry_run {
             return edit::print_plan(context, &send(context, &body, None).await?);
         }
@@ -147,6 +153,10 @@ async fn apply_in_batches(context: &Context, manifest: Manifest, change: &Change
             "with --batched, `expected` can only require that objects of the file are absent",
         ));
     }
+    if !manifest.requires.is_empty() {
+        return Err(CliError::usage("`requires` cannot be checked with --batched")
+            .with_hint("apply the file as one change, or supply what `requires` lists and remove it"));
+    }
     let preconditions: BTreeMap<_, _> = manifest
         .expected
         .iter()
@@ -159,10 +169,8 @@ async fn apply_in_batches(context: &Context, manifest: Manifest, change: &Change
         let (kind, name) = key_of(object);
         kind == "administrator" || kind == "api-token" || kind == "totp" && name.starts_with("administrator")
     };
-    let (credentials, others): (Vec<_>, Vec<_>) = sort_by_dependency(manifest.objects)
-        .into_iter()
-        .partition(is_credential);
-    let mut batches = split_into_batches(others);
+    let (credentials, others): (Vec<_>, Vec<_>) = manifest.objects.into_iter().partition(is_credential);
+    let mut batches = split(others, BATCH_SIZE);
     batches.extend(credentials.chunks(BATCH_SIZE).map(<[Value]>::to_vec));
     // Checked first, so that an existing object does not leave the file partly applied.
     for expected in manifest.expected.chunks(PRECONDITION_BATCH_SIZE) {
@@ -170,7 +178,8 @@ async fn apply_in_batches(context: &Context, manifest: Manifest, change: &Change
         send(context, &body, None).await?;
     }
     let puts = batches.iter().map(|batch| (batch.as_slice(), empty));
-    let deletes = manifest.deletes.chunks(BATCH_SIZE).map(|batch| (empty, batch));
+    let deletes = delete_batches(context, manifest.deletes).await?;
+    let deletes = deletes.iter().map(|batch| (empty, batch.as_slice()));
     let mut unenforced = None;
     for (objects, deletes) in puts.chain(deletes) {
         let expected: Vec<_> = objects
@@ -193,32 +202,19 @@ async fn apply_in_batches(context: &Context, manifest: Manifest, change: &Change
     unenforced.map_or(Ok(()), Err)
 }
 
-/// Returns the kind and name of an object or a precondition.
-fn key_of(object: &Value) -> (String, String) {
-    let text = |field: &str| object[field].as_str().unwrap_or_default().to_owned();
-    (text(field!(DesiredObject, kind)), text(field!(DesiredObject, name)))
-}
-
-/// Splits `objects` into batches. A second factor joins the batch of its account, which must never exist without it.
-fn split_into_batches(objects: Vec<Value>) -> Vec<Vec<Value>> {
-    let (factors, others): (Vec<_>, Vec<_>) = objects.into_iter().partition(|object| has_kind(object, Kind::Totp));
-    let accounts = others
-        .iter()
-        .enumerate()
-        .filter(|(_, object)| has_kind(object, Kind::Account));
-    let batch_of: BTreeMap<_, _> = accounts
-        .map(|(index, account)| (format!("account:{}", key_of(account).1), index / BATCH_SIZE))
-        .collect();
-    let mut batches: Vec<_> = others.chunks(BATCH_SIZE).map(<[Value]>::to_vec).collect();
-    let mut remaining = Vec::new();
-    for factor in factors {
-        match batch_of.get(&key_of(&factor).1) {
-            Some(index) => batches[*index].push(factor),
-            None => remaining.push(factor),
-        }
+/// Splits the deletions. They keep their order, unless a partner is among them: it and its objects refer to each other.
+async fn delete_batches(context: &Context, deletes: Vec<Value>) -> Result<Vec<Vec<Value>>, CliError> {
+    if deletes.len() <= BATCH_SIZE || deletes.iter().all(|entry| key_of(entry).0 != Kind::Partner.as_str()) {
+        return Ok(deletes.chunks(BATCH_SIZE).map(<[Value]>::to_vec).collect());
     }
-    batches.extend(remaining.chunks(BATCH_SIZE).map(<[Value]>::to_vec));
-    batches
+    let export = |page| Export {
+        read: Default::default(),
+        page,
+        options: Default::default(),
+    };
+    let export = context.client.list(export).await?;
+    let stored = export.objects.iter().map(|object| json!(object)).collect();
+    Ok(split_deletes(deletes, stored, BATCH_SIZE))
 }
 
 /// Replaces the position of an invalid object in the request `body` with its kind and name, which the file shows.
@@ -245,51 +241,6 @@ fn batch_error(error: CliError) -> CliError {
     }
     let message = "the outcome of this batch is unknown".to_owned();
     CliError { message, ..error }.with_hint("apply the same file again (earlier batches remain applied)")
-}
-
-/// Sorts objects so that each follows the tenants and groups in the same list that it refers to.
-///
-/// An export is sorted by name, so an object could otherwise refer to one in a later batch. The order is otherwise
-/// preserved. Cycles are passed on for the cluster to reject.
-fn sort_by_dependency(mut remaining: Vec<Value>) -> Vec<Value> {
-    let mut ordered = Vec::with_capacity(remaining.len());
-    while !remaining.is_empty() {
-        let groups = names_of_kind(Kind::Group, &remaining);
-        let tenants = names_of_kind(Kind::Tenant, &remaining);
-        let is_blocked = |object: &Value| {
-            let refers_to = |list: &str, pending: &BTreeSet<String>| {
-                let names = object[field!(DesiredObject, spec)][list]
-                    .as_array()
-                    .into_iter()
-                    .flatten();
-                names.filter_map(Value::as_str).any(|name| pending.contains(name))
-            };
-            let has_tenant = object[field!(DesiredObject, spec)][field!(Account, tenant)]
-                .as_str()
-                .is_some_and(|name| tenants.contains(name));
-            has_tenant
-                || refers_to(field!(Administrator, tenants), &tenants)
-                || refers_to(field!(Account, groups), &groups)
-        };
-        let (blocked, ready): (Vec<Value>, Vec<Value>) = remaining.into_iter().partition(is_blocked);
-        if ready.is_empty() {
-            ordered.extend(blocked);
-            break;
-        }
-        ordered.extend(ready);
-        remaining = blocked;
-    }
-    ordered
-}
-
-fn has_kind(object: &Value, kind: Kind) -> bool {
-    object[field!(DesiredObject, kind)] == kind.as_str()
-}
-
-fn names_of_kind(kind: Kind, objects: &[Value]) -> BTreeSet<String> {
-    let of_kind = objects.iter().filter(|object| has_kind(object, kind));
-    let names = of_kind.filter_map(|object| object[field!(DesiredObject, name)].as_str());
-    names.map(str::to_owned).collect()
 }
 
 impl Manifest {
@@ -325,6 +276,7 @@ impl Manifest {
             (field!(ApplyDocument, objects), &mut self.objects),
             (field!(ApplyDocument, deletes), &mut self.deletes),
             (field!(ApplyDocument, expected), &mut self.expected),
+            (field!(ApplyDocument, requires), &mut self.requires),
         ];
         for (name, list) in lists {
             match map.remove(name) {
@@ -431,38 +383,6 @@ mod tests {
             message(Exit::Failed).contains("--request-id"),
             "other errors must be unchanged"
         );
-    }
-
-    #[test]
-    fn second_factor_is_in_batch_of_its_account() {
-        let factor = |name: &str| json!({ "kind": "totp", "name": format!("account:{name}") });
-        let accounts = (0..=BATCH_SIZE).map(|number| json!({ "kind": "account", "name": number.to_string() }));
-        let factors = [factor("other"), factor(&BATCH_SIZE.to_string()), factor("0")];
-        let batches = split_into_batches(factors.iter().cloned().chain(accounts).collect());
-        let last: Vec<_> = batches.iter().map(|batch| batch.last().unwrap()).collect();
-        assert_eq!(last, [&factors[2], &factors[1], &factors[0]]);
-    }
-
-    #[test]
-    fn sorts_dependencies_first() {
-        let object = |kind: &str, name: &str, groups: &[&str]| {
-            let spec = json!({ "groups": groups });
-            json!({ "kind": kind, "name": name, "spec": spec })
-        };
-        let check = |objects: &[Value], expected: &[&str]| {
-            let ordered = sort_by_dependency(objects.to_vec());
-            let names: Vec<_> = ordered.iter().map(|object| object["name"].as_str().unwrap()).collect();
-            assert_eq!(names, expected);
-        };
-        let partners = [
-            object("group", "acme", &["partners"]),
-            object("group", "partners", &["everybody-there"]),
-            object("account", "alice", &["acme"]),
-            object("account", "bob", &[]),
-        ];
-        check(&partners, &["partners", "bob", "acme", "alice"]);
-        let cycle = [object("group", "a", &["b"]), object("group", "b", &["a"])];
-        check(&cycle, &["a", "b"]);
     }
 
     #[test]

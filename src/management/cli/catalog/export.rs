@@ -8,7 +8,6 @@ use argosy_model::catalog::{Kind, MIN_BACKUP_PASSPHRASE_CHARS};
 use argosy_model::ids::Name;
 use argosy_util::text::plural;
 use clap::Args;
-use serde_json::json;
 
 use crate::error::CliError;
 use crate::output::{self, Format, one_line};
@@ -22,6 +21,9 @@ pub struct ExportArgs {
     kind: Option<Kind>,
     /// Only the object with this name
     name: Option<Name>,
+    /// Only this partner and the objects that belong to it, for another cluster
+    #[arg(long, value_name = "NAME", conflicts_with = "kind")]
+    partner: Option<Name>,
     /// Write to this file (mode 0600) instead of standard output
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
@@ -67,12 +69,18 @@ impl Run for ExportArgs {
                 with_credentials,
                 kind: self.kind,
                 name: self.name.clone(),
+                partner: self.partner.clone(),
             },
         };
         // Pages are read sequentially, so every object is at least as recent as the first page's revision.
         let export = context.client.list(export).await?;
-        let document = json!({ "revision": export.revision, "objects": export.objects });
-        let mut text = output::render(context.format.or(Format::Yaml), &document)?;
+        let format = context.format.or(Format::Yaml);
+        let mut text = output::render(format, &export.document())?;
+        if let Some(partner) = &self.partner
+            && matches!(format, Format::Yaml)
+        {
+            text.insert_str(0, &export.header(partner));
+        }
         if let Some(passphrase) = passphrase {
             text = argosy_crypto::passphrase::encrypt(&text, &passphrase)
                 .ok_or_else(|| CliError::failed("failed to encrypt the export"))?;
@@ -80,6 +88,9 @@ impl Run for ExportArgs {
         match &self.file {
             Some(path) => sys::write_file(path, text.as_bytes(), 0o600)?,
             None => output::emit(&text)?,
+        }
+        for item in &export.requires {
+            eprintln!("required: {}", one_line(&item.to_string()));
         }
         for item in &export.omitted {
             eprintln!(

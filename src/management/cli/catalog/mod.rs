@@ -1,6 +1,7 @@
 //! Commands that work on objects of any kind: `apply`, `export` and `history`.
 
 pub mod apply;
+mod batches;
 pub mod export;
 pub mod history;
 mod rollback;

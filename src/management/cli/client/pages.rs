@@ -44,7 +44,7 @@ macro_rules! pages {
 }
 
 pages! {
-    ExportPage: objects, omitted;
+    ExportPage: objects, omitted, requires, folders;
     FilePage: files;
     HistoryPage: entries;
     ObjectPage: objects;

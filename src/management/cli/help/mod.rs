@@ -25,7 +25,7 @@ pub const SUBJECTS: &[(&str, &str)] = &[
         "Server commands",
         "service storage certificate identity-provider gateway scanner ban",
     ),
-    ("Integration commands", "as2-partner pgp-key event-handler script"),
+    ("Integration commands", "pgp-key event-handler script"),
     (
         "Configuration commands",
         "settings apply export import history change-request",

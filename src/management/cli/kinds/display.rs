@@ -5,9 +5,9 @@ use argosy_api::kinds::{account, authority, certificate};
 use argosy_api::objects::{AccountStatus, CertificateStatus, Object};
 use argosy_api::status::{GetStatus, ServiceState, ServiceStatus, StorageStatus};
 use argosy_model::catalog::{
-    Account, Acme, As2Partner, Authority, AuthorityKind, AuthorizedKey, AzureStorage, Certificate, ExpectedFile,
-    HttpSettings, HttpStorage, Kind, MountFields, PosixStorage, S3Storage, Service, ServiceKind, ServiceOverride,
-    SftpStorage, TlsSettings, USERNAME_PLACEHOLDER,
+    Account, Acme, As2Settings, Authority, AuthorityKind, AuthorizedKey, AzureStorage, Certificate, ExpectedFile,
+    HttpSettings, HttpStorage, Kind, MountFields, Partner, PosixStorage, S3Storage, Service, ServiceKind,
+    ServiceOverride, SftpStorage, TlsSettings, USERNAME_PLACEHOLDER,
 };
 use argosy_model::clock::Clock;
 use argosy_model::health::StorageState;
@@ -31,7 +31,7 @@ pub fn customize(kind: Kind, extension: &mut Extension) {
             extension.rows = account_rows;
             extension.describe = describe_account;
         }
-        Kind::As2Partner => extension.describe = describe_as2_partner,
+        Kind::Partner => extension.describe = |fields| describe_as2(&mut fields[field!(Partner, as2)]),
         Kind::Authority => {
             extension.rows = authority_rows;
             extension.describe = describe_authority;
@@ -210,21 +210,21 @@ fn certificate_rows(mut row: Value) -> Vec<Value> {
 }
 
 /// Shows the partner's own certificates by their fingerprints, and which of them messages are encrypted to.
-fn describe_as2_partner(fields: &mut Value) {
-    let partner = As2Partner {
-        partner_certificates: decode_field!(fields, As2Partner, partner_certificates).flatten(),
-        partner_encryption_certificates: decode_field!(fields, As2Partner, partner_encryption_certificates).flatten(),
-        switch_certificate_at: decode_field!(fields, As2Partner, switch_certificate_at).flatten(),
-        ..As2Partner::default()
+fn describe_as2(fields: &mut Value) {
+    let partner = As2Settings {
+        partner_certificates: decode_field!(fields, As2Settings, partner_certificates).flatten(),
+        partner_encryption_certificates: decode_field!(fields, As2Settings, partner_encryption_certificates).flatten(),
+        switch_certificate_at: decode_field!(fields, As2Settings, switch_certificate_at).flatten(),
+        ..As2Settings::default()
     };
     let recipient = partner.recipient(Clock::system().now());
     for (field, certificates) in [
         (
-            field!(As2Partner, partner_certificates),
+            field!(As2Settings, partner_certificates),
             partner.verifying_certificates(),
         ),
         (
-            field!(As2Partner, partner_encryption_certificates),
+            field!(As2Settings, partner_encryption_certificates),
             partner.encrypting_certificates(),
         ),
     ] {

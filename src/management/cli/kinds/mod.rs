@@ -5,7 +5,6 @@ mod account_certificate;
 mod account_key;
 mod account_token;
 mod api_token;
-mod as2_partner;
 mod authority;
 mod ban;
 mod certificate;
@@ -79,7 +78,6 @@ pub fn extension(kind: Kind) -> Extension {
             extension.set = CustomFlags::of::<PasswordArgs>();
         }
         Kind::ApiToken => extension.verbs = CustomVerbs::of::<api_token::ApiTokenCommand>(),
-        Kind::As2Partner => extension.verbs = CustomVerbs::of::<as2_partner::As2PartnerCommand>(),
         Kind::Authority => {
             extension.create = CustomFlags::of::<authority::NewAuthorityArgs>();
             extension.set = CustomFlags::of::<authority::AuthorityArgs>();

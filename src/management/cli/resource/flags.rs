@@ -11,6 +11,7 @@
 //! | `x-flag` | A string replaces the flag's name. `false` omits the field and everything inside it, as `readOnly` does. |
 //! | `x-flag-alias` | A second, hidden name. |
 //! | `x-flag-prefix`, `title` | On a nested object: the prefix and the help heading of its fields' flags. |
+//! | `x-flag-group` | On an optional object of the spec: its name starts every flag inside it, and `--NAME none` removes it. |
 //! | `x-types` | The values of the spec's field `type` to which the field applies. See [`super::types`]. |
 //! | `x-comma` | On a list: values can also be separated by commas. |
 //! | `x-any` | On a list: the flag accepts `any`, which lifts the restriction. |
@@ -79,6 +80,9 @@ fn derive(schema: &'static Value) -> Vec<Flag> {
         for flag in flags.iter_mut().filter(|flag| flag.is_within(name)) {
             flag.types = strings(&field["x-types"]).collect();
         }
+        if field["x-flag-group"] == true {
+            make_group(name, field, &mut flags);
+        }
         collect_union(
             field,
             &format!("{ID_PREFIX}{name}."),
@@ -87,6 +91,27 @@ fn derive(schema: &'static Value) -> Vec<Flag> {
         );
     }
     flags
+}
+
+/// Prefixes the flags inside the optional object `name`, and adds the flag that removes it.
+fn make_group(name: &str, object: &'static Value, flags: &mut Vec<Flag>) {
+    for flag in flags.iter_mut().filter(|flag| flag.is_within(name)) {
+        flag.long = format!("{name}-{}", flag.long);
+    }
+    let heading = object["title"].as_str();
+    let description = format!("`{NONE}` removes all {} settings", heading.unwrap_or(name));
+    let field = leak(json!({ "type": "string", "enum": [], "x-optional": true, "description": description }));
+    flags.push(Flag {
+        id: format!("{ID_PREFIX}{name}"),
+        long: name.to_owned(),
+        heading,
+        required: false,
+        field,
+        scalar: field,
+        alternatives: Vec::new(),
+        types: Vec::new(),
+        required_in: Vec::new(),
+    });
 }
 
 /// Adds the flags of `union`, if it is a tagged union.
@@ -322,6 +347,8 @@ impl Flag {
             .aliases(self.field["x-flag-alias"].as_str())
             .help(self.help(create))
             .help_heading(self.heading)
+            // A new object has nothing to remove.
+            .hide(create && self.scalar["enum"].as_array().is_some_and(Vec::is_empty))
             .required(create && self.required)
             .value_name(value_name)
             .value_parser(parser)
@@ -548,6 +575,7 @@ mod tests {
             "peer": { "anyOf": [{ "type": "object" }, text] },
             "api_key": { "type": "string", "x-secret": true },
             "rules": { "type": "object", "x-flag-prefix": "rule", "required": ["renamed"], "properties": inner },
+            "edi": { "type": "object", "x-flag-group": true, "properties": { "ca": { "type": "string", "x-flag": "trust" } } },
             "created": { "type": "string", "readOnly": true },
             "hidden": { "type": "object", "x-flag": false, "properties": { "inside": text } },
             "mounts": { "type": "array", "items": { "type": "object", "properties": { "path": text } } },
@@ -585,6 +613,8 @@ mod tests {
             ("--tenant any", json!({ "tenants": "any" })),
             ("--tenant none", json!({ "tenants": [] })),
             ("--tenant any --tenant a", json!({ "tenants": ["any", "a"] })),
+            ("--edi-trust x", json!({ "edi": { "ca": "x" } })),
+            ("--edi none", json!({ "edi": null })),
             ("--peer a,b", json!({ "peer": "a,b" })),
             (
                 "--rule-min-length 3 --other x",

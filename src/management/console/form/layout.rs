@@ -29,9 +29,11 @@ fn main_fields(kind: Kind, spec: &Value) -> &'static str {
              destinations.path destinations.overwrite trigger trigger.cron steps after archive archive.storage \
              archive.path"
         }
-        (Kind::As2Partner, _) => {
-            "local_name partner_name url certificates partner_certificates enabled receive receive.account receive.folder \
-             receive.require_signature receive.require_encryption send send.sign send.encrypt send.compression send.receipt send.receipt_url"
+        (Kind::Partner, _) => {
+            "company contacts contacts.name contacts.email contacts.purpose contacts.notify notes enabled \
+             as2.local_name as2.partner_name as2.url as2.certificates as2.partner_certificates \
+             receive.account receive.folder receive.require_signature receive.require_encryption \
+             send.sign send.encrypt send.compression send.receipt send.receipt_url"
         }
         (Kind::ExpectedFile, _) => "account folder transfer include cron time_zone min_files",
         (Kind::ReportSchedule, _) => "report cron to storage folder enabled",
@@ -80,7 +82,7 @@ fn main_fields(kind: Kind, spec: &Value) -> &'static str {
     }
 }
 
-/// Returns the label and the fields of each tab. Main fields that are in none go to the first, and all others to "Advanced".
+/// Returns the label and the fields of each tab, which can be one level deep. Main fields that are in none go to the first, and all others to "Advanced".
 pub fn tabs(kind: Kind) -> &'static [(&'static str, &'static str)] {
     match kind {
         Kind::Account => &[
@@ -90,7 +92,12 @@ pub fn tabs(kind: Kind) -> &'static [(&'static str, &'static str)] {
             ("Limits", "allowed_networks max_sessions restrictions"),
             ("Sharing", "sharing"),
         ],
-        Kind::As2Partner => &[("General", ""), ("Receiving", "receive"), ("Sending", "send")],
+        Kind::Partner => &[
+            ("General", ""),
+            ("AS2", "as2"),
+            ("AS2 receiving", "as2.receive"),
+            ("AS2 sending", "as2.send"),
+        ],
         Kind::Group => &[
             ("Folders", ""),
             ("Permissions", "grants groups"),

@@ -102,6 +102,13 @@ impl Widget<'_> {
         self.path.rsplit('.').next().unwrap_or_default()
     }
 
+    /// Returns whether its path within the spec is one of the words in `fields`.
+    fn is_among(&self, fields: &str) -> bool {
+        fields
+            .split(' ')
+            .any(|path| self.path.strip_prefix("spec.") == Some(path))
+    }
+
     fn has_advanced_values(&self) -> bool {
         self.advanced.iter().any(|widget| widget.is_set)
     }
@@ -142,12 +149,17 @@ impl<'a> Builder<'a> {
                 content: root,
             }];
         };
+        // A nested field with a tab of its own leaves its group.
+        let mut nested = Vec::new();
+        for group in &mut root.children {
+            let has_tab = |child: &mut Widget<'a>| others.iter().any(|(_, fields)| child.is_among(fields));
+            nested.extend(group.children.extract_if(.., has_tab));
+        }
+        root.children.append(&mut nested);
         for (label, fields) in others {
             add(
                 label,
-                root.children
-                    .extract_if(.., |child| fields.split(' ').any(|name| name == child.name()))
-                    .collect(),
+                root.children.extract_if(.., |child| child.is_among(fields)).collect(),
             );
         }
         add(

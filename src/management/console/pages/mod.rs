@@ -26,6 +26,7 @@ mod sessions;
 pub mod approvals;
 mod changes;
 mod credentials;
+mod partner_export;
 pub mod resources;
 pub mod schedule;
 mod services;
@@ -64,6 +65,7 @@ pub fn routes() -> Router {
         approvals::routes(),
         changes::routes(),
         credentials::routes(),
+        partner_export::routes(),
         resources::routes(),
         schedule::routes(),
         services::routes(),

@@ -1,6 +1,6 @@
 //! Detached signatures (RFC 5652, section 5).
 
-use argosy_model::catalog::As2Partner;
+use argosy_model::catalog::As2Settings;
 use argosy_model::catalog::tables::as2_messages::MAX_CLOCK_LEAD;
 use argosy_model::clock::UnixMillis;
 use argosy_model::x509::{Certificate, verify_signature};
@@ -75,7 +75,7 @@ pub struct Trust {
 }
 
 impl Trust {
-    pub fn of(partner: &As2Partner, now: UnixMillis) -> Self {
+    pub fn of(partner: &As2Settings, now: UnixMillis) -> Self {
         Self {
             signers: partner.verifying_certificates(),
             known: partner.known_certificates(),

@@ -66,9 +66,8 @@ impl History {
         }
         // Without a time, only the encryption tells a file that is sent again from a replay, if no copy was ever sent in clear.
         let is_always_encrypted = view
-            .as2_partners
-            .get(&key.0)
-            .is_some_and(|partner| partner.spec.receive.require_encryption);
+            .as2_settings(&key.0)
+            .is_some_and(|settings| settings.receive.require_encryption);
         if let Some(signature) = &payload.signature
             && (signature.signed_at.is_some() || !is_always_encrypted)
         {

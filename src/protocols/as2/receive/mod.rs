@@ -36,7 +36,7 @@ use crate::cms::EnvelopeId;
 use crate::mime::{Entity, Headers, unquote};
 use crate::receipt::{find_original_id, is_receipt};
 use crate::verify::{Payload, Verifier};
-use crate::{As2, Error, Refusal, short_hash};
+use crate::{As2, As2Partner, Error, Refusal, short_hash};
 
 /// Maximum number of times that a request starts over after a conflict.
 const MAX_ATTEMPTS: u32 = 8;
@@ -89,9 +89,10 @@ impl As2 {
         let text = "No partner has these AS2-From and AS2-To names. Their case matters.";
         let view = self.node.view();
         self.budgets[ingress].forget_deleted(&view);
-        let mut partners = view.as2_partners.values();
-        let Some(partner) = partners.find(|partner| partner.spec.partner_name == from && partner.spec.local_name == to)
-        else {
+        let found = view
+            .partners_with_as2()
+            .find(|(_, as2)| as2.partner_name == from && as2.local_name == to);
+        let Some(partner) = found.and_then(|(partner, _)| As2Partner::new(partner)) else {
             let reason = format!(
                 "no partner sends as `{}` to `{}`",
                 excerpt(&from, 128),
@@ -105,14 +106,14 @@ impl As2 {
                 .operational
                 .as2_messages
                 .has_sent_from(&partner.name, ingress, peer.ip()),
-            partner: partner.clone(),
+            partner: Arc::new(partner),
             headers,
             ingress,
             peer,
             message_id,
             forbidden: None,
         };
-        if !partner.spec.enabled {
+        if !request.partner.enabled {
             self.record_rejection(&request, "the partner is disabled");
             return Err(Answer::plain(StatusCode::FORBIDDEN, text));
         }

@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use argosy_model::catalog::As2Digest;
 use argosy_model::catalog::tables::as2_messages::MessageKey;
-use argosy_model::catalog::{As2Digest, As2Partner, Object};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ingress::Ingress;
 use http::HeaderMap;
@@ -12,7 +12,7 @@ use http::HeaderMap;
 use crate::digest::{Digest, NamedDigest};
 use crate::mime::Headers;
 use crate::receipt::{Statement, bare_id};
-use crate::{Refusal, short_hash};
+use crate::{As2Partner, Refusal, short_hash};
 
 /// Maximum length of a message's ID (RFC 4130, section 5.3.3).
 const MAX_ID_BYTES: usize = 998;
@@ -26,7 +26,7 @@ pub(super) fn message_id(headers: &HeaderMap) -> Vec<u8> {
 
 /// The head of a request that names a partner.
 pub struct Incoming {
-    pub(super) partner: Arc<Object<As2Partner>>,
+    pub(super) partner: Arc<As2Partner>,
     pub(super) headers: Headers,
     pub(super) ingress: Ingress,
     pub(super) peer: SocketAddr,
@@ -38,7 +38,7 @@ pub struct Incoming {
 
 impl Incoming {
     /// Returns the partner.
-    pub fn partner(&self) -> &Arc<Object<As2Partner>> {
+    pub fn partner(&self) -> &Arc<As2Partner> {
         &self.partner
     }
 

@@ -2,7 +2,6 @@
 
 use argosy_model::catalog::View;
 use argosy_model::catalog::tables::as2_messages::{As2Op, As2State, Inbound};
-use argosy_model::catalog::testing::object;
 use argosy_model::ids::Name;
 use argosy_model::ingress::Ingress;
 
@@ -164,8 +163,7 @@ fn only_one_wrapped_key_is_tried() {
 
 /// Remembers `message` under a partner and an ID, and returns whether it is new.
 fn receive(view: &mut View, name: &str, id: &str, message: &[u8]) -> Result<bool, Refusal> {
-    let partner = object(name, partner("partner"));
-    view.as2_partners.insert(partner.name.clone(), partner.clone());
+    let partner = crate::As2Partner::insert(view, name, partner("partner"));
     let key = (partner.name.clone(), id.to_owned());
     let payload = verify(&verifier(&partner.spec), message).unwrap();
     let mut history = History::of(view, &key, &payload)?;

@@ -17,8 +17,8 @@ struct Form {
 }
 
 /// Returns a partner who accepts every form.
-fn tolerant_partner() -> As2Partner {
-    As2Partner {
+fn tolerant_partner() -> As2Settings {
+    As2Settings {
         allow_weak_algorithms: true,
         ..partner("partner small ecdsa")
     }

@@ -7,7 +7,7 @@ mod receipts;
 
 use std::time::Duration;
 
-use argosy_model::catalog::{As2Cipher, As2Digest, As2Partner};
+use argosy_model::catalog::{As2Cipher, As2Digest, As2Settings};
 use argosy_model::clock::UnixMillis;
 use argosy_model::x509::{Certificate, bundle};
 
@@ -62,16 +62,16 @@ fn replace(bytes: &[u8], old: &[u8], new: &[u8]) -> Vec<u8> {
 }
 
 /// Returns a partner with these certificates, who must sign.
-fn partner(certificates: &str) -> As2Partner {
-    let mut partner = As2Partner {
+fn partner(certificates: &str) -> As2Settings {
+    let mut partner = As2Settings {
         partner_certificates: Some(pem(certificates)),
-        ..As2Partner::default()
+        ..As2Settings::default()
     };
     partner.receive.require_encryption = false;
     partner
 }
 
-fn verifier(partner: &As2Partner) -> Verifier {
+fn verifier(partner: &As2Settings) -> Verifier {
     Verifier::new(partner, vec![identity("partner"), identity("ours")], now(), spool())
 }
 

@@ -28,11 +28,17 @@ pub const PATHS: [&str; 2] = ["/as2", "/as2/"];
 const TIME_PER_BYTE: Duration = Duration::from_micros(250);
 /// Time allowed for decrypting and verifying it.
 const TIME_TO_VERIFY: Duration = Duration::from_secs(15 * 60);
-const NO_ACCOUNT: &str = "the partner has no `receive.account`";
+const NO_ACCOUNT: &str = "the partner has no `as2.receive.account`";
 
 /// Marks a response of the endpoint, which records its refusals itself.
 #[derive(Clone)]
 struct Handled;
+
+/// Returns whether some partner has AS2 settings. Until then, no service has the endpoint.
+pub fn is_in_use(connection: &Connection) -> bool {
+    let view = (connection.service.node.views)();
+    view.partners_with_as2().next().is_some()
+}
 
 /// Handles a request for one of [`PATHS`].
 pub async fn handle(connection: &Arc<Connection>, as2: &Arc<As2>, head: &Parts, body: &mut Incoming) -> Response {
@@ -75,6 +81,8 @@ pub fn record_if_misdirected(connection: &Connection, head: &Parts, response: &R
     }
     let reason = if !connection.http_settings().as2 {
         format!("`http.as2` is off in service `{}`", connection.service.name)
+    } else if !is_in_use(connection) {
+        "no partner has AS2 settings".to_owned()
     } else if !PATHS.contains(&head.uri.path()) {
         "the path of the URL must be /as2".to_owned()
     } else {
@@ -181,7 +189,7 @@ async fn open_and_store(connection: &Arc<Connection>, as2: &Arc<As2>, request: R
     let Ok(slot) = argosy_util::crypto::random().map(u128::from_le_bytes) else {
         return as2.postpone_message(&message, "failed to generate the ID of a session");
     };
-    connection.set_authenticated_as(&format_args!("as2/{}", partner.name), partner.spec.tenant.as_deref());
+    connection.set_authenticated_as(&format_args!("as2/{}", partner.name), partner.tenant.as_ref());
     let principal = Principal::local(account.name().clone(), Credential::As2(partner.name.clone()));
     let principal = connection
         .certificate

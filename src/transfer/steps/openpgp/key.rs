@@ -44,6 +44,13 @@ pub fn algorithms(public: &str) -> String {
     Vec::from_iter([key.algorithm()].into_iter().chain(subkeys).map(algorithm_name)).join(", ")
 }
 
+/// Returns whether the primary key of an armored public key is an RSA key.
+pub fn is_rsa(public: &str) -> bool {
+    let blocks = read_blocks(public).unwrap_or_default();
+    let key = blocks.first().map(parse_one::<SignedPublicKey>);
+    matches!(key, Some(Ok(key)) if key.algorithm() == pgp::crypto::public_key::PublicKeyAlgorithm::RSA)
+}
+
 /// Why a key cannot be imported or used. A message follows the name of the key.
 #[explained]
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
