@@ -67,6 +67,8 @@ reason_codes! {
     MethodNotAllowed = ("method-not-allowed", Denied, Warning),
     /// The account or administrator is disabled.
     AccountDisabled = ("account-disabled", Denied, Warning),
+    /// The partner of the account is disabled.
+    PartnerDisabled = ("partner-disabled", Denied, Warning),
     /// The account has expired.
     AccountExpired = ("account-expired", Denied, Warning),
     /// The account has not been used for too long.

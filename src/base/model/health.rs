@@ -149,6 +149,8 @@ pub enum StorageState {
     NotShared,
     /// The clock of the object store differs from the cluster's by more than its claims allow.
     ClockSkew,
+    /// The storage is neither used nor probed, because its partner is disabled.
+    Disabled,
 }
 
 impl StorageState {
@@ -162,6 +164,7 @@ impl StorageState {
             Self::Unwritable => "unwritable",
             Self::NotShared => "not-shared",
             Self::ClockSkew => "clock-skew",
+            Self::Disabled => "disabled",
         }
     }
 

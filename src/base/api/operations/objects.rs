@@ -114,6 +114,9 @@ pub enum ObjectStatus {
 pub struct AccountStatus {
     /// The last day (UTC) with a session, which can lag by a minute.
     pub last_login: Option<String>,
+    /// Whether it cannot log in because its partner is disabled.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub partner_disabled: bool,
 }
 
 /// The status of a certificate.

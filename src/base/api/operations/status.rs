@@ -357,7 +357,7 @@ pub enum ServiceState {
 /// The result of a node's latest probe of a storage.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct StorageStatus {
-    /// `healthy`, `full`, `unreachable`, `unwritable`, `not-shared`, `clock-skew`, `pending`, or `unknown` if the node did not
+    /// `healthy`, `full`, `unreachable`, `unwritable`, `not-shared`, `clock-skew`, `disabled`, `pending`, or `unknown` if the node did not
     /// respond.
     pub state: String,
     /// The details of a failure.

@@ -93,7 +93,7 @@ pub enum TransferState {
     Running,
     /// It cannot work; see `error`.
     Blocked,
-    /// It is paused, or all jobs are.
+    /// It is paused, all jobs are, or its partner is disabled.
     Paused,
     /// Its node is loading it.
     Starting,

@@ -177,7 +177,7 @@ impl TenantSizes {
             let bytes = (bytes + pattern_bytes(spec)).max(MIN_TENANT_OBJECT_BYTES);
             self.objects.insert(key.clone(), (tenant.clone(), bytes));
             *self.totals.entry(tenant.clone()).or_default() += bytes;
-        } else if matches!(key.kind, Kind::Group | Kind::Totp | Kind::ExpectedFile) {
+        } else if matches!(key.kind, Kind::Group | Kind::Totp | Kind::ExpectedFile | Kind::Partner) {
             self.central.insert(key.clone(), bytes);
             self.central_total += bytes;
         }

@@ -76,7 +76,7 @@ pub const MAX_BANS: usize = 20_000;
 pub const MAX_AUTOMATIC_BANS: usize = 10_000;
 /// Number of manual bans at which only an owner can add more.
 pub const MAX_OPERATOR_BANS: usize = 9_000;
-/// Stored size of the accounts, groups, second factors and expected files outside tenants at which an operator can
+/// Stored size of the partners, accounts, groups, second factors and expected files outside tenants at which an operator can
 /// grow none of them, in bytes.
 pub const MAX_OPERATOR_BYTES: usize = 512 << 20;
 /// Maximum number of unused join tokens.
@@ -130,6 +130,8 @@ pub const MAX_TEMPLATE_CHARS: usize = 16_384;
 pub const MAX_FILTER_VALUES: usize = 200;
 /// Number of dead letters of one event handler at which a node lists no more.
 pub const MAX_DEAD_LETTERS: usize = 1_000;
+/// Maximum number of objects that belong to one partner, so that one transaction can delete them all.
+pub const MAX_PARTNER_OBJECTS: usize = 1_000;
 /// Maximum number of folders of a tenant.
 pub const MAX_TENANT_FOLDERS: usize = 50;
 /// Maximum number of objects of a tenant besides its accounts, such as groups and transfers.

@@ -1,6 +1,6 @@
 //! Lookups of the objects that belong to a partner.
 
-use super::{Kind, Object, ObjectKey, Partner, Ref, View};
+use super::{Account, Kind, Object, ObjectKey, Partner, Ref, Transfer, TransferDestination, View};
 use crate::ids::Name;
 
 impl Object<Partner> {
@@ -35,6 +35,57 @@ impl View {
             keys.extend(names.into_iter().map(|name| ObjectKey { kind, name }));
         }
         keys
+    }
+
+    /// Returns the name of the partner that an object is or belongs to, if that partner is disabled.
+    pub fn disabled_partner_of(&self, kind: Kind, name: &Name) -> Option<&Name> {
+        let partner = self.partner_of(kind, name.as_str())?;
+        (!partner.spec.enabled).then_some(&partner.name)
+    }
+
+    /// Returns whether neither `account` nor its partner is disabled.
+    pub fn is_account_enabled(&self, account: &Account) -> bool {
+        account.enabled && !self.is_partner_disabled(account.partner.as_ref())
+    }
+
+    /// Returns the disabled partner whose server, bucket or AS2 endpoint `destination` is.
+    pub fn disabled_partner_at(&self, destination: &TransferDestination) -> Option<&Name> {
+        match &destination.storage {
+            Some(storage) => self.disabled_partner_of(Kind::Storage, storage.name()),
+            None => self.disabled_partner_of(Kind::Partner, destination.as2_partner.as_ref()?.name()),
+        }
+    }
+
+    /// Returns a disabled partner because of which `transfer` can do nothing: its own, that of its source, archive or
+    /// error folder, or that of a destination if no destination is left.
+    pub fn partner_pausing(&self, transfer: &Transfer) -> Option<&Name> {
+        let own = transfer
+            .partner
+            .as_deref()
+            .and_then(|name| self.disabled_partner_of(Kind::Partner, name));
+        let of_storage = |name: &Name| self.disabled_partner_of(Kind::Storage, name);
+        let folders = transfer.archive.iter().chain(&transfer.error_folder);
+        let mut needed = folders
+            .filter_map(|folder| folder.storage.as_deref())
+            .chain([transfer.source.storage.name()]);
+        if let Some(partner) = own.or_else(|| needed.find_map(of_storage)) {
+            return Some(partner);
+        }
+        let first = transfer
+            .destinations
+            .iter()
+            .find_map(|to| self.disabled_partner_at(to))?;
+        if transfer
+            .destinations
+            .iter()
+            .all(|to| self.disabled_partner_at(to).is_some())
+        {
+            Some(first)
+        } else if transfer.uses_default_archive() {
+            of_storage(&transfer.default_archive_base(self)?.storage)
+        } else {
+            None
+        }
     }
 
     /// Returns whether the field `partner` of an object names a disabled partner.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use argosy_util::error::Message;
 
+use super::tables::suspensions::Suspension;
 use super::{Account, Kind, ObjectId, SETTINGS_NAME, Settings, Spec, TenantSet, View};
 use crate::clock::UnixMillis;
 use crate::ids::Name;
@@ -173,7 +174,12 @@ impl View {
             .last_used
             .get(&account.name)
             .map_or(i64::MIN, |day| i64::from(day.0));
-        let last_active_day = last_used_day.max(day_of(account.changed_at));
+        let counted_from = match self.suspension(Kind::Account, &account.name) {
+            Some(Suspension::Ongoing) => return None,
+            Some(Suspension::Ended(end)) => end.max(account.changed_at),
+            None => account.changed_at,
+        };
+        let last_active_day = last_used_day.max(day_of(counted_from));
         (day_of(at).saturating_sub(last_active_day) > max_days).then_some(max_days)
     }
 

@@ -358,6 +358,7 @@ fn prepare(view: &View, revision: u64, command: &EncodedCommand, author: &str) -
     rules::tenants::check(view, &next, &touched)?;
     authorize_result(view, &next, command)?;
     integrity::check(&next, &touched)?;
+    rules::partners::check(view, &next, &touched)?;
     integrity::check_new(view, &next, &touched)?;
     rules::encryption::check(view, &next, &touched, &command.transaction)?;
     if touched
@@ -577,6 +578,7 @@ fn change_operational(
             before, next, &key.name, revision, command.at,
         ));
     }
+    changes.extend(super::tables::suspensions::follow(before, next, touched, command.at));
     for operation in &command.transaction.operational {
         let operation = budgets::limit_dead_letters(next, operation)?;
         next.operational.apply(&operation, revision, command.at, &mut changes)?;
@@ -753,6 +755,7 @@ fn authorize_result(before: &View, next: &View, command: &Command) -> Result<(),
         Ok(rights) if rights.role < AdminRole::Owner => rights.tenants.is_some(),
         _ => return Ok(()),
     };
+    rules::partners::authorize_operator(before, next, &command.transaction, is_for_tenants)?;
     let puts = command.transaction.puts.iter().filter_map(|(name, spec)| {
         let key = ObjectKey {
             kind: spec.kind(),
@@ -807,7 +810,7 @@ fn authorize_account(view: &View, id: &AccountId, transaction: &Transaction, at:
     let current = id.local_name().and_then(|name| view.accounts.get(name));
     let enabled = match &id.provider {
         Some(provider) => view.identity_providers.get(provider).map(|object| object.spec.enabled),
-        None => current.as_ref().map(|object| object.spec.enabled),
+        None => current.as_ref().map(|object| view.is_account_enabled(&object.spec)),
     };
     // A session that is signed out while its account is disabled must not return when the account is enabled.
     let is_sign_out = matches!(transaction.ephemeral_ops[..], [super::EphemeralOp::SignOut { .. }]);

@@ -15,6 +15,7 @@ pub fn one_of_each() -> Vec<Object<Spec>> {
     let path = |text: &str| VirtualPath::parse(text.as_bytes()).unwrap();
     let account = Account {
         tenant: None,
+        partner: None,
         description: String::new(),
         email: None,
         enabled: true,

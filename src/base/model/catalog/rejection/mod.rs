@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use super::limits::{
     MAX_BANS, MAX_EPHEMERAL_OPS, MAX_INHERITED, MAX_JOIN_TOKENS, MAX_LOCK_OWNER_BYTES, MAX_LOCKS,
-    MAX_LOCKS_PER_ACCOUNT, MAX_REVOKED_SESSIONS_PER_ACCOUNT, MAX_SHARES_PER_ACCOUNT, MAX_TENANT_OBJECTS,
-    MAX_TRANSACTION_STEPS, MAX_USAGE_REPORT_ACCOUNTS,
+    MAX_LOCKS_PER_ACCOUNT, MAX_PARTNER_OBJECTS, MAX_REVOKED_SESSIONS_PER_ACCOUNT, MAX_SHARES_PER_ACCOUNT,
+    MAX_TENANT_OBJECTS, MAX_TRANSACTION_STEPS, MAX_USAGE_REPORT_ACCOUNTS,
 };
 use super::tables::change_requests::RequestState;
 use super::{AdminRole, AuthorityKind, CredentialKind, JobId, Kind, ObjectKey, StoragePath};
@@ -306,6 +306,15 @@ pub enum Violation {
         to: ObjectKey,
         tenant: Name,
     },
+    #[error("{key} cannot belong to {partner}, because they are not in the same tenant")]
+    #[hint("remove its `partner`; a certificate is in no tenant, but an owner can share it with one")]
+    PartnerInOtherTenant { key: ObjectKey, partner: ObjectKey },
+    #[error("{key} cannot belong to a partner, because it is a folder of the nodes, or holds backups or a quarantine")]
+    #[hint("set `partner` only on the partner's own server or bucket")]
+    OwnStorageOfPartner { key: ObjectKey },
+    #[error("{partner} would have more than {MAX_PARTNER_OBJECTS} objects")]
+    #[hint("delete some, or divide them among several partners")]
+    TooManyPartnerObjects { partner: ObjectKey },
     #[error("the name of a tenant can have only the letters a to z, digits, `-` and `_`")]
     #[hint("choose a short one such as `finance`, because the names of its objects start with it")]
     TenantName,

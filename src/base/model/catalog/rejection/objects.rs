@@ -193,6 +193,8 @@ impl Violation {
                 Object(Kind::Tenant, second),
                 Folder(folder),
             ],
+            Self::PartnerInOtherTenant { key, partner } => vec![object(key), object(partner)],
+            Self::OwnStorageOfPartner { key } | Self::TooManyPartnerObjects { partner: key } => vec![object(key)],
             Self::ReservedNameListed { key, by } => vec![object(key), object(by)],
             Self::ReservedName { key, tenant }
             | Self::InTenantFolder { key, tenant }

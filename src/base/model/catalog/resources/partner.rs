@@ -79,6 +79,14 @@ impl Resource for Partner {
         )
     };
 
+    fn keep_credentials(&mut self, current: Option<&Self>) -> Vec<&'static str> {
+        let Some(current) = current else {
+            return Vec::new();
+        };
+        self.enabled = current.enabled;
+        vec!["enabled"]
+    }
+
     fn tenant(&self) -> Option<&Name> {
         self.tenant.as_deref()
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use super::partners;
 use crate::catalog::{
     Account, Administrator, ApiToken, ApprovalSettings, Authority, Command, Gateway, GroupMapping, IdentityProvider,
     Kind, ObjectKey, Settings, Spec, StorageKeyState, TotpOwner, View,
@@ -15,6 +16,9 @@ pub(in crate::catalog) fn is_required(before: &View, next: &View, command: &Comm
         return false;
     };
     command.transaction.keys().any(|key| {
+        if acts_through_partner(settings, before, next, &key) {
+            return true;
+        }
         let [old, new] = [before, next].map(|view| view.object(&key).map(|object| object.spec));
         let is_listed = old.iter().chain(&new).any(|spec| is_selected(settings, &key, spec));
         if !is_listed && !decides_administrators(before, next, &key) {
@@ -25,6 +29,16 @@ pub(in crate::catalog) fn is_required(before: &View, next: &View, command: &Comm
         let reactivates = is_enabled_account && (old == new || is_inactive(before, &key, command.at));
         reactivates || !only_revokes(old.as_ref(), new.as_ref())
     })
+}
+
+/// Returns whether the change to `key` does, by way of a partner, what needs approval for one of the listed kinds.
+fn acts_through_partner(settings: &ApprovalSettings, before: &View, next: &View, key: &ObjectKey) -> bool {
+    let is_listed = |kind: Kind| settings.kinds.contains(&kind);
+    let resumed = partners::resumed_by(before, next, key);
+    resumed
+        .iter()
+        .any(|object| is_listed(object.kind) || is_listed(Kind::Partner))
+        || is_listed(Kind::EventHandler) && partners::adds_recipient(before, next, key)
 }
 
 fn is_inactive(view: &View, key: &ObjectKey, at: UnixMillis) -> bool {
@@ -80,6 +94,7 @@ fn changes_administration(old: &Settings, new: &Settings) -> bool {
 fn only_revokes(old: Option<&Spec>, new: Option<&Spec>) -> bool {
     match (old, new) {
         (Some(Spec::Account(old)), Some(Spec::Account(new))) => old.only_loses_access_in(new),
+        (Some(Spec::Partner(old)), Some(Spec::Partner(new))) => old.is_only_disabled_in(new),
         (Some(Spec::Authority(old)), Some(Spec::Authority(new))) => only_revokes_certificates(old, new),
         (Some(Spec::Administrator(old)), Some(Spec::Administrator(new))) => {
             *new == Administrator {

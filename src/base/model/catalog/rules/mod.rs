@@ -7,6 +7,7 @@
 pub(super) mod approval;
 pub(super) mod encryption;
 pub(super) mod integrity;
+pub(super) mod partners;
 mod proposal;
 mod tenant_names;
 pub(super) mod tenants;

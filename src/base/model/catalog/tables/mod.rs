@@ -13,6 +13,7 @@ pub mod migrations;
 pub mod operational;
 pub mod quota_usage;
 pub mod shares;
+pub mod suspensions;
 mod table;
 pub mod totp_usage;
 

@@ -17,6 +17,7 @@ use super::handler_cursors::{HandlerCursors, HandlerOp};
 use super::migrations::{EncryptedSince, Migration, MigrationOp};
 use super::quota_usage::{QuotaOp, QuotaUsage};
 use super::shares::{ShareOp, Shares};
+use super::suspensions::Suspension;
 use super::totp_usage::{TotpOp, TotpUsage};
 use super::{Row, Table};
 use crate::catalog::limits::{MAX_JOB_STATE_KEY_BYTES, MAX_JOB_STATE_VALUE_BYTES};
@@ -147,6 +148,8 @@ pub struct OperationalState {
     pub migrations: Table<Migration>,
     /// The revision since which each storage is encrypted.
     pub encrypted_since: Table<EncryptedSince>,
+    /// Until when disabled partners have stopped accounts and expected files.
+    pub suspensions: Table<Suspension>,
     /// The recent AS2 messages.
     pub as2_messages: As2Messages,
     /// The files that nodes have applied by themselves.
@@ -340,6 +343,7 @@ impl OperationalState {
             || self.quotas.folders.restore(key, row)?
             || self.migrations.restore(key, row)?
             || self.encrypted_since.restore(key, row)?
+            || self.suspensions.restore(key, row)?
             || self.claims.restore(key, row)?
             || self.as2_messages.restore(key, row)?
             || self.shares.restore(key, row)?)

@@ -153,7 +153,8 @@ impl Share {
 
     /// Describes the link for its owner and for administrators.
     pub fn summary(&self, view: &View, now: UnixMillis) -> ShareSummary {
-        let is_usable = |owner: &Account| owner.enabled && owner.expires_at.is_none_or(|expiry| now < expiry);
+        let is_usable =
+            |owner: &Account| view.is_account_enabled(owner) && owner.expires_at.is_none_or(|expiry| now < expiry);
         let owner = effective_account(view, &self.account, self.external.as_ref())
             .ok()
             .filter(|owner| is_usable(&owner.spec));
@@ -196,7 +197,7 @@ pub struct ShareSummary {
     pub kind: String,
     /// The file or folder as the account sees it.
     pub path: String,
-    /// `active`, `expired`, `used-up`, or `suspended` while the account is disabled, has expired or may not share.
+    /// `active`, `expired`, `used-up`, or `suspended` while the account cannot log in or may not share.
     #[schemars(extend("enum" = ["active", "expired", "used-up", "suspended"]))]
     pub state: String,
     /// Whether the link requires a password.

@@ -12,6 +12,7 @@ mod crls;
 mod ephemeral;
 mod join_tokens;
 mod operational;
+mod partners;
 mod rejections;
 mod self_service;
 mod shares;
