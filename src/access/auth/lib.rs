@@ -128,6 +128,8 @@ pub enum AuthError {
     PasswordNotAllowed,
     #[error("the account is disabled")]
     AccountDisabled,
+    #[error("its partner is disabled")]
+    PartnerDisabled,
     #[error("the account has expired")]
     AccountExpired,
     #[error("the account does not allow access from {0}")]

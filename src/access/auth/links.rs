@@ -303,7 +303,8 @@ impl Authenticator {
                     .expires_at
             }
         };
-        let is_valid = now < expires_at && spec.enabled && spec.expires_at.is_none_or(|expiry| now < expiry);
+        let is_valid =
+            now < expires_at && view.is_account_enabled(spec) && spec.expires_at.is_none_or(|expiry| now < expiry);
         is_valid.then(|| Link {
             is_invitation: !secret.contains('.'),
             required_auth: inherit::required_auth(&view, &account.spec),

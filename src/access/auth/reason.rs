@@ -80,6 +80,7 @@ impl From<&AuthError> for Reason {
             E::ShareExpired | E::TemporaryCredentialExpired(_) => ReasonCode::CredentialExpired,
             E::MixedTemporaryCredentials | E::PasswordChangeWithTemporaryCredential => ReasonCode::MethodNotAllowed,
             E::AccountDisabled => ReasonCode::AccountDisabled,
+            E::PartnerDisabled => ReasonCode::PartnerDisabled,
             E::AccountExpired => ReasonCode::AccountExpired,
             E::AccountInactive(_) => ReasonCode::AccountInactive,
             E::AccountNetwork(_) | E::GroupNetwork(..) | E::ServiceNetwork(_) | E::CertificateNetwork(_) => {

@@ -131,7 +131,7 @@ impl<'a> Run<'a> {
         let view = job.node.view();
         let storage = view.storages.get(name)?;
         let migration = view.operational.migrations.running(name)?;
-        if !view.keys_to_assign(storage).is_empty() {
+        if !view.keys_to_assign(storage).is_empty() || view.is_partner_disabled(storage.spec.partner.as_ref()) {
             return None;
         }
         let progress = MigrationProgress {
@@ -165,7 +165,8 @@ impl<'a> Run<'a> {
     }
 
     async fn report_while_current(&self) -> Result<(), JobError> {
-        while self.is_current(&self.node.view()) {
+        let is_disabled = || self.node.view().is_partner_disabled(self.storage.spec.partner.as_ref());
+        while self.is_current(&self.node.view()) && !is_disabled() {
             self.report().await?;
             sleep(REPORT_INTERVAL).await;
         }

@@ -47,7 +47,10 @@ impl Vfs {
             let Some(storage) = view.storages.get(&base.storage) else {
                 continue;
             };
-            if storage.spec.is_remote() || storage.spec.read_only {
+            if storage.spec.is_remote()
+                || storage.spec.read_only
+                || view.is_partner_disabled(storage.spec.partner.as_ref())
+            {
                 continue;
             }
             match remove_expired(&self.for_job(JOB, storage), &base.path, now).await {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use argosy_model::catalog::{Object, Storage, StorageBackend, View};
+use argosy_model::catalog::{Kind, Object, Storage, StorageBackend, View};
 use argosy_model::ids::Name;
 use argosy_storage::object::{ObjectBackend, ObjectContext};
 use argosy_storage::posix::Posix;
@@ -157,6 +157,7 @@ impl Vfs {
             .values()
             .filter(|storage| self.inner.backend(storage).is_impaired());
         names.extend(impaired.map(|storage| storage.name.clone()));
+        names.retain(|name| view.disabled_partner_of(Kind::Storage, name).is_none());
         names.sort();
         names.dedup();
         names
@@ -199,6 +200,9 @@ impl Vfs {
     {
         let mut running = Vec::new();
         for storage in (self.inner.view)().storages.values() {
+            if (self.inner.view)().is_partner_disabled(storage.spec.partner.as_ref()) {
+                continue;
+            }
             let inner = self.inner.clone();
             let name = storage.name.clone();
             let cleanup = start(self.inner.backend(storage));

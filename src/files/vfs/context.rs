@@ -62,6 +62,20 @@ pub(super) fn is_mounted(access: &Access, mounted: &MountedPath) -> bool {
     })
 }
 
+/// Rejects the use of a storage whose partner is disabled.
+pub(super) fn check_partner(view: &View, storage: &argosy_model::ids::Name) -> Result<(), VfsError> {
+    let partner = view
+        .storages
+        .get(storage)
+        .and_then(|storage| storage.spec.partner.as_ref());
+    if view.is_partner_disabled(partner) {
+        return Err(VfsError::StorageDenied(
+            "the folder is unavailable, because its partner is disabled".into(),
+        ));
+    }
+    Ok(())
+}
+
 /// Rejects `operation` if the mount has changed or been removed. Changes are also rejected if the storage has moved,
 /// because they would go to a location that is no longer reachable. The error names the `subject`.
 pub(super) fn check_mounted(
@@ -70,6 +84,7 @@ pub(super) fn check_mounted(
     operation: Operation,
     subject: &str,
 ) -> Result<(), VfsError> {
+    check_partner(access.view(), &mounted.storage.name)?;
     if operation != Operation::Read {
         super::encryption::check_plain_upload(access.view(), &mounted.storage)?;
     }
@@ -208,6 +223,9 @@ impl OpContext {
         let account = access.account();
         if !account.enabled {
             return Err(revoked("the account is disabled"));
+        }
+        if access.view().is_partner_disabled(account.partner.as_ref()) {
+            return Err(revoked("its partner is disabled"));
         }
         if access
             .expires_at()
@@ -436,6 +454,7 @@ pub(super) fn locate_in_mount(view: &View, mount: &Mount, path: &VirtualPath) ->
             mount.storage
         ))));
     };
+    check_partner(view, &storage.name)?;
     if mount.folder.components().any(is_reserved) {
         return Err(VfsError::Io(Message::new(format!(
             "the mount at {} refers to a reserved folder",

@@ -126,6 +126,7 @@ impl Listing {
         let access = self.context.access()?;
         if let Some(StoredFolder { mounted, .. }) = &self.stored {
             authorize(&access, Operation::List, &mounted.path)?;
+            super::context::check_partner(access.view(), &mounted.storage.name)?;
             if !is_mounted(&access, mounted) {
                 return Err(VfsError::NotFound);
             }

@@ -48,6 +48,10 @@ impl Vfs {
         let is_filtered = matches!(operation, Read | Write | Overwrite | Append | Rename);
         (explanation.allowed, explanation.rule) = if let Err(error) = check_not_reserved(path, is_reserved) {
             (false, error.to_string())
+        } else if let Some(mount) = access.mount_of(path)
+            && let Err(error) = super::context::check_partner(access.view(), mount.storage.name())
+        {
+            (false, error.to_string())
         } else if operation == List && has_mounts && access.mount_of(path).is_none() {
             (true, "a folder that leads to mounts can always be listed".to_owned())
         } else if !explanation.allowed {

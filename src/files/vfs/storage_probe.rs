@@ -54,6 +54,8 @@ struct Storages {
     /// The revision of the view that `entries` reflects.
     revision: u64,
     entries: BTreeMap<Name, Entry>,
+    /// The storages of disabled partners, which have no entry.
+    disabled: Vec<Name>,
 }
 
 #[derive(Clone)]
@@ -92,7 +94,9 @@ impl StorageProbes {
             revisions.mark_unchanged();
             let view = node.view();
             running.retain(|name, (revision, task)| {
-                let is_current = view.storages.get(name).is_some_and(|new| new.revision == *revision);
+                let is_current = view.storages.get(name).is_some_and(|new| {
+                    new.revision == *revision && !view.is_partner_disabled(new.spec.partner.as_ref())
+                });
                 if !is_current {
                     task.abort();
                 }
@@ -102,7 +106,7 @@ impl StorageProbes {
             if !added.is_empty() || running.len() != storage_count {
                 vfs.forget_unused_roots(view.clone()).await;
             }
-            storage_count = view.storages.len();
+            storage_count = running.len() + added.len();
             for entry in added {
                 let storage = entry.storage.clone();
                 let prober = Prober {
@@ -127,23 +131,34 @@ impl StorageProbes {
     /// Brings the entries in line with `view`, and returns those that need a new task.
     fn update(&self, view: &View, vfs: &Vfs, is_running: impl Fn(&Name) -> bool) -> Vec<Entry> {
         let mut added = Vec::new();
-        self.0.send_modify(|Storages { revision, entries }| {
-            *revision = view.revision;
-            entries.retain(|name, _| view.storages.contains_key(name));
-            for storage in view.storages.values().filter(|storage| !is_running(&storage.name)) {
-                let old = entries.remove(&storage.name);
-                let old = old.filter(|old| old.storage.spec.location() == storage.spec.location());
-                let entry = Entry {
-                    storage: storage.clone(),
-                    target: vfs.probe_target(storage),
-                    wake: Arc::default(),
-                    healthy_peer: old.as_ref().and_then(|old| old.healthy_peer.clone()),
-                    result: old.and_then(|old| old.result),
-                };
-                entries.insert(storage.name.clone(), entry.clone());
-                added.push(entry);
-            }
-        });
+        self.0.send_modify(
+            |Storages {
+                 revision,
+                 entries,
+                 disabled,
+             }| {
+                disabled.clear();
+                *revision = view.revision;
+                entries.retain(|name, _| view.storages.contains_key(name));
+                for storage in view.storages.values().filter(|storage| !is_running(&storage.name)) {
+                    let old = entries.remove(&storage.name);
+                    if view.is_partner_disabled(storage.spec.partner.as_ref()) {
+                        disabled.push(storage.name.clone());
+                        continue;
+                    }
+                    let old = old.filter(|old| old.storage.spec.location() == storage.spec.location());
+                    let entry = Entry {
+                        storage: storage.clone(),
+                        target: vfs.probe_target(storage),
+                        wake: Arc::default(),
+                        healthy_peer: old.as_ref().and_then(|old| old.healthy_peer.clone()),
+                        result: old.and_then(|old| old.result),
+                    };
+                    entries.insert(storage.name.clone(), entry.clone());
+                    added.push(entry);
+                }
+            },
+        );
         added
     }
 
@@ -197,7 +212,15 @@ impl StorageProbes {
             };
             (name.clone(), report)
         });
-        (storages.revision, reports.collect())
+        let disabled = storages.disabled.iter().map(|name| {
+            let report = StorageReport {
+                state: StorageState::Disabled,
+                reason: Some("its partner is disabled".to_owned()),
+                object_store: None,
+            };
+            (name.clone(), report)
+        });
+        (storages.revision, reports.chain(disabled).collect())
     }
 
     /// Returns what the latest probe found wrong with a storage.

@@ -53,6 +53,9 @@ fn verdict(latest: &Latest, view: &View, tenants: Option<&TenantSet>) -> Option<
 
 /// Returns the next due time of the `expected-file` `name`.
 fn upcoming(view: &View, name: &Name, spec: &ExpectedFile, now: UnixMillis) -> Option<DueTime> {
+    if view.is_expected_file_suspended(name) {
+        return None;
+    }
     let schedule = CronSchedule::parse(&spec.cron, &spec.time_zone(view)).ok()?;
     Some(DueTime {
         deadline: name.clone(),
@@ -116,6 +119,7 @@ pub async fn overdue(
         .filter_map(|latest| verdict(&latest, view, tenants));
     Ok(verdicts
         .filter(|verdict| verdict.is_current && verdict.time.state == DeadlineState::Missed)
+        .filter(|verdict| !view.is_expected_file_suspended(&verdict.time.deadline))
         .map(|verdict| verdict.time)
         .collect())
 }

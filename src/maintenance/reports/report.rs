@@ -399,7 +399,7 @@ impl Builder {
                 self.push(json!([
                     name,
                     last,
-                    spec.enabled,
+                    view.is_account_enabled(spec),
                     spec.expires_at,
                     account.changed_at,
                     spec.email,
@@ -453,6 +453,7 @@ impl Builder {
     }
 
     fn add_reach(&mut self, who: &str, account: Arc<Object<Account>>) {
+        let is_enabled = self.request.view.is_account_enabled(&account.spec);
         for Reach {
             path,
             location,
@@ -473,7 +474,7 @@ impl Builder {
                 path.to_string(),
                 permissions,
                 exceptions,
-                account.spec.enabled,
+                is_enabled,
                 account.spec.expires_at
             ]));
         }

@@ -99,6 +99,9 @@ pub(super) fn check_account(
     if !account.enabled {
         return Err(AuthError::AccountDisabled);
     }
+    if view.is_partner_disabled(account.partner.as_ref()) {
+        return Err(AuthError::PartnerDisabled);
+    }
     if account.expires_at.is_some_and(|expires_at| expires_at <= now) {
         return Err(AuthError::AccountExpired);
     }

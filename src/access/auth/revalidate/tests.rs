@@ -1,7 +1,7 @@
 use std::sync::Arc;
 
 use argosy_model::catalog::testing::object;
-use argosy_model::catalog::{AllowList, Ban, BanTarget, Group, Hours, Settings};
+use argosy_model::catalog::{AllowList, Ban, BanTarget, Group, Hours, Partner, Settings};
 use argosy_model::ids::{Name, SessionId};
 use argosy_model::units::TimeSpan;
 use argosy_session::{NewSession, Principal, Registry};
@@ -90,6 +90,21 @@ fn hours_excluding_now() -> Vec<Hours> {
         to_minute: 120,
         time_zone: "UTC".to_owned(),
     }]
+}
+
+#[test]
+fn session_ends_when_its_partner_is_disabled() {
+    for (enabled, reason) in [(true, None), (false, Some("its partner is disabled"))] {
+        let join = |view: &mut View| {
+            let partner = Partner {
+                enabled,
+                ..Partner::default()
+            };
+            view.partners.insert(name("acme"), object("acme", partner));
+            update_account(view, |alice| alice.partner = Some(name("acme").into()));
+        };
+        check(NOW, join, reason);
+    }
 }
 
 #[test]

@@ -203,9 +203,11 @@ impl QuotaJob {
             let now = self.node.clock.now();
             let folders = &view.operational.quotas.folders;
             not_before.retain(|_, at| *at > Instant::now());
-            failures.retain(|folder, _| folders.contains_key(folder));
+            let is_in_use = |folder: &StoragePath| view.disabled_partner_of(Kind::Storage, &folder.storage).is_none();
+            failures.retain(|folder, _| folders.contains_key(folder) && is_in_use(folder));
             let mut due: Vec<_> = folders.values().filter(|usage| is_due(usage, now)).collect();
             due.retain(|usage| !running.contains(&usage.folder) && !not_before.contains_key(&usage.folder));
+            due.retain(|usage| is_in_use(&usage.folder));
             due.sort_by_key(|usage| usage.scan);
 
             let deadline = Instant::now() + POLL_INTERVAL;

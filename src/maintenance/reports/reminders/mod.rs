@@ -428,7 +428,7 @@ impl Done {
                 && today.retry_at < Some(now)
                 && let Some(account) = account.as_deref().and_then(|name| view.account(name))
                 && let Some(email) = account.spec.email.clone()
-                && account.spec.enabled
+                && view.is_account_enabled(&account.spec)
                 && reminders
                     .iter()
                     .all(|reminder| reminder.owner_id.is_none_or(|id| id == account.id))

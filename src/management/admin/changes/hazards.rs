@@ -38,6 +38,7 @@ Kind::Transfer => competitors(after, key),
         hazards.extend(
             [
                 homes(before, after, key),
+                Vec::from_iter(disabled_partner(before, after, key)),
                 specific.unwrap_or_default(),
                 scan_limits(before, after, key),
             ]
@@ -47,6 +48,24 @@ Kind::Transfer => competitors(after, key),
         );
     }
     hazards
+}
+
+/// Warns of a change to an object that does not work because of its partner, or that works again by leaving it.
+fn disabled_partner(before: &View, after: &View, key: &ObjectKey) -> Option<String> {
+    if !matches!(
+        key.kind,
+        Kind::Account | Kind::Storage | Kind::Transfer | Kind::ExpectedFile
+    ) {
+        return None;
+    }
+    if let Some(partner) = after.disabled_partner_of(key.kind, &key.name) {
+        return Some(format!(
+            "its partner is disabled, so it does not work until `argosy partner enable {partner}`"
+        ));
+    }
+    let partner = before.disabled_partner_of(key.kind, &key.name)?;
+    after.revision_of(key)?;
+    Some(format!("it is no longer stopped by the disabled partner `{partner}`"))
 }
 
 /// Returns the warnings that depend on what other nodes and servers respond.
@@ -288,7 +307,8 @@ async fn source(api: &AdminApi, before: &View, after: &View, key: &ObjectKey) ->
     let capabilities = storage.spec.capabilities();
     // A new server may not trust us yet, and plain HTTP has no folders.
     let is_new_server = storage.spec.is_remote() && saved.is_none();
-    if is_new_server || !capabilities.lookups || capabilities.listings == Listings::None {
+    let is_disabled = after.is_partner_disabled(storage.spec.partner.as_ref());
+    if is_new_server || is_disabled || !capabilities.lookups || capabilities.listings == Listings::None {
         return None;
     }
     let place = format!("the source {}:{path}", storage.name);

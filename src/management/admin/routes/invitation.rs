@@ -127,6 +127,7 @@ fn web_url(view: &View, account: &Arc<Object<Account>>) -> Result<String, Proble
     let may_set = |credential| links::may_set(&account.spec, inherit::required_auth(view, &account.spec), credential);
     let (detail, hint) = match endpoints::web_service(view, &account.name, &groups) {
         _ if !account.spec.enabled => ("the account is disabled", "enable it first"),
+        _ if !view.is_account_enabled(&account.spec) => ("its partner is disabled", "enable the partner first"),
         _ if !may_set(CredentialKind::Password) && !may_set(CredentialKind::Keys) => (
             "the account may set neither a password nor a key",
             "change its `locked_credentials`",

@@ -64,7 +64,12 @@ fn add_status(view: &View, object: &mut objects::Object) {
         let since_epoch = day.map(|day| jiff::SignedDuration::from_hours(24 * i64::from(day.0)));
         let date = since_epoch.and_then(|time| jiff::civil::date(1970, 1, 1).checked_add(time).ok());
         let last_login = date.map(|date| date.to_string());
-        object.status = Some(json!(ObjectStatus::Account(AccountStatus { last_login })));
+        let partner_disabled = view.disabled_partner_of(Kind::Account, &object.name).is_some();
+        let status = AccountStatus {
+            last_login,
+            partner_disabled,
+        };
+        object.status = Some(json!(ObjectStatus::Account(status)));
     } else if object.kind == Kind::Certificate {
         let job = JobId::new(object.kind.as_str(), &object.name);
         let renewal_error = view.operational.leases.get(&job).and_then(|lease| lease.error.clone());

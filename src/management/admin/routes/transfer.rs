@@ -66,10 +66,23 @@ fn describe(
     {
         (report.active, report.waiting_files, report.ignored_files) = Default::default();
     }
+    let pausing = view.partner_pausing(&transfer.spec);
+    if pausing.is_none()
+        && let Some(report) = report.as_mut()
+        && let Some(partner) = transfer
+            .spec
+            .destinations
+            .iter()
+            .find_map(|to| view.disabled_partner_at(to))
+    {
+        report.note = Some(format!(
+            "the files for partner `{partner}` wait, because it is disabled"
+        ));
+    }
     TransferStatus {
         name: transfer.name.clone(),
         state: match (holder, &report) {
-            _ if transfer.spec.paused || view.operational.pause.is_some() => TransferState::Paused,
+            _ if transfer.spec.paused || pausing.is_some() || view.operational.pause.is_some() => TransferState::Paused,
             (None, _) => TransferState::Unassigned,
             (Some(node), _) if node.result.is_err() => TransferState::Unreachable,
             _ if error.is_some() => TransferState::Blocked,
@@ -79,7 +92,9 @@ fn describe(
             (_, Some(_)) => TransferState::Idle,
         },
         node: holder.map(|node| node.member.name.clone()),
-        error,
+        error: pausing
+            .map(|partner| format!("its partner `{partner}` is disabled"))
+            .or(error),
         report,
         history: None,
         expected_files: Vec::new(),
@@ -322,6 +337,11 @@ fn wrong_reply() -> Problem {
 async fn run(call: Call, RunTransfer { name, dry_run }: RunTransfer) -> Result<Run, Problem> {
     call.confirm_role().await?;
     let transfer = find_current(&call, &name).await?;
+    if let Some(partner) = call.node.view().partner_pausing(&transfer.spec) {
+        let detail = format!("transfer `{name}` cannot run, because its partner is disabled");
+        let problem = Problem::new(ProblemCode::PreconditionFailed, detail);
+        return Err(problem.with_hint(format!("run `argosy partner enable {partner}`")));
+    }
     let reply = if dry_run.dry_run {
         execute(&call, &name, TransferCommand::DryRun).await?
     } else if transfer.spec.paused {

@@ -14,13 +14,16 @@ use argosy_api::{Operation, Problem, ProblemCode};
 use argosy_events::Allowance;
 use argosy_events::party::{self, Party, SharedLimit, SharedPermit};
 use argosy_model::catalog::tables::shares::ShareOp;
-use argosy_model::catalog::{AdminRole, OperationalOp, Outcome, Spec, Transaction, View};
+use argosy_model::catalog::{AdminRole, EventHandler, Kind, OperationalOp, Outcome, Spec, Transaction, View};
 use argosy_model::ids::Name;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::authn::Caller;
 use crate::{AdminApi, limits};
+
+/// The duration from which a new ban passes although a budget is used up.
+const MIN_EXEMPT_BAN_DURATION: Duration = Duration::from_secs(30 * 60);
 
 /// Request extension with the place of its connection among those of a party.
 #[derive(Clone, Default)]
@@ -193,7 +196,7 @@ pub(crate) fn admit_change(api: &AdminApi, transaction: &Transaction) -> Result<
 }
 
 /// Returns whether `transaction` passes although a budget is used up. It must succeed, and each of its parts must remove
-/// something that exists, which bounds the number of such changes.
+/// something that exists or add a ban, which bounds the number of such changes.
 pub(crate) fn is_exempt(api: &AdminApi, caller: &Caller, transaction: &Transaction) -> bool {
     let view = api.node.view();
     let succeeds = || {
@@ -209,11 +212,19 @@ pub(crate) fn is_exempt(api: &AdminApi, caller: &Caller, transaction: &Transacti
         return succeeds() && admit_sign_in(api, caller, "new password").is_ok();
     }
     let puts_revoke = transaction.puts.iter().all(|(name, spec)| match spec {
-        Spec::Account(_) => revokes(&view, name, spec),
+        Spec::Account(_) | Spec::Partner(_) | Spec::EventHandler(_) => revokes(&view, name, spec),
+        // The number of bans is limited, so these are bounded unless they end or are deleted at once.
+        Spec::Ban(ban) => {
+            let earliest = api.node.clock.now() + MIN_EXEMPT_BAN_DURATION;
+            !view.bans.contains_key(name) && ban.until.is_none_or(|until| until >= earliest)
+        }
         Spec::Transfer(_) => revokes(&view, name, spec) && view.transfers.get(name).is_some_and(|old| !old.spec.paused),
         _ => false,
     });
-    let deletes_exist = transaction.deletes.iter().all(|key| view.object(key).is_some());
+    let deletes_exist = transaction
+        .deletes
+        .iter()
+        .all(|key| key.kind != Kind::Ban && view.object(key).is_some());
     let operations_revoke = transaction.operational.iter().all(|operation| match operation {
         OperationalOp::Share(ShareOp::Revoke(id)) => view.operational.shares.all().contains_key(id),
         _ => false,
@@ -232,6 +243,17 @@ fn revokes(view: &View, name: &Name, spec: &Spec) -> bool {
             let mut paused = old.spec.clone();
             paused.paused = true;
             Spec::from(paused) == *spec
+        }),
+        Spec::Partner(new) => view
+            .partners
+            .get(name)
+            .is_some_and(|old| old.spec.enabled && old.spec.is_only_disabled_in(new)),
+        Spec::EventHandler(new) => view.event_handlers.get(name).is_some_and(|old| {
+            let disabled = EventHandler {
+                enabled: false,
+                ..old.spec.clone()
+            };
+            old.spec.enabled && disabled == *new
         }),
         Spec::Ban(_) | Spec::Administrator(_) | Spec::Totp(_) => true,
         _ => false,

@@ -2,10 +2,11 @@
 
 use std::path::PathBuf;
 
+use argosy_api::ProblemCode;
 use argosy_api::credentials::{RenewCertificate, RenewalOptions, RequestCertificate, SigningOptions};
 use argosy_api::kinds::certificate::Output;
 use argosy_crypto::certificates::issue::ALGORITHMS;
-use argosy_model::catalog::{CertificateSubject, Kind};
+use argosy_model::catalog::{Certificate, CertificateSubject, Kind};
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::ids::Name;
 use argosy_model::units::TimeSpan;
@@ -254,7 +255,14 @@ impl Run for CertificateCommand {
         match self {
             Self::Import { target, source } => {
                 let label = resource::label(kind, &target.name);
-                let changed = target.replace(context, kind, source.to_patch(&label)?).await?;
+                let mut fields = source.to_patch(&label)?;
+                let partner = field!(Certificate, partner);
+                match read::get(context, kind, &target.name).await {
+                    Ok(current) => put(&mut fields, partner, current.spec[partner].as_str()),
+                    Err(error) if error.code == Some(ProblemCode::NotFound) => {}
+                    Err(error) => return Err(error),
+                }
+                let changed = target.replace(context, kind, fields).await?;
                 edit::print_result(context, &format!("{label} imported"), &changed)
             }
             Self::Request { target, names, params } => {

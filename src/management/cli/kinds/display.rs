@@ -77,9 +77,10 @@ fn remove(object: &mut Value, names: &[&str]) {
     }
 }
 
-fn account_state(spec: &Value) -> &'static str {
+fn account_state(spec: &Value, status: &Value) -> &'static str {
     match decode_field!(spec, Account, expires_at).flatten() {
         _ if spec[field!(Account, enabled)] == false => "disabled",
+        _ if status[field!(AccountStatus, partner_disabled)] == true => "partner disabled",
         Some(expires_at) if expires_at <= Clock::system().now() => "expired",
         _ => "enabled",
     }
@@ -87,7 +88,9 @@ fn account_state(spec: &Value) -> &'static str {
 
 fn last_login(status: &Value) -> Value {
     match AccountStatus::deserialize(status) {
-        Ok(AccountStatus { last_login: Some(day) }) => day.into(),
+        Ok(AccountStatus {
+            last_login: Some(day), ..
+        }) => day.into(),
         _ => "never".into(),
     }
 }
@@ -106,7 +109,7 @@ fn account_rows(mut row: Value) -> Vec<Value> {
     ];
     let credentials = credentials.into_iter().filter(|(_, is_set)| *is_set);
     row["credentials"] = credentials.map(|(name, _)| name).collect();
-    row["state"] = account_state(&spec).into();
+    row["state"] = account_state(&spec, &row[field!(Object, status)]).into();
     row[field!(Object, status)][field!(AccountStatus, last_login)] = last_login(&row[field!(Object, status)]);
     let home = &spec[field!(Account, home)];
     if let Some(storage) = home[field!(MountFields, storage)].as_str() {
@@ -116,7 +119,7 @@ fn account_rows(mut row: Value) -> Vec<Value> {
 }
 
 fn describe_account(fields: &mut Value) {
-    fields["state"] = account_state(fields).into();
+    fields["state"] = account_state(fields, &fields[field!(Object, status)]).into();
     fields["last_login"] = last_login(&fields[field!(Object, status)]);
     let mut password = match (
         fields[field!(account::Output, password_set)] == true,

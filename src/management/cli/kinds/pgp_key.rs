@@ -34,7 +34,18 @@ pub struct ImportArgs<const IS_NEW: bool> {
 }
 
 impl<const IS_NEW: bool> ToPatch for ImportArgs<IS_NEW> {
-    const REPLACES: &'static [&'static str] = if IS_NEW { &[] } else { &["*"] };
+    const REPLACES: &'static [&'static str] = if IS_NEW {
+        &[]
+    } else {
+        &[
+            "tenant",
+            "user_id",
+            "algorithm",
+            "valid_for",
+            "private_key",
+            "passphrase",
+        ]
+    };
 
     fn to_patch(self, _label: &str) -> Result<Fields, CliError> {
         let mut fields = Fields::new();

@@ -164,6 +164,7 @@ fn add_verbs(group: Command, place: Place) -> Command {
         .long_about(format!("Update {updated}\n\n{SET_NOTES}"));
     let list = ListArgs::augment_args(Command::new("list")).about(format!("List {plural}"));
     let list = list.mut_arg("tenant", |arg| arg.hide(!metadata.allows_tenant || kind == Kind::Totp));
+    let list = list.mut_arg("partner", |arg| arg.hide(!metadata.allows_partner));
     let mut verbs = Vec::new();
     if metadata.singleton.is_some() {
         verbs.extend([show.about(format!("Show the {plural}")), set]);
@@ -396,6 +397,7 @@ pub async fn list(context: &Context, kind: Kind, filter: &ListArgs) -> Result<()
             .map(|object| &object[field!(Object, spec)][field])
             .any(|value| !output::describe::is_empty(value) && *value != ANY)
     };
+    columns.extend(is_used("partner").then_some(("PARTNER", "spec.partner")));
     columns.extend(is_used("tenant").then_some(("TENANT", "spec.tenant")));
     columns.extend(is_used("tenants").then_some(("TENANTS", "spec.tenants")));
     output::print_rows(context.format, &columns, &rows, &Value::Array(objects))

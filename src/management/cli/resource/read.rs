@@ -37,6 +37,9 @@ pub struct ListArgs {
     /// Filter by tenant
     #[arg(long, value_name = "NAME")]
     tenant: Option<String>,
+    /// Filter by partner
+    #[arg(long, value_name = "NAME")]
+    partner: Option<String>,
     #[command(flatten)]
     read: ReadArgs,
 }
@@ -83,6 +86,7 @@ pub async fn list_all(context: &Context, kind: Kind, filter: &ListArgs) -> Resul
         return Err(CliError::failed("--where: each filter can be given only once"));
     }
     filters.extend(filter.tenant.clone().map(|tenant| ("tenant".to_owned(), tenant)));
+    filters.extend(filter.partner.clone().map(|partner| ("partner".to_owned(), partner)));
     let list = |page| ListObjects {
         kind,
         read: filter.read.options(),

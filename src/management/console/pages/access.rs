@@ -189,6 +189,7 @@ fn advice(reason_code: &str) -> &'static str {
         "second-factor-required" => "The user must enroll an authenticator app and enter its code.",
         "account-disabled" => "Enable the account if it should have access.",
         "account-expired" => "Extend the account's expiry if it should have access.",
+        "partner-disabled" => "Enable the partner of the account if it should have access.",
         "account-inactive" => "Save the account again to reactivate it.",
         "network-not-allowed" => "Add the address to the allowed networks if it belongs to the user.",
         "outside-hours" => "The user must connect during the allowed hours, unless you extend them.",

@@ -52,6 +52,12 @@ fn state(account: &Typed<Account>) -> (&'static str, &'static str) {
     let expiry = account.spec.expires_at;
     if !account.spec.enabled {
         ("Disabled", "")
+    } else if account
+        .object
+        .decode_status::<AccountStatus>()
+        .is_some_and(|status| status.partner_disabled)
+    {
+        ("Partner disabled", "")
     } else if expiry.is_some_and(|expiry| expiry.to_timestamp() <= Timestamp::now()) {
         ("Expired", "danger")
     } else if account.spec.computed.invitation_expires_at.is_some() {

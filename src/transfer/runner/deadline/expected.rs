@@ -11,6 +11,7 @@ use argosy_audit::tracking::FileTracker;
 use argosy_audit::{AuditIndex, Search};
 use argosy_events::filter::Filter;
 use argosy_events::{Event, EventType, FileVerb, RecordedEvent};
+use argosy_model::catalog::tables::suspensions::Suspension;
 use argosy_model::catalog::{Calendar, ExpectedFile, Kind, ObjectId, ObjectKey, StoragePath, Transfer, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
@@ -77,6 +78,7 @@ struct Config {
     revisions: Vec<u64>,
     time_zone: String,
     holidays: Calendar,
+    suspension: Option<Suspension>,
 }
 
 impl Config {
@@ -222,6 +224,7 @@ impl ExpectedFileJob {
             revisions: Vec::new(),
             time_zone: spec.time_zone(&view),
             holidays: view.holidays(spec.holidays.as_ref()),
+            suspension: view.suspension(Kind::ExpectedFile, name),
             spec,
         };
         if let Some(object) = config
@@ -311,10 +314,23 @@ impl Job for ExpectedFileJob {
         let id = self.node.view().id_of(&ObjectKey::new(Kind::ExpectedFile, &name));
         Box::pin(async move {
             while let Some(config) = job.config(&name) {
+                if config.suspension == Some(Suspension::Ongoing) {
+                    tokio::time::sleep(POLL_INTERVAL).await;
+                    continue;
+                }
                 let journal = job.node.journal.clone();
+                let views = job.node.views();
+                let own_name = name.clone();
+                // A verdict can fall between the disabling of a partner and the next check of the configuration.
+                let record = move |event: Event| {
+                    let is_alert = matches!(event, Event::DeadlineMissed { .. } | Event::DeadlineWarning { .. });
+                    if !is_alert || !views().is_expected_file_suspended(&own_name) {
+                        journal.record_for(id, event);
+                    }
+                };
                 let context = ScheduleContext {
                     state: Arc::new(lease.clone()),
-                    record: Arc::new(move |event| journal.record_for(id, event)),
+                    record: Arc::new(record),
                     clock: job.node.clock.clone(),
                     holidays: config.holidays.clone(),
                 };
@@ -325,6 +341,9 @@ impl Job for ExpectedFileJob {
                     selector: selector.transpose()?,
                 });
                 let deadline = Deadline::load(&name, &config.spec, &config.time_zone, arrivals, context).await?;
+                if let Some(Suspension::Ended(end)) = config.suspension {
+                    deadline.skip_until(end).await?;
+                }
                 let edit = async {
                     while job.config(&name).as_ref() == Some(&config) {
                         tokio::time::sleep(POLL_INTERVAL).await;
@@ -363,6 +382,7 @@ mod tests {
             revisions: Vec::new(),
             time_zone: "UTC".to_owned(),
             holidays: Calendar::default(),
+            suspension: None,
         };
         let arrived_at = UnixMillis::from_rfc3339("2027-01-31T23:59:59Z").unwrap();
         for (transfer, path, arrived_at, counts) in [

@@ -147,6 +147,17 @@ impl Deadline {
         })
     }
 
+    /// Skips the due times up to `end`, at which nothing was expected. Files that were overdue before stay so.
+    async fn skip_until(&self, end: UnixMillis) -> Result<(), StateError> {
+        let mut tracker = self.tracker.lock().await;
+        if tracker.state.current.due <= end {
+            let next = period_after(&tracker.spec, &tracker.cron, end);
+            tracker.state.current = next;
+            tracker.state.is_warning_done = false;
+        }
+        tracker.commit(&self.context).await
+    }
+
     /// Gives the warnings and verdicts when they are due.
     async fn run(&self) -> Result<Infallible, StateError> {
         loop {

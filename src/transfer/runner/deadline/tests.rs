@@ -137,3 +137,13 @@ async fn a_late_file_does_not_count_for_the_next_day() {
     test.add("b", 53);
     assert_eq!(step(&test, 53).await, ["recovered 30h 1", "met 54h 1"]);
 }
+
+#[tokio::test]
+async fn due_times_of_a_disabled_partner_get_no_verdict() {
+    let test = Test::new(json!({}));
+    step(&test, 0).await;
+    test.fixture.at(60 * HOUR);
+    let enabled_at = UnixMillis(START + 40 * HOUR * 1000);
+    test.load().await.skip_until(enabled_at).await.unwrap();
+    assert_eq!(step(&test, 60).await, ["missed 54h 0"]);
+}

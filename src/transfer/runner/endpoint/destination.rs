@@ -107,6 +107,8 @@ pub struct Destination<'a> {
     pub deletes_source: bool,
     /// The modification time to give the file.
     pub modified: Option<UnixMillis>,
+    /// Interrupts the writing of a temporary file when a partner is disabled.
+    pub partners: Option<&'a super::PartnerCheck>,
 }
 
 fn vanished() -> Fault {
@@ -126,6 +128,7 @@ impl<'a> Destination<'a> {
             source: None,
             deletes_source: false,
             modified: None,
+            partners: None,
         }
     }
 
@@ -318,6 +321,13 @@ impl<'a> Destination<'a> {
         Ok(spool)
     }
 
+    async fn wait_until_disabled(&self) -> Fault {
+        match self.partners {
+            Some(partners) => partners.wait_until_disabled(self.spec).await,
+            None => std::future::pending().await,
+        }
+    }
+
     async fn write_temporary(
         &self,
         path: &VirtualPath,
@@ -347,7 +357,11 @@ impl<'a> Destination<'a> {
                 hash = hash_prefix(chunks, start).await.map_err(CopyError::Write)?;
             }
             let reader = content.open(hash).await.map_err(CopyError::Read)?;
-            copy(reader, &mut *writer, self.throttle(content), progress).await
+            tokio::select! {
+                biased;
+                fault = self.wait_until_disabled() => Err(CopyError::Read(fault)),
+                result = copy(reader, &mut *writer, self.throttle(content), progress) => result,
+            }
         };
         let sha256 = match copied.await {
             Ok(sha256) => sha256,

@@ -4,6 +4,7 @@ mod copies;
 mod destination;
 pub mod identity;
 mod loops;
+mod partners;
 mod source;
 mod stored;
 #[cfg(test)]
@@ -30,6 +31,7 @@ use self::copies::Downloads;
 pub use self::copies::{CopyPlace, Salvaged, SharedPlace, SourceCopies, copy_name};
 pub use self::destination::{Destination, Handle};
 use self::loops::OutputPlaces;
+pub use self::partners::PartnerCheck;
 pub(crate) use self::source::is_aside;
 pub use self::source::{Disposal, SourcePath};
 pub(crate) use self::stored::StoredFile;

@@ -103,6 +103,10 @@ pub(super) fn revisions(view: &View, name: &Name) -> Vec<u64> {
         .map(|tenant| view.budget(tenant, Budget::RecordBytes));
     let used = serde_json::json!([spec.time_zone(), view.settings().temporary_names, archive, budget]);
     revisions.push(short_hash(used.to_string().as_bytes()));
+    revisions.push(u64::from(view.partner_pausing(&spec).is_some()));
+    for destination in &spec.destinations {
+        revisions.push(u64::from(view.disabled_partner_at(destination).is_some()));
+    }
     revisions
 }
 
@@ -133,7 +137,8 @@ impl Config {
         let Some(transfer) = view.transfers.get(&run.name) else {
             return Ok(None);
         };
-        let configured = transfer.spec.with_time_zone(&view);
+        let mut configured = transfer.spec.with_time_zone(&view);
+        configured.paused |= view.partner_pausing(&transfer.spec).is_some();
         let spec = configured.at(clock.now())?;
         let endpoints = spec
             .storages()
@@ -155,7 +160,9 @@ impl Config {
             .filter_map(|endpoint| endpoint.capabilities().max_connections);
         let slots = connections.fold(spec.parallel, |slots, max| slots.min(max.saturating_sub(1)));
         let is_own = |name: &&Name| {
-            (view.storages.get(*name)).is_some_and(|storage| !storage.spec.is_remote() && !storage.spec.read_only)
+            (view.storages.get(*name)).is_some_and(|storage| {
+                !storage.spec.is_remote() && !storage.spec.read_only && storage.spec.partner.is_none()
+            })
         };
 
         let encryption = spec

@@ -36,6 +36,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use argosy_delivery::Fault;
 use argosy_events::Event;
 use argosy_events::tracking::Tracker;
 use argosy_model::catalog::{StoragePath, Transfer, View, ViewSource};
@@ -58,7 +59,7 @@ use self::ledger::{FileKey, FileRow, Ledger};
 use self::queue::{Dependency, Queue};
 use self::status::Status;
 use self::triggers::{Arrivals, Request, Requests};
-use crate::endpoint::{Destination, EndpointContext, Handle};
+use crate::endpoint::{Destination, EndpointContext, Handle, PartnerCheck};
 use crate::schedule::{JobState, StateError};
 use crate::select::UsedMarkers;
 use crate::steps::Pipeline;
@@ -112,6 +113,7 @@ pub struct TransferRun {
     name: Name,
     ledger: Arc<Ledger>,
     endpoints: Arc<EndpointContext>,
+    partners: PartnerCheck,
     used_markers: UsedMarkers,
     /// The last number by [`Route::sequence_key`](config::Route::sequence_key). Locked until a change is queued.
     sequences: tokio::sync::Mutex<HashMap<String, u64>>,
@@ -146,6 +148,11 @@ impl TransferRun {
                 node.spool_dir.clone(),
                 node.undelivered_dir.join(name.as_str()),
             )),
+            partners: PartnerCheck {
+                transfer: name.clone(),
+                views: node.views.clone(),
+                revisions: node.revisions.clone(),
+            },
             node,
             name,
             ledger: Arc::new(ledger),
@@ -261,6 +268,9 @@ impl TransferRun {
         self.status.set_scanning(false);
         self.status.set_source_missing(false);
         let arrivals = self.queue.reconfigure(config);
+        // No request would find out that such an outage has ended.
+        self.queue
+            .end_outages(|dependency| self.check_partners(config, dependency).is_err(), || {});
         let previous = self.config.lock().replace(config.clone());
         if previous
             .as_ref()
@@ -351,6 +361,9 @@ impl TransferRun {
                 let Some(endpoint) = spec.storage.as_deref().and_then(|name| config.endpoints.get(name)) else {
                     continue;
                 };
+                if self.partners.check(spec).is_err() {
+                    continue;
+                }
                 if let Err(error) = Destination::new(&self.endpoints, endpoint, spec)
                     .remove_orphans(handles)
                     .await
@@ -363,8 +376,20 @@ impl TransferRun {
         std::future::pending().await
     }
 
+    /// Fails if `dependency` is a destination to which nothing may be delivered, because a partner is disabled.
+    fn check_partners(&self, config: &Config, dependency: &Dependency) -> Result<(), Fault> {
+        let Dependency::Destination(key) = dependency else {
+            return Ok(());
+        };
+        let route = config.routes.iter().find(|route| route.key == *key);
+        route.map_or(Ok(()), |route| self.partners.check(&route.spec))
+    }
+
     /// Starts or prolongs the back-off of `dependency`.
     fn note_outage(&self, config: &Config, dependency: Dependency, storage: &Name, reason: &str) {
+        if self.check_partners(config, &dependency).is_err() {
+            return;
+        }
         self.queue.begin_outage(dependency, reason, &config.spec.retry, || {
             tracing::warn!(%storage, reason, "transfer is blocked; will retry");
             (self.node.record)(Event::TransferBlocked {

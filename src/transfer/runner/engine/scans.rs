@@ -175,7 +175,10 @@ impl TransferRun {
                 .iter()
                 .filter(|route| route.storage == output.storage)
                 .all(|route| self.queue.outage(&Dependency::Destination(route.key.clone())).is_none());
-            if is_available && destination.has_written_source(&output.path).await == Ok(true) {
+            if is_available
+                && self.partners.check(&spec).is_ok()
+                && destination.has_written_source(&output.path).await == Ok(true)
+            {
                 return Some(output);
             }
         }

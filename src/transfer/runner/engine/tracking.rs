@@ -149,6 +149,15 @@ impl TransferRun {
                 && config.routes.iter().any(|route| route.label() == delivery.destination)
         };
         for delivery in file.deliveries.iter().filter(is_selected) {
+            for route in config
+                .routes
+                .iter()
+                .filter(|route| route.label() == delivery.destination)
+            {
+                if let Err(fault) = self.partners.check(&route.spec) {
+                    return refuse(Message::hinted(fault.to_string(), "enable it first"));
+                }
+            }
             self.check_target(config, id, delivery).await?;
             by_source.entry(&delivery.source).or_default().push(delivery);
         }
@@ -288,6 +297,12 @@ impl TransferRun {
         event.destinations = deliveries.iter().map(|delivery| delivery.destination.clone()).collect();
         for copy in copies.into_iter().filter(|copy| copy.size == source.size) {
             let StoragePath { storage, path } = &copy.location;
+            if (self.node.views)()
+                .disabled_partner_of(Kind::Storage, storage)
+                .is_some()
+            {
+                continue;
+            }
             let Some(endpoint) = self.endpoint(&(self.node.views)(), storage) else {
                 continue;
             };

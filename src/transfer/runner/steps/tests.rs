@@ -27,6 +27,7 @@ impl Fixture {
             let key = Key::generate(name, KeyAlgorithm::Ed25519, None).unwrap();
             let spec = PgpKey {
                 tenant: None,
+                partner: None,
                 public_key: key.armored_public().unwrap(),
                 private_key: Some(Secret::new(key.armored_private().unwrap().unwrap().as_bytes().into())),
                 fingerprint: key.fingerprint(),

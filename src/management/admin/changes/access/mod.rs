@@ -124,7 +124,13 @@ fn compare(views: [&Arc<View>; 2], changed: &[ObjectKey]) -> Findings {
         compare_provider(&mut review, views, name);
     }
     let edited = named(Kind::Account);
+    let partners = changed.iter().filter(|key| key.kind == Kind::Partner);
+    let members = Vec::from_iter(partners.flat_map(|key| views[1].objects(Kind::Account).names_of_partner(&key.name)));
+    let mut accounts = BTreeSet::from_iter(members.iter().map(Name::as_str));
     for name in candidates(Kind::Account) {
+        accounts.insert(name);
+    }
+    for name in accounts {
         if review.is_too_large() {
             break;
         }
@@ -435,7 +441,8 @@ impl Difference<'_> {
             self.rules(old, new);
         }
         // The changes to a user who stays disabled are shown as they will apply later.
-        let enabled = users.map(|user| user.filter(|user| user.access.account().enabled));
+        let enabled =
+            users.map(|user| user.filter(|user| user.access.view().is_account_enabled(user.access.account())));
         if enabled[0].is_some() != enabled[1].is_some() {
             self.can(enabled[1].is_some(), "log in");
             users = enabled;

@@ -46,6 +46,7 @@ const SAFEGUARDS: &[(Kind, &str, WeakenedBy, &str)] = &[
     (Kind::IdentityProvider, "require_message_authenticator", Becoming("false"), "now accepts responses that can be forged"),
     (Kind::IdentityProvider, "allowed_folders", Adding, "can now give its users further folders"),
     (Kind::Gateway, "client_networks", Widening, "may now report further client addresses"),
+    (Kind::Partner, "enabled", Becoming("true"), "can exchange files again, and the files that have waited are sent"),
     (Kind::Scanner, "on_failure", Becoming(r#""accept""#), "now accepts files that could not be scanned"),
     (Kind::Service, "user_authorities tls.authorities", Adding, "trusts a new CA, whose certificates can log in"),
     (Kind::Service, "allowed_networks", Widening, "may now accept further addresses"),

@@ -124,11 +124,13 @@ impl Extension for Certificate {
         }
         request.fields[field!(Certificate, created_at)] = serde_json::json!(context.now);
         let wanted: Self = request.parse()?;
+        let partner = wanted.partner.clone();
+        let with_partner = move |built: Self| Self { partner, ..built };
         if let Some(settings) = wanted.self_signed {
-            return self_signed(settings, &renewal, current, request);
+            return self_signed(settings, &renewal, current, request).map(with_partner);
         }
         if let Some(settings) = wanted.acme {
-            return acme(settings, &renewal, current, request);
+            return acme(settings, &renewal, current, request).map(with_partner);
         }
         // The key and chain stay, but are no longer renewed.
         let current = current.map(|current| Self {
@@ -146,9 +148,9 @@ impl Extension for Certificate {
             let file = file.map_err(|_| request.invalid("pkcs12", "is not base64"))?;
             let opened = pkcs12::open(&file, &input.pkcs12_password.unwrap_or_default().0);
             let (chain, pair) = opened.map_err(|error| request.invalid("pkcs12", error))?;
-            return with_new_key(chain, &pair, "pkcs12", request);
+            return with_new_key(chain, &pair, "pkcs12", request).map(with_partner);
         }
-        match (chain, private) {
+        let built = match (chain, private) {
             (Some(chain), Some(pair)) => with_new_key(chain, &pair, "chain", request),
             (Some(chain), None) => with_stored_key(chain, current, request),
             (None, Some(pair)) => match issued {
@@ -162,7 +164,8 @@ impl Extension for Certificate {
                 let reason = "is empty: give `chain` and `private_key`, `pkcs12`, `self_signed` or `acme`";
                 Problem::invalid(request.path, reason)
             }),
-        }
+        };
+        built.map(with_partner)
     }
 
     fn output(&self) -> Output {
@@ -254,6 +257,7 @@ pub(in crate::dto) fn request_signature(
     };
     let current = context.view.certificates.get(&request.key.name);
     Ok(Certificate {
+        partner: current.and_then(|current| current.spec.partner.clone()),
         issued: current.and_then(|current| current.spec.issued.clone()),
         requested: Some(requested),
         created_at: context.now,
@@ -284,6 +288,7 @@ fn self_signed(
         let leaf = leaf.map_err(|error| request.invalid("self_signed", error))?;
         with_new_key(vec![leaf], &pair, "self_signed", request)?
     };
+    certificate.partner = current.and_then(|current| current.partner.clone());
     certificate.self_signed = Some(settings);
     Ok(certificate)
 }

@@ -22,6 +22,8 @@ impl Extension for PgpKey {
         request.uses_current = true;
         let tenant = request.fields.get(field!(PgpKey, tenant)).cloned().unwrap_or_default();
         let tenant = serde_json::from_value(tenant).map_err(|error| request.invalid("tenant", error.to_string()))?;
+        let partner = request.fields.get(field!(PgpKey, partner)).cloned().unwrap_or_default();
+        let partner = serde_json::from_value(partner).map_err(|error| request.invalid("partner", error.to_string()))?;
         // A patch repeats the current public key.
         let public =
             (input.public_key.as_ref()).filter(|public| current.is_none_or(|current| current.public_key != **public));
@@ -32,6 +34,7 @@ impl Extension for PgpKey {
             }
             return Ok(Self {
                 tenant,
+                partner,
                 ..current.clone()
             });
         }
@@ -78,6 +81,7 @@ impl Extension for PgpKey {
         }
         Ok(Self {
             tenant,
+            partner,
             public_key: public,
             private_key: private,
             fingerprint: key.fingerprint(),

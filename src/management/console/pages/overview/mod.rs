@@ -228,7 +228,7 @@ fn storage_warnings(nodes: &[NodeStatus]) -> Vec<Attention> {
             let subject = Some(format!("storage/{name}"));
             let mut failures = node.report.iter().flat_map(|report| &report.failures);
             let is_problem = failures.any(|failure| failure.subject == subject);
-            if !is_problem && !matches!(state.as_str(), "healthy" | "pending" | "unknown") {
+            if !is_problem && !matches!(state.as_str(), "healthy" | "disabled" | "pending" | "unknown") {
                 affected
                     .entry((name, state))
                     .or_default()

@@ -150,6 +150,7 @@ impl Attempt<'_> {
                 || self.config.spec.uses_default_archive())
                 && self.resend().is_none(),
             modified: (route.spec.preserve_time && modified.0 != 0).then_some(modified),
+            partners: Some(&self.run.partners),
             ..Destination::new(&self.run.endpoints, endpoint, &route.spec)
         })
     }
@@ -513,6 +514,7 @@ impl Destinations for Attempt<'_> {
         if self.route(key)?.spec.as2_partner.is_some() {
             return Ok(Completion::Published);
         }
+        self.check_partners(&Dependency::Destination(key.to_owned()))?;
         let published = self.destination(key, handle.is_marker)?.publish(handle).boxed().await;
         *self.outputs.quota.lock() = None;
         self.watch(Dependency::Destination(key.to_owned()), &handle.storage, published)

@@ -196,13 +196,19 @@ impl<'a> Attempt<'a> {
         }
     }
 
-    /// Fails without a request while `dependency` is in its back-off.
+    /// Fails without a request while `dependency` is in its back-off, or its partner is disabled.
     fn check_available(&self, dependency: &Dependency) -> Result<(), Fault> {
+        self.check_partners(dependency)?;
         let Some(reason) = self.run.queue.outage(dependency) else {
             return Ok(());
         };
         self.has_noted_outage.store(true, Ordering::Relaxed);
         Err(Fault::new(FaultKind::Outage, reason))
+    }
+
+    fn check_partners(&self, dependency: &Dependency) -> Result<(), Fault> {
+        let checked = self.run.check_partners(self.config, dependency);
+        checked.inspect_err(|_| self.has_noted_outage.store(true, Ordering::Relaxed))
     }
 
     /// Starts the back-off of `dependency` if `result` is an outage.

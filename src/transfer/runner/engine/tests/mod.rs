@@ -1,5 +1,6 @@
 //! Tests of the engine against POSIX folders. The replicated state is a map whose commits a test can intercept.
 
+mod disabled_partners;
 mod jobs;
 mod loops;
 mod partner;
