@@ -380,7 +380,8 @@ impl Transfer {
 
 impl Resource for Transfer {
     const METADATA: KindMetadata = KindMetadata {
-        allows_tenant: true, allows_partner: true,
+        allows_tenant: true,
+        allows_partner: true,
         columns: &[
             ("NAME", "name"),
             ("FROM", "from"),
