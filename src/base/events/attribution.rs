@@ -4,6 +4,7 @@ use argosy_model::catalog::{BackupSchedule, Kind, ObjectId, View};
 use argosy_model::ids::Name;
 use serde::Serialize;
 
+use crate::partners::{self, RelatedPartner};
 use crate::{Event, Requester};
 
 /// The objects that an event belongs to, as they were when it was recorded.
@@ -17,6 +18,17 @@ pub struct Attribution {
     /// The tenant. Its administrators and event handlers get no other events.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tenant_id: Option<ObjectId>,
+    /// The name of the partner of the account, transfer or other object. For a shared transfer, it is the partner at the
+    /// only destination that the event is about, or else at the source.
+    // `json::render` writes it, because some events have this field themselves.
+    #[serde(skip)]
+    pub partner: Option<Name>,
+    /// The ID of that partner.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub partner_id: Option<ObjectId>,
+    /// The partners from and to which a file goes, or whose objects one change affects. See [`Self::partners`].
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub related_partners: Vec<RelatedPartner>,
     /// The local account in the field `account`, or the sender of a file that a transfer handles.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub account_id: Option<ObjectId>,
@@ -33,6 +45,7 @@ impl Attribution {
             object_id: event.failed_object(view),
             ..Self::default()
         };
+        attribution.add_partners(event, view);
         let Some((kind, name)) = event.subject() else {
             return attribution;
         };
@@ -54,7 +67,10 @@ impl Attribution {
 
     /// Like [`new`](Self::new), for an event about the object `id`. If that has been deleted, its name counts for nothing.
     pub fn for_object(event: &Event, view: &View, id: ObjectId) -> Self {
-        let current = Self::new(event, view);
+        let mut current = Self::new(event, view);
+        if matches!(event, Event::CredentialExpiring { account: None, .. }) {
+            current.assign(partners::of_credential(view, id));
+        }
         match event.subject() {
             None | Some((Kind::Tenant, _)) => current,
             _ if current.account_id == Some(id) || current.object_id == Some(id) => current,
@@ -83,6 +99,11 @@ impl Attribution {
 }
 
 impl Event {
+    /// Returns whether the event has its own field `partner`.
+    pub(crate) fn names_partner(&self) -> bool {
+        matches!(self.subject(), Some((Kind::Partner, _)))
+    }
+
     /// Returns the object of a failure that belongs to no tenant.
     fn failed_object(&self, view: &View) -> Option<ObjectId> {
         match self {

@@ -118,7 +118,12 @@ pub(crate) fn confine<'a>(
     if boundary.is_crossed_by(event) || boundary.may_be_of_predecessor(event, now) {
         attribution.tenant = None;
         attribution.tenant_id = None;
+        attribution.retain_partners(&|_| false);
         return Cow::Borrowed(event);
+    }
+    // A change has a tenant only if all its objects are in it, and its partner may be deleted by now.
+    if !matches!(event, Event::CatalogChanged { .. }) {
+        attribution.retain_partners(&|partner| boundary.has(Kind::Partner, partner));
     }
     let mut event = event.clone();
     match &mut event {

@@ -104,7 +104,7 @@ macro_rules! flattened {
 }
 
 flattened! {
-    Attribution { tenant, tenant_id, account_id, object_id }
+    Attribution { tenant, tenant_id, partner, partner_id, related_partners, account_id, object_id }
     FileOperation {
         verb, account, peer, service, protocol, session, bytes, duration_us, outcome, path, target, details
     }

@@ -368,6 +368,9 @@ events! {
         /// `reason`, `change_request`, `approved_by` and `emergency_override`, as far as they apply.
         #[serde(flatten)]
         justification: Justification,
+        /// The partners of the objects, before and after the change.
+        #[serde(skip)]
+        related_partners: Vec<crate::partners::RelatedPartner>,
         /// Set if all objects belong to this tenant.
         #[serde(skip)]
         tenant: Option<Name>,

@@ -10,6 +10,7 @@ use argosy_util::error::{Explain, Message};
 use globset::{GlobBuilder, GlobSet, GlobSetBuilder};
 use jiff::tz::TimeZone;
 
+use crate::partners::PartnerFilter;
 use crate::{EVENT_NAMES, EventType, Fields, JournalId, Record, event_name_hint};
 
 /// Maximum number of values in a filter.
@@ -58,6 +59,8 @@ pub struct Filter {
     pub tenants: Option<TenantSet>,
     /// The tenants of the reader. See [`Self::limit_to`].
     tenant_ids: Option<TenantIds>,
+    /// The partners of which the event must concern one, unless this is empty.
+    pub partners: Vec<PartnerFilter>,
     /// The network that contains the client's address.
     pub network: Option<Network>,
     /// The pattern that one of the [`paths`] matches.
@@ -166,6 +169,10 @@ impl Filter {
                 self.tenants.get_or_insert_default().insert(tenant);
                 false
             }
+            "partner" => {
+                self.partners.push(PartnerFilter::parse(value));
+                false
+            }
             "tracking_id" => self.tracking_id.replace(value.to_lowercase()).is_some(),
             "sha256" | "account" | "provider" | "actor" | "transfer" | "node" | "session" => accept(&[value]),
             "address" => {
@@ -208,6 +215,7 @@ impl Filter {
                 .tenants
                 .as_ref()
                 .is_none_or(|names| fields.tenant.as_deref().is_some_and(|name| names.contains(name)))
+            && self.accepts_partners(&fields)
             && !self.excluded_types.contains(&*fields.event)
             && keywords(&fields)
                 .into_iter()
@@ -219,6 +227,12 @@ impl Filter {
                 .path
                 .as_ref()
                 .is_none_or(|pattern| paths(&fields).any(|path| pattern.matches(path)))
+    }
+
+    fn accepts_partners(&self, fields: &Fields<'_>) -> bool {
+        let is_concerned =
+            |wanted: &PartnerFilter| fields.partners().iter().any(|(id, name)| wanted.matches(*id, name));
+        self.partners.is_empty() || self.partners.iter().any(is_concerned)
     }
 
     /// Returns whether the keyword `name` may have `value`.

@@ -21,6 +21,8 @@ struct Line<'a> {
     severity: &'static str,
     outcome: &'static str,
     reason_code: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    partner: Option<&'a str>,
     #[serde(flatten)]
     attribution: Option<&'a Attribution>,
     #[serde(flatten)]
@@ -35,6 +37,10 @@ pub(super) fn render(
     event: &Event,
 ) -> serde_json::Result<Vec<u8>> {
     let code = event.reason_code();
+    let partner = match attribution.and_then(|attribution| attribution.partner.as_ref()) {
+        Some(partner) if !event.names_partner() => Some(partner.as_str()),
+        _ => None,
+    };
     let mut json = Vec::with_capacity(LINE_CAPACITY);
     serde_json::to_writer(
         &mut json,
@@ -46,6 +52,7 @@ pub(super) fn render(
             severity: event.severity().as_str(),
             outcome: code.outcome().as_str(),
             reason_code: code.as_str(),
+            partner,
             attribution,
             fields: event,
         },

@@ -17,6 +17,7 @@ mod journal;
 mod json;
 pub mod limits;
 pub mod metrics;
+pub mod partners;
 pub mod party;
 pub mod prose;
 mod reason;

@@ -70,7 +70,7 @@ const ACCOUNT_FIELDS: usize = 9;
 
 /// The fields that say nothing more to a person.
 const OMITTED: &str = "number hash prev_hash reason_code severity outcome bytes duration_us session members pending changes days reminder reminders receipt \
-    tenant_id account_id object_id sender_id";
+    tenant_id partner_id related_partners account_id object_id sender_id";
 
 /// Turns a name such as `storage_path` into `Storage path`.
 pub fn label(name: &str) -> String {

@@ -13,6 +13,7 @@ use argosy_model::clock::{Clock, UnixMillis};
 use argosy_util::crypto::{random, sha256};
 use serde::{Deserialize, Serialize};
 
+use crate::partners::RelatedPartner;
 use crate::timestamp::TimestampFormatter;
 use crate::{Event, RecordedEvent, json};
 
@@ -307,6 +308,9 @@ pub struct Fields<'a> {
     pub reason_code: Cow<'a, str>,
     pub tenant: Option<Cow<'a, str>>,
     pub tenant_id: Option<ObjectId>,
+    pub partner: Option<Cow<'a, str>>,
+    pub partner_id: Option<ObjectId>,
+    pub related_partners: Vec<RelatedPartner>,
     pub account_id: Option<ObjectId>,
     pub reason: Option<Cow<'a, str>>,
     pub peer: Option<Cow<'a, str>>,
@@ -331,6 +335,15 @@ pub struct Fields<'a> {
 }
 
 impl Fields<'_> {
+    /// Returns the IDs and names of the partners that the event concerns. One may occur twice.
+    pub fn partners(&self) -> Vec<(ObjectId, &str)> {
+        let related = self
+            .related_partners
+            .iter()
+            .map(|partner| (partner.id, partner.name.as_str()));
+        related.chain(self.partner_id.zip(self.partner.as_deref())).collect()
+    }
+
     /// Returns whether the event belongs to one of `tenants`. `None` stands for the whole cluster.
     pub fn is_in(&self, tenants: Option<&TenantIds>) -> bool {
         tenants.is_none_or(|tenants| self.tenant_id.as_ref().is_some_and(|tenant| tenants.contains(tenant)))

@@ -15,7 +15,7 @@ const MAX_DETAILS_WIDTH: usize = 300;
 /// The fields that [`details`] omits.
 const NOT_IN_DETAILS: &str = "id time local_time node number event severity outcome reason_code reason account actor \
     groups peer session service prev_hash hash tracking_id sender destinations members pending reminder reminders \
-    receipt mic tenant_id account_id object_id sender_id";
+    receipt mic tenant_id partner_id related_partners account_id object_id sender_id";
 
 /// Returns a value as one line without control characters.
 pub fn plain(value: &Value) -> String {

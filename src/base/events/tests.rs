@@ -212,6 +212,7 @@ fn client_events() -> Vec<(u32, &'static str, Event)> {
 /// Returns the events about changes requested by administrators and accounts.
 fn change_events() -> Vec<(u32, &'static str, Event)> {
     let changed = Event::CatalogChanged {
+        related_partners: Vec::new(),
         justification: Default::default(),
         requested_by: None,
         tenant: None,
@@ -950,6 +951,20 @@ fn every_event_is_read_as_it_was_written() {
         extended["added_later"] = json!({"a": [1]});
         let read = RecordedEvent::decode(&extended.to_string()).expect(name);
         assert_eq!(to_json(&read.event), written);
+    }
+}
+
+#[test]
+fn event_of_a_partner_names_it_once() {
+    let attribution = Attribution {
+        partner: Some(name()),
+        ..Attribution::default()
+    };
+    for (_, name, event) in all_events() {
+        if event.subject().is_some() {
+            let line = String::from_utf8(render("n1", "now", Some(&attribution), &event).unwrap()).unwrap();
+            assert_eq!(line.matches("\"partner\":").count(), 1, "{name}");
+        }
     }
 }
 

@@ -203,6 +203,9 @@ pub struct TrackedFile {
     /// The tenants whose accounts or transfers have handled it.
     #[serde(default, skip_serializing_if = "TenantSet::is_empty")]
     pub tenants: TenantSet,
+    /// The partners from and to which it goes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub partners: Vec<Name>,
     /// The storage on which it arrived.
     pub storage: Option<Name>,
     /// The size in bytes. For a rejected file, the bytes that were received.

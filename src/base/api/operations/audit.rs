@@ -52,6 +52,8 @@ pub struct EventFilter {
     pub severity: Vec<String>,
     /// The name of an account.
     pub account: Vec<String>,
+    /// The name or ID of a partner.
+    pub partner: Vec<String>,
     /// The name of a tenant.
     pub tenant: Vec<String>,
     /// The name of an identity provider.

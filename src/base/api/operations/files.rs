@@ -2,6 +2,7 @@
 
 use argosy_events::filter::{Filter, FilterError};
 pub use argosy_events::tracking::{Delivery, LocationRole, TrackedFile, TrackedFiles, TrackingState};
+use argosy_model::catalog::ObjectId;
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use jiff::tz::TimeZone;
@@ -67,6 +68,9 @@ pub struct TrackingFilter {
     /// The account that sent or downloaded the file.
     #[schemars(length(min = 1, max = 1024))]
     pub account: Option<String>,
+    /// The name or ID of a partner from or to which the file goes.
+    #[schemars(length(min = 1, max = 1024))]
+    pub partner: Option<String>,
     /// A transfer that handles the file.
     #[schemars(length(min = 1, max = 1024))]
     pub transfer: Option<String>,
@@ -78,12 +82,15 @@ pub struct TrackingFilter {
     pub name: Option<String>,
 }
 
-/// Selects what concerns one account.
+/// Selects what concerns one account or partner.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct AccountFilter {
     /// Only what concerns this account. Case is ignored.
     pub account: Option<String>,
+    /// Only what concerns the partner with this name or ID.
+    #[schemars(length(min = 1, max = 1024))]
+    pub partner: Option<String>,
 }
 
 impl AccountFilter {
@@ -195,6 +202,12 @@ pub struct DueTimes {
 pub struct DueTime {
     /// The name of the `expected-file`.
     pub deadline: Name,
+    /// Its partner, or else that of its account or transfer.
+    #[serde(default)]
+    pub partner: Option<Name>,
+    /// The ID of that partner. It is known only within a node.
+    #[serde(skip)]
+    pub partner_id: Option<ObjectId>,
     /// The account that it names.
     pub account: Option<Name>,
     /// The transfer that it names.

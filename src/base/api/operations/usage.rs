@@ -32,6 +32,8 @@ operations! {
 pub struct SessionFilter {
     /// Only sessions of this account.
     pub account: Option<String>,
+    /// Only sessions of the accounts of this partner.
+    pub partner: Option<String>,
     /// Only sessions of the users of this identity provider.
     pub provider: Option<String>,
     /// Only sessions on this service.

@@ -24,6 +24,7 @@ use self::writer::Writer;
 use crate::budget::{Allowance, Budgets, Pool};
 use crate::counters::Counters;
 use crate::metrics::Metrics;
+use crate::partners::metrics::PartnerCounters;
 use crate::party::{self, Party};
 use crate::segments::Alteration;
 use crate::store::Extents;
@@ -93,6 +94,7 @@ pub(crate) struct Shared {
     clock: Clock,
     timestamps: TimestampFormatter,
     views: AttributionSource,
+    partners: PartnerCounters,
     counters: Arc<Counters>,
     extents: Arc<Extents>,
     warnings: Mutex<BTreeMap<AuditWarning, (Instant, String)>>,
@@ -181,6 +183,9 @@ impl Journal {
         })?;
         let shared = open.shared.clone();
         metrics.on_scrape("journal", move |samples| {
+            if let Some(view) = shared.view() {
+                shared.partners.report(&view, samples);
+            }
             let is_writable = shared.state.lock().failure().is_none();
             samples.gauge(
                 "argosy_journal_writable",
@@ -511,6 +516,7 @@ impl OpenJournal {
             clock,
             timestamps: TimestampFormatter::default(),
             views: AttributionSource::default(),
+            partners: PartnerCounters::default(),
             counters,
             extents,
             warnings: Mutex::default(),
@@ -568,7 +574,7 @@ impl Shared {
         view.tenants.get(&tenant).map(|tenant| tenant.id)
     }
 
-    /// Returns the objects that `event` belongs to, and the event as their tenant may read it.
+    /// Returns the objects that `event` belongs to, and the event as their tenant may read it. Counts it for its partners.
     fn attribute<'a>(&self, event: &'a Event, subject: Option<ObjectId>) -> (Option<Attribution>, Cow<'a, Event>) {
         let Some(view) = self.view() else {
             return (None, Cow::Borrowed(event));
@@ -577,6 +583,7 @@ impl Shared {
             Some(id) => Attribution::for_object(event, &view, id),
             None => Attribution::new(event, &view),
         };
+        self.partners.count(event, &attribution, &view);
         let confined = crate::boundary::confine(event, &mut attribution, &view, self.clock.now());
         (Some(attribution), confined)
     }

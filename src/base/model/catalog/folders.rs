@@ -21,8 +21,13 @@ pub(crate) fn check_not_reserved(field: &str, path: &VirtualPath) -> Result<(), 
 /// Returns a key of the mount's folder that is a prefix of the keys of all folders within it. Case and final dots are
 /// ignored, as SMB does.
 pub(crate) fn key(mount: &Mount) -> Vec<u8> {
-    let mut key = format!("{}/", mount.storage).into_bytes();
-    for name in mount.folder.components() {
+    path_key(&mount.storage, &mount.folder)
+}
+
+/// Returns the [`key`] of a path in a storage.
+pub(crate) fn path_key(storage: &Name, path: &VirtualPath) -> Vec<u8> {
+    let mut key = format!("{storage}/").into_bytes();
+    for name in path.components() {
         key.extend(fold_case(windows::trim_end(name)));
         key.push(b'/');
     }

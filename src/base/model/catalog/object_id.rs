@@ -37,7 +37,8 @@ impl ObjectId {
         self.revision
     }
 
-    fn parse(text: &str) -> Option<Self> {
+    /// Parses the text form.
+    pub fn parse(text: &str) -> Option<Self> {
         let (revision, digest) = text.split_once('-')?;
         Some(Self {
             revision: revision.parse().ok()?,

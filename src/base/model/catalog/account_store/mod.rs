@@ -18,7 +18,7 @@ use parking_lot::RwLock;
 
 use super::limits::{ACCOUNT_CACHE_CAPACITY, ACCOUNT_CACHE_WAYS};
 use super::view::{Changed, ObjectStore};
-use super::{Account, Kind, Mount, Object, ObjectId, Spec, TenantSet, codec, folders};
+use super::{Account, Kind, Mount, Object, ObjectId, Spec, StoragePath, TenantSet, codec, folders};
 use crate::ids::{Name, skeleton};
 use crate::path::fold_case;
 
@@ -88,7 +88,18 @@ impl Accounts {
 
     /// Iterates over the accounts whose home is the folder of `mount`, ignoring case.
     pub fn with_home<'a>(&'a self, mount: &Mount) -> impl Iterator<Item = &'a Name> + use<'a> {
-        let key: Box<[u8]> = folders::key(mount).into();
+        self.with_home_key(folders::key(mount).into())
+    }
+
+    /// Returns up to `limit` accounts whose home is or contains `location`, ignoring case. The nearest home comes first.
+    pub fn with_home_containing(&self, location: &StoragePath, limit: usize) -> Vec<&Name> {
+        let key = folders::path_key(&location.storage, &location.path);
+        let ends = (0..key.len()).rev().filter(|end| key[*end] == b'/');
+        let accounts = ends.flat_map(|end| self.with_home_key(Box::from(&key[..=end])));
+        accounts.take(limit).collect()
+    }
+
+    fn with_home_key(&self, key: Box<[u8]>) -> impl Iterator<Item = &Name> {
         let homes = self
             .homes
             .range((key.clone(), None)..)

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::catalog::actions::ActionSpec;
 use crate::catalog::limits::{MAX_FILTER_VALUES, MAX_NETWORKS};
-use crate::catalog::{FieldError, Group, KindMetadata, Network, Ref, Resource, Tenant};
+use crate::catalog::{FieldError, Group, KindMetadata, Network, Partner, Ref, Resource, Tenant};
 use crate::events::{Outcome, Severity};
 use crate::ids::Name;
 use crate::units::TimeSpan;
@@ -60,6 +60,9 @@ pub struct EventFilter {
     pub outcomes: Vec<Outcome>,
     /// Only events of at least this severity.
     pub min_severity: Option<Severity>,
+    /// Only events that concern these partners.
+    #[schemars(length(max = MAX_FILTER_VALUES), extend("uniqueItems" = true))]
+    pub partners: Vec<Ref<Partner>>,
     /// Only events of these accounts.
     // Plain names, so that an account can be deleted while it is listed here.
     #[schemars(length(max = MAX_FILTER_VALUES), extend("uniqueItems" = true, "x-names" = "account"))]

@@ -5,7 +5,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::transfer::validate_cron;
-use crate::catalog::{FieldError, KindMetadata, Ref, Resource, Storage};
+use crate::catalog::{FieldError, KindMetadata, Partner, Ref, Resource, Storage};
 use crate::ids::Name;
 use crate::path::VirtualPath;
 use crate::units::TimeSpan;
@@ -80,6 +80,9 @@ pub struct ReportSchedule {
     #[serde(default)]
     #[schemars(extend("x-min" = "1s", "x-max" = "3650d"))]
     pub period: Option<TimeSpan>,
+    /// Only the rows about this partner.
+    #[serde(default)]
+    pub partner: Option<Ref<Partner>>,
     /// Only the rows about this account.
     #[serde(default)]
     pub account: Option<Name>,
