@@ -88,6 +88,9 @@ impl Filter {
             && spec
                 .min_severity
                 .is_none_or(|min| severity().is_ok_and(|severity| severity >= min))
+            && any(&spec.partners, |partner| {
+                event.partners().iter().any(|(_, name)| *name == partner.as_str())
+            })
             && any(&spec.accounts, |name| event.account.as_deref() == Some(name.as_str()))
             && any(&spec.groups, |name| {
                 event.groups.iter().any(|group| group == name.as_str())
@@ -165,6 +168,7 @@ mod tests {
             (json!({ "accounts": ["argosy-test"], "groups": ["other"] }), false),
             (json!({ "accounts": ["argosy"] }), false),
             (json!({ "transfers": ["a"] }), false),
+            (json!({ "partners": ["a"] }), false),
             (json!({ "path": "**/*.txt" }), true),
             (json!({ "path": "**/*.csv" }), false),
             (json!({ "path": "/in/**" }), false),

@@ -235,7 +235,7 @@ fn full_sample() -> EventFields {
         "reason": "text", "peer": "192.0.2.1:50000", "account": "alice", "groups": ["partners"], "actor": "admin",
         "provider": "corp", "protocol": "sftp", "service": "sftp", "session": "1", "path": "/in/a.csv", "target": "/in/b.csv",
         "storage": "files", "storage_path": "/alice/in/a.csv", "size": 1, "bytes": 1, "sha256": "0".repeat(64),
-        "tracking_id": "0".repeat(20), "sender": "alice",
+        "tracking_id": "0".repeat(20), "sender": "alice", "partner": "acme",
     });
     let mut sample: EventFields = serde_json::from_value(optional).unwrap_or_default();
     sample.extend(minimal_sample());

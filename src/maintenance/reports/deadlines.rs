@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use argosy_api::files::{DeadlineState, DueTime, DueTimes};
+use argosy_api::files::{AccountFilter, DeadlineState, DueTime, DueTimes};
 use argosy_audit::tracking::{Latest, Topic};
 use argosy_audit::{AuditIndex, SearchError};
+use argosy_events::partners::{self, PartnerFilter};
 use argosy_events::{Event, RecordedEvent};
 use argosy_model::catalog::{CronSchedule, ExpectedFile, TenantSet, View};
 use argosy_model::clock::UnixMillis;
@@ -40,6 +41,8 @@ fn verdict(latest: &Latest, view: &View, tenants: Option<&TenantSet>) -> Option<
         is_current: current.is_some_and(|object| Some(object.id) == attribution.object_id),
         time: DueTime {
             deadline: progress.deadline,
+            partner: attribution.partner,
+            partner_id: attribution.partner_id,
             account: progress.account,
             transfer: progress.transfer,
             due: progress.due,
@@ -57,8 +60,11 @@ fn upcoming(view: &View, name: &Name, spec: &ExpectedFile, now: UnixMillis) -> O
         return None;
     }
     let schedule = CronSchedule::parse(&spec.cron, &spec.time_zone(view)).ok()?;
+    let partner = partners::of_expected_file(view, spec);
     Some(DueTime {
         deadline: name.clone(),
+        partner: partner.map(|partner| partner.name.clone()),
+        partner_id: partner.map(|partner| partner.id),
         account: spec.account.as_deref().cloned(),
         transfer: spec.transfer.as_deref().cloned(),
         due: schedule.except(&view.holidays(spec.holidays.as_ref())).after(now)?,
@@ -101,6 +107,18 @@ pub async fn list(
     }
     deadlines.sort_by_key(|due| std::cmp::Reverse(due.due));
     Ok(DueTimes { deadlines, gaps })
+}
+
+/// Keeps the due times that `filter` selects.
+pub fn retain(times: &mut Vec<DueTime>, filter: &AccountFilter, view: &View) {
+    times.retain(|due| filter.accepts(due.account.as_ref().map_or("", Name::as_str)));
+    if let Some(partner) = &filter.partner {
+        let wanted = PartnerFilter::new(partner, view);
+        times.retain(|due| {
+            let partner = due.partner_id.zip(due.partner.as_ref());
+            partner.is_some_and(|(id, name)| wanted.matches(id, name.as_str()))
+        });
+    }
 }
 
 /// Returns the last due time of each `expected-file` whose files are overdue. With `tenants`, `view` must be theirs.

@@ -4,17 +4,18 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use argosy_api::files::{AccountFilter, DeadlineState};
+use argosy_api::files::{AccountFilter, DeadlineState, Totals};
 use argosy_api::reports::{Report, ReportName};
 use argosy_audit::tracking::Scope;
 use argosy_audit::{AuditIndex, IndexError, Search, SearchError};
 use argosy_events::filter::Filter;
+use argosy_events::partners::PartnerFilter;
 use argosy_events::prose::format_time;
 use argosy_events::summary::{self, plain};
 use argosy_events::{ChangeStep, Event, EventType, Record};
 use argosy_model::access::{Access, Reach};
 use argosy_model::catalog::{
-    Account, Grant, GrantScope, Kind, Object, Operation, TenantSet, USERNAME_PLACEHOLDER, View,
+    Account, Grant, GrantScope, Kind, Object, ObjectId, Operation, TenantSet, USERNAME_PLACEHOLDER, View,
 };
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
@@ -60,6 +61,7 @@ pub struct ReportRequest {
 
 struct Builder {
     request: ReportRequest,
+    partner: Option<PartnerFilter>,
     index: Arc<AuditIndex>,
     report: Report,
     bytes: usize,
@@ -74,7 +76,7 @@ pub fn produce(index: Arc<AuditIndex>, request: ReportRequest) -> BoxFuture<'sta
             .has_period()
             .then_some((request.period.start, request.period.end))
             .unzip();
-        let report = Report {
+        let mut report = Report {
             report: name,
             organization: view.settings().organization,
             created_at: request.now,
@@ -92,8 +94,14 @@ pub fn produce(index: Arc<AuditIndex>, request: ReportRequest) -> BoxFuture<'sta
             columns: Vec::new(),
             rows: Vec::new(),
         };
+        let partner = request.filter.partner.as_deref();
+        report
+            .notes
+            .extend(partner.map(|partner| format!("Only the partner {partner}.")));
+        let partner = partner.map(|partner| PartnerFilter::new(partner, &view));
         let mut builder = Builder {
             request,
+            partner,
             index,
             report,
             bytes: 0,
@@ -176,10 +184,17 @@ impl Builder {
         }
     }
 
+    /// Returns whether an object belongs to the partner of the filter, if there is one.
+    fn accepts_partner_of(&self, kind: Kind, name: &str) -> bool {
+        let Some(wanted) = &self.partner else { return true };
+        let partner = self.request.view.partner_of(kind, name);
+        partner.is_some_and(|partner| wanted.selects(partner))
+    }
+
     fn accounts(&self) -> Vec<Name> {
         let names = self.request.view.objects(Kind::Account).names(None);
         names
-            .filter(|name| self.request.filter.accepts(name))
+            .filter(|name| self.request.filter.accepts(name) && self.accepts_partner_of(Kind::Account, name))
             .filter_map(|name| Name::parse(name).ok())
             .collect()
     }
@@ -218,45 +233,65 @@ impl Builder {
     async fn volume(&mut self) -> Result<(), SearchError> {
         self.begin(
             "partner type received received_bytes delivered downloaded downloaded_bytes rejected failures still_failed",
-            "Files that a transfer has found count for their storage. Failures include files that were delivered later.",
+            "Files from no partner count for their account, or for the storage on which a transfer found them. Delivered \
+             files count for both ends. Failures include files that were delivered later.",
         );
         let tenants = self
             .request
             .tenants
             .as_ref()
             .map(|names| self.request.view.tenant_ids(names));
+        let index = self.index.clone();
+        let period = self.request.period.clone();
+        if self.request.filter.account.is_some() {
+            for (name, sum) in index.totals(Scope::Account, period, tenants).await? {
+                if self.request.filter.accepts(&name) && self.accepts_partner_of(Kind::Account, &name) {
+                    self.push_volume(&name, "account", &sum);
+                }
+            }
+            return Ok(());
+        }
+        for (subject, sum) in index.totals(Scope::Partner, period.clone(), tenants.clone()).await? {
+            if let Some((name, id)) = subject.split_once('/')
+                && let Some(id) = ObjectId::parse(id)
+                && self.partner.as_ref().is_none_or(|wanted| wanted.matches(id, name))
+            {
+                let exists = self.request.view.objects(Kind::Partner).id(name) == Some(id);
+                self.push_volume(name, if exists { "partner" } else { "former partner" }, &sum);
+            }
+        }
+        if self.partner.is_some() {
+            return Ok(());
+        }
         for (scope, kind) in [(Scope::Account, "account"), (Scope::Storage, "storage")] {
-            for (name, sum) in self
-                .index
-                .totals(scope, self.request.period.clone(), tenants.clone())
+            for (name, sum) in index
+                .totals_without_partners(scope, period.clone(), tenants.clone())
                 .await?
             {
-                if self
-                    .request
-                    .filter
-                    .accepts(if scope == Scope::Account { &name } else { "" })
-                {
-                    self.push(json!([
-                        name,
-                        kind,
-                        sum.arrived.files,
-                        sum.arrived.bytes,
-                        sum.delivered.files,
-                        sum.downloaded.files,
-                        sum.downloaded.bytes,
-                        sum.rejected.files,
-                        sum.failures.files,
-                        sum.failed.files
-                    ]));
-                }
+                self.push_volume(&name, kind, &sum);
             }
         }
         Ok(())
     }
 
+    fn push_volume(&mut self, name: &str, kind: &str, sum: &Totals) {
+        self.push(json!([
+            name,
+            kind,
+            sum.arrived.files,
+            sum.arrived.bytes,
+            sum.delivered.files,
+            sum.downloaded.files,
+            sum.downloaded.bytes,
+            sum.rejected.files,
+            sum.failures.files,
+            sum.failed.files
+        ]));
+    }
+
     async fn deadlines(&mut self) -> Result<(), SearchError> {
         self.begin(
-            "deadline account transfer due on_time late missed percent_on_time",
+            "partner deadline account transfer due on_time late missed percent_on_time",
             "Late files arrived after their due time. Missed files had not arrived by the next one, or by now.",
         );
         let ReportRequest {
@@ -267,7 +302,7 @@ impl Builder {
             tenants,
             ..
         } = &self.request;
-        let found = deadlines::list(
+        let mut found = deadlines::list(
             &self.index,
             view,
             tenants.as_ref(),
@@ -277,20 +312,18 @@ impl Builder {
         .await?;
         let mut states = BTreeMap::<_, Vec<_>>::new();
         self.report.gaps.extend(found.gaps);
-        for due in found
-            .deadlines
-            .into_iter()
-            .filter(|due| filter.accepts(due.account.as_ref().map_or("", Name::as_str)))
-        {
+        deadlines::retain(&mut found.deadlines, filter, view);
+        for due in found.deadlines {
             states
-                .entry((due.deadline, due.account, due.transfer))
+                .entry((due.partner, due.partner_id, due.deadline, due.account, due.transfer))
                 .or_default()
                 .push(due.state);
         }
-        for ((deadline, account, transfer), states) in states {
+        for ((partner, _, deadline, account, transfer), states) in states {
             let [on_time, late, missed] = [DeadlineState::OnTime, DeadlineState::Late, DeadlineState::Missed]
                 .map(|wanted| states.iter().filter(|state| **state == wanted).count());
             self.push(json!([
+                partner,
                 deadline,
                 account,
                 transfer,
@@ -310,6 +343,7 @@ impl Builder {
             "The history of changes has the old and new values of each revision.",
         );
         let mut search = self.search(&[EventType::CatalogChanged], PAGE_SIZE);
+        search.filter.partners.extend(self.partner.clone());
         if let Some(tenants) = &self.request.tenants {
             search.filter.limit_to(tenants, &self.request.view);
         }
@@ -418,7 +452,7 @@ impl Builder {
         for account in self.accounts().iter().filter_map(|name| view.accounts.get(name)) {
             self.add_reach(&account.name.to_string(), account);
         }
-        if self.request.filter.account.is_some() {
+        if self.request.filter.account.is_some() || self.partner.is_some() {
             return;
         }
         let Some(anyone) = Name::parse(USERNAME_PLACEHOLDER).ok() else {
@@ -482,7 +516,7 @@ impl Builder {
 
     fn credentials(&mut self, mut all: Vec<Credential>) {
         self.begin(
-            "kind owner name algorithm created_at expires_at",
+            "kind owner name algorithm created_at expires_at partner",
             "The client certificates of accounts are those with which they have logged in.",
         );
         let view = self.request.view.clone();
@@ -496,6 +530,7 @@ impl Builder {
                 .filter_map(|name| view.accounts.get(name))
                 .flat_map(|account| credentials::of_account(&view, &account)),
         );
+        all.retain(|credential| self.accepts_partner_of(credential.owner.kind, credential.owner.name.as_str()));
         all.sort_by_key(|credential| credential.expires_at.unwrap_or(UnixMillis(i64::MAX)));
         for Credential {
             owner,
@@ -506,13 +541,15 @@ impl Builder {
             expires_at,
         } in all
         {
+            let partner = view.partner_of(owner.kind, owner.name.as_str());
             self.push(json!([
                 kind,
                 format!("{} {}", owner.kind, owner.name),
                 name,
                 algorithm,
                 created_at,
-                expires_at
+                expires_at,
+                partner.map(|partner| &partner.name)
             ]));
         }
     }

@@ -114,6 +114,7 @@ impl ReportJob {
         let due = period.end;
         let filter = AccountFilter {
             account: spec.account.as_ref().map(Name::to_string),
+            partner: spec.partner.as_deref().map(Name::to_string),
         };
         self.index.catch_up().await;
         let report = produce(

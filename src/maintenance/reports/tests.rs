@@ -81,9 +81,13 @@ impl Fixture {
     pub(crate) fn upload(&self, account: &str, file: &str, time: UnixMillis) {
         let path = format!("/{account}/{file}");
         for name in ["file-uploaded", "file-arrived"] {
-            let event = json!({"event": name, "tracking_id": format!("{account}-{file}"), "sender": account,
+            let mut event = json!({"event": name, "tracking_id": format!("{account}-{file}"), "sender": account,
                 "account": account, "storage": "files", "path": path, "storage_path": path, "size": 5,
                 "peer": "192.0.2.7:1", "service": "sftp", "protocol": "sftp", "session": "0".repeat(32), "bytes": 0, "duration_us": 0});
+            if let Some(partner) = self.node.view().partner_of(Kind::Account, account) {
+                event["partner"] = json!(partner.name);
+                event["partner_id"] = json!(partner.id);
+            }
             self.append(time, event);
         }
     }
@@ -115,13 +119,15 @@ impl Fixture {
 
     /// Produces a report about the last 24 hours.
     async fn report(&self, name: ReportName, account: Option<&str>) -> Report {
+        self.filtered_report(name, json!({"account": account})).await
+    }
+
+    async fn filtered_report(&self, name: ReportName, filter: Value) -> Report {
         self.index.catch_up().await;
         let request = ReportRequest {
             name,
             period: hours_ago(24)..NOW,
-            filter: AccountFilter {
-                account: account.map(str::to_owned),
-            },
+            filter: serde_json::from_value::<AccountFilter>(filter).unwrap(),
             view: self.node.view(),
             tenants: None,
             now: NOW,
@@ -150,6 +156,38 @@ async fn volume_counts_the_files_of_each_partner_within_the_period() {
     assert_eq!(all.gaps, Vec::<String>::new());
     let one = fixture.report(ReportName::Volume, Some("BOB")).await;
     assert_eq!(cells(&one, columns), json!([["bob", 1, 5]]));
+}
+
+#[tokio::test]
+async fn accounts_count_for_their_partner_and_not_for_its_successor() {
+    let fixture = Fixture::new();
+    fixture.put(Kind::Partner, "acme", json!({})).await;
+    for account in ["ann", "bob"] {
+        fixture.put(Kind::Account, account, json!({"partner": "acme"})).await;
+        fixture.upload(account, "a", hours_ago(2));
+        fixture.put(Kind::Account, account, json!({})).await;
+    }
+    fixture.upload("bob", "b", hours_ago(1));
+    let volume = async |filter: Value| {
+        let report = fixture.filtered_report(ReportName::Volume, filter).await;
+        cells(&report, "partner type received")
+    };
+    assert_eq!(
+        volume(json!({})).await,
+        json!([["acme", "partner", 2], ["bob", "account", 1]])
+    );
+    assert_eq!(volume(json!({"account": "bob"})).await, json!([["bob", "account", 2]]));
+    let deletion = Transaction {
+        deletes: vec![ObjectKey::new(Kind::Partner, &name("acme"))],
+        ..Transaction::default()
+    };
+    fixture.node.propose(deletion).commit(TIMEOUT).await.unwrap();
+    assert_eq!(
+        volume(json!({"partner": "acme"})).await,
+        json!([["acme", "former partner", 2]])
+    );
+    fixture.put(Kind::Partner, "acme", json!({})).await;
+    assert_eq!(volume(json!({"partner": "acme"})).await, json!([]));
 }
 
 #[tokio::test]

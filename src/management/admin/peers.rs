@@ -9,6 +9,7 @@ use argosy_api::options::Paging;
 use argosy_api::transfers::{TransferCommand, TransferError, TransferReply, TransferReport};
 use argosy_api::usage;
 use argosy_api::usage::{SessionFilter, SessionPage};
+use argosy_events::partners::PartnerFilter;
 use argosy_model::catalog::{TenantSet, View, ViewSource};
 use argosy_model::health::{DrainProgress, DrainRequest};
 use argosy_model::ids::{Name, SessionId};
@@ -56,6 +57,12 @@ fn matches(ListSessionsRequest { filter, page, .. }: &ListSessionsRequest, row: 
         && page.after.as_ref().is_none_or(|after| row.id > *after)
 }
 
+fn is_of_partner(view: &View, wanted: &PartnerFilter, session: &Session) -> bool {
+    let key = session.account_id().object_key();
+    let partner = view.partner_of(key.kind, key.name.as_str());
+    partner.is_some_and(|partner| wanted.selects(partner)) && session.object_id(view) == view.id_of(&key)
+}
+
 fn is_in(view: &View, tenants: Option<&TenantSet>, session: &Session) -> bool {
     tenants.is_none_or(|tenants| {
         let key = session.account_id().object_key();
@@ -70,6 +77,11 @@ pub fn add_routes(router: &mut PeerRouter, registry: &Arc<Registry>, traffic: &A
         let mut live = registry.list();
         let view = views();
         live.retain(|session| is_in(&view, request.tenants.as_ref(), session));
+        let count = live.len();
+        if let Some(partner) = &request.filter.partner {
+            let wanted = PartnerFilter::new(partner, &view);
+            live.retain(|session| is_of_partner(&view, &wanted, session));
+        }
         let rows = live.iter().map(|session| session_row(session, &traffic));
         let limit = request
             .page
@@ -77,7 +89,7 @@ pub fn add_routes(router: &mut PeerRouter, registry: &Arc<Registry>, traffic: &A
             .unwrap_or(usize::MAX)
             .min(limits::MAX_LISTED_SESSIONS);
         Ok(SessionPage {
-            count: live.len(),
+            count,
             sessions: rows.filter(|row| matches(&request, row)).take(limit).collect(),
             ..SessionPage::default()
         })

@@ -43,6 +43,9 @@ pub struct ReportArgs {
     /// For access and credentials: an earlier revision, as shown by `argosy history`
     #[arg(long, value_name = "REVISION")]
     revision: Option<u64>,
+    /// Only the rows about this partner
+    #[arg(long, value_name = "NAME")]
+    partner: Option<String>,
     /// Only the rows about this account
     #[arg(long, value_name = "NAME")]
     account: Option<String>,
@@ -74,7 +77,10 @@ impl ReportArgs {
             .call(GetReport {
                 report: name,
                 period: self.period.into(),
-                filter: AccountFilter { account: self.account },
+                filter: AccountFilter {
+                    account: self.account,
+                    partner: self.partner,
+                },
                 at: AtRevision {
                     revision: self.revision,
                 },

@@ -97,6 +97,7 @@ fn choices(column: &str) -> String {
     match column {
         "permissions" => format!("any of {}", Operation::ALL.map(Operation::as_str).join(", ")),
         "required_auth" => "any, password, key or password+key".to_owned(),
+        "contact_purpose" => "technical, business or security".to_owned(),
         "enabled" => "yes or no".to_owned(),
         _ => "names of groups, separated by semicolons".to_owned(),
     }
@@ -136,6 +137,15 @@ fn set_column(account: &mut Account, column: &str, cell: &str) -> Option<()> {
         "enabled" => account.disabled = !parse_bool(value)?,
         "email" => value.clone_into(&mut account.email),
         "description" => value.clone_into(&mut account.description),
+        "tenant" => account.set(column, value),
+        "partner" => value.clone_into(&mut account.partner.name),
+        "company" => value.clone_into(&mut account.partner.company),
+        "notes" => value.clone_into(&mut account.partner.notes),
+        "contact_email" => value.clone_into(&mut account.partner.contact.email),
+        "contact_name" => value.clone_into(&mut account.partner.contact.name),
+        "contact_purpose" => {
+            account.partner.contact.purpose = serde_json::from_value(json!(value.to_lowercase())).ok()?
+        }
         _ => account.unsupported(column),
     }
     Some(())

@@ -7,6 +7,7 @@ mod csv_file;
 mod limits;
 mod model;
 mod openssh;
+mod partners;
 mod rules;
 mod sftpgo;
 mod sftpplus;
@@ -65,7 +66,8 @@ pub enum ImportCommand {
     /// Import accounts from a CSV file
     ///
     /// The first row names the columns: name, and any of password, password_hash, keys, totp_secret, required_auth, home,
-    /// permissions, groups, allowed_networks, expires_at, enabled, email and description.
+    /// permissions, groups, allowed_networks, expires_at, enabled, email, description and tenant. The columns partner,
+    /// company, contact_email, contact_name, contact_purpose and notes create partners; several rows can name the same one.
     Csv {
         /// The CSV file, in UTF-8
         #[arg(value_name = "CSV")]
@@ -93,6 +95,9 @@ pub struct Options {
     /// Do not disable accounts because of this setting, although it will not be enforced
     #[arg(long, value_name = "SETTING")]
     accept: Vec<String>,
+    /// Create a partner for each account, with the same name
+    #[arg(long)]
+    partners: bool,
     /// Let the file replace objects of the same name; by default, applying it fails if one exists
     #[arg(long)]
     replace: bool,
@@ -142,6 +147,7 @@ pub fn run(command: &ImportCommand, format: Format) -> Result<(), CliError> {
     let accounts = || objects.iter().filter(|object| object["kind"] == "account");
     let disabled = accounts().filter(|account| account["spec"]["enabled"] == false).count();
     let count = accounts().count();
+    let partners = objects.iter().filter(|object| object["kind"] == "partner").count();
     let batched = if objects.len() > BATCH_SIZE { " --batched" } else { "" };
     let absent = |object: &Value| json!({ "kind": object["kind"], "name": object["name"], "absent": true });
     let expected: Vec<_> = if options.replace {
@@ -157,13 +163,17 @@ pub fn run(command: &ImportCommand, format: Format) -> Result<(), CliError> {
     sys::write_file(&options.file, text.as_bytes(), 0o600)?;
 
     if format != Format::Table {
-        let report = json!({ "file": file.to_string(), "accounts": count, "disabled": disabled, "findings": findings });
+        let report = json!({ "file": file.to_string(), "accounts": count, "disabled": disabled,
+            "partners": partners, "findings": findings });
         return output::print_value(format, &report);
     }
     output::emit(&describe(&findings))?;
     output::emit(&format!(
         "Wrote {count} account(s) to {file}, {disabled} of them disabled.\n"
     ))?;
+    if partners > 0 {
+        output::emit(&format!("Applying it also creates {partners} partner(s).\n"))?;
+    }
     for storage in findings.iter().filter(|finding| finding.effect == Effect::NewStorage) {
         let warning = format!(
             "Applying it creates the {}, and nodes will write to {}.",

@@ -16,6 +16,7 @@ use serde::Serialize;
 use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
 
+use super::partners::PartnerDetails;
 use super::rules::Rule;
 
 /// What happened to a setting that could not be mapped exactly.
@@ -103,6 +104,7 @@ pub struct Account {
     pub name: String,
     /// The source has disabled the account.
     pub disabled: bool,
+    pub partner: PartnerDetails,
     pub description: String,
     pub email: String,
     pub expires_at: Option<UnixMillis>,

@@ -883,3 +883,34 @@ fn spreadsheet_exports_are_read_or_refused_with_the_reason() {
         assert!(message.contains(reason), "{message}");
     }
 }
+
+#[test]
+fn partners_precede_their_accounts_and_collect_their_contacts() {
+    let text = "name,partner,company,contact_email,tenant\n\
+                ann,acme,Acme Corp,a@acme.example,\nbob,acme,Other,b@acme.example,\ncy,acme,,nonsense,\n\
+                di,acme,,,eu\neu.ed,eu.bank,,,eu\nfay,a/b,,,\n../x,unused,,,\nstaff,,,,\n";
+    for (partners, expected) in [
+        (false, "acme eu.bank ann bob cy eu.ed staff"),
+        (true, "acme eu.bank staff ann bob cy eu.ed staff"),
+    ] {
+        let options = Options {
+            partners,
+            ..Options::default()
+        };
+        let converted = writer::convert(csv_file::read(text).unwrap(), "csv", &options);
+        let names = converted.objects.iter().map(|object| object["name"].as_str().unwrap());
+        assert_eq!(Vec::from_iter(names).join(" "), expected);
+        assert_eq!(converted.spec("acme")["company"], "Acme Corp");
+        assert_eq!(converted.spec("acme")["contacts"].as_array().unwrap().len(), 2);
+        assert_eq!(converted.spec("eu.bank")["tenant"], "eu");
+        converted.assert_account("cy", &[], &json!({ "partner": "acme" }));
+        for (account, setting) in [
+            ("bob", "company"),
+            ("cy", "contacts"),
+            ("di", "account"),
+            ("fay", "account"),
+        ] {
+            assert_eq!(converted.settings(Effect::Skipped, account), [setting]);
+        }
+    }
+}

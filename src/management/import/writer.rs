@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 
 use super::Options;
 use super::model::{Account, Effect, Finding, Import, Password, printable};
+use super::partners::Partners;
 use super::rules::{Grants, Paths, Rule};
 
 /// The objects of an import, and its report.
@@ -76,8 +77,12 @@ pub fn convert(mut import: Import, source: &str, options: &Options) -> Converted
 
     let mut names = BTreeSet::new();
     let mut folders = BTreeMap::new();
+    let mut partners = Partners::default();
     for mut account in accounts {
-        let spec = account_spec(&mut account, &storages, &options.accept);
+        if options.partners {
+            account.use_own_partner();
+        }
+        let mut spec = account_spec(&mut account, &storages, &options.accept);
         let totp = account
             .totp
             .take()
@@ -94,6 +99,7 @@ pub fn convert(mut import: Import, source: &str, options: &Options) -> Converted
                 .err()
                 .map(|problem| problem.detail),
         };
+        let problem = problem.or_else(|| partners.add(&mut account, &mut spec).err());
         match problem {
             Some(problem) => account.report(Effect::Skipped, "account", format!("{problem}; create it by hand")),
             None => {
@@ -109,10 +115,12 @@ pub fn convert(mut import: Import, source: &str, options: &Options) -> Converted
         import.findings.append(&mut account.findings);
     }
     allow_nested_homes(&mut objects, &mut import);
+    let mut objects_in_order = partners.into_objects();
+    objects_in_order.append(&mut objects);
     import.findings.sort();
     import.findings.dedup();
     Converted {
-        objects,
+        objects: objects_in_order,
         folders,
         findings: import.findings,
     }

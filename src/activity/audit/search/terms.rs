@@ -7,6 +7,8 @@ use std::net::IpAddr;
 
 use argosy_events::Fields;
 use argosy_events::filter::{self, Filter, PathPattern};
+use argosy_events::partners::PartnerFilter;
+use argosy_model::catalog::ObjectId;
 use ipnet::IpNet;
 
 /// Length of the pieces of a file name by which a glob finds it, in bytes.
@@ -50,6 +52,16 @@ impl Terms {
         }
     }
 
+    /// Adds the terms under which any [`PartnerFilter`] for this partner finds something.
+    pub fn add_partner(&mut self, id: ObjectId, name: &str) {
+        self.add("partner", id.to_string().as_bytes());
+        self.add("partner", name.to_lowercase().as_bytes());
+    }
+
+    pub fn of_partner(filter: &PartnerFilter) -> String {
+        Self::of(|terms| terms.add("partner", filter.to_string().as_bytes()))
+    }
+
     pub fn add_ngrams(&mut self, text: &str) {
         for ngram in text.as_bytes().windows(NGRAM_BYTES) {
             self.add("ngram", ngram);
@@ -73,6 +85,9 @@ pub(super) fn of_event(fields: &Fields<'_>) -> String {
     }
     if let Some(tenant) = &fields.tenant {
         terms.add("tenant", tenant.as_bytes());
+    }
+    for (id, name) in fields.partners() {
+        terms.add_partner(id, name);
     }
     for id in fields.tracking_id.iter().chain(&fields.members) {
         terms.add("tracking_id", id.as_bytes());
@@ -116,6 +131,9 @@ pub(super) fn query(filter: &Filter) -> Option<String> {
             .map(|name| Terms::of(|terms| terms.add("tenant", name.as_bytes())))
             .collect()
     }));
+    if !filter.partners.is_empty() {
+        conditions.push(filter.partners.iter().map(Terms::of_partner).collect());
+    }
     conditions.extend(filter.path.as_ref().map(path_alternatives));
     conditions.extend(
         filter

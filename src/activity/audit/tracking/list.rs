@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use argosy_api::files::TrackingFilter;
 use argosy_events::filter::PathPattern;
+use argosy_events::partners::PartnerFilter;
 use argosy_events::tracking::{TrackedFile, TrackedFiles};
 use argosy_model::clock::UnixMillis;
 use rusqlite::types::Value;
@@ -38,7 +39,7 @@ impl FileCursor {
 /// A request for one page of files.
 #[derive(Debug, Clone, Default)]
 pub struct FileSearch {
-    /// The conditions.
+    /// The conditions. A name in `partner` selects every partner that has had it; an ID selects one.
     pub filter: TrackingFilter,
     /// The earliest arrival, inclusive.
     pub since: Option<UnixMillis>,
@@ -83,6 +84,9 @@ pub(super) fn terms(row: &FileRow, file: &TrackedFile, first_name: &str) -> Stri
         for id in row.entries.iter().map(|entry| entry.tenant_id).chain(file.sender_id) {
             terms.add("viewer", id.to_string().as_bytes());
         }
+        for partner in &row.partners {
+            terms.add_partner(partner.id, partner.name.as_str());
+        }
         if row.has_crossed() {
             terms.add("state", CROSSED.as_bytes());
             for entry in &row.entries {
@@ -98,6 +102,18 @@ pub(super) fn terms(row: &FileRow, file: &TrackedFile, first_name: &str) -> Stri
 }
 
 impl FileSearch {
+    fn partner(&self) -> Option<PartnerFilter> {
+        self.filter.partner.as_deref().map(PartnerFilter::parse)
+    }
+
+    fn accepts_partners(&self, row: &FileRow, viewer: &Viewer) -> bool {
+        let Some(wanted) = self.partner() else { return true };
+        let partners = row.partners_for(viewer);
+        partners
+            .iter()
+            .any(|partner| wanted.matches(partner.id, partner.name.as_str()))
+    }
+
     /// Returns the accepted values of each kind of keyword that has a condition.
     fn conditions(&self) -> Vec<(&'static str, Vec<String>)> {
         let lower = |value: &Option<String>| Vec::from_iter(value.as_deref().map(str::to_lowercase));
@@ -120,6 +136,7 @@ impl FileSearch {
             }
             conditions.push(Vec::from_iter(values.iter().map(|value| term(kind, value))));
         }
+        conditions.extend(self.partner().map(|partner| vec![Terms::of_partner(&partner)]));
         if let Some(ids) = viewer.ids() {
             // No ID is empty, which keeps the condition valid for an empty list.
             let ids = ids.iter().map(ToString::to_string).chain([String::new()]);
@@ -177,7 +194,7 @@ impl FileSearch {
                 }
                 page.next = Some(format!("{time}_{id}"));
                 let row = FileRow::load(db, &id)?.unwrap_or_default();
-                if !viewer.may_see(&row) {
+                if !viewer.may_see(&row) || !self.accepts_partners(&row, viewer) {
                     continue;
                 }
                 let Some((file, arrival)) = row.describe(db, &id, viewer)?.zip(row.arrival_for(viewer)) else {

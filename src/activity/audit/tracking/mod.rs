@@ -54,7 +54,7 @@ pub(crate) const SCHEMA: &str = "
     CREATE INDEX copies_by_location ON copies (current_location) WHERE current_location IS NOT NULL;
     CREATE TABLE totals (
         scope INTEGER, time INTEGER, tenant TEXT, name TEXT, counter INTEGER, files INTEGER, bytes INTEGER,
-        PRIMARY KEY (scope, time, tenant, name, counter)
+        has_partner INTEGER, PRIMARY KEY (scope, time, tenant, name, counter, has_partner)
     ) WITHOUT ROWID;
     CREATE TABLE latest (
         topic INTEGER NOT NULL, name TEXT NOT NULL, rank INTEGER NOT NULL, event INTEGER NOT NULL, body TEXT NOT NULL,

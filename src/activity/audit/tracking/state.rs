@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use argosy_events::partners::{PartnerRole, RelatedPartner};
 use argosy_events::tracking::{Delivery, DeliverySource, Download, FileCopy, Placement, TrackedFile, TrackingState};
 use argosy_events::{ArrivalRoute, Event, EventOutcome, FileVerb, Outcome, RecordedEvent, TransferredFile};
 use argosy_model::catalog::{InDoubtRule, ObjectId, StoragePath};
@@ -15,6 +16,37 @@ use crate::IndexError;
 
 /// Maximum number of downloads that are kept for a file. The audit log has all of them.
 const MAX_DOWNLOADS: usize = 16;
+
+/// Maximum number of partners under which a file is found.
+const MAX_PARTNERS: usize = 1000;
+
+/// A partner that an event about a file concerns.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct FilePartner {
+    pub id: ObjectId,
+    pub name: Name,
+    /// The tenant of the event.
+    pub tenant: Option<ObjectId>,
+}
+
+impl FilePartner {
+    pub fn new(partner: &RelatedPartner, tenant: Option<ObjectId>) -> Self {
+        Self {
+            id: partner.id,
+            name: partner.name.clone(),
+            tenant,
+        }
+    }
+
+    /// Returns the partner from which the file of an event came.
+    fn sender(RecordedEvent { event, attribution }: &RecordedEvent) -> Option<Self> {
+        let partner = match event {
+            Event::FileOperation(_) => attribution.main_partner()?,
+            _ => attribution.partner_in_role(PartnerRole::Sender)?.clone(),
+        };
+        Some(Self::new(&partner, attribution.tenant_id))
+    }
+}
 
 fn keep_min<T: Ord>(slot: &mut Option<T>, value: T) {
     *slot = slot.take().into_iter().chain([value]).min();
@@ -34,6 +66,8 @@ pub(super) struct Arrival {
     sender: Option<String>,
     sender_id: Option<ObjectId>,
     pub tenant: Option<ObjectId>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    partner: Option<FilePartner>,
     storage: Option<Name>,
     size: u64,
     rejection: Option<String>,
@@ -45,7 +79,8 @@ pub(super) struct Arrival {
 
 impl Arrival {
     /// Returns the arrival or rejection that an event reports or implies.
-    fn of(RecordedEvent { event, attribution }: &RecordedEvent, stamp: Stamp, key: i64) -> Option<Self> {
+    fn of(recorded: &RecordedEvent, stamp: Stamp, key: i64) -> Option<Self> {
+        let RecordedEvent { event, attribution } = recorded;
         let tracking = event.tracking()?;
         let new = |path: &VirtualPath, storage: Option<&Name>, size| Self {
             is_implied: false,
@@ -54,6 +89,7 @@ impl Arrival {
             sender: tracking.sender.clone(),
             sender_id: tracking.sender_id,
             tenant: attribution.tenant_id,
+            partner: FilePartner::sender(recorded),
             storage: storage.cloned(),
             size,
             rejection: None,
@@ -149,6 +185,12 @@ pub(super) struct FileRow {
     /// One entry for each tenant that has handled the file.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub entries: Vec<TenantEntry>,
+    /// The partners that its events concern.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub partners: BTreeSet<FilePartner>,
+    /// The partner that sent it over AS2 into an account that is not its own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    as2_sender: Option<FilePartner>,
     /// Whether one of its events belongs to no tenant.
     is_central: bool,
 }
@@ -175,6 +217,32 @@ impl FileRow {
         self.arrival.as_ref()?.sender_id
     }
 
+    /// Returns the partner from which the file came.
+    pub fn sending_partner(&self) -> Option<&FilePartner> {
+        self.as2_sender.as_ref().or(self.arrival.as_ref()?.partner.as_ref())
+    }
+
+    /// Returns the partners of the file that `viewer` may know. An account knows none.
+    pub fn partners_for(&self, viewer: &Viewer) -> Vec<&FilePartner> {
+        if matches!(viewer, Viewer::Sender(_)) {
+            return Vec::new();
+        }
+        self.partners
+            .iter()
+            .filter(|partner| viewer.covers(partner.tenant))
+            .collect()
+    }
+
+    /// Adds the partners of an event of `tenant`.
+    pub fn add_partners(&mut self, partners: &[RelatedPartner], tenant: Option<ObjectId>) {
+        for partner in partners {
+            self.partners.insert(FilePartner::new(partner, tenant));
+            if self.partners.len() > MAX_PARTNERS {
+                self.partners.pop_last();
+            }
+        }
+    }
+
     /// Returns whether a tenant sees only a part of what has happened to the file.
     pub fn has_crossed(&self) -> bool {
         self.entries.len() + usize::from(self.is_central) > 1
@@ -189,6 +257,11 @@ impl FileRow {
         self.entries.dedup_by_key(|entry| entry.tenant_id);
         if let Some(arrival) = Arrival::of(recorded, stamp, key) {
             keep_min(&mut self.arrival, arrival);
+        }
+        if matches!(recorded.event, Event::As2Received { .. })
+            && let Some(sender) = FilePartner::sender(recorded)
+        {
+            keep_min(&mut self.as2_sender, sender);
         }
         if let Some(hash) = source_hash(&recorded.event) {
             keep_min(&mut self.sha256, (stamp, hash));
@@ -234,6 +307,7 @@ impl FileRow {
             sender: None,
             sender_id: None,
             tenant: None,
+            partner: None,
             storage: entry.storage.clone(),
             size: entry.size.unwrap_or(arrival.size),
             rejection: None,
@@ -300,12 +374,15 @@ impl FileRow {
         } else {
             None
         };
+        let partners = self.partners_for(viewer).into_iter();
+        let partners = BTreeSet::from_iter(partners.map(|partner| partner.name.clone()));
         Ok(Some(TrackedFile {
             id: id.to_owned(),
             name: renamed.map_or(&arrival.name, |(_, name, _)| name).clone(),
             sender: arrival.sender.clone(),
             sender_id: arrival.sender_id,
             tenants: entries.map(|entry| entry.tenant.clone()).collect(),
+            partners: partners.into_iter().collect(),
             storage: arrival.storage.clone(),
             size: arrival.size,
             sha256: sha256.map(|(_, hash)| hash),

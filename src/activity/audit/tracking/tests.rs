@@ -257,6 +257,8 @@ async fn tenants_see_and_find_only_their_part_of_a_file() {
         for mut event in events("file", step) {
             event["tenant"] = json!("unit");
             event["tenant_id"] = json!(id(tenant));
+            event["partner"] = json!(format!("p{tenant}"));
+            event["partner_id"] = json!(id(10 + tenant));
             if tenant == 1 {
                 event["path"] = json!("/original");
             }
@@ -268,6 +270,8 @@ async fn tenants_see_and_find_only_their_part_of_a_file() {
     for (filter, finder) in [
         (json!({"account": "acme"}), 1),
         (json!({"name": "original"}), 1),
+        (json!({"partner": "P1"}), 1),
+        (json!({"partner": id(12)}), 2),
         (json!({"state": ["arrived"]}), 1),
         (json!({"transfer": "t"}), 2),
         (json!({"state": ["failed"]}), 2),
@@ -288,4 +292,33 @@ async fn tenants_see_and_find_only_their_part_of_a_file() {
             assert_eq!(page.files.len(), usize::from(tenant == finder), "{filter} for {tenant}");
         }
     }
+}
+
+#[tokio::test]
+async fn file_between_partners_is_found_and_counted_under_both() {
+    let id = |revision: u64| ObjectId::parse(&format!("{revision}-0")).unwrap();
+    let node = Fixture::new();
+    let mut history = [events("file", "select"), events("file", "delivered:a")].concat();
+    for event in &mut history {
+        event["partner"] = json!("acme");
+        event["partner_id"] = json!(id(1));
+        event["sender_id"] = json!(id(9));
+    }
+    history[2]["related_partners"] = json!([{"id": id(2), "name": "bank", "role": "recipient"}]);
+    node.append("a", Vec::from_iter((NOW..).zip(history)));
+    node.update().await;
+    for (partner, count) in [
+        (json!("acme"), 1),
+        (json!("bank"), 1),
+        (json!(id(2)), 1),
+        (json!(id(3)), 0),
+    ] {
+        assert_eq!(list(&node, json!({"partner": partner})).await.len(), count, "{partner}");
+    }
+    let own = node.index.file(Viewer::Sender(id(9)), "file").await.unwrap();
+    assert!(own.unwrap().partners.is_empty());
+    let always = UnixMillis(0)..UnixMillis(i64::MAX);
+    let totals = node.index.totals(Scope::Partner, always, None).await.unwrap();
+    let counts = totals.values().map(|sum| [sum.arrived.files, sum.delivered.files]);
+    assert_eq!(Vec::from_iter(counts), [[1, 0], [0, 1]]);
 }

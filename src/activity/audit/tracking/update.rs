@@ -38,7 +38,7 @@ pub(crate) struct Update<'a> {
 fn count(totals: &mut Changes, row: &FileRow, file: Option<TrackedFile>, times: i64) -> Option<(i64, String)> {
     let (file, arrival) = file.zip(row.arrival.as_ref())?;
     if !arrival.is_batch {
-        totals.add_file(&file, arrival.tenant, times);
+        totals.add_file(&file, row, arrival.tenant, times);
     }
     Some((arrival.key, list::terms(row, &file, &arrival.name)))
 }
@@ -61,11 +61,13 @@ impl<'a> Update<'a> {
         latest::add(self.db, record, &recorded, stamp, key)?;
         self.totals.add_event(&recorded, stamp.time());
         let Some(id) = event.tracking_id() else { return Ok(()) };
+        let partners = recorded.attribution.partners();
         // An event about the archive of a batch is also about the files in it.
         let members = event.transferred_file().into_iter().flat_map(|file| &file.members);
         for id in [id].into_iter().chain(members.map(String::as_str)) {
             let file = self.file(id)?;
             file.first = file.first.min(key);
+            file.row.add_partners(&partners, tenant);
             self.add_to_pass(id, event, tenant, stamp)?;
         }
         self.file(id)?.row.add(&recorded, stamp, key);

@@ -6,13 +6,14 @@ use std::sync::Arc;
 use argosy_api::changes::{FieldDiff, ObjectDiff};
 use argosy_api::{Problem, field};
 use argosy_cluster::{Committed, ProposeError};
+use argosy_events::partners::{PartnerRole, RelatedPartner};
 use argosy_events::{ChangeStep, Event};
 use argosy_model::catalog::history::Record;
 use argosy_model::catalog::tables::handler_cursors::HandlerOp;
 use argosy_model::catalog::tables::migrations::MigrationOp;
 use argosy_model::catalog::tables::shares::ShareOp;
 use argosy_model::catalog::{
-    Justification, Kind, Object, ObjectKey, OperationalOp, Outcome, Precondition, Spec, Transaction, View,
+    Justification, Kind, Object, ObjectKey, OperationalOp, Outcome, Partner, Precondition, Spec, Transaction, View,
 };
 use argosy_model::clock::UnixMillis;
 use serde_json::{Value, json};
@@ -95,6 +96,30 @@ struct Applied<'a> {
 }
 
 impl Applied<'_> {
+    /// Returns the partners of the changed objects before the change, and in the view `after` it.
+    fn partners(&self, after: &View) -> Vec<RelatedPartner> {
+        let mut found: Vec<&Object<Partner>> = Vec::new();
+        for (name, spec) in &self.transaction.puts {
+            found.extend(self.before.partner_of(spec.kind(), name.as_str()));
+            let partner = if spec.kind() == Kind::Partner {
+                Some(name)
+            } else {
+                spec.partner()
+            };
+            found.extend(partner.and_then(|partner| after.partner_of(Kind::Partner, partner.as_str())));
+        }
+        for key in &self.transaction.deletes {
+            found.extend(self.before.partner_of(key.kind, key.name.as_str()));
+        }
+        found.retain(|partner| partner.id.first_revision() <= self.revision);
+        found.sort_by_key(|partner| partner.id);
+        found.dedup_by_key(|partner| partner.id);
+        found
+            .into_iter()
+            .map(|partner| RelatedPartner::new(partner, PartnerRole::Other))
+            .collect()
+    }
+
     /// Returns substitutes for the first history rows, which a tenant can displace at once with another change.
     ///
     /// Unless a precondition confirms its previous version, an object is described in full, like a new one.
@@ -191,6 +216,7 @@ async fn catalog_changed(api: &Arc<AdminApi>, caller: &Caller, applied: &Applied
             None
         },
         justification,
+        related_partners: applied.partners(&api.node.view()),
         tenant,
         revision,
         objects,

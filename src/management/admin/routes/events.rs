@@ -7,6 +7,7 @@ use argosy_api::options::{EndCode, StreamEnd};
 use argosy_api::{Problem, ProblemCode};
 use argosy_audit::{FollowCursor, Follower, Search, SearchError};
 use argosy_events::filter::{Filter, FilterError};
+use argosy_events::partners::PartnerFilter;
 use argosy_events::{Event, Record};
 use argosy_model::catalog::AdminRole;
 use axum::response::Response;
@@ -42,9 +43,17 @@ pub(super) fn search_failed(error: SearchError) -> Problem {
 }
 
 fn parse_filter(call: &Call, filter: &EventFilter) -> Result<Filter, Problem> {
+    let partners = &filter.partner;
     let mut filter = filter
         .parse(call.node.clock.now(), &call.node.view().settings().zone())
         .map_err(invalid_filter)?;
+    if !partners.is_empty() {
+        let view = call.view();
+        filter.partners = partners
+            .iter()
+            .map(|partner| PartnerFilter::new(partner, &view))
+            .collect();
+    }
     if let Some(own) = call.caller.tenants() {
         filter.limit_to(own, &call.node.view());
     }

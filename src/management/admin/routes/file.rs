@@ -10,6 +10,7 @@ use argosy_api::transfers::{TransferCommand, TransferReply};
 use argosy_api::{Problem, ProblemCode};
 use argosy_audit::tracking::{FileCursor, FileSearch, Viewer};
 use argosy_events::filter::Filter;
+use argosy_events::partners::PartnerFilter;
 use argosy_events::prose::format_time;
 use argosy_events::{Allowance, Event, FileOrigin};
 use argosy_model::catalog::Kind;
@@ -66,8 +67,18 @@ fn viewer(call: &Call) -> Viewer {
     call.tenant_ids().map_or(Viewer::Cluster, Viewer::Tenants)
 }
 
-async fn list(call: Call, ListFiles { filter, period, page }: ListFiles) -> Result<TrackedFiles, Problem> {
+async fn list(
+    call: Call,
+    ListFiles {
+        mut filter,
+        period,
+        page,
+    }: ListFiles,
+) -> Result<TrackedFiles, Problem> {
     let Filter { since, until, .. } = parse_period(&call, &period)?;
+    if let Some(partner) = &mut filter.partner {
+        *partner = PartnerFilter::new(partner, &call.view()).to_string();
+    }
     let search = FileSearch {
         filter,
         since,
@@ -269,9 +280,7 @@ async fn due_times(call: Call, ListDeadlines { filter, period }: ListDeadlines) 
     let mut found = deadlines::list(&call.audit()?.index, &view, call.caller.tenants(), period, now)
         .await
         .map_err(search_failed)?;
-    found
-        .deadlines
-        .retain(|due| filter.accepts(due.account.as_ref().map_or("", Name::as_str)));
+    deadlines::retain(&mut found.deadlines, &filter, &view);
     found.gaps.extend(gaps);
     found.gaps.extend(
         (found.deadlines.len() > MAX_DUE_TIMES)

@@ -32,6 +32,9 @@ const COLUMNS: &[ColumnOf<Session>] = &[
 pub enum SessionCommand {
     /// List the sessions on all nodes (exit code 6 if a node does not respond)
     List {
+        /// Filter by partner
+        #[arg(long, value_name = "NAME", value_parser = parse::name)]
+        partner: Option<String>,
         /// Filter by account
         #[arg(long, value_name = "NAME", value_parser = parse::name)]
         account: Option<String>,
@@ -88,6 +91,7 @@ impl Run for SessionCommand {
     async fn run(self, context: &Context) -> Result<(), CliError> {
         match self {
             Self::List {
+                partner,
                 account,
                 provider,
                 service,
@@ -95,6 +99,7 @@ impl Run for SessionCommand {
                 node,
             } => {
                 let filter = SessionFilter {
+                    partner,
                     account,
                     provider,
                     service,

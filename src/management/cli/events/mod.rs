@@ -107,6 +107,9 @@ pub struct FilterArgs {
     /// Account name; can be repeated
     #[arg(long, visible_alias = "user", value_name = "NAME")]
     account: Vec<String>,
+    /// Show events that concern this partner
+    #[arg(long, value_name = "NAME")]
+    partner: Vec<String>,
     /// Name of an identity provider; can be repeated
     #[arg(long, value_name = "NAME")]
     provider: Vec<String>,
@@ -154,6 +157,7 @@ impl FilterArgs {
             provider: self.provider,
             actor: self.actor,
             transfer: self.transfer,
+            partner: self.partner,
             tenant: self.tenant,
             address: self.address,
             path: self.path,

@@ -48,6 +48,7 @@ const COLUMNS: &[ColumnOf<TrackedFile>] = &[
 const DUE_COLUMNS: &[ColumnOf<DueTime>] = &[
     ("DUE", |due| json!(due.due)),
     ("NAME", |due| json!(due.deadline)),
+    ("PARTNER", |due| json!(due.partner)),
     ("ACCOUNT", |due| json!(due.account)),
     ("TRANSFER", |due| json!(due.transfer)),
     ("STATE", |due| json!(due.state)),
@@ -80,6 +81,9 @@ pub enum FileCommand {
     ///
     /// Names are compared without regard to case. For what a transfer is working on now, run `argosy transfer status`.
     List {
+        /// Only files from or to this partner
+        #[arg(long, value_name = "NAME")]
+        partner: Option<String>,
         /// Only files that this account sent or downloaded
         #[arg(long, value_name = "NAME")]
         account: Option<String>,
@@ -143,6 +147,9 @@ pub enum ExpectedCommand {
     ///
     /// Lists the due times of each expected-file: by default those of today, and the next.
     Status {
+        /// Only the expected files of this partner
+        #[arg(long, value_name = "NAME")]
+        partner: Option<String>,
         /// Only the expected files of this account
         #[arg(long, value_name = "NAME")]
         account: Option<String>,
@@ -183,6 +190,7 @@ impl Run for FileCommand {
     async fn run(self, context: &Context) -> Result<(), CliError> {
         match self {
             Self::List {
+                partner,
                 account,
                 transfer,
                 state,
@@ -191,6 +199,7 @@ impl Run for FileCommand {
                 limit,
             } => {
                 let filter = TrackingFilter {
+                    partner,
                     account,
                     transfer,
                     state,
@@ -267,10 +276,14 @@ impl Run for FileCommand {
 
 impl Run for ExpectedCommand {
     async fn run(self, context: &Context) -> Result<(), CliError> {
-        let Self::Status { account, period } = self;
+        let Self::Status {
+            partner,
+            account,
+            period,
+        } = self;
         let list = context
             .call(ListDeadlines {
-                filter: AccountFilter { account },
+                filter: AccountFilter { account, partner },
                 period: period.into(),
             })
             .await?;

@@ -65,7 +65,10 @@ impl AccountActivity {
                 pending.extend(group.spec.groups.clone());
             }
         }
-        let filter = AccountFilter { account: name.clone() };
+        let filter = AccountFilter {
+            account: name.clone(),
+            partner: None,
+        };
         if ctx.is_auditor() {
             let list = ListFiles {
                 filter: TrackingFilter {

@@ -25,7 +25,7 @@ const NAME_PART_BYTES: std::ops::RangeInclusive<usize> = 3..=254;
 const MAX_LIVE_BATCH: usize = 500;
 
 /// The filters that are always shown.
-const MAIN_FILTERS: [&str; 5] = ["path", "account", "type", "since", "routine"];
+const MAIN_FILTERS: [&str; 6] = ["path", "partner", "account", "type", "since", "routine"];
 /// The parameter, label and placeholder of the filters that are folded away.
 const MORE_FILTERS: [(&str, &str, &str); 12] = [
     ("until", "Until", "2027-01-31 or 1h"),
@@ -238,6 +238,7 @@ impl<'a> EventRow<'a> {
     fn searches(&self) -> Vec<(&'static str, String)> {
         let related = [
             ("Same session", "session", text(&self.event.session)),
+            ("Same partner", "partner", text(&self.event.partner)),
             ("Same account", "account", text(&self.event.account)),
             ("Same transfer", "transfer", text(&self.event.transfer)),
             ("Same path", "path", text(&self.event.storage_path)),
@@ -282,6 +283,7 @@ fn event_filter(query: &Fields) -> EventFilter {
         outcome: all("outcome"),
         severity: all("severity"),
         account: all("account"),
+        partner: all("partner"),
         provider: all("provider"),
         actor: all("actor"),
         transfer: all("transfer"),

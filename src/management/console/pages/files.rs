@@ -66,6 +66,7 @@ async fn list(ctx: Context) -> Result {
     let states = ctx.query.get("state").split_terminator(',');
     let filter = TrackingFilter {
         account: query.trimmed("account"),
+        partner: query.trimmed("partner"),
         transfer: query.trimmed("transfer"),
         name: query.trimmed("name"),
         state: serde_json::from_value(states.collect()).map_err(|_| Error::invalid_filter("state"))?,
@@ -174,6 +175,7 @@ async fn expected(ctx: Context) -> Result {
         ctx.call(ListDeadlines {
             filter: AccountFilter {
                 account: ctx.query.trimmed("account"),
+                partner: ctx.query.trimmed("partner"),
             },
             period: period(&ctx.query),
         })

@@ -38,6 +38,7 @@ async fn show(ctx: Context) -> Result {
             period: period(&ctx.query),
             filter: AccountFilter {
                 account: ctx.query.trimmed("account"),
+                partner: ctx.query.trimmed("partner"),
             },
             at: AtRevision { revision },
         })

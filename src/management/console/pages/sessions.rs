@@ -36,6 +36,7 @@ struct ListPage<'a> {
 async fn list(ctx: Context) -> Result {
     let filter = SessionFilter {
         account: ctx.query.trimmed("account"),
+        partner: ctx.query.trimmed("partner"),
         service: ctx.query.trimmed("service"),
         node: ctx.query.trimmed("node"),
         ..SessionFilter::default()
