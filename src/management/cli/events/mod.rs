@@ -107,7 +107,7 @@ pub struct FilterArgs {
     /// Account name; can be repeated
     #[arg(long, visible_alias = "user", value_name = "NAME")]
     account: Vec<String>,
-    /// Show events that concern this partner
+    /// Name or ID of a partner; can be repeated
     #[arg(long, value_name = "NAME")]
     partner: Vec<String>,
     /// Name of an identity provider; can be repeated

@@ -303,6 +303,7 @@ fn render(file: &TrackedFile) -> String {
         ("SHA-256", optional(&file.sha256)),
         ("State", file.state.to_string()),
     ];
+    lines.extend(file.partners.iter().map(|partner| ("Partner", partner.to_string())));
     lines.extend(file.reason.iter().map(|reason| ("Reason", one_line(reason))));
     lines.extend(file.copies.iter().map(|copy| {
         (
