@@ -1380,6 +1380,17 @@ events! {
         #[serde(flatten)]
         outcome: EventOutcome,
     },
+    /// A mail about `count` failed files, late files or expiring credentials was sent to an operator or to a contact of
+    /// a partner, or failed and will be tried again.
+    #[event(394, "notification-sent", Info, outcome.code())]
+    #[sentence(OnSuccess, "A notification was sent to {email}")]
+    NotificationSent {
+        email: String,
+        subject: String,
+        count: u64,
+        #[serde(flatten)]
+        outcome: EventOutcome,
+    },
     /// A report schedule has produced and delivered its report for the time `due`. A failure is a `job-failed`.
     #[event(393, "scheduled-report", Info, Success)]
     ScheduledReport {

@@ -843,6 +843,9 @@ let reason = || "x".repeat(100_000);
         (392, "reminder-sent", Event::ReminderSent {
             account: String::new(), email: String::new(), reminders: Vec::new(), outcome: EventOutcome::Success,
         }),
+        (394, "notification-sent", Event::NotificationSent {
+            email: String::new(), subject: String::new(), count: 1, outcome: EventOutcome::Success,
+        }),
         (393, "scheduled-report", Event::ScheduledReport { schedule: name(), report: String::new(), due: time, rows: 1 }),
         (282, "deadline-recovered", Event::DeadlineRecovered { progress: progress() }),
         (283, "transfer-requested", requested),

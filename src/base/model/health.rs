@@ -190,6 +190,17 @@ pub struct Finding {
     pub affects: Vec<String>,
 }
 
+/// A credential that expires soon or has expired.
+#[derive(Debug, Clone)]
+pub struct Expiry {
+    /// The line for the status.
+    pub finding: Finding,
+    /// When it expires.
+    pub at: crate::clock::UnixMillis,
+    /// The lowest threshold that it has reached, in days. Zero means that it has expired.
+    pub days: u32,
+}
+
 impl Finding {
     /// Creates a finding about a resource, a `node` or a `job`.
     pub fn about(kind: impl Display, name: impl Display, message: String) -> Self {

@@ -15,6 +15,7 @@ pub mod handlers;
 pub mod login;
 pub mod objects;
 pub mod reports;
+pub mod schedules;
 pub mod status;
 pub mod transfers;
 pub mod usage;
@@ -35,6 +36,7 @@ pub fn declarations() -> impl Iterator<Item = &'static Declaration> {
         login::DECLARATIONS,
         objects::DECLARATIONS,
         reports::DECLARATIONS,
+        schedules::DECLARATIONS,
         status::DECLARATIONS,
         transfers::DECLARATIONS,
         usage::DECLARATIONS,

@@ -221,7 +221,7 @@ impl View {
 
     /// Returns the settings that concern the tenants in this view, and the defaults of the others.
     fn visible_settings(&self, mut all: Settings) -> Settings {
-        all.approval.notify.clear();
+        all.mail.operators.clear();
         all.mfa.required_for.retain_mut(|rule| {
             let is_for_everyone = rule.groups.is_empty();
             rule.groups.retain(|name| self.groups.contains_key(name.name()));

@@ -10,6 +10,7 @@
 mod lease;
 mod obstacles;
 pub mod runner;
+mod runs;
 pub mod scheduler;
 
 use std::collections::BTreeMap;
@@ -22,6 +23,7 @@ use argosy_model::ids::Name;
 use futures_util::future::BoxFuture;
 
 pub use self::lease::{Lease, LeaseError, read_state};
+pub use self::runs::Runs;
 use crate::NodeHandle;
 
 /// Time without contact with a leader after which a node stops its jobs.

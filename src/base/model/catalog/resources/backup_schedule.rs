@@ -59,6 +59,9 @@ impl Resource for BackupSchedule {
             ("INTERVAL", "spec.interval"),
             ("MAX BACKUPS", "spec.max_backups"),
             ("ENABLED", "spec.enabled"),
+            ("LAST RUN", "status.last_run"),
+            ("NEXT RUN", "status.next_run"),
+            ("ERROR", "status.error"),
         ],
         example: "Example:\n  argosy backup schedule create daily --storage backups --backup-passphrase-file passphrase.txt",
         ..KindMetadata::new("backup-schedule", "backup-schedules", "Manage scheduled backups")

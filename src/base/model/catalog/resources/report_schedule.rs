@@ -86,7 +86,7 @@ pub struct ReportSchedule {
     /// Only the rows about this account.
     #[serde(default)]
     pub account: Option<Name>,
-    /// The recipients' addresses. The mail goes through the SMTP server of the settings.
+    /// The recipients' addresses.
     #[serde(default)]
     #[schemars(length(max = 50), inner(email, length(max = 254)), extend("uniqueItems" = true, "x-label" = "Send to"))]
     pub to: Vec<String>,
@@ -108,6 +108,9 @@ impl Resource for ReportSchedule {
             ("TO", "spec.to"),
             ("STORAGE", "spec.storage"),
             ("ENABLED", "spec.enabled"),
+            ("LAST RUN", "status.last_run"),
+            ("NEXT RUN", "status.next_run"),
+            ("ERROR", "status.error"),
         ],
         example: "\
 Examples:

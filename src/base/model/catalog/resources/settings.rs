@@ -10,8 +10,9 @@ use smart_default::SmartDefault;
 use crate::catalog::limits::{MAX_FILE_PATTERNS, MAX_NETWORKS, MAX_PASSWORD_HISTORY};
 use crate::catalog::{
     AllowList, Certificate, FieldError, FilePattern, Kind, KindMetadata, MfaSettings, Network, Ref, Resource,
-    SmtpServer, TemporaryNames,
+    SmtpServer, TemporaryNames, View,
 };
+use crate::ids::Name;
 use crate::units::{ByteSize, TimeSpan};
 
 /// The name of the only settings object.
@@ -67,8 +68,8 @@ pub struct Settings {
     /// Who must use a second factor.
     #[schemars(title = "Second factor", extend("x-flag-prefix" = "mfa"))]
     pub mfa: MfaSettings,
-    /// E-mail to the owners of accounts.
-    #[schemars(title = "Invitations and password reset", extend("x-label" = "Mail to accounts"))]
+    /// Who is told, and through which server.
+    #[schemars(title = "Mail")]
     pub mail: MailSettings,
     /// Thresholds for automatic bans after failed logins.
     #[schemars(title = "Bans for failed logins")]
@@ -90,17 +91,32 @@ pub struct ApprovalSettings {
     #[schemars(length(max = 100), extend("uniqueItems" = true, "x-comma" = true))]
     #[schemars(extend("x-label" = "Kinds that need approval"))]
     pub kinds: Vec<Kind>,
-    /// Addresses that get mail about every request, in addition to the administrators who can approve it.
-    #[schemars(length(max = 20), inner(email, length(max = 254)), extend("uniqueItems" = true, "x-flag" = "approval-notify"))]
-    #[schemars(extend("x-label" = "Also send mail to"))]
-    pub notify: Vec<String>,
 }
 
-/// E-mail to the owners of accounts.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+/// The mail that the cluster sends.
+#[derive(Debug, Clone, SmartDefault, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct MailSettings {
-    /// The server that sends invitations, share links, password reset links, reminders and reports.
+    /// The addresses of the people who are told when something needs attention.
+    #[schemars(length(max = 20), inner(email, length(max = 254)), extend("uniqueItems" = true, "x-flag" = "operator"))]
+    pub operators: Vec<String>,
+    /// Tell the operators about files that have failed, are in doubt or cannot move.
+    #[default(true)]
+    #[schemars(extend("x-flag" = "notify-failed-files"))]
+    pub failed_files: bool,
+    /// Tell the operators about expected files that are late.
+    #[default(true)]
+    #[schemars(extend("x-flag" = "notify-late-files"))]
+    pub late_files: bool,
+    /// Tell the operators about passwords, keys, certificates and tokens that expire.
+    #[default(true)]
+    #[schemars(extend("x-flag" = "notify-expiring-credentials"))]
+    pub expiring_credentials: bool,
+    /// Tell the operators about changes that wait for approval. They are always told of an emergency override.
+    #[default(true)]
+    #[schemars(extend("x-flag" = "notify-change-requests"))]
+    pub change_requests: bool,
+    /// The server for all mail except that of event handlers. By default, the one that was added first.
     #[schemars(extend("x-label" = "Mail server"))]
     pub smtp_server: Option<Ref<SmtpServer>>,
     /// Let an account that has a password and an e-mail address request a link at which it sets a new password.
@@ -203,14 +219,24 @@ impl Settings {
         }
     }
 
-    /// Returns whether links to the web client can be sent by e-mail.
-    pub fn can_mail_links(&self) -> bool {
-        self.public_host.is_some() && self.mail.smtp_server.is_some()
-    }
-
     /// Returns `time_zone`.
     pub fn zone(&self) -> jiff::tz::TimeZone {
         jiff::tz::TimeZone::get(&self.time_zone).unwrap_or(jiff::tz::TimeZone::UTC)
+    }
+}
+
+impl View {
+    /// Returns the mail server of the settings, or else the oldest one, so that adding another changes nothing.
+    pub fn mail_server(&self) -> Option<&Name> {
+        let settings = self.settings.get(SETTINGS_NAME);
+        let named = settings.and_then(|settings| settings.spec.mail.smtp_server.as_deref());
+        let oldest = self.smtp_servers.values().min_by_key(|server| server.id);
+        named.or(oldest.map(|server| &server.name))
+    }
+
+    /// Returns whether links to the web client can be sent by e-mail.
+    pub fn can_mail_links(&self) -> bool {
+        self.settings().public_host.is_some() && self.mail_server().is_some()
     }
 }
 
@@ -226,8 +252,8 @@ impl Resource for Settings {
             let reason = "must be a DNS name or an IP address, without a scheme or port";
             return Err(FieldError::new("public_host", reason));
         }
-        if self.mail.password_reset && !self.can_mail_links() {
-            let reason = "requires `public_host` and `mail.smtp_server`";
+        if self.mail.password_reset && self.public_host.is_none() {
+            let reason = "requires `public_host`";
             return Err(FieldError::new("mail.password_reset", reason));
         }
         self.temporary_names.validate()

@@ -60,7 +60,7 @@ fn decides_administrators(before: &View, next: &View, key: &ObjectKey) -> bool {
         Kind::Totp => TotpOwner::parse(name.as_str()).is_none_or(|owner| owner.is_administrator),
         Kind::Settings => changes_administration(&before.settings(), &next.settings()),
         Kind::Certificate => before.settings().admin_certificate.as_deref() == Some(name),
-        Kind::SmtpServer => before.settings().mail.smtp_server.as_deref() == Some(name),
+        Kind::SmtpServer => before.mail_server() == Some(name) || next.mail_server() == Some(name),
         Kind::Storage => {
             // A folder of a node may hold a backup, a saved token, or files that the node's user executes.
             let root = local_root(next, key);

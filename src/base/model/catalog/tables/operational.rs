@@ -34,13 +34,16 @@ pub(crate) const STATE_PREFIX: &str = "job-state/";
 pub struct JobId(pub(super) String);
 
 impl JobId {
+    /// The key in a job's state that has the revision of the last [`OperationalOp::RunNow`].
+    pub const REQUEST_KEY: &str = "requested";
+
     /// Returns the ID of the job of this kind that works for the object `name`. `kind` must not contain `/`.
     pub fn new(kind: &str, name: &Name) -> Self {
         Self(format!("{kind}/{name}"))
     }
 
     /// Returns the ID of the job that ends with the object `key`, if its kind has jobs.
-    pub(crate) fn of_object(key: &ObjectKey) -> Self {
+    pub fn of_object(key: &ObjectKey) -> Self {
         match key.kind {
             Kind::BackupSchedule => Self::new(BackupSchedule::JOB_KIND, &key.name),
             kind => Self::new(kind.as_str(), &key.name),
@@ -210,6 +213,8 @@ pub enum OperationalOp {
     As2(Box<As2Op>),
     /// Records that a node has applied the file with this SHA-256.
     FileApplied(String),
+    /// Asks the job of a schedule for an additional run.
+    RunNow(JobId),
 }
 
 impl OperationalOp {
@@ -229,7 +234,7 @@ impl OperationalOp {
         match self {
             Self::Handler { change, .. } => !matches!(change, HandlerOp::Advance(_)),
             Self::Migration { change, .. } => matches!(change, MigrationOp::Start(_)),
-            other => matches!(other, Self::Pause { .. } | Self::Resume),
+            other => matches!(other, Self::Pause { .. } | Self::Resume | Self::RunNow(_)),
         }
     }
 }
@@ -302,6 +307,15 @@ impl OperationalState {
             OperationalOp::Totp { name, id, change } => changes.push(self.totp.apply(name, *id, change)?),
             OperationalOp::Migration { storage, change } => {
                 changes.extend(self.migrations.apply(storage, change, revision, at))
+            }
+            OperationalOp::RunNow(job) => {
+                if self.leases.get(job).is_none_or(|lease| lease.is_retired) {
+                    return Err(Rejection::LeaseLost { job: job.clone() });
+                }
+                changes.push(Change {
+                    key: job.state_row(JobId::REQUEST_KEY),
+                    value: Some(revision.to_string().as_bytes().into()),
+                });
             }
             OperationalOp::EraseKey(_) => {}
             OperationalOp::FileApplied(hash) => changes.push(self.applied_files.add(hash)),
