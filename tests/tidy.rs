@@ -221,6 +221,7 @@ const MAY_INSPECT: &[(&str, usize)] = &[
     ("src/management/console/pages/activity.rs", 2),
     ("src/transfer/runner/steps/transform.rs", 1),
     // Typesetting, on which no decision depends.
+    ("src/activity/automation/mail/layout.rs", 1),
     ("src/base/util/text.rs", 1),
     ("src/management/console/form/labels.rs", 1),
     ("src/management/console/html.rs", 1),

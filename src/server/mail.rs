@@ -1,4 +1,4 @@
-//! Sends invitations and password reset links through the SMTP server of the settings.
+//! Sends invitations and password reset links through the cluster's mail server.
 
 use std::time::Instant;
 
@@ -7,6 +7,22 @@ use argosy_auth::reason::{Reason, ReasonCode};
 use argosy_automation::mail::{Mail, SendError, send_once, tenants};
 use argosy_node::NodeHandle;
 use futures_util::TryFutureExt;
+
+use crate::config::NodeConfig;
+
+/// Returns the URL of this node's console, for links in mail.
+pub fn console_url(config: &NodeConfig) -> String {
+    let address = config.admin_address;
+    let host = match config.admin_names.first() {
+        Some(name) => name.clone(),
+        None if address.ip().is_unspecified() => config.peer_address.host(),
+        None => address.ip().to_string(),
+    };
+    match host.parse::<std::net::Ipv6Addr>() {
+        Ok(host) => format!("https://[{host}]:{}/console", address.port()),
+        Err(_) => format!("https://{host}:{}/console", address.port()),
+    }
+}
 
 /// Returns the function that sends a message once, without retrying.
 pub fn mailer(node: NodeHandle) -> AccountMailer {

@@ -13,7 +13,7 @@ use argosy_node::supervisor::WorkerKind::{Essential, Housekeeping};
 use argosy_node::supervisor::{StopSignal, Supervisor, WorkerOutput, until_stopped};
 use argosy_node::{NodeHandle, reseal};
 use argosy_protocol_core::lock_service;
-use argosy_reports::{FileWriter, ReportJob};
+use argosy_reports::{FileWriter, NotificationJob, ReportJob};
 use argosy_session::peers::{broadcast_updates, exchange_demands};
 use argosy_transfer::deadline::ExpectedFileJob;
 use argosy_vfs::quota::background::{QuotaJob, report_usage};
@@ -169,6 +169,14 @@ fn job_context(cx: Components) -> JobContext {
             vfs: vfs.clone(),
         }),
         Arc::new(CertificateRenewal { node: node.clone() }),
+        Arc::new(NotificationJob {
+            node: node.clone(),
+            index: cx.index.clone(),
+            tracker: cx.tracker.clone(),
+            reminders: cx.reminders,
+            certificates: argosy_certificates::expiry::reached,
+            console: cx.console_url,
+        }),
         Arc::new(ExpectedFileJob {
             node: node.clone(),
             index: cx.index.clone(),

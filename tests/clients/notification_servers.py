@@ -145,7 +145,8 @@ class MailHandler:
             authenticated=bool(session.authenticated),
             token=session.auth_data,
             headers={name.lower(): str(value) for name, value in message.items()},
-            body=message.get_body().get_content(),
+            body=message.get_body(("plain", "html")).get_content(),
+            html=message.get_body(("html", "plain")).get_content(),
             attachments={part.get_filename(): part.get_content() for part in message.iter_attachments()},
         )
         return "250 OK"

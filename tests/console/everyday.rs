@@ -84,10 +84,6 @@ fn dispatch_with_an_arrival_mail() {
     }
     console.fill("Send to", "ops@example.org");
     console.save_form();
-    assert_eq!(
-        object(&cluster, "settings/cluster")["spec"]["mail"]["smtp_server"],
-        "mail"
-    );
 
     for text in [
         "Transfers",

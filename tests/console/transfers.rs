@@ -41,7 +41,9 @@ fn set_up_a_push_with_an_email_on_failure() {
     let partner = Sshd::start();
     let arguments = json!({ "folder": cluster.path(""), "signing_secret": "", "password": "" });
     let mut mail = BackgroundClient::start(python_command("notification_servers.py", &arguments.to_string()));
-    let mail_port = mail.expect("ports")["ports"]["none"].to_string();
+    let mail_port = mail.expect("ports")["ports"]["none"].take();
+    let server = json!({ "host": "localhost", "port": mail_port, "security": "none", "from": "mft@example.org" });
+    cluster.api(0).put("/api/v1/smtp-servers/mail", &server).assert_ok();
     let upload = |name: &str| {
         let local = account.write_local_file(&cluster, name, name.as_bytes());
         Login::new(&cluster, &account, 0)
@@ -53,28 +55,31 @@ fn set_up_a_push_with_an_email_on_failure() {
     fs::create_dir(partner.home().join("inbox")).unwrap();
 
     let mut console = Console::sign_in(&cluster, "owner");
-    console.click_text("Transfers");
+    console.open("/console/setup");
+    console.fill("Operators", "ops@example.org");
+    for text in ["Set operators", "Save"] {
+        console.click_text(text);
+    }
+    eventually("the operators are saved", TIMEOUT, || {
+        let settings = cluster.api(0).get("/api/v1/settings/cluster").text();
+        settings.contains("ops@example.org").then_some(()).ok_or(settings)
+    });
+    console.open("/console/transfers");
     console.click_text("New transfer");
-    console.click_text("E-mail me on failure");
     for (label, value) in [
         ("Name", "invoices"),
         ("Folder", &format!("/{}", account.name)),
         ("Folder on the server", "inbox"),
-        ("Host", "127.0.0.1"),
+        ("Host", "127.0.0.1:22"),
         ("Port", &partner.address.port().to_string()),
         ("User name", Sshd::USER),
         ("Password", Sshd::PASSWORD),
-        ("Send to", "ops@example.org"),
-        ("SMTP host", "localhost:25"),
-        ("SMTP port", &mail_port),
-        ("Encryption", "None"),
-        ("Sender address", "mft@example.org"),
     ] {
         console.fill(label, value);
     }
     console.click_text("Review and create");
-    console.wait_until("document.activeElement.matches('#mail_host:invalid')");
-    console.fill("SMTP host", "localhost");
+    console.wait_until("document.activeElement.matches('#host:invalid')");
+    console.fill("Host", "127.0.0.1");
     console.assert_accessible();
     console.screenshots("new-transfer");
     console.click_text("Review and create");
@@ -99,16 +104,19 @@ fn set_up_a_push_with_an_email_on_failure() {
     upload("2.pdf");
     let message = mail.expect("recipients");
     assert_eq!(message["recipients"], json!(["ops@example.org"]));
-    assert_eq!(
-        message["headers"]["subject"],
-        "[Argosy] Transfer invoices needs attention"
-    );
+    assert_eq!(message["headers"]["subject"], "Transfer invoices is blocked");
     assert!(message["body"].as_str().unwrap().contains("Reason: "), "{message}");
     console.wait_for_text("Blocked");
     console.assert_accessible();
     console.screenshots("transfer");
     console.click_text("Dry run");
     console.wait_for_text("Nothing was changed");
+    let action = json!({ "type": "email", "smtp_server": "mail", "to": ["ops@example.org"] });
+    let handler = json!({ "filter": { "events": ["transfer-failed"] }, "action": action });
+    cluster
+        .api(0)
+        .put("/api/v1/event-handlers/invoices-failures", &handler)
+        .assert_ok();
     for (page, name) in [("transfers", "invoices"), ("handlers", "invoices-failures")] {
         console.open(&format!("/console/{page}"));
         console.assert_accessible();

@@ -4,6 +4,7 @@ mod approval;
 mod delivery;
 mod email;
 mod links;
+mod operators;
 mod reports;
 mod shares;
 mod webhook;

@@ -19,9 +19,7 @@ pub(super) fn start() -> Fixture {
             "",
         )
         .assert_ok();
-    fixture
-        .cli("settings set --smtp-server mail --organization Initech", "")
-        .assert_ok();
+    fixture.cli("settings set --organization Initech", "").assert_ok();
     fixture
         .account
         .update(&fixture.cluster, 0, json!({"email": "partner@example.org"}))

@@ -16,7 +16,7 @@ use argosy_model::health::Finding;
 use argosy_model::ids::Name;
 use argosy_model::path::{PathError, VirtualPath};
 use argosy_node::NodeHandle;
-use argosy_node::jobs::{self, Job, JobError, Lease, LeaseError};
+use argosy_node::jobs::{self, Job, JobError, Lease, LeaseError, Runs};
 use argosy_vfs::{Vfs, VfsError};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -134,21 +134,21 @@ impl Job for BackupJob {
                 let schedule = job.node.view().backup_schedules.get(&name).cloned();
                 let schedule = schedule.ok_or("the schedule was deleted")?;
                 let written = lease.load::<Written>(STATE_KEY).await?;
+                let mut runs = Runs::read(&job.node, &JobId::new(JOB_KIND, &name)).await?;
                 let now = tokio::time::Instant::now();
                 let may_try = retry.is_none_or(|(revision, at)| revision != schedule.revision || now >= at);
                 let has_new_key = job.node.view().storage_keys.values().any(|key| !key.spec.backed_up);
+                let is_regular = is_due(&schedule.spec, written.as_ref(), job.node.clock.now());
                 if !schedule.spec.enabled {
                     lease.report(None).await?;
-                } else if may_try
-                    && (retry.is_some()
-                        || has_new_key
-                        || is_due(&schedule.spec, written.as_ref(), job.node.clock.now()))
-                {
+                } else if runs.is_requested() || (may_try && (retry.is_some() || has_new_key || is_regular)) {
                     let result = tokio::time::timeout(BACKUP_TIMEOUT, job.back_up(&schedule, written, &lease)).await;
                     let error = job.record(&schedule, result.unwrap_or(Err(ScheduleError::Timeout)));
                     let retry_at = tokio::time::Instant::now() + RETRY_DELAY.min(schedule.spec.interval.0);
                     retry = error.is_some().then_some((schedule.revision, retry_at));
-                    lease.report(error).await?;
+                    let written = lease.load::<Written>(STATE_KEY).await?;
+                    runs.interval_start = written.as_ref().and_then(Written::newest).map(UnixMillis);
+                    runs.finish(&lease, job.node.clock.now(), error).await?;
                 }
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
@@ -167,10 +167,9 @@ impl BackupJob {
         let spec = &schedule.spec;
         let storage = self.node.view().storages.get(spec.storage.name()).cloned();
         let storage = storage.ok_or(ScheduleError::NoStorage)?;
-        let has_new_key = self.node.view().storage_keys.values().any(|key| !key.spec.backed_up);
-        let is_extra = has_new_key && !is_due(spec, written.as_ref(), self.node.clock.now());
+        let is_extra = !is_due(spec, written.as_ref(), self.node.clock.now());
         let summary = self.write(schedule, &storage).await?;
-        // Otherwise a few rotations would displace all earlier backups.
+        // Otherwise a few rotations or requests would displace all earlier backups.
         if is_extra {
             return Ok(summary);
         }

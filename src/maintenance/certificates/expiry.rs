@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use argosy_events::{Event, Journal};
 use argosy_model::catalog::View;
 use argosy_model::clock::{Clock, UnixMillis};
-use argosy_model::health::Finding;
+use argosy_model::health::{Expiry, Finding};
 use argosy_model::ids::Name;
 
 use super::limits::{EXPIRY_CHECK_INTERVAL, EXPIRY_WARNING_DAYS};
@@ -99,12 +99,14 @@ impl ExpiryMonitor {
 
 /// Returns a warning for each certificate or CRL that has reached a threshold.
 pub fn warnings(view: &View, now: UnixMillis) -> Vec<Finding> {
+    reached(view, now).into_iter().map(|expiry| expiry.finding).collect()
+}
+
+/// Returns each certificate or CRL that has reached a threshold.
+pub fn reached(view: &View, now: UnixMillis) -> Vec<Expiry> {
     let warning = |item: ExpiringItem| {
-        let verb = if threshold(&item, now)? == 0 {
-            "expired"
-        } else {
-            "expires"
-        };
+        let days = threshold(&item, now)?;
+        let verb = if days == 0 { "expired" } else { "expires" };
         let date = item.expires_at.to_timestamp().strftime("%Y-%m-%d");
         let message = format!(
             "{} {} ({}) {verb} on {date}",
@@ -117,7 +119,9 @@ pub fn warnings(view: &View, now: UnixMillis) -> Vec<Finding> {
             "revocation-list" => "authority",
             kind => kind,
         };
-        Some(Finding::about(kind, item.name, message).since(Some(item.expires_at).filter(|time| *time <= now)))
+        let at = item.expires_at;
+        let finding = Finding::about(kind, item.name, message).since((at <= now).then_some(at));
+        Some(Expiry { finding, at, days })
     };
     expiring_items(view).into_iter().filter_map(warning).collect()
 }

@@ -215,6 +215,13 @@ pub fn of_cluster(view: &View) -> Vec<Credential> {
             .has("join-token", name, "random")
             .valid(None, Some(token.spec.expires_at))
     }));
+    all.extend(outbound(view));
+    all
+}
+
+/// Returns the keys and certificates for connections to other servers.
+pub fn outbound(view: &View) -> Vec<Credential> {
+    let mut all = Vec::new();
     // The `public_key` of a host key or an OpenPGP key is listed under its own kind.
     for kind in Kind::ALL.into_iter().filter(|kind| {
         !matches!(

@@ -1,13 +1,15 @@
-//! Reports, their schedules, and reminders. All of them read only the configuration and the index of the audit log.
+//! Reports, their schedules, reminders and notifications. All of them read only the configuration and the audit log.
 
 mod credentials;
 pub mod deadlines;
+mod notifications;
 mod reminders;
 mod report;
 mod schedule;
 #[cfg(test)]
 mod tests;
 
+pub use notifications::NotificationJob;
 pub use reminders::Reminders;
 pub use report::{ReportRequest, produce};
 pub use schedule::{FileWriter, ReportJob};

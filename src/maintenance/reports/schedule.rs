@@ -1,20 +1,23 @@
 //! The job of a `report-schedule`.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use argosy_api::files::AccountFilter;
+use argosy_api::reports::{Report, ReportName};
 use argosy_audit::AuditIndex;
 use argosy_automation::mail::{Attachment, Mail, MailError, SendError, send_once};
 use argosy_events::Event;
-use argosy_model::catalog::{CronSchedule, Kind, Object, ObjectKey, ReportSchedule, StoragePath, View};
+use argosy_model::catalog::{CronSchedule, JobId, Kind, Object, ObjectKey, ReportSchedule, StoragePath, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_node::NodeHandle;
-use argosy_node::jobs::{Job, JobError, Lease};
+use argosy_node::jobs::{Job, JobError, Lease, Runs};
+use argosy_util::backoff;
 use argosy_util::crypto::short_hash;
-use argosy_util::text::plural;
+use argosy_util::text::{format_size, plural};
 use futures_util::future::BoxFuture;
 
 use crate::report::{ReportRequest, produce};
@@ -23,6 +26,14 @@ use crate::report::{ReportRequest, produce};
 const STATE_KEY: &str = "reported";
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The longest time between two attempts to deliver a report.
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
+
+/// Maximum number of partners whose volume is in the body of a mail.
+const MAX_PARTNERS_IN_BODY: usize = 10;
+
+const MONTH: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// How long after the end of its period a report is produced, so that the events of all nodes are here.
 const REPLICATION_DELAY: Duration = Duration::from_secs(2);
@@ -66,6 +77,10 @@ impl Job for ReportJob {
         let job = self.clone();
         Box::pin(async move {
             let mut stored: Option<(String, UnixMillis)> = lease.load(STATE_KEY).await?;
+            let id = JobId::new(job.kind(), &name);
+            let mut failures = 0_u32;
+            let mut retry_at = Instant::now();
+            let mut revision = 0;
             loop {
                 let view = job.node.view();
                 let now = job.node.clock.now() - REPLICATION_DELAY;
@@ -75,11 +90,25 @@ impl Job for ReportJob {
                     .as_ref()
                     .filter(|(cron, _)| *cron == schedule.spec.cron)
                     .map_or(schedule.changed_at, |(_, time)| *time);
-                if stored.is_some()
+                let runs = Runs::read(&job.node, &id).await?;
+                if runs.is_requested() {
+                    let period = period_until(&schedule.spec, &cron, job.node.clock.now());
+                    tokio::time::sleep(REPLICATION_DELAY).await;
+                    job.attempt(&lease, runs, schedule, period).await?;
+                } else if stored.is_some()
+                    && (Instant::now() >= retry_at || revision != schedule.revision)
                     && let Some(period) = next_period(&schedule.spec, &cron, reported, now)
                 {
-                    reported = period.end;
-                    job.deliver(schedule, period).await?;
+                    let due = period.end;
+                    revision = schedule.revision;
+                    if job.attempt(&lease, runs, schedule, period).await? {
+                        reported = due;
+                        failures = 0;
+                        retry_at = Instant::now();
+                    } else {
+                        failures = failures.saturating_add(1);
+                        retry_at = Instant::now() + backoff::delay(POLL_INTERVAL, MAX_RETRY_DELAY, failures);
+                    }
                 }
                 let state = (schedule.spec.cron.clone(), reported);
                 if stored.as_ref() != Some(&state) {
@@ -104,13 +133,109 @@ fn next_period(
     Some(start.unwrap_or(reported)..due)
 }
 
+/// Returns the period of a report that is requested at `now`. It is as long as that of the last scheduled one.
+fn period_until(spec: &ReportSchedule, cron: &CronSchedule, now: UnixMillis) -> Range<UnixMillis> {
+    let last = cron.before(UnixMillis(now.0 - now.0 % 1000));
+    let usual = last.and_then(|last| Some(Duration::from_millis(last.0.abs_diff(cron.before(last)?.0))));
+    let length = spec.period.map(|period| period.0).or(usual).unwrap_or(MONTH);
+    (now - length)..now
+}
+
+/// Returns the main figures of a report, as lines of `Label: value`.
+fn figures(report: &Report) -> String {
+    let cells = |column: &str| Vec::from_iter(report.rows.iter().filter_map(|row| row.get(column)));
+    let total = |column: &str| {
+        let sum: u64 = cells(column).iter().filter_map(|cell| cell.as_u64()).sum();
+        let text = if column.ends_with("_bytes") {
+            format_size(sum)
+        } else {
+            sum.to_string()
+        };
+        format!("{}: {text}", Report::heading(column))
+    };
+    let distinct = |column: &str| BTreeSet::from_iter(cells(column).into_iter().filter_map(|cell| cell.as_str())).len();
+    let expired_by = |time: UnixMillis| {
+        let times = cells("expires_at").into_iter();
+        let times = times.filter_map(|cell| UnixMillis::from_rfc3339(cell.as_str()?).ok());
+        times.filter(|expiry| *expiry <= time).count()
+    };
+    let rows = report.rows.len();
+    match report.report {
+        ReportName::Volume => {
+            // Deliveries count for both ends, so they have no total.
+            let totals = [
+                "received",
+                "received_bytes",
+                "downloaded",
+                "downloaded_bytes",
+                "rejected",
+            ]
+            .map(total);
+            let mut largest = Vec::from_iter(&report.rows);
+            largest.sort_by_key(|row| {
+                let count = |column: &str| row.get(column).and_then(|cell| cell.as_u64()).unwrap_or(0);
+                std::cmp::Reverse((count("still_failed"), count("received") + count("delivered")))
+            });
+            let lines = largest.into_iter().take(MAX_PARTNERS_IN_BODY).map(|row| {
+                let columns = ["partner", "received", "delivered", "still_failed"];
+                let [partner, received, delivered, failed] = columns.map(|column| Report::cell(row, column));
+                format!("\n{partner}: {received} received, {delivered} delivered, {failed} failed")
+            });
+            format!("{}\n{}", totals.join("\n"), String::from_iter(lines))
+        }
+        ReportName::Deadlines => ["due", "on_time", "late", "missed"].map(total).join("\n"),
+        ReportName::DormantAccounts => {
+            let enabled = cells("enabled").into_iter().filter(|cell| cell.as_bool() == Some(true));
+            format!("Dormant accounts: {rows}\nStill enabled: {}", enabled.count())
+        }
+        ReportName::Access => format!("Accounts: {}\nStorages: {}", distinct("account"), distinct("storage")),
+        ReportName::Credentials => {
+            let expired = expired_by(report.created_at);
+            let soon = expired_by(report.created_at + MONTH) - expired;
+            format!("Credentials: {rows}\nExpire within 30 days: {soon}\nExpired: {expired}")
+        }
+        ReportName::Changes => format!("Changes: {rows}\nAdministrators: {}", distinct("administrator")),
+    }
+}
+
 impl ReportJob {
-    /// After a failure this is repeated, with the same file names and the same message ID.
+    /// Tries to deliver a report, records the result, and returns whether the report is dealt with.
+    async fn attempt(
+        &self,
+        lease: &Lease,
+        runs: Runs,
+        schedule: &Object<ReportSchedule>,
+        period: Range<UnixMillis>,
+    ) -> Result<bool, JobError> {
+        let result = self.deliver(schedule, period).await;
+        let is_done = result.is_ok();
+        let error = result.unwrap_or_else(|error| Some(error.to_string()));
+        let job = JobId::new(self.kind(), &schedule.name);
+        let was_failing = self
+            .node
+            .view()
+            .operational
+            .leases
+            .get(&job)
+            .is_some_and(|lease| lease.error.is_some());
+        if let Some(reason) = error.clone()
+            && (is_done || !was_failing)
+        {
+            tracing::error!(error = reason, "failed to deliver a report");
+            let job = job.to_string();
+            self.node.journal.record(Event::JobFailed { job, reason });
+        }
+        runs.finish(lease, self.node.clock.now(), error).await?;
+        Ok(is_done)
+    }
+
+    /// Returns the refusal of a recipient if others have the report. After a failure this is repeated, with the same file
+    /// names and the same message ID.
     async fn deliver(
         &self,
         Object { name, spec, .. }: &Object<ReportSchedule>,
         period: Range<UnixMillis>,
-    ) -> Result<(), JobError> {
+    ) -> Result<Option<String>, JobError> {
         let due = period.end;
         let filter = AccountFilter {
             account: spec.account.as_ref().map(Name::to_string),
@@ -132,6 +257,7 @@ impl ReportJob {
         let stem = format!("{name}-{}", due.to_timestamp().strftime("%Y%m%dT%H%M%SZ"));
         let rows = report.rows.len();
         let statements = report.statements().join("\n");
+        let figures = figures(&report);
         let (csv, html) = argosy_util::task::blocking(move || (report.to_csv(), report.to_html())).await?;
         let attachments = vec![
             Attachment {
@@ -151,6 +277,7 @@ impl ReportJob {
                 (self.write_file)(format!("{}/{name}", self.kind()), location, file.text.clone()).await?;
             }
         }
+        let mut refusal = None;
         if !spec.to.is_empty() {
             let mail = Mail {
                 id: format!(
@@ -160,7 +287,7 @@ impl ReportJob {
                 to: spec.to.clone(),
                 subject: format!("Report: {}", spec.report.title()),
                 body: format!(
-                    "The report has {}, and is attached as CSV and as a page for printing.\n\n{statements}\n",
+                    "{figures}\n\nThe report has {}, and is attached as CSV and as a page for printing.\n\n{statements}\n",
                     plural(rows as u64, "row")
                 ),
                 attachments,
@@ -168,12 +295,7 @@ impl ReportJob {
             };
             match send_once(self.node.clone(), mail).await {
                 // Another attempt would repeat the message for the other recipients.
-                Err(error @ SendError::Failed(_, MailError::Partial(_))) => {
-                    self.node.journal.record(Event::JobFailed {
-                        job: format!("{}/{name}", self.kind()),
-                        reason: error.to_string(),
-                    })
-                }
+                Err(error @ SendError::Failed(_, MailError::Partial(_))) => refusal = Some(error.to_string()),
                 result => result?,
             }
         }
@@ -183,7 +305,7 @@ impl ReportJob {
             due,
             rows,
         });
-        Ok(())
+        Ok(refusal)
     }
 }
 

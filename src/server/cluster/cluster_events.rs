@@ -27,11 +27,13 @@ pub async fn record(mut cx: Components) {
         let status = node.status();
         let mut current = replica_problems(&status.health);
         for storage in vfs.unhealthy_storages() {
-            // The outage of a partner's server is not a problem of this node, unless the storage is required. Neither is a
+            // The outage of a partner's server or bucket is not a problem of this node, unless the storage is required. Neither is a
             // storage that nothing uses.
             let view = node.view();
             let spec = view.storages.get(&storage).map(|storage| &storage.spec);
-            if spec.is_some_and(|spec| spec.required || !spec.is_remote()) && view.uses_storage(&storage) {
+            if spec.is_some_and(|spec| spec.required || (!spec.is_remote() && spec.partner.is_none()))
+                && view.uses_storage(&storage)
+            {
                 let cause = probes.problem(&storage);
                 let cause = cause.as_deref().unwrap_or("the node's log has the cause");
                 current.push(NodeFailure {

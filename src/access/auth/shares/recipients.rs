@@ -68,7 +68,7 @@ const NO_CODE: &str = "--------";
 impl Authenticator {
     /// Checks the recipients of a new link, and counts them towards the owner's limit.
     pub(super) fn admit_recipients(&self, owner: &AccountId, new: &NewShare) -> Result<(), SelfServiceError> {
-        let settings = self.inner.node.view().settings();
+        let view = self.inner.node.view();
         let now = self.inner.node.clock.now();
         let recipients = &new.recipients;
         let problem = match recipients
@@ -83,7 +83,7 @@ impl Authenticator {
             None if recipients.len() > MAX_SHARE_RECIPIENTS => {
                 format!("A link can have at most {MAX_SHARE_RECIPIENTS} recipients")
             }
-            None if !settings.can_mail_links() => {
+            None if !view.can_mail_links() => {
                 "Links cannot be sent until an administrator sets a mail server and a public host name".to_owned()
             }
             None if recipients

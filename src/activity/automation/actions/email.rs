@@ -152,11 +152,21 @@ impl Email {
             subject: self.content.subject(&fields, audience)?,
             body: self.content.body(fields, audience)?,
             is_html: self.spec.html,
+            alternative: None,
             waits_for_deferred: self.failures < MAX_DEFERRALS,
             attachments: Vec::new(),
         };
+        let settings = (self.views)().settings();
         if audience == Audience::Account {
-            mail = mail.signed(&(self.views)().settings());
+            mail = mail.signed(&settings);
+        } else {
+            // A program may read what a template produces.
+            if self.spec.body.is_none() {
+                mail.add_layout(&settings);
+            }
+            if self.spec.subject.is_none() {
+                mail.subject.insert_str(0, "[Argosy] ");
+            }
         }
         if let Some(tenant) = &self.tenant
             && !tenants::admit(tenant, mail.to.len(), Instant::now())
@@ -270,10 +280,9 @@ impl Content {
 
     fn subject(&mut self, events: &[Map<String, Value>], audience: Audience) -> Result<String, ActionError> {
         let event = events.first().cloned().unwrap_or_default();
-        let first = match (&mut self.subject, audience) {
-            (Some(template), _) => template.render(&event),
-            (None, Audience::Account) => Ok(prose::headline(&event.into(), audience)),
-            (None, Audience::Administrator) => Ok(format!("[Argosy] {}", prose::headline(&event.into(), audience))),
+        let first = match &mut self.subject {
+            Some(template) => template.render(&event),
+            None => Ok(prose::headline(&event.into(), audience)),
         };
         let first = first.map_err(|error| ActionError::rejected(FieldError::new("subject", error)))?;
         Ok(match events.len() {

@@ -3,6 +3,7 @@
 //! lettre formats the message. Its SMTP client is not used, because in version 0.11.23 it accepts plain-text replies that
 //! were injected before STARTTLS, reads lines of any length, and cannot take a `ClientConfig`.
 
+mod layout;
 mod oauth;
 pub mod tenants;
 
@@ -57,9 +58,11 @@ pub struct Mail {
     pub body: String,
     /// Whether the body is HTML instead of plain text.
     pub is_html: bool,
+    /// The HTML form of a plain-text body. [`signed`](Self::signed) adds it.
+    pub alternative: Option<String>,
     /// Send to no one if the server defers a recipient, so that the message can be sent again.
     pub waits_for_deferred: bool,
-    /// The files that follow a plain-text body.
+    /// The files that follow the body.
     pub attachments: Vec<Attachment>,
 }
 
@@ -75,21 +78,33 @@ pub struct Attachment {
 }
 
 impl Mail {
-    /// Names the organization, so that a partner can tell who is writing.
+    /// Adds the HTML form, and names the organization, so that a partner can tell who is writing.
     #[must_use]
     pub fn signed(mut self, settings: &Settings) -> Self {
+        self.add_layout(settings);
         if let Some(organization) = &settings.organization {
             self.subject = format!("[{organization}] {}", self.subject);
         }
-        if let Some(name) = settings.organization.as_ref().or(settings.public_host.as_ref())
-            && !self.is_html
-        {
-            self.body = format!(
-                "{}\n\n-- \nSent automatically by the file transfer service of {name}\n",
-                self.body.trim_end()
-            );
-        }
         self
+    }
+
+    /// Adds the footer and the HTML form to a plain-text body.
+    pub(crate) fn add_layout(&mut self, settings: &Settings) {
+        if self.is_html {
+            return;
+        }
+        let name = settings.organization.as_deref().or(settings.public_host.as_deref());
+        let footer = name.map(|name| format!("Sent automatically by the file transfer service of {name}"));
+        let layout = layout::Layout {
+            organization: name.unwrap_or("Argosy"),
+            title: &self.subject,
+            text: &self.body,
+            footer: footer.as_deref().unwrap_or_default(),
+        };
+        self.alternative = Some(layout.to_html());
+        if let Some(footer) = footer {
+            self.body = format!("{}\n\n-- \n{footer}\n", self.body.trim_end());
+        }
     }
 }
 
@@ -97,22 +112,20 @@ impl Mail {
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum SendError {
-    #[error("the settings name no SMTP server")]
+    #[error("there is no mail server")]
     NoServer,
     #[error("cannot send through smtp-server {0}: {1}")]
     Failed(Name, #[source] MailError),
 }
 
-/// Signs `mail` and sends it through the SMTP server of the settings, without retrying. An empty ID is generated.
+/// Signs `mail` and sends it through the cluster's mail server, without retrying. An empty ID is generated.
 pub fn send_once(node: NodeHandle, mut mail: Mail) -> BoxFuture<'static, Result<(), SendError>> {
     Box::pin(async move {
         let view = node.view();
         let settings = view.settings();
-        let server = settings
-            .mail
-            .smtp_server
-            .as_ref()
-            .and_then(|name| view.smtp_servers.get(name.name()))
+        let server = view
+            .mail_server()
+            .and_then(|name| view.smtp_servers.get(name))
             .ok_or(SendError::NoServer)?;
         let send = async {
             if mail.id.is_empty() {
@@ -294,18 +307,35 @@ impl Mailer {
         for address in &mail.to {
             message = message.to(Mailbox::new(None, address.parse()?));
         }
-        let message = if mail.attachments.is_empty() {
-            let content_type = if mail.is_html {
-                ContentType::TEXT_HTML
-            } else {
-                ContentType::TEXT_PLAIN
-            };
-            message
+        let part = |content_type: ContentType, text: &str| {
+            SinglePart::builder()
                 .header(content_type)
                 .header(ContentTransferEncoding::QuotedPrintable)
-                .body(mail.body.clone())?
+                .body(text.to_owned())
+        };
+        let content_type = if mail.is_html {
+            ContentType::TEXT_HTML
         } else {
-            let mut parts = MultiPart::mixed().singlepart(SinglePart::plain(mail.body.clone()));
+            ContentType::TEXT_PLAIN
+        };
+        let both = mail.alternative.as_deref().map(|html| {
+            MultiPart::alternative()
+                .singlepart(part(ContentType::TEXT_PLAIN, &mail.body))
+                .singlepart(part(ContentType::TEXT_HTML, html))
+        });
+        let message = if mail.attachments.is_empty() {
+            match both {
+                Some(both) => message.multipart(both)?,
+                None => message
+                    .header(content_type)
+                    .header(ContentTransferEncoding::QuotedPrintable)
+                    .body(mail.body.clone())?,
+            }
+        } else {
+            let mut parts = match both {
+                Some(both) => MultiPart::mixed().multipart(both),
+                None => MultiPart::mixed().singlepart(part(content_type, &mail.body)),
+            };
             for Attachment { name, media_type, text } in mail.attachments.clone() {
                 let content_type = ContentType::parse(media_type).map_err(io::Error::other)?;
                 parts = parts.singlepart(lettre::message::Attachment::new(name).body(text, content_type));
@@ -535,6 +565,7 @@ mod tests {
             subject: format!("a\r\nBcc: x@example.org =?utf-8?q?=0A?= {}", "x".repeat(2000)),
             body: "\r\n.\r\nMAIL FROM:<x>\n.\n\r.\r".to_owned(),
             is_html: false,
+            alternative: Some("\r\n.\r\n".to_owned()),
             waits_for_deferred: true,
             attachments: Vec::new(),
         }

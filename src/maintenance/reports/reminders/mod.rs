@@ -27,6 +27,7 @@ use parking_lot::Mutex;
 
 use crate::credentials::{self, Credential};
 use crate::deadlines;
+use crate::notifications::Expiring;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
@@ -66,6 +67,8 @@ struct Reminder {
     /// The paragraph for the account.
     text: String,
     event: Event,
+    /// What the operators and the partner are told, unless it is about a quota.
+    expiring: Option<Expiring>,
 }
 
 /// Returns the lowest threshold that a credential has reached. One that lasts less than a day is meant to expire.
@@ -93,6 +96,7 @@ fn of_credential(view: &View, credential: &Credential, now: UnixMillis) -> Optio
         ),
         "client-certificate" => (format!("client certificate {name}"), "Replace it with a new one."),
         "as2-certificate" => (format!("certificate {name}"), ""),
+        "ca-certificate" => (format!("CA certificate {name}"), ""),
         "token" => (format!("token {name}"), "Create a new one in the web client."),
         "temporary-credential" => return None,
         _ => (String::new(), ""),
@@ -114,15 +118,20 @@ fn of_credential(view: &View, credential: &Credential, now: UnixMillis) -> Optio
         "{:016x}",
         short_hash(format!("{owner}/{id}/{kind}/{name}/{}/{days}", expires_at.0).as_bytes())
     );
+    let sentence = format!("{part}{} {} {when}", owner.kind, owner.name);
+    // The certificates of our outbound connections are for us to replace.
+    let for_partner = match *kind {
+        _ if account.is_some() => Some(sentence.clone()),
+        "pgp-key" => Some(format!("the OpenPGP key {name} {when}")),
+        "as2-certificate" => Some(format!("your AS2 certificate {name} {when}")),
+        _ => None,
+    };
     Some(Reminder {
+        expiring: Some(Expiring::new(view, owner, &key, &sentence, for_partner)),
         finding: Finding {
             affects: Vec::from_iter(account.clone()),
             since: (days == 0).then_some(expires_at),
-            ..Finding::about(
-                owner.kind,
-                &owner.name,
-                format!("{part}{} {} {when}", owner.kind, owner.name),
-            )
+            ..Finding::about(owner.kind, &owner.name, sentence)
         },
         text: format!("Your {noun} {when}. {advice}"),
         event: Event::CredentialExpiring {
@@ -193,6 +202,7 @@ fn of_quota(
         },
         key,
         kind: "quota",
+        expiring: None,
         account,
         owner_id,
     })
@@ -203,6 +213,7 @@ fn of_quota(
 struct Expiries {
     view: Arc<View>,
     by_account: BTreeMap<Name, Vec<Credential>>,
+    outbound: Vec<Credential>,
 }
 
 impl Expiries {
@@ -229,12 +240,17 @@ impl Expiries {
             self.by_account
                 .extend((!expiring.is_empty()).then(|| (account.name.clone(), expiring)));
         }
+        let is_changed = |kind: Kind| kind != Kind::Account && !self.view.changed(&view, kind).is_empty();
+        if Kind::ALL.into_iter().any(is_changed) {
+            self.outbound = credentials::outbound(&view);
+        }
         others.extend(credentials::of_administrators(&view));
         let mut due: Vec<_> = self
             .by_account
             .values()
             .flatten()
             .chain(&others)
+            .chain(&self.outbound)
             .filter_map(|credential| Some((credential.expires_at, of_credential(&view, credential, now)?)))
             .collect();
         due.sort_by_key(|(expires_at, _)| *expires_at);
@@ -271,6 +287,7 @@ struct Status {
     findings: Vec<Finding>,
     counts: BTreeMap<&'static str, usize>,
     overdue: Vec<Name>,
+    expiring: Option<Arc<[Expiring]>>,
 }
 
 /// The reminders of the cluster, as this node sees them. Clones share the state.
@@ -281,6 +298,11 @@ impl Reminders {
     /// Returns the lines for the status.
     pub fn warnings(&self) -> Vec<Finding> {
         self.0.lock().findings.clone()
+    }
+
+    /// Returns the credentials that have reached a threshold, or `None` before the first check.
+    pub(crate) fn expiring(&self) -> Option<Arc<[Expiring]>> {
+        self.0.lock().expiring.clone()
     }
 
     /// Reports what is due and what is overdue. Every node reports the same values.
@@ -349,7 +371,7 @@ impl Reminders {
                     done = Some((term, loaded));
                 }
                 if let Some((_, done)) = &mut done {
-                    let has_server = node.view().settings().mail.smtp_server.is_some();
+                    let has_server = node.view().mail_server().is_some();
                     done.remind(&node, has_server.then_some(&*send), &due, now).await;
                 }
             }
@@ -358,6 +380,7 @@ impl Reminders {
 
     fn publish(&self, due: &[Reminder]) {
         let mut status = self.0.lock();
+        status.expiring = Some(due.iter().filter_map(|reminder| reminder.expiring.clone()).collect());
         // One account must not displace the others.
         let mut shown = BTreeMap::<_, usize>::new();
         let fair = due.iter().filter(|reminder| {

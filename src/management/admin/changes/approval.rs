@@ -98,9 +98,11 @@ pub(super) async fn announce_request(api: &Arc<AdminApi>, caller: &Caller, id: u
         quote(&request.reason),
         format_time(request.expires_at)
     );
-    let recipients = addresses(&view, &can_approve)
-        .chain(view.settings().approval.notify)
-        .collect();
+    let mut recipients = BTreeSet::from_iter(addresses(&view, &can_approve));
+    let settings = view.settings().mail;
+    if settings.change_requests {
+        recipients.extend(settings.operators);
+    }
     send(
         api,
         request.charged_to.first().cloned(),
@@ -162,7 +164,7 @@ pub(super) fn announce_override(api: &Arc<AdminApi>, caller: &Caller, revision: 
     send(
         api,
         None,
-        owners.chain(view.settings().approval.notify).collect(),
+        owners.chain(view.settings().mail.operators).collect(),
         format!("Emergency override by {caller}"),
         body,
     );
@@ -181,7 +183,7 @@ fn addresses<'a>(view: &'a View, test: &'a dyn Fn(&Object<Administrator>) -> boo
 
 /// Sends one message to each recipient in the background, if there is a mail server.
 fn send(api: &Arc<AdminApi>, tenant: Option<Name>, recipients: BTreeSet<String>, subject: String, body: String) {
-    if api.node.view().settings().mail.smtp_server.is_none() {
+    if api.node.view().mail_server().is_none() {
         return;
     }
     let api = api.clone();

@@ -249,6 +249,7 @@ fn list_objects(api: &AdminApi, transaction: &Transaction, revision: u64) -> Vec
             storage,
             change: MigrationOp::Start(mode),
         } => Some(format!("{mode} storage `{storage}`")),
+        OperationalOp::RunNow(job) => Some(format!("run job {job}")),
         OperationalOp::Resume => Some("resume jobs".to_owned()),
         OperationalOp::Handler { handler, change } => match change {
             HandlerOp::Retry(ids) => Some(format!(

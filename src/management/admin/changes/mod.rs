@@ -18,3 +18,4 @@ pub mod propose;
 pub mod retry;
 pub mod rollback;
 mod storage_roots;
+pub mod undeliverable;

@@ -140,6 +140,10 @@ pub async fn review(api: &AdminApi, caller: &Caller, transaction: Transaction) -
     if caller.tenants().is_some() {
         add_warnings(&mut plan, hazards::used_by_providers(&api.node.view(), &changed));
     }
+    // A tenant may not see the cluster's mail server.
+    if caller.tenants().is_none() || api.node.view().mail_server().is_none() {
+        add_warnings(&mut plan, super::undeliverable::hazards(&after, &changed));
+    }
     let encoded = serde_json::to_vec(&plan).map_err(Problem::internal)?;
     let digest = hex::encode(sha256(&encoded));
     let observed = hazards::of_servers(api, [&view, &after], &changed).boxed().await;

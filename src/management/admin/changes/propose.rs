@@ -244,6 +244,7 @@ pub async fn commit_and_respond(api: &Arc<AdminApi>, caller: &Caller, change: Ch
         .await;
     hazards.extend(super::pgp_recipients::hazards(caller.visible(view.clone()), &written).await);
     hazards.extend(super::gateway_claims::hazards(&before, &view, &written));
+    hazards.extend(super::undeliverable::hazards(&view, &written));
     if written.iter().any(|key| key.kind == Kind::Settings) {
         warnings.extend(super::hazards::trusted_approvers(&before, &view));
     }

@@ -77,7 +77,7 @@ async fn create(call: Call, request: CreateInvitation) -> Result<Changed<NewInvi
             url: Some(url.clone()),
             mail_error: None,
         });
-    let can_send = options.send != Some(false) && view.settings().mail.smtp_server.is_some();
+    let can_send = options.send != Some(false) && call.node.view().mail_server().is_some();
     if !can_send {
         return Ok(response);
     }

@@ -13,7 +13,7 @@ pub(super) fn routes() -> Vec<Route> {
     vec![route(list), route(pause), route(resume)]
 }
 
-/// Returns one line for each reason why configured work is not being done.
+/// Returns a line if none of the configured work is being done.
 pub(super) fn problems(view: &View) -> Vec<Finding> {
     let leases = &view.operational.leases;
     match &view.operational.pause {
@@ -21,14 +21,20 @@ pub(super) fn problems(view: &View) -> Vec<Finding> {
             let message = format!("jobs are paused ({}); run `argosy node job resume`", pause.reason);
             vec![Finding::general(message)]
         }
-        _ => leases
-            .iter()
-            .filter_map(|(job, lease)| {
-                let message = format!("job {job} is failing: {}", lease.error.as_ref()?);
-                Some(Finding::about("job", job, message))
-            })
-            .collect(),
+        _ => Vec::new(),
     }
+}
+
+/// Returns one line for each job that is failing. That concerns its object, and does not make the cluster degraded.
+pub(super) fn warnings(view: &View) -> Vec<Finding> {
+    if view.operational.pause.is_some() {
+        return Vec::new();
+    }
+    let failing = view.operational.leases.iter().filter_map(|(job, lease)| {
+        let message = format!("job {job} is failing: {}", lease.error.as_ref()?);
+        Some(Finding::about("job", job, message))
+    });
+    failing.collect()
 }
 
 async fn list(call: Call, _: ListJobs) -> Result<Jobs, Problem> {

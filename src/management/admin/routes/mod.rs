@@ -26,6 +26,7 @@ mod object;
 mod quota;
 mod report;
 mod rollback;
+mod schedule;
 mod session;
 mod share;
 mod status;
@@ -63,6 +64,7 @@ pub fn all() -> Vec<Route> {
         quota::routes,
         report::routes,
         rollback::routes,
+        schedule::routes,
         session::routes,
         share::routes,
         status::routes,

@@ -48,6 +48,8 @@ async fn of_cluster(call: &Call) -> Status {
         warnings(&status, &reports),
         gateway_warnings,
         handler_warnings,
+        super::job::warnings(&view),
+        crate::changes::undeliverable::warnings(&view),
         (call.health.warnings)(),
     ]
     .concat();

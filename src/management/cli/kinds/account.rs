@@ -43,7 +43,7 @@ pub enum AccountCommand {
     },
     /// Send a single-use link at which a partner sets a password or adds a key
     ///
-    /// The link is printed instead if the account has no e-mail address or the settings name no SMTP server. It replaces
+    /// The link is printed instead if the account has no e-mail address or there is no mail server. It replaces
     /// any earlier invitation.
     Invite(InviteArgs),
     /// Manage an account's public keys

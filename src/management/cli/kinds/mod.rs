@@ -21,6 +21,7 @@ mod join_token;
 mod mount;
 mod pgp_key;
 mod scanner;
+mod schedule;
 mod script;
 mod service;
 mod smtp_server;
@@ -107,6 +108,7 @@ pub fn extension(kind: Kind) -> Extension {
         Kind::IdentityProvider => extension.verbs = CustomVerbs::of::<identity_provider::IdentityProviderCommand>(),
         Kind::JoinToken => extension.verbs = CustomVerbs::of::<join_token::JoinTokenCommand>(),
         Kind::PgpKey => pgp_key::customize(&mut extension),
+        Kind::ReportSchedule | Kind::BackupSchedule => schedule::customize(kind, &mut extension),
         Kind::Scanner => extension.verbs = CustomVerbs::of::<scanner::ScannerCommand>(),
         Kind::Script => {
             extension.create = CustomFlags::of::<script::ScriptArgs<true>>();

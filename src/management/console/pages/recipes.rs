@@ -63,7 +63,11 @@ impl RecipesPage<'_> {
 
     /// A tenant has only e-mail and webhook handlers, and cannot add a mail server.
     fn is_offered(&self, recipe: &Recipe) -> bool {
-        !self.ctx.is_limited() || !recipe.events.is_empty() && !self.needs_mail_server(recipe)
+        if self.ctx.is_limited() {
+            return !recipe.events.is_empty() && !self.needs_mail_server(recipe);
+        }
+        // The operators of the cluster are told without a handler.
+        !recipe.events.contains(&EventType::TransferFailed)
     }
 
     fn href(&self, recipe: &Recipe) -> String {

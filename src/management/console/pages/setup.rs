@@ -1,8 +1,8 @@
-//! The steps that make a new cluster useful: storage, protocols, the first account and the next node.
+//! The steps that make a new cluster useful: storage, protocols, mail, the first account and the next node.
 
 use argosy_api::field;
 use argosy_api::status::{GetStatus, Status};
-use argosy_model::catalog::{SETTINGS_NAME, Service, Settings};
+use argosy_model::catalog::{MailSettings, SETTINGS_NAME, Service, Settings};
 
 use super::partners::{browser_host, settings};
 use crate::html::text;
@@ -21,6 +21,7 @@ pub fn routes() -> Router {
         .route(HERE, get(show))
         .route("/console/setup/storage", post(create_storage))
         .route("/console/setup/protocols", post(create_services))
+        .route("/console/setup/mail", post(set_operators))
 }
 
 #[derive(Template)]
@@ -32,6 +33,9 @@ struct SetupPage<'a> {
     accounts: Vec<Object>,
     status: Status,
     settings: Typed<Settings>,
+    has_mail_server: bool,
+    operators: String,
+    organization: String,
     /// The public host, or a guess.
     host: String,
     /// The [`PROTOCOLS`] that no service offers.
@@ -50,7 +54,11 @@ async fn show(ctx: Context) -> Result {
     let host = settings.spec.public_host.clone().unwrap_or_else(|| browser_host(&ctx));
     let mut protocols = Vec::from(PROTOCOLS);
     protocols.retain(|(kind, ..)| services.iter().all(|service| text(service.spec.kind) != *kind));
+    let has_mail_server = !ctx.objects(Kind::SmtpServer, 1).await?.is_empty();
     render(&SetupPage {
+        has_mail_server,
+        operators: settings.spec.mail.operators.join(", "),
+        organization: settings.spec.organization.clone().unwrap_or_default(),
         ctx: &ctx,
         storages,
         services,
@@ -72,6 +80,23 @@ async fn create_storage(ctx: Context) -> Result {
     );
     let response = review::respond(&ctx, &change).await;
     response.or_else(|error| review::reject(error, &[("spec.root", "root")]))
+}
+
+async fn set_operators(ctx: Context) -> Result {
+    let mut spec = settings(&ctx).await?.object.spec;
+    let mut addresses = Vec::from_iter(ctx.form.get("operators").split([',', ';', ' ']));
+    addresses.retain(|address| !address.is_empty());
+    spec[field!(Settings, mail)][field!(MailSettings, operators)] = json!(addresses);
+    spec[field!(Settings, organization)] = json!(ctx.form.trimmed("organization"));
+    let mut change = Change::new("Set who is told", HERE);
+    let revision = ctx.form.get("revision").parse().unwrap_or_default();
+    change.put(Kind::Settings, SETTINGS_NAME, spec, revision);
+    let response = review::respond(&ctx, &change).await;
+    let inputs = [
+        ("spec.mail.operators", "operators"),
+        ("spec.organization", "organization"),
+    ];
+    response.or_else(|error| review::reject(error, &inputs))
 }
 
 /// Sets the public host, and creates the chosen services with a self-signed certificate for it.

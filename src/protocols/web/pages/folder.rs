@@ -125,7 +125,7 @@ pub(super) async fn get(connection: &Connection, head: &Parts, rest: &str) -> Re
             account: session.account(),
             upload_only,
             sharing: super::shares::policy(connection, session),
-            can_mail_links: (connection.service.node.views)().settings().can_mail_links(),
+            can_mail_links: (connection.service.node.views)().can_mail_links(),
             quota_bars: vfs.quota(session, &target.path).map(quota_bars).unwrap_or_default(),
             path: &target.path,
             permissions,

@@ -208,6 +208,7 @@ fn link(subject: &str) -> String {
     let (kind, name) = match (kind, name.split_once('/')) {
         ("job", Some(("backup", name))) => ("backup-schedule", name),
         ("job", Some(("migration", name))) => ("storage", name),
+        ("job", Some(("notifications", name))) => ("settings", name),
         ("job", Some(job)) => job,
         _ => (kind, name),
     };

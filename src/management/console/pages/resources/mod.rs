@@ -1,11 +1,13 @@
 //! The generated lists and forms of all kinds.
 
+mod runs;
 mod trial;
 mod uses;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use argosy_api::accounts::{CreateFolders, Folders};
+use argosy_api::schedules::ScheduleStatus;
 use argosy_api::status::{GatewayStatus, GetStatus, NodeStatus};
 use argosy_api::{decode_field, field};
 use argosy_model::catalog::actions::EmailAction;
@@ -42,6 +44,7 @@ pub fn routes() -> Router {
         .route("/console/options/{plural}", get(options))
         .route(storages::SERVERS, get(|ctx| list(ctx, Path("storages".to_owned()))))
         .route("/console/resources/{plural}", get(list).post(submit))
+        .route("/console/resources/{plural}/{name}/run", post(runs::run))
         .route("/console/resources/{plural}/new", get(create))
         .route("/console/resources/{plural}/{name}", get(edit))
         .route("/console/resources/{plural}/{name}/delete", post(delete))
@@ -119,6 +122,8 @@ struct ListPage<'a> {
     nodes: Vec<NodeStatus>,
     /// The status of each object, if they are gateways.
     gateways: Vec<GatewayStatus>,
+    /// The status of each object, if they are schedules.
+    schedules: Vec<ScheduleStatus>,
 }
 
 impl ListPage<'_> {
@@ -256,6 +261,7 @@ async fn list(ctx: Context, Path(plural): Path<String>) -> Result {
     render(&ListPage {
         nodes,
         gateways: gateways(&ctx, kind).await?,
+        schedules: runs::statuses(&ctx, kind).await?,
         ctx: &ctx,
         kind,
         columns,
@@ -426,6 +432,9 @@ struct FormPage<'a> {
     facts: Vec<(String, String)>,
     /// The status of the object, if it is a gateway.
     gateway: Option<GatewayStatus>,
+    /// The status of the object, if it is a schedule.
+    schedule: Option<ScheduleStatus>,
+    job_error: Option<String>,
 }
 
 impl FormPage<'_> {
@@ -549,6 +558,11 @@ async fn show(ctx: &Context, kind: Kind, object: Option<&Object>) -> Result {
             .await?
             .into_iter()
             .find(|gateway| object.is_some_and(|object| object.name == gateway.name)),
+        schedule: runs::statuses(ctx, kind)
+            .await?
+            .into_iter()
+            .find(|schedule| object.is_some_and(|object| object.name == schedule.name)),
+        job_error: runs::job_error(ctx, kind, &state.name).await?,
         form: state.render(ctx, None)?,
         yaml: to_yaml(kind, &state.name, &spec),
         list_url: state.list_url(),

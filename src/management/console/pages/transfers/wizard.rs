@@ -1,9 +1,8 @@
-//! The guided form that creates or edits a transfer with one destination. It can also create the partner's storage and an alert by e-mail.
+//! The guided form that creates or edits a transfer with one destination. It can also create the partner's storage.
 
 use argosy_api::field;
 use argosy_api::kinds::storage;
-use argosy_events::EventType;
-use argosy_model::catalog::{SmtpServer, Storage, Transfer, TransferSource, TransferTrigger};
+use argosy_model::catalog::{Storage, Transfer, TransferSource, TransferTrigger};
 
 use crate::html::ValueExt;
 use crate::navigation::form_url;
@@ -13,19 +12,8 @@ use crate::review;
 /// The choices that create an object instead of naming one. No name contains a slash.
 const NEW_SFTP: &str = "/sftp";
 const NEW_FTPS: &str = "/ftp";
-const NEW_MAIL_SERVER: &str = "/smtp";
-/// Maximum number of storages and of mail servers to choose from.
+/// Maximum number of storages to choose from.
 const MAX_CHOICES: usize = 1000;
-
-const FAILURE_EVENTS: [EventType; 4] = [
-    EventType::TransferFailed,
-    EventType::TransferBlocked,
-    EventType::TransferInDoubt,
-    EventType::DeadlineMissed,
-];
-const ALERT_SUBJECT: &str = "[Argosy] Transfer {{ fields.transfer }} needs attention";
-const ALERT_BODY: &str = "{{ time }}: {{ event }} on {{ node }}\n\
-    {% if path %}File: {{ path }}\n{% endif %}{% if reason %}Reason: {{ reason }}\n{% endif %}";
 
 /// The inputs that stand for one field each, and its dotted path.
 const PLAIN_INPUTS: [(&str, &str); 3] = [
@@ -42,7 +30,6 @@ struct WizardPage<'a> {
     transfer: Option<Object>,
     values: Fields,
     storages: Vec<Typed<Storage>>,
-    mail_servers: Vec<Object>,
 }
 
 /// Returns the inputs for the storage and the folder of the source, and then those of the destination.
@@ -147,13 +134,11 @@ pub async fn show(ctx: Context, name: Option<Path<String>>) -> Result {
         },
         None => Fields::parse("direction=push&cron=0 6 * * *"),
     };
-    let mail_servers = ctx.objects(Kind::SmtpServer, MAX_CHOICES).await?;
     render(&WizardPage {
         ctx: &ctx,
         transfer,
         values,
         storages,
-        mail_servers,
     })
 }
 
@@ -195,30 +180,12 @@ pub async fn submit(ctx: Context, name: Option<Path<String>>) -> Result {
         form.get("revision").parse().unwrap_or_default(),
     );
     if is_new_server(form) {
-        let mut storage = connection(form, "");
+        let mut storage = connection(form);
         storage["type"] = form.get("server").trim_start_matches('/').into();
         if form.get("server") == NEW_SFTP && !form.has("password") {
             storage[field!(storage::Input, generate_key)] = "ed25519".into();
         }
         change.put(Kind::Storage, &server, storage, 0);
-    }
-    if form.has("alert") {
-        let mut mail_server = form.get("mail_server").to_owned();
-        if mail_server == NEW_MAIL_SERVER {
-            let mut spec = connection(form, "mail_");
-            spec[field!(SmtpServer, security)] = form.get("mail_security").into();
-            spec[field!(SmtpServer, from)] = form.get("mail_from").trim().into();
-            mail_server = spec[field!(SmtpServer, host)].as_str().unwrap_or("mail").to_owned();
-            change.put(Kind::SmtpServer, &mail_server, spec, 0);
-        }
-        let handler = json!({
-            "filter": { "events": FAILURE_EVENTS.map(EventType::name), "transfers": [name] },
-            "action": {
-                "type": "email", "smtp_server": mail_server, "to": list(form.get("to")),
-                "subject": ALERT_SUBJECT, "body": ALERT_BODY,
-            },
-        });
-        change.put(Kind::EventHandler, &format!("{name}-failures"), handler, 0);
     }
     match review::submit(&ctx, &change).await {
         Ok(review::Step::Dialog(response)) => Ok(response),
@@ -244,16 +211,12 @@ pub async fn submit(ctx: Context, name: Option<Path<String>>) -> Result {
 /// Returns the ID of the input that the API rejected.
 fn locate(form: &Fields, error: &Error) -> Option<String> {
     let is_partner = is_new_server(form) && error.members.field.as_ref()?.starts_with("objects[1]");
-    let kind = error.members.object.as_ref().map(|object| object.kind);
     let input = match error.field().split('.').collect::<Vec<_>>()[..] {
-        ["name"] if kind != Some(Kind::SmtpServer) => "name".to_owned(),
+        ["name"] => "name".to_owned(),
         ["spec", "source", "include", ..] => "include".to_owned(),
         ["spec", "trigger", "cron"] => "cron".to_owned(),
         ["spec", name @ ("archive" | "rename" | "time_zone"), ..] => name.to_owned(),
-        ["spec", "action", "to", ..] => "to".to_owned(),
-        ["spec", name @ ("host" | "port" | "username" | "password" | "from")] => {
-            format!("{}{name}", if is_partner { "" } else { "mail_" })
-        }
+        ["spec", name @ ("host" | "port" | "username" | "password")] if is_partner => name.to_owned(),
         _ => return None,
     };
     Some(input)
@@ -323,11 +286,11 @@ fn transfer(mut spec: Value, form: &Fields, server: &str) -> Value {
     spec
 }
 
-/// Returns the address and the login of a server from the fields that begin with `prefix`, without the empty ones.
-fn connection(form: &Fields, prefix: &str) -> Value {
+/// Returns the address and the login of a server, without the empty fields.
+fn connection(form: &Fields) -> Value {
     let mut spec = json!({});
     for field in ["host", "port", "username", "password"] {
-        let value = form.get(&format!("{prefix}{field}"));
+        let value = form.get(field);
         spec[field] = match (field, value.parse::<u64>()) {
             _ if value.is_empty() => continue,
             ("port", Ok(port)) => port.into(),
