@@ -14,6 +14,7 @@ pub mod files;
 pub mod handlers;
 pub mod login;
 pub mod objects;
+pub mod partners;
 pub mod reports;
 pub mod schedules;
 pub mod status;
@@ -35,6 +36,7 @@ pub fn declarations() -> impl Iterator<Item = &'static Declaration> {
         handlers::DECLARATIONS,
         login::DECLARATIONS,
         objects::DECLARATIONS,
+        partners::DECLARATIONS,
         reports::DECLARATIONS,
         schedules::DECLARATIONS,
         status::DECLARATIONS,

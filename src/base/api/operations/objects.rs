@@ -107,6 +107,15 @@ pub enum ObjectStatus {
     Account(AccountStatus),
     /// The status of a certificate.
     Certificate(CertificateStatus),
+    /// The status of an OpenPGP key. Lists leave it out.
+    PgpKey(PgpKeyStatus),
+}
+
+/// The status of an OpenPGP key.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct PgpKeyStatus {
+    /// Why nothing can be encrypted to the key.
+    pub encryption_error: Option<String>,
 }
 
 /// The status of an account.

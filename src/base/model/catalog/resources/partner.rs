@@ -70,7 +70,8 @@ impl Resource for Partner {
         columns: &[
             ("NAME", "name"),
             ("COMPANY", "spec.company"),
-            ("ENABLED", "spec.enabled"),
+            ("HEALTH", "status.health"),
+            ("PROBLEM", "status.problem"),
         ],
         ..KindMetadata::new(
             "partner",
