@@ -255,7 +255,7 @@ fn newcomer_creates_a_storage_a_transfer_and_a_mail_handler() {
     console.assert_accessible();
     console.fill("Port", "1");
     console.click_text("Review and save");
-    console.wait_for_text("Create partner server acme");
+    console.wait_for_text("Create storage acme");
     console.assert_accessible();
     for text in ["Cancel", "Review and save", "Save"] {
         console.click_text(text);

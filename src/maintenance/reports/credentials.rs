@@ -13,17 +13,22 @@ use argosy_model::x509::{CertificateMetadata, KeyKind};
 use serde_json::Value;
 
 const TOKEN_ALGORITHM: &str = "random, stored as SHA-256";
+const TEMPORARY: &str = "temporary-credential";
 
 /// A credential, or an account that expires.
 #[derive(Debug, Clone)]
 pub struct Credential {
     /// The object that has it.
     pub owner: ObjectKey,
+    /// What it is, such as `ssh-key`.
     pub kind: &'static str,
     /// What identifies it within its owner and kind.
     pub name: String,
+    /// Its algorithm, or an empty string.
     pub algorithm: String,
+    /// The start of its validity, if that is known.
     pub created_at: Option<UnixMillis>,
+    /// The end of its validity, if it has one.
     pub expires_at: Option<UnixMillis>,
 }
 
@@ -60,6 +65,11 @@ impl Owner<'_> {
 }
 
 impl Credential {
+    /// Returns whether it is meant to expire without a successor.
+    pub fn is_temporary(&self) -> bool {
+        self.kind == TEMPORARY
+    }
+
     fn valid(self, created_at: Option<UnixMillis>, expires_at: Option<UnixMillis>) -> Self {
         Self {
             created_at,
@@ -102,7 +112,7 @@ pub fn of_account(view: &View, account: &Object<Account>) -> Vec<Credential> {
             .map_or(TOKEN_ALGORITHM.to_owned(), line_algorithm);
         all.push(
             owner
-                .has("temporary-credential", &temporary.name, &algorithm)
+                .has(TEMPORARY, &temporary.name, &algorithm)
                 .valid(Some(temporary.created_at), Some(temporary.expires_at)),
         );
     }
@@ -233,6 +243,49 @@ pub fn outbound(view: &View) -> Vec<Credential> {
         for object in objects.names(None).filter_map(|name| objects.object(name)) {
             add_outbound(&mut all, &Owner(kind, &object.name), &object.spec.to_value());
         }
+    }
+    all
+}
+
+/// Returns the credentials of a partner, or of an object that can belong to one. It parses no OpenPGP key.
+pub fn of_object(view: &View, key: &ObjectKey) -> Vec<Credential> {
+    let owner = Owner(key.kind, &key.name);
+    let mut all = Vec::new();
+    match key.kind {
+        Kind::Account => {
+            if let Some(account) = view.accounts.get(&key.name) {
+                all = of_account(view, &account);
+            }
+        }
+        Kind::PgpKey => all.extend(view.pgp_keys.get(&key.name).map(|stored| {
+            let credential = owner.has("pgp-key", &stored.spec.fingerprint, "");
+            credential.valid(Some(stored.spec.created_at), stored.spec.expires_at)
+        })),
+        Kind::Certificate => {
+            let stored = view.certificates.get(&key.name);
+            let leaf = stored.and_then(|stored| stored.spec.issued.as_ref()?.chain.first()?.metadata());
+            all.extend(leaf.map(|leaf| owner.certificate("certificate", leaf)));
+        }
+        Kind::Partner => {
+            if let Some(as2) = view.as2_settings(&key.name) {
+                let verifying = as2.verifying_certificates();
+                let mut others = as2.encrypting_certificates();
+                others.retain(|one| !verifying.contains(one));
+                for (kind, certificates) in [("as2-certificate", verifying), ("as2-encryption-certificate", others)] {
+                    all.extend(
+                        certificates
+                            .iter()
+                            .filter_map(|one| Some(owner.certificate(kind, one.metadata()?))),
+                    );
+                }
+            }
+        }
+        _ => {}
+    }
+    if matches!(key.kind, Kind::Partner | Kind::Storage)
+        && let Some(object) = view.object(key)
+    {
+        add_outbound(&mut all, &owner, &object.spec.to_value());
     }
     all
 }

@@ -1,6 +1,6 @@
 //! Reports, their schedules, reminders and notifications. All of them read only the configuration and the audit log.
 
-mod credentials;
+pub mod credentials;
 pub mod deadlines;
 mod notifications;
 mod reminders;

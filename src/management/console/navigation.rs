@@ -1,5 +1,6 @@
 //! The pages of the sidebar, with their guides and the words by which the search finds them.
 
+use argosy_api::objects::Object;
 use argosy_model::catalog::Kind;
 use argosy_util::percent::encode;
 
@@ -46,17 +47,16 @@ pub const SECTIONS: &[Section] = &[
         page("Sessions", "/sessions", "concepts/connections", "connections online disconnect"),
         page("Reports", "/reports", "how-to/reports", "volume compliance csv"),
     ] },
-    Section { heading: "Partners", is_folded: false, pages: &[
-        page("Accounts", "/accounts", "how-to/partner-drop-box", "users partners password quota permissions invitation"),
+    Section { heading: "Exchange", is_folded: false, pages: &[
+        page("Partners", "/partners", "how-to/check-a-partner", "company customer supplier contacts as2 edi mdn receipt trading"),
+        page("Accounts", "/accounts", "how-to/partner-drop-box", "users password quota permissions invitation"),
         page("Groups", "/resources/groups", "how-to/shared-folder", "shared folder team"),
-        page("Partner servers", "/servers", "how-to/remote-storage", "remote location sftp ftps webdav"),
-        page("AS2 partners", "/resources/as2-partners", "how-to/as2", "edi mdn receipt trading"),
         page("Transfers", "/transfers", "how-to/transfers", "push pull move dispatch schedule retention job"),
         page("Event handlers", "/handlers", "how-to/email-on-arrival", "email e-mail notification alert webhook siem syslog splunk"),
     ] },
     Section { heading: "System", is_folded: false, pages: &[
         page("Cluster", "/cluster", "operations/nodes", "nodes health drain disk memory"),
-        page("Storages", "/resources/storages", "how-to/object-storage", "s3 azure gcs bucket disk nfs"),
+        page("Storages", "/resources/storages", "how-to/object-storage", "s3 azure gcs bucket disk nfs remote location partner servers"),
         page("Services", "/resources/services", "concepts/connections", "sftp scp ftps https webdav port protocol branding logo"),
         page("Gateways", "/resources/gateways", "how-to/dmz-gateway", "dmz load balancer reverse proxy firewall standby"),
         page("Changes", "/changes", "operations/history", "history undo rollback"),
@@ -98,10 +98,9 @@ const FOR_AUDITORS: [&str; 5] = ["/activity", "/files", "/reports", "/directory"
 /// The pages of an administrator who is limited to tenants, besides those of the first two sections.
 const FOR_TENANTS: &str = "/resources/storages /changes /approvals /resources/tenants /access /links /resources/totp-enrollments /resources/pgp-keys";
 /// Paths, and the page of the sidebar to which they belong.
-const ALIASES: [(&str, &str); 10] = [
+const ALIASES: [(&str, &str); 9] = [
     ("/signing-request", "/resources/certificates"),
-    ("/as2-partners", "/resources/as2-partners"),
-    ("/partners", "/accounts"),
+    ("/resources/partners", "/partners"),
     ("/recipes", "/handlers"),
     ("/storages", "/resources/storages"),
     ("/services", "/resources/services"),
@@ -134,7 +133,7 @@ pub fn collection_url(kind: Kind) -> String {
 /// Returns the URL of the page that lists the objects of `kind`.
 pub fn list_url(kind: Kind) -> String {
     match kind {
-        Kind::Account | Kind::Transfer => format!("/console/{}", kind.metadata().plural),
+        Kind::Account | Kind::Partner | Kind::Transfer => format!("/console/{}", kind.metadata().plural),
         Kind::EventHandler => "/console/handlers".to_owned(),
         _ => collection_url(kind),
     }
@@ -153,6 +152,14 @@ pub fn form_url(kind: Kind, name: &str) -> String {
     format!("{}/{}", collection_url(kind), segment(name))
 }
 
+/// Returns the name of the partner that an object belongs to.
+pub fn partner_of(object: &Object) -> Option<&str> {
+    if !object.kind.metadata().allows_partner {
+        return None;
+    }
+    object.spec["partner"].as_str()
+}
+
 /// Encodes a name so that it cannot be taken for the page `new`.
 fn segment(name: &str) -> String {
     if name == "new" {
@@ -165,7 +172,7 @@ fn segment(name: &str) -> String {
 impl Context {
     /// Returns the pages of `section` that the administrator's role can use.
     pub fn pages(&self, section: &Section) -> Vec<&'static Page> {
-        let is_for_everyone = matches!(section.heading, "" | "Partners") || !self.is_limited();
+        let is_for_everyone = matches!(section.heading, "" | "Exchange") || !self.is_limited();
         let is_offered = |page: &&Page| match page.path {
             "/approvals" => self.has_approval,
             "/resources/tenants" => self.has_tenants,

@@ -11,7 +11,7 @@ mod gateway_claims;
 mod hazards;
 pub mod history;
 pub mod merge;
-mod pgp_recipients;
+pub(crate) mod pgp_recipients;
 pub mod plan;
 pub mod prerequisites;
 pub mod propose;

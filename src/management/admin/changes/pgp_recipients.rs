@@ -50,7 +50,8 @@ fn recipients(view: &View, object: &ObjectKey) -> BTreeSet<Name> {
     names
 }
 
-fn problem(view: &View, name: &Name) -> Option<KeyError> {
+/// Returns why nothing can be encrypted to the key `name`. This blocks.
+pub fn problem(view: &View, name: &Name) -> Option<KeyError> {
     let key = Key::from_public(&view.pgp_keys.get(name)?.spec.public_key).ok()?;
     key.check_encryption(Timestamp::now()).err()
 }

@@ -48,7 +48,7 @@ pub type StorageTester =
 pub type As2Tester = Arc<dyn Fn(Name) -> BoxFuture<'static, TestReport> + Send + Sync>;
 
 /// Describes a test and its result for the event journal.
-fn audit(call: &Call, report: &TestReport) -> AdminRequest {
+pub(super) fn audit(call: &Call, report: &TestReport) -> AdminRequest {
     call.caller
         .audit(&report.error.as_ref().map(Problem::failed).map_or(Ok(()), Err))
 }

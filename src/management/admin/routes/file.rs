@@ -52,7 +52,7 @@ pub(super) fn parse_period(api: &AdminApi, period: &Period) -> Result<Filter, Pr
 }
 
 /// Waits briefly for the index, and says what it lacks.
-async fn gaps(api: &AdminApi) -> Result<Vec<String>, Problem> {
+pub(super) async fn gaps(api: &AdminApi) -> Result<Vec<String>, Problem> {
     Ok(api
         .audit()?
         .index
@@ -63,7 +63,7 @@ async fn gaps(api: &AdminApi) -> Result<Vec<String>, Problem> {
         .collect())
 }
 
-fn viewer(call: &Call) -> Viewer {
+pub(super) fn viewer(call: &Call) -> Viewer {
     call.tenant_ids().map_or(Viewer::Cluster, Viewer::Tenants)
 }
 

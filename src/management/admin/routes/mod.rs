@@ -23,6 +23,7 @@ mod join_token;
 pub mod login;
 mod node;
 mod object;
+mod partner;
 mod quota;
 mod report;
 mod rollback;
@@ -61,6 +62,7 @@ pub fn all() -> Vec<Route> {
         login::routes,
         node::routes,
         object::routes,
+        partner::routes,
         quota::routes,
         report::routes,
         rollback::routes,

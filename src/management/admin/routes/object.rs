@@ -4,7 +4,7 @@ use argosy_api::changes::{Changed, Planned};
 use argosy_api::kinds::input_schema;
 use argosy_api::objects::{
     AccountStatus, CertificateStatus, DeleteObject, GetObject, ListObjects, ObjectPage, ObjectStatus, PatchObject,
-    PutObject,
+    PgpKeyStatus, PutObject,
 };
 use argosy_api::options::{DryRun, WriteOptions};
 use argosy_api::{Problem, objects};
@@ -16,7 +16,7 @@ use serde_json::json;
 use crate::changes::build::{DesiredSpec, add_puts, build, current_object};
 use crate::changes::propose::Change;
 use crate::changes::retry::Retries;
-use crate::changes::{merge, plan, propose};
+use crate::changes::{merge, pgp_recipients, plan, propose};
 use crate::request::dispatch::{Call, Route, change_route, raw_route, respond, route};
 use crate::request::list_query::ListQuery;
 use crate::request::options::read_view;
@@ -49,6 +49,17 @@ async fn read(call: Call, GetObject { kind, name, read }: GetObject) -> Result<R
     let view = read_view(&call, &read).await?;
     let mut object = current_object(&view, &ObjectKey { kind, name })?;
     add_status(&view, &mut object);
+    if kind == Kind::PgpKey {
+        let name = object.name.clone();
+        let permit = call.review_permits.acquire().await;
+        let problem = argosy_util::task::blocking(move || {
+            let _permit = permit;
+            pgp_recipients::problem(&view, &name)
+        });
+        let problem = problem.await.map_err(Problem::internal)?;
+        let encryption_error = problem.map(|problem| format!("the key {problem}"));
+        object.status = Some(json!(ObjectStatus::PgpKey(PgpKeyStatus { encryption_error })));
+    }
     let response = if etag::not_modified(&call.head.headers, object.revision) {
         StatusCode::NOT_MODIFIED.into_response()
     } else {

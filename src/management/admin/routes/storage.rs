@@ -8,6 +8,7 @@ use argosy_api::{Problem, ProblemCode};
 use argosy_events::Event;
 use argosy_model::catalog::{AdminRole, Kind, ObjectKey, StoragePath, View, folders};
 use argosy_model::clock::UnixMillis;
+use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use tokio::time::timeout;
 
@@ -56,15 +57,16 @@ async fn usage(call: Call, GetStorageUsage { name }: GetStorageUsage) -> Result<
         .map_err(|_| Problem::internal("failed to find the users of the storage"))
 }
 
+/// Returns whether the storage `name` has files of a restricted storage.
+pub(super) fn is_restricted(view: &View, name: &Name) -> bool {
+    let mut storages = view.storages.values();
+    storages.any(|other| other.spec.restricted && folders::storages_overlap(view, name, &other.name))
+}
+
 async fn list(call: Call, ListFolder { name, query }: ListFolder) -> Result<FolderListing, Problem> {
     let view = call.view();
     let storage = find(&view.storages, &name)?;
-    if call.caller.tenants().is_none()
-        && view
-            .storages
-            .values()
-            .any(|other| other.spec.restricted && folders::storages_overlap(&view, &name, &other.name))
-    {
+    if call.caller.tenants().is_none() && is_restricted(&view, &name) {
         call.caller.require_role(AdminRole::Owner)?;
     }
     let path = VirtualPath::resolve(&VirtualPath::root(), query.path.as_deref().unwrap_or("/").as_bytes());

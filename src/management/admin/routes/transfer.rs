@@ -101,7 +101,7 @@ fn describe(
     }
 }
 
-async fn statuses(api: &AdminApi, view: &View, role: AdminRole) -> Vec<TransferStatus> {
+pub(super) async fn statuses(api: &AdminApi, view: &View, role: AdminRole) -> Vec<TransferStatus> {
     if view.transfers.is_empty() {
         return Vec::new();
     }

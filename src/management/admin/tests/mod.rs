@@ -11,6 +11,7 @@ mod lists;
 mod nodes;
 mod objects;
 mod partner_export;
+mod partner_status;
 mod patches;
 mod reviews;
 mod rollbacks;

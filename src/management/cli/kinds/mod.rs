@@ -19,6 +19,7 @@ mod hours;
 mod identity_provider;
 mod join_token;
 mod mount;
+mod partner;
 mod pgp_key;
 mod scanner;
 mod schedule;
@@ -107,6 +108,7 @@ pub fn extension(kind: Kind) -> Extension {
         }
         Kind::IdentityProvider => extension.verbs = CustomVerbs::of::<identity_provider::IdentityProviderCommand>(),
         Kind::JoinToken => extension.verbs = CustomVerbs::of::<join_token::JoinTokenCommand>(),
+        Kind::Partner => partner::customize(&mut extension),
         Kind::PgpKey => pgp_key::customize(&mut extension),
         Kind::ReportSchedule | Kind::BackupSchedule => schedule::customize(kind, &mut extension),
         Kind::Scanner => extension.verbs = CustomVerbs::of::<scanner::ScannerCommand>(),

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use argosy_api::kinds::pgp_key;
+use argosy_api::objects::{Object, PgpKeyStatus};
 use argosy_model::catalog::{Kind, PgpKey};
 use clap::{Args, Subcommand};
 use serde_json::Value;
@@ -16,7 +17,13 @@ pub fn customize(extension: &mut Extension) {
     extension.create = CustomFlags::of::<ImportArgs<true>>();
     extension.set = CustomFlags::of::<ImportArgs<false>>();
     extension.verbs = CustomVerbs::of::<PgpKeyCommand>();
-    extension.describe = |fields| fields[field!(PgpKey, public_key)] = Value::from("(see `argosy pgp-key export`)");
+    extension.describe = describe;
+}
+
+fn describe(fields: &mut Value) {
+    fields[field!(PgpKey, public_key)] = Value::from("(see `argosy pgp-key export`)");
+    let mut status = fields[field!(Object, status)].take();
+    fields["cannot_encrypt"] = status[field!(PgpKeyStatus, encryption_error)].take();
 }
 
 /// Flags of `argosy pgp-key create` (`IS_NEW`) and `set`.

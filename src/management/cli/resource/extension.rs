@@ -4,6 +4,7 @@ use std::pin::Pin;
 
 use argosy_api::kinds::input_schema;
 use argosy_model::catalog::Kind;
+use argosy_model::ids::Name;
 use clap::{ArgGroup, ArgMatches, Args, Command, Subcommand};
 use serde_json::Value;
 
@@ -13,6 +14,8 @@ use crate::error::CliError;
 use crate::{Context, Run};
 
 type Task<'a> = Pin<Box<dyn Future<Output = Result<(), CliError>> + 'a>>;
+
+type Show = for<'a> fn(&'a Context, Name, Value) -> Task<'a>;
 
 type Update = fn(&mut Value, Fields) -> Result<(), CliError>;
 
@@ -38,6 +41,8 @@ pub struct Extension {
     pub rows: fn(Value) -> Vec<Value>,
     /// Adjusts the fields that `show` prints, which are those of the object's spec and status.
     pub describe: fn(&mut Value),
+    /// Prints the object of `show`, if that is more than a list of fields. `add_status` is then only for `list`.
+    pub show: Option<Show>,
 }
 
 impl Default for Extension {
@@ -56,6 +61,7 @@ impl Default for Extension {
             add_status: |_, _| Box::pin(async { Ok(()) }),
             rows: |object| vec![object],
             describe: |_| {},
+            show: None,
         }
     }
 }

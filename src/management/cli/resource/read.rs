@@ -112,7 +112,11 @@ pub async fn revision(context: &Context, revision: u64) -> Result<RevisionPage, 
 /// Prints one object.
 pub async fn show(context: &Context, kind: Kind, name: Name, options: ReadArgs) -> Result<(), CliError> {
     let read = options.options();
-    let mut object = context.call(GetObject { kind, name, read }).await?.json;
+    let reply = context.call(GetObject { kind, name, read }).await?;
+    let mut object = reply.json;
+    if let Some(show) = kinds::extension(kind).show {
+        return show(context, reply.value.name, object).await;
+    }
     (kinds::extension(kind).add_status)(context, std::slice::from_mut(&mut object)).await?;
     match context.format {
         Format::Table => output::emit(&describe(kind, &object)),

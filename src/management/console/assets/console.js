@@ -181,7 +181,7 @@ if ($(".sidebar details[open]")) $("#navigation").scrollTop = $("#navigation").s
 
 on("click", ".row-menu > button", (button) => {
   const { top, bottom, right } = button.getBoundingClientRect();
-  const side = `${document.documentElement.clientWidth - right}px`;
+  const side = `${document.documentElement.clientWidth - Math.max(right, 200)}px`;
   button.nextElementSibling.style.inset = bottom < innerHeight - 200 ? `${bottom}px ${side} auto auto` : `auto ${side} ${innerHeight - top}px auto`;
 });
 

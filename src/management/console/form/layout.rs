@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 /// The main fields of objects that several kinds contain, in order.
 const SHARED_FIELDS: &str = "home.storage home.folder home.grants home.quota_size mounts.path mounts.storage mounts.folder mounts.grants quarantine.storage \
     quarantine.folder \
-    grants.path grants.allow hours.days hours.from hours.to hours.time_zone";
+    grants.path grants.allow hours.days hours.from hours.to hours.time_zone partner";
 
 /// Returns the paths of the main fields of a kind, in order and without list indexes. The other fields of their objects
 /// are folded away unless they are required. An object without a main field shows all its fields.

@@ -44,7 +44,7 @@ async fn search(ctx: Context) -> Result {
     let mut pages = Vec::from_iter(links.map(|page| (page.label, page.path, page.keywords)));
     pages.extend(
         ctx.can_operate()
-            .then_some(("New partner", "/partners/new", "add user account")),
+            .then_some(("New partner", "/partners/new", "add onboard user account as2")),
     );
     if ctx.can_write(Kind::Transfer) {
         pages.extend([
@@ -84,7 +84,9 @@ async fn search(ctx: Context) -> Result {
     if ctx.is_auditor() && text.len() >= MIN_AUDIT_TEXT_BYTES {
         let _ = tokio::time::timeout(AUDIT_DEADLINE, add_from_audit_log(&ctx, &text, &mut matches)).await;
     }
-    matches.sort_by_key(|found| !found.name.eq_ignore_ascii_case(&text));
+    // A partner comes before its objects of the same name.
+    let partner = object_url(Kind::Partner, &text);
+    matches.sort_by_key(|found| (!found.name.eq_ignore_ascii_case(&text), found.href != partner));
     render(&Results {
         text: ctx.query.get("q"),
         matches,

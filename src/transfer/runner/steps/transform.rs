@@ -30,18 +30,8 @@ pub(super) struct StoredKey {
 
 impl StoredKey {
     fn parse(&self) -> Result<Key, TransformError> {
-        let parse = || {
-            let public = Key::from_public(&self.public)?;
-            let Some(private) = &self.private else {
-                return Ok(public);
-            };
-            let mut key = Key::from_private(&String::from_utf8_lossy(private), "")?;
-            // Renewals and revocations are stored in the public key.
-            key.merge(&public);
-            Ok(key)
-        };
         let name = self.name.to_string();
-        match parse() {
+        match Key::from_stored(&self.public, self.private.as_deref().map(Vec::as_slice)) {
             Ok(mut key) => {
                 key.name = name;
                 Ok(key)

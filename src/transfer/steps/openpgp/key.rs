@@ -125,6 +125,31 @@ pub(super) struct Component<'a> {
     is_revoked: bool,
 }
 
+/// What a step does with a key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum KeyUse {
+    /// It encrypts to the public key.
+    Encrypt,
+    /// It decrypts with the private key.
+    Decrypt,
+    /// It signs with the private key.
+    Sign,
+    /// It verifies signatures with the public key.
+    Verify,
+}
+
+impl KeyUse {
+    /// Returns the words that follow "the key can".
+    pub fn verb(self) -> &'static str {
+        match self {
+            Self::Encrypt => "encrypt",
+            Self::Decrypt => "decrypt",
+            Self::Sign => "sign",
+            Self::Verify => "verify signatures",
+        }
+    }
+}
+
 impl Key {
     /// Generates a version 4 key that signs, with a subkey that encrypts.
     pub fn generate(user_id: &str, algorithm: KeyAlgorithm, valid_for: Option<Duration>) -> Result<Self, KeyError> {
@@ -171,6 +196,18 @@ impl Key {
             [block] => Self::new(parse_one(block)?, None),
             _ => Err(KeyError::NotOneKey),
         }
+    }
+
+    /// Parses both parts of a key in the catalog.
+    pub fn from_stored(public: &str, private: Option<&[u8]>) -> Result<Self, KeyError> {
+        let public = Self::from_public(public)?;
+        let Some(private) = private else {
+            return Ok(public);
+        };
+        let mut key = Self::from_private(&String::from_utf8_lossy(private), "")?;
+        // Renewals and revocations are stored in the public key.
+        key.merge(&public);
+        Ok(key)
     }
 
     /// Parses an armored private key, and removes its passphrase. Its public key may be in a second block, as PGP exports it.
@@ -306,6 +343,28 @@ impl Key {
     /// Fails with the reason if nothing can be encrypted to this key at `now`.
     pub fn check_encryption(&self, now: Timestamp) -> Result<(), KeyError> {
         self.encryption_subkey(now).map(drop)
+    }
+
+    /// Fails with the reason if a step cannot use this key at `now`.
+    pub fn check_use(&self, usage: KeyUse, now: Timestamp) -> Result<(), KeyError> {
+        let problem = |error: TransformError| match error {
+            TransformError::Key { problem, .. } => problem,
+            _ => KeyError::Invalid,
+        };
+        match usage {
+            KeyUse::Encrypt => self.check_encryption(now),
+            KeyUse::Decrypt => self.decryption_keys().map(drop).map_err(problem),
+            KeyUse::Sign => self.signing_key(now).map(drop).map_err(problem),
+            KeyUse::Verify => {
+                // Whether a weak key is accepted depends on the step.
+                let components = self.components();
+                let signers = components.iter().filter(|component| component.can_sign);
+                let results = signers.map(|component| check_support(component.key).and_then(|_| component.check(now)));
+                results
+                    .max_by_key(Result::is_ok)
+                    .unwrap_or(Err(KeyError::NotForSigning))
+            }
+        }
     }
 
     /// Returns the subkey to encrypt to, or `None` for the primary key.

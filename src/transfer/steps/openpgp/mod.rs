@@ -15,7 +15,7 @@ use pgp::ser::Serialize;
 use pgp::types::{Password, SigningKey};
 use rand::rngs::OsRng;
 
-pub use self::key::{Key, KeyAlgorithm, KeyError, algorithms, is_rsa};
+pub use self::key::{Key, KeyAlgorithm, KeyError, KeyUse, algorithms, is_rsa};
 pub use self::read::{ReadOptions, read_message};
 use crate::{Rejection, TransformError};
 

@@ -42,7 +42,6 @@ const MAX_FORM_VALUES: usize = 20_000;
 pub fn routes() -> Router {
     Router::new()
         .route("/console/options/{plural}", get(options))
-        .route(storages::SERVERS, get(|ctx| list(ctx, Path("storages".to_owned()))))
         .route("/console/resources/{plural}", get(list).post(submit))
         .route("/console/resources/{plural}/{name}/run", post(runs::run))
         .route("/console/resources/{plural}/new", get(create))
@@ -127,16 +126,8 @@ struct ListPage<'a> {
 }
 
 impl ListPage<'_> {
-    fn is_for_servers(&self) -> bool {
-        self.ctx.uri.path() == storages::SERVERS
-    }
-
     fn noun(&self) -> String {
-        noun(if self.is_for_servers() {
-            "partner server"
-        } else {
-            self.kind.as_str()
-        })
+        noun(self.kind.as_str())
     }
 
     fn new_url(&self) -> String {
@@ -145,16 +136,21 @@ impl ListPage<'_> {
         }
         url(
             &format!("{}/new", collection_url(self.kind)),
-            &[("type", if self.is_for_servers() { "sftp" } else { "" })],
+            &[(
+                "type",
+                if self.kind == Kind::Storage && self.ctx.is_limited() {
+                    "sftp"
+                } else {
+                    ""
+                },
+            )],
         )
     }
 
     /// Returns the first sentence of the description of the kind.
     fn summary(&self) -> String {
-        if self.is_for_servers() {
-            return "Other people’s servers that transfers push to and pull from.".to_owned();
-        } else if self.kind == Kind::Storage {
-            return "The file systems and buckets that hold your files.".to_owned();
+        if self.kind == Kind::Storage {
+            return "The file systems and buckets that hold your files, and the servers of partners.".to_owned();
         }
         let description = self
             .kind
@@ -213,11 +209,7 @@ impl ListPage<'_> {
     }
 
     fn link(&self, object: &Object) -> String {
-        if self.is_for_servers() {
-            format!("{}/{}", storages::SERVERS, encode(&object.name))
-        } else {
-            object_url(self.kind, object.name.as_str())
-        }
+        object_url(self.kind, object.name.as_str())
     }
 }
 
@@ -226,17 +218,9 @@ async fn list(ctx: Context, Path(plural): Path<String>) -> Result {
     if let Some(name) = kind.metadata().singleton {
         return edit(ctx, Path((plural, name.to_owned()))).await;
     }
-    let limit = if kind == Kind::Storage {
-        storages::MAX_STORAGES
-    } else {
-        PAGE_SIZE
-    };
-    let list = objects::list(kind, ctx.paging(limit));
+    let list = objects::list(kind, ctx.paging(PAGE_SIZE));
     let text = ctx.query.get("q").trim();
-    let ObjectPage { mut objects, next, .. } = ctx.search(list, text, MAX_SEARCH_REQUESTS).await?;
-    objects.retain(|object| {
-        kind != Kind::Storage || storages::is_remote(&object.spec) == (ctx.uri.path() == storages::SERVERS)
-    });
+    let ObjectPage { objects, next, .. } = ctx.search(list, text, MAX_SEARCH_REQUESTS).await?;
     // The other columns of the CLI are computed there.
     let mut columns = kind.metadata().columns.to_vec();
     columns.retain(|(_, path)| path.starts_with("spec.") && (kind != Kind::Storage || *path == "spec.type"));
@@ -325,19 +309,7 @@ impl FormState {
     }
 
     fn noun(&self) -> String {
-        noun(if self.is_server() {
-            "partner server"
-        } else {
-            self.kind.as_str()
-        })
-    }
-
-    fn list_url(&self) -> String {
-        if self.is_server() {
-            storages::SERVERS.to_owned()
-        } else {
-            list_url(self.kind)
-        }
+        noun(self.kind.as_str())
     }
 
     fn is_editable(&self, ctx: &Context) -> bool {
@@ -384,7 +356,7 @@ impl FormState {
             .unwrap_or_default();
         let name_error = builder.error.map(crate::html::sentence).unwrap_or_default();
         let cancel_url = if self.back.is_empty() {
-            self.list_url()
+            list_url(self.kind)
         } else {
             self.back.clone()
         };
@@ -495,7 +467,8 @@ async fn edit(ctx: Context, Path((plural, name)): Path<(String, String)>) -> Res
 fn linked_fields(kind: Kind, query: &Fields) -> Fields {
     let paths: &[&str] = match kind {
         Kind::EventHandler => return super::recipes::fields(query.get("recipe")),
-        Kind::ExpectedFile => &["account", "transfer"],
+        Kind::Account => &["partner"],
+        Kind::ExpectedFile => &["account", "partner", "transfer"],
         Kind::ReportSchedule => &["report"],
         Kind::Storage => &["type"],
         _ => &[],
@@ -540,15 +513,6 @@ async fn show(ctx: &Context, kind: Kind, object: Option<&Object>) -> Result {
         .map(fact)
         .filter(|(_, text)| !text.is_empty() && kind != Kind::Account)
         .collect();
-    // The sidebar, the breadcrumb and the guide follow the address.
-    let ctx = &Context {
-        uri: if state.is_server() {
-            http::Uri::from_static(storages::SERVERS)
-        } else {
-            ctx.uri.clone()
-        },
-        ..ctx.clone()
-    };
     render(&FormPage {
         ctx,
         kind,
@@ -565,7 +529,7 @@ async fn show(ctx: &Context, kind: Kind, object: Option<&Object>) -> Result {
         job_error: runs::job_error(ctx, kind, &state.name).await?,
         form: state.render(ctx, None)?,
         yaml: to_yaml(kind, &state.name, &spec),
-        list_url: state.list_url(),
+        list_url: list_url(kind),
         object_url: object_url(kind, &state.name),
         form_url: form_url(kind, &state.name),
         facts,

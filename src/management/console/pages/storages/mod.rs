@@ -17,8 +17,6 @@ use crate::navigation::{form_url, object_url};
 use crate::objects::list_local;
 use crate::prelude::*;
 
-/// The list of remote storages.
-pub const SERVERS: &str = "/console/servers";
 /// Maximum number of storages that a page reads.
 pub const MAX_STORAGES: usize = 1000;
 /// Number of accounts whose folders the picker offers at a time.
@@ -30,7 +28,6 @@ const MAX_SEARCH_REQUESTS: usize = 6;
 pub fn routes() -> Router {
     connection_test::routes()
         .route("/console/storages/{name}", get(show))
-        .route("/console/servers/{name}", get(show))
         .route("/console/storages/{name}/encryption", post(change_encryption))
         .route("/console/storage-keys/{name}/destroy", post(destroy_key))
         .route("/console/storage-keys/{name}/restore", post(restore_key))
@@ -115,9 +112,6 @@ struct StoragePage<'a> {
 
 async fn show(ctx: Context, Path(name): Path<String>) -> Result {
     let storage = ctx.read::<Storage>(&name).await?;
-    if storage.spec.is_remote() && !ctx.uri.path().starts_with(SERVERS) {
-        return Ok(ctx.redirect(&format!("{SERVERS}/{}", encode(&name)), ""));
-    }
     let (usage, status) = tokio::try_join!(
         ctx.call(GetStorageUsage {
             name: storage.name.clone()

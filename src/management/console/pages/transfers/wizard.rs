@@ -29,6 +29,7 @@ struct WizardPage<'a> {
     /// The transfer that is being edited.
     transfer: Option<Object>,
     values: Fields,
+    has_partners: bool,
     storages: Vec<Typed<Storage>>,
 }
 
@@ -80,6 +81,7 @@ fn values(spec: &Value, storages: &[Typed<Storage>]) -> Option<Fields> {
         ("include", include),
     ];
     let others = [
+        ("partner", "partner"),
         ("cron", "trigger.cron"),
         ("time_zone", "time_zone"),
         ("holidays", "holidays"),
@@ -125,6 +127,7 @@ async fn edited(ctx: &Context, name: Option<Path<String>>) -> Result<Option<Obje
 /// Shows the form.
 pub async fn show(ctx: Context, name: Option<Path<String>>) -> Result {
     let transfer = edited(&ctx, name).await?;
+    let has_partners = !ctx.objects(Kind::Partner, 1).await?.is_empty();
     let mut storages = Typed::all(ctx.objects(Kind::Storage, MAX_CHOICES).await?)?;
     storages.sort_by_key(|storage| storage.name.as_str() != "files");
     let values = match &transfer {
@@ -132,10 +135,14 @@ pub async fn show(ctx: Context, name: Option<Path<String>>) -> Result {
             Some(values) => values,
             None => return Ok(ctx.redirect(&form_url(Kind::Transfer, transfer.name.as_str()), "")),
         },
-        None => Fields::parse("direction=push&cron=0 6 * * *"),
+        None => Fields::parse(&format!(
+            "direction=push&cron=0 6 * * *&partner={}",
+            encode(ctx.query.get("partner"))
+        )),
     };
     render(&WizardPage {
         ctx: &ctx,
+        has_partners,
         transfer,
         values,
         storages,
@@ -181,6 +188,7 @@ pub async fn submit(ctx: Context, name: Option<Path<String>>) -> Result {
     );
     if is_new_server(form) {
         let mut storage = connection(form);
+        storage[field!(Storage, partner)] = form.trimmed("partner").into();
         storage["type"] = form.get("server").trim_start_matches('/').into();
         if form.get("server") == NEW_SFTP && !form.has("password") {
             storage[field!(storage::Input, generate_key)] = "ed25519".into();
@@ -215,7 +223,7 @@ fn locate(form: &Fields, error: &Error) -> Option<String> {
         ["name"] => "name".to_owned(),
         ["spec", "source", "include", ..] => "include".to_owned(),
         ["spec", "trigger", "cron"] => "cron".to_owned(),
-        ["spec", name @ ("archive" | "rename" | "time_zone"), ..] => name.to_owned(),
+        ["spec", name @ ("archive" | "partner" | "rename" | "time_zone"), ..] => name.to_owned(),
         ["spec", name @ ("host" | "port" | "username" | "password")] if is_partner => name.to_owned(),
         _ => return None,
     };
@@ -255,6 +263,9 @@ fn transfer(mut spec: Value, form: &Fields, server: &str) -> Value {
     }
     for (input, path) in PLAIN_INPUTS.into_iter().filter(|(input, _)| form.has(input)) {
         set(path, form.trimmed(input).into());
+    }
+    if !form.all("partner").is_empty() {
+        set("partner", form.trimmed("partner").into());
     }
     set("source.include", list(form.get("include")).into());
     set("source.recursive", form.has("recursive").into());

@@ -1,0 +1,319 @@
+//! The health of all partners, and the state of one. Both work without a quorum.
+
+use std::collections::BTreeSet;
+
+use argosy_api::Problem;
+use argosy_api::files::{DueTime, TrackedFile, TrackingFilter, TrackingState};
+use argosy_api::partners::{
+    FileRoute, GetPartnerStatus, ListPartnerHealth, LoginAttempt, PartnerActivity, PartnerCredential, PartnerStatus,
+    PartnerSummaries, PartnerSummary,
+};
+use argosy_audit::tracking::FileSearch;
+use argosy_events::filter::MAX_FILTER_VALUES;
+use argosy_events::{Allowance, Event, EventType, Record};
+use argosy_model::access::Access;
+use argosy_model::catalog::{
+    AdminRole, Kind, Object, ObjectId, ObjectKey, Partner, StoragePath, Transfer, TransferDestination,
+};
+use argosy_model::clock::UnixMillis;
+use argosy_reports::deadlines;
+use argosy_util::task::blocking;
+use futures_util::FutureExt;
+
+use super::health::{self, Facts, MAX_ENTRIES};
+use super::scope::{Scope, Scopes, folders_of};
+use crate::limits;
+use crate::request::dispatch::{Call, Route, route, run_to_completion};
+use crate::request::options::find;
+use crate::routes::file;
+use crate::security::budgets::check_audit;
+use crate::security::tenants::redact_file;
+
+/// Number of files and of logins that are listed.
+const RECENT: usize = 10;
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        route(list),
+        route(|call, request| run_to_completion(show(call, request))),
+    ]
+}
+
+async fn list(call: Call, _: ListPartnerHealth) -> Result<PartnerSummaries, Problem> {
+    if call.view().partners.is_empty() {
+        return Ok(PartnerSummaries::default());
+    }
+    let facts = Facts::read(&call).boxed().await;
+    let permit = call.review_permits.acquire().await;
+    let summaries = blocking(move || {
+        let _permit = permit;
+        summarize(&facts)
+    });
+    summaries.await.map_err(Problem::internal)
+}
+
+fn summarize(facts: &Facts) -> PartnerSummaries {
+    let scopes = Scopes::find(&facts.view, facts.view.partners.keys().cloned().collect());
+    let held = facts.held_files(&scopes);
+    let partners = scopes.by_partner.iter().filter_map(|(name, scope)| {
+        let partner = facts.view.partners.get(name)?;
+        let problems = facts.problems(partner, scope, &held);
+        Some(PartnerSummary {
+            name: name.clone(),
+            company: partner.spec.company.clone(),
+            health: health::verdict(&partner.spec, &problems),
+            problem: problems.into_iter().next().map(|check| check.detail),
+        })
+    });
+    PartnerSummaries {
+        partners: partners.collect(),
+    }
+}
+
+async fn show(call: Call, GetPartnerStatus { name }: GetPartnerStatus) -> Result<PartnerStatus, Problem> {
+    // A partner that was just created through another node must be found.
+    if !call.node.view().partners.contains_key(&name) {
+        let _ = call.node.linearize(limits::READ_DEADLINE).await;
+    }
+    let partner = find(&call.view().partners, &name)?;
+    let id = partner.id;
+    let is_auditor = call.caller.rights.role >= AdminRole::Auditor;
+    let gaps = file::gaps(&call).await.unwrap_or_default();
+    let facts = Facts::read(&call).boxed().await;
+    let permit = call.review_permits.acquire().await;
+    let described = blocking(move || {
+        let _permit = permit;
+        describe(&facts, &partner)
+    });
+    let (mut status, scope) = described.await.map_err(Problem::internal)?;
+    status.gaps = gaps;
+    add_due_times(&call, id, &scope, &mut status.expected_files).await;
+    if is_auditor && let Err(problem) = check_audit(&call, call.caller.party().as_ref(), Allowance::Ordinary) {
+        // The read could not be recorded.
+        status.gaps.push(problem.detail.clone());
+    } else if is_auditor {
+        let activity = activity(&call, id, &scope).boxed().await;
+        let activity = activity.ok_or_else(|| Problem::failed("files and logins cannot be read at the moment"));
+        call.node.journal.record(Event::AuditRead {
+            request: call.caller.audit(&activity),
+            operation: "files",
+            query: format!("partner={name}"),
+        });
+        match activity {
+            Ok(activity) => status.activity = Some(activity),
+            Err(problem) => status.gaps.push(problem.detail.clone()),
+        }
+    }
+    let gaps = &mut status.gaps;
+    gaps.extend(shorten(&mut status.problems, "problems"));
+    gaps.extend(shorten(&mut status.routes, "routes"));
+    gaps.extend(shorten(&mut status.expected_files, "due times"));
+    gaps.extend(shorten(&mut status.credentials, "credentials"));
+    gaps.extend(shorten(&mut status.objects, "objects"));
+    Ok(status)
+}
+
+/// Limits a list, and says so if that removes something.
+fn shorten<T>(entries: &mut Vec<T>, noun: &str) -> Option<String> {
+    let count = entries.len();
+    entries.truncate(MAX_ENTRIES);
+    (count > MAX_ENTRIES).then(|| format!("only {MAX_ENTRIES} of {count} {noun} are listed"))
+}
+
+fn describe(facts: &Facts, partner: &Object<Partner>) -> (PartnerStatus, Scope) {
+    let mut scopes = Scopes::find(&facts.view, vec![partner.name.clone()]);
+    let held = facts.held_files(&scopes);
+    let scope = scopes.by_partner.remove(&partner.name).unwrap_or_default();
+    let problems = facts.problems(partner, &scope, &held);
+    let credentials = facts
+        .credentials(partner, &scope)
+        .into_iter()
+        .map(|credential| PartnerCredential {
+            object: credential.owner.into(),
+            credential_type: credential.kind.to_owned(),
+            name: credential.name,
+            expires_at: credential.expires_at,
+        });
+    let overdue = scope
+        .expected_files
+        .iter()
+        .filter_map(|name| facts.overdue.as_ref()?.get(name));
+    let status = PartnerStatus {
+        health: health::verdict(&partner.spec, &problems),
+        problems,
+        routes: file_routes(facts, partner, &scope),
+        expected_files: overdue.cloned().collect(),
+        credentials: credentials.collect(),
+        objects: scope.objects.iter().cloned().map(Into::into).collect(),
+        activity: None,
+        gaps: Vec::new(),
+    };
+    (status, scope)
+}
+
+fn file_routes(facts: &Facts, partner: &Object<Partner>, scope: &Scope) -> Vec<FileRoute> {
+    let view = &facts.view;
+    let inbound = |object: ObjectKey, way: &str, folders: &[StoragePath]| FileRoute {
+        object: object.into(),
+        shared: false,
+        paths: Vec::from_iter(
+            folders
+                .iter()
+                .map(|folder| vec![partner.title().to_owned(), way.to_owned(), folder.to_string()]),
+        ),
+        state: None,
+    };
+    let mut routes = Vec::new();
+    if let Some(as2) = &partner.spec.as2
+        && let Some(account) = as2.receive.account.as_deref().and_then(|name| view.accounts.get(name))
+    {
+        let access = Access::new(view.clone(), account);
+        let folder = &as2.receive.folder;
+        let location = access.mount_of(folder).and_then(|mount| mount.locate(folder));
+        routes.push(inbound(
+            ObjectKey::new(Kind::Partner, &partner.name),
+            "AS2",
+            location.as_slice(),
+        ));
+    }
+    for account in scope.names(Kind::Account).filter_map(|name| view.accounts.get(name)) {
+        if !health::is_as2_only(partner, &account) {
+            routes.push(inbound(
+                ObjectKey::new(Kind::Account, &account.name),
+                "login",
+                &folders_of(view, &account),
+            ));
+        }
+    }
+    for (name, destinations) in &scope.transfers {
+        routes.extend(view.transfers.get(name).map(|transfer| FileRoute {
+            object: ObjectKey::new(Kind::Transfer, name).into(),
+            shared: !scope.owns(Kind::Transfer, name),
+            paths: paths(&transfer.spec, destinations),
+            state: facts.transfers.get(name).map(|status| status.state),
+        }));
+    }
+    routes.retain(|route| !route.paths.is_empty());
+    routes.sort_by_key(|route| route.shared);
+    routes
+}
+
+fn paths(transfer: &Transfer, destinations: &[TransferDestination]) -> Vec<Vec<String>> {
+    let source = StoragePath::new(&transfer.source.storage, &transfer.source.path).to_string();
+    if destinations.is_empty() {
+        return vec![vec![source, "removal of old files".to_owned()]];
+    }
+    let path = |destination: &TransferDestination| {
+        let mut path = vec![source.clone()];
+        path.extend(transfer.batch.zip.as_ref().map(|_| "zip".to_owned()));
+        let steps = transfer.steps.iter().chain(&destination.steps);
+        path.extend(steps.map(|step| step.type_name().to_owned()));
+        path.push(destination.label());
+        path
+    };
+    destinations.iter().map(path).collect()
+}
+
+/// Adds the next due times and the latest of today to the overdue ones in `all`.
+async fn add_due_times(call: &Call, partner: ObjectId, scope: &Scope, all: &mut Vec<DueTime>) {
+    if scope.expected_files.is_empty() {
+        return;
+    }
+    let view = call.view();
+    let now = call.node.clock.now();
+    let period = now.start_of_day(&view.settings().zone(), 0)..UnixMillis(i64::MAX);
+    let found = call
+        .try_index(|index| deadlines::list(index, &view, call.caller.tenants(), period, now).boxed())
+        .await;
+    let mut listed = BTreeSet::from_iter(all.iter().map(|due| (due.deadline.clone(), false)));
+    for due in found.unwrap_or_default().deadlines {
+        if due.partner_id == Some(partner) && listed.insert((due.deadline.clone(), due.due > now)) {
+            all.push(due);
+        }
+    }
+}
+
+async fn activity(call: &Call, partner: ObjectId, scope: &Scope) -> Option<PartnerActivity> {
+    let today = call
+        .node
+        .clock
+        .now()
+        .start_of_day(&call.node.view().settings().zone(), 0);
+    Some(PartnerActivity {
+        files_today: files(call, partner, Some(today), &[]).await?,
+        failed_files: files(call, partner, None, &[TrackingState::Failed, TrackingState::InDoubt]).await?,
+        logins: logins(call, scope).await?,
+    })
+}
+
+async fn files(
+    call: &Call,
+    partner: ObjectId,
+    since: Option<UnixMillis>,
+    states: &[TrackingState],
+) -> Option<Vec<TrackedFile>> {
+    let view = call.view();
+    let search = FileSearch {
+        filter: TrackingFilter {
+            partner: Some(partner.to_string()),
+            state: states.to_vec(),
+            ..TrackingFilter::default()
+        },
+        since,
+        limit: RECENT,
+        ..FileSearch::default()
+    };
+    let mut files = call
+        .try_index(|index| index.files(file::viewer(call), search).boxed())
+        .await?
+        .files;
+    for file in &mut files {
+        redact_file(&call.caller, &view, file);
+    }
+    Some(files)
+}
+
+async fn logins(call: &Call, scope: &Scope) -> Option<Vec<LoginAttempt>> {
+    let view = call.view();
+    let mut names = BTreeSet::new();
+    let mut ids = BTreeSet::new();
+    for name in scope.names(Kind::Account).take(MAX_FILTER_VALUES) {
+        names.insert(name.as_str().to_lowercase());
+        ids.extend(view.id_of(&ObjectKey::new(Kind::Account, name)));
+    }
+    if names.is_empty() {
+        return Some(Vec::new());
+    }
+    let mut search = health::newest(call, &[EventType::LoginAccepted, EventType::LoginFailed], RECENT);
+    search.filter.keywords.insert("account".to_owned(), names);
+    let page = call.try_index(|index| index.search(search).boxed()).await?;
+    Some(page.events.iter().filter_map(|record| attempt(record, &ids)).collect())
+}
+
+/// Describes a login, unless it was that of another account with the same name as one of `accounts`.
+fn attempt(record: &Record, accounts: &BTreeSet<ObjectId>) -> Option<LoginAttempt> {
+    let login = record.decode()?;
+    if !accounts.contains(&login.attribution.account_id?) {
+        return None;
+    }
+    let (account, peer, service, error) = match login.event {
+        Event::LoginAccepted {
+            account, peer, service, ..
+        } => (account.to_string(), peer, service, None),
+        Event::LoginFailed {
+            account,
+            peer,
+            service,
+            reason,
+            ..
+        } => (account, peer, service, Some(reason)),
+        _ => return None,
+    };
+    Some(LoginAttempt {
+        time: record.time()?,
+        account,
+        address: peer.ip().to_string(),
+        service,
+        error,
+    })
+}

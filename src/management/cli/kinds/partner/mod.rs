@@ -1,0 +1,38 @@
+//! Flags and additional subcommands of `argosy partner`.
+
+mod contacts;
+mod show;
+mod test;
+
+use clap::Subcommand;
+
+use crate::error::CliError;
+use crate::resource::{CustomFlags, CustomVerbs, Extension};
+use crate::{Context, Run};
+
+/// Adds the flags and verbs of this module.
+pub fn customize(extension: &mut Extension) {
+    extension.create = CustomFlags::of::<contacts::ContactArgs>();
+    extension.set = CustomFlags::of::<contacts::ContactArgs>();
+    extension.verbs = CustomVerbs::of::<PartnerCommand>();
+    extension.add_status = |context, partners| Box::pin(show::add_health(context, partners));
+    extension.show = Some(|context, name, object| Box::pin(show::show(context, name, object)));
+}
+
+/// Additional subcommands of `argosy partner`.
+#[derive(Debug, Subcommand)]
+pub enum PartnerCommand {
+    /// Test a partner's accounts, keys, folders and connections
+    ///
+    /// The test runs on the node that you are connected to, and fails if one of its checks does. It writes and removes a
+    /// hidden file on the partner's server, and sends the file argosy-test.txt over AS2.
+    Test(test::TestArgs),
+}
+
+impl Run for PartnerCommand {
+    async fn run(self, context: &Context) -> Result<(), CliError> {
+        match self {
+            Self::Test(args) => args.run(context).await,
+        }
+    }
+}

@@ -1,0 +1,157 @@
+//! The list of partners, and the page of one with its test.
+
+use argosy_api::partners::{
+    Check, CheckResult, GetPartnerStatus, ListPartnerHealth, PartnerHealth, PartnerStatus, PartnerSummary, PartnerTest,
+    PartnerTestOptions, TestPartner,
+};
+use argosy_api::{decode_field, field};
+use argosy_model::catalog::{As2Settings, Contact, ObjectKey, Partner};
+
+use crate::html::label;
+use crate::navigation::{form_url, object_url};
+use crate::prelude::*;
+
+const PAGE_SIZE: usize = 50;
+
+/// Returns the routes.
+pub fn routes() -> Router {
+    Router::new()
+        .route("/console/partners", get(list))
+        .route("/console/partners/{name}", get(show).post(test))
+        .route("/console/partners/{name}/enabled", post(set_enabled))
+}
+
+fn health_tone(health: &PartnerHealth) -> &'static str {
+    match health {
+        PartnerHealth::Healthy => "ok",
+        PartnerHealth::Warning => "warning",
+        PartnerHealth::Failing => "danger",
+        PartnerHealth::Disabled | PartnerHealth::Unknown => "",
+    }
+}
+
+fn check_tone(check: &Check) -> &'static str {
+    match check.result {
+        CheckResult::Passed => "ok",
+        CheckResult::Warning => "warning",
+        CheckResult::Failed => "danger",
+        CheckResult::Skipped | CheckResult::Unknown => "",
+    }
+}
+
+/// Returns the page of an object. For the partner itself, that is its form.
+fn link(object: &Open<ObjectKey>) -> String {
+    match object.known() {
+        Some(key) if key.kind == Kind::Partner => form_url(key.kind, key.name.as_str()),
+        Some(key) => object_url(key.kind, key.name.as_str()),
+        None => String::new(),
+    }
+}
+
+fn caption(object: &Open<ObjectKey>) -> String {
+    match object.known() {
+        Some(key) => format!("{} {}", label(key.kind), key.name),
+        None => object.to_string(),
+    }
+}
+
+/// Returns whether a check is that of a connection, whose own test can trust a host key.
+fn is_failed_storage(check: &Check) -> bool {
+    check.result == CheckResult::Failed && check.object.known().is_some_and(|key| key.kind == Kind::Storage)
+}
+
+#[derive(Template)]
+#[template(path = "partners/list.html")]
+struct ListPage<'a> {
+    ctx: &'a Context,
+    partners: Vec<PartnerSummary>,
+    /// The number of all partners, and of those with a problem.
+    total: usize,
+    with_problems: usize,
+    next: Option<String>,
+}
+
+async fn list(ctx: Context) -> Result {
+    let mut partners = ctx.call(ListPartnerHealth {}).await?.partners;
+    let total = partners.len();
+    let with_problems = partners.iter().filter(|partner| partner.problem.is_some()).count();
+    let text = ctx.query.get("q").trim().to_lowercase();
+    partners.retain(|partner| {
+        partner.name.as_str() > ctx.query.get("after")
+            && (partner.problem.is_some() || !ctx.query.has("problems"))
+            && format!("{} {}", partner.name, partner.company)
+                .to_lowercase()
+                .contains(&text)
+    });
+    let next = (partners.len() > PAGE_SIZE).then(|| partners[PAGE_SIZE - 1].name.to_string());
+    partners.truncate(PAGE_SIZE);
+    render(&ListPage {
+        ctx: &ctx,
+        partners,
+        total,
+        with_problems,
+        next,
+    })
+}
+
+#[derive(Template)]
+#[template(path = "partners/show.html")]
+struct PartnerPage<'a> {
+    ctx: &'a Context,
+    name: String,
+    /// The name, encoded for a query.
+    encoded: String,
+    href: String,
+    edit_url: String,
+    company: String,
+    notes: String,
+    contacts: Vec<Contact>,
+    is_enabled: bool,
+    sends_as2: bool,
+    status: PartnerStatus,
+    test: Option<PartnerTest>,
+}
+
+async fn page(ctx: &Context, name: String, test: Option<PartnerTest>) -> Result {
+    let partner = ctx.object(Kind::Partner, &name).await?;
+    let status = ctx
+        .call(GetPartnerStatus {
+            name: partner.name.clone(),
+        })
+        .await?;
+    render(&PartnerPage {
+        ctx,
+        encoded: encode(&name),
+        href: object_url(Kind::Partner, &name),
+        edit_url: form_url(Kind::Partner, &name),
+        name,
+        company: decode_field!(partner.spec, Partner, company).unwrap_or_default(),
+        notes: decode_field!(partner.spec, Partner, notes).unwrap_or_default(),
+        contacts: decode_field!(partner.spec, Partner, contacts).unwrap_or_default(),
+        is_enabled: status.health != PartnerHealth::Disabled,
+        sends_as2: partner.spec[field!(Partner, as2)][field!(As2Settings, url)].is_string(),
+        status,
+        test,
+    })
+}
+
+async fn show(ctx: Context, Path(name): Path<String>) -> Result {
+    page(&ctx, name, None).await
+}
+
+async fn test(ctx: Context, Path(name): Path<String>) -> Result {
+    let operation = TestPartner {
+        name: name.parse()?,
+        options: PartnerTestOptions::default(),
+    };
+    let report = ctx.call(operation).await?;
+    page(&ctx, name, Some(report)).await
+}
+
+async fn set_enabled(ctx: Context, Path(name): Path<String>) -> Result {
+    let enabled = ctx.form.is("enabled", "true");
+    ctx.patch(Kind::Partner, &name, json!({ "enabled": enabled }), None)
+        .await?;
+    let toast = format!("{} {name}", if enabled { "Enabled" } else { "Disabled" });
+    Ok(ctx.redirect(&object_url(Kind::Partner, &name), &toast))
+}
