@@ -15,6 +15,7 @@ pub mod handlers;
 pub mod login;
 pub mod objects;
 pub mod partners;
+pub mod onboarding;
 pub mod reports;
 pub mod schedules;
 pub mod status;
@@ -37,6 +38,7 @@ pub fn declarations() -> impl Iterator<Item = &'static Declaration> {
         login::DECLARATIONS,
         objects::DECLARATIONS,
         partners::DECLARATIONS,
+        onboarding::DECLARATIONS,
         reports::DECLARATIONS,
         schedules::DECLARATIONS,
         status::DECLARATIONS,

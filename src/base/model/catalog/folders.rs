@@ -81,9 +81,9 @@ fn compare(view: &View, folders: [(&Name, &VirtualPath); 2]) -> Option<Overlap> 
     })
 }
 
-/// Returns a key of the place where a folder is stored, whichever storage names it. Like a [`key`], it is a prefix of
+/// Returns a key of the place where a folder is stored, whichever storage names it. Like a `key`, it is a prefix of
 /// the keys of all folders within it.
-pub(crate) fn physical_key(view: &View, folder: &StoragePath) -> Option<Vec<u8>> {
+pub fn physical_key(view: &View, folder: &StoragePath) -> Option<Vec<u8>> {
     let location = view.storages.get(&folder.storage)?.spec.location();
     let mut key = format!("{}\0", StorageLocation { path: "", ..location }).into_bytes();
     let root = location

@@ -1,0 +1,246 @@
+//! The creation of a partner with all that it needs, and the sheet that it is sent.
+
+use argosy_model::catalog::limits::MAX_KEYS;
+use argosy_model::ids::Name;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::accounts::{EndpointQuery, InvitationOptions, NewInvitation};
+use crate::changes::{Changed, Planned};
+use crate::options::{DryRun, Idempotency, ReadOptions, WriteOptions};
+
+operations! {
+    /// Create a partner with its accounts, servers, keys, transfers and folders.
+    ///
+    /// It is one change, which replaces no object. Each object also requires the write role of its kind.
+    OnboardPartner: POST "/api/v1/partners/{name}/onboarding", Operator + Tenants {
+        Path name: Name, Query write: WriteOptions, Query dry_run: DryRun, Query query: EndpointQuery,
+        Headers idempotency: Idempotency, Body answers: Answers,
+    } -> Changed<Onboarded>;
+    /// Get what a partner needs to know to exchange files.
+    GetPartnerSheet: GET "/api/v1/partners/{name}/sheet", Viewer + Tenants {
+        Path name: Name, Query read: ReadOptions, Query query: EndpointQuery,
+    } -> PartnerSheet;
+}
+
+/// How files are exchanged with a partner. With only `spec`, only the partner itself is created.
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Answers {
+    /// The fields of the partner, such as `company`, `tenant` and `as2`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub spec: Option<Value>,
+    /// Add a route to an existing partner. Its objects are named `PARTNER-ROUTE`, and `spec` is a merge patch.
+    pub route: Option<Name>,
+    /// How files move. `login` and `keys` imply `login`, and `server_url` implies `server`.
+    pub via: Option<Via>,
+    /// Which way files move. Required with `server`. The default is `both`, or `in` for AS2 without a URL.
+    pub direction: Option<Direction>,
+    /// The storage of the partner's folder. The default is the tenant's first, `files`, or the only one.
+    pub storage: Option<Name>,
+    /// The folder that holds its `inbox` and `outbox`. The default is `/partners/NAME`, within the tenant's folder.
+    pub folder: Option<String>,
+    /// The folder to which received files are moved instead of staying in `inbox`, as `[STORAGE:]/PATH`.
+    pub move_to: Option<String>,
+    /// The folder whose files are sent, instead of `outbox`, as `[STORAGE:]/PATH`.
+    pub send_from: Option<String>,
+    /// How the partner logs in. The default is `key` if there are `keys`, and otherwise `password`.
+    pub login: Option<LoginMethod>,
+    /// The partner's SSH public keys.
+    #[schemars(length(max = MAX_KEYS))]
+    pub keys: Vec<String>,
+    /// The networks from which the partner may log in. By default, any.
+    #[schemars(length(max = 256))]
+    pub allowed_networks: Vec<String>,
+    /// The options of the invitation.
+    pub invitation: Option<InvitationOptions>,
+    /// The partner's server: `sftp://`, `ftpes://` (explicit TLS), `ftps://` (implicit TLS) or `https://` (WebDAV).
+    #[schemars(length(max = 2048))]
+    pub server_url: Option<String>,
+    /// Our user name there, unless the URL has it.
+    pub server_user: Option<String>,
+    /// Our password there.
+    #[schemars(extend("writeOnly" = true))]
+    pub server_password: Option<String>,
+    /// Our SSH private key there. For SFTP without this and without a password, a key pair is generated.
+    #[schemars(extend("writeOnly" = true))]
+    pub server_private_key: Option<String>,
+    /// The CA certificates that verify the server, instead of those of the operating system.
+    pub server_ca: Option<String>,
+    /// The fingerprint or public key of the SFTP server. A dry run without it reports the one that the server presents.
+    pub host_key: Option<String>,
+    /// The folder below the URL from which files are fetched.
+    pub pull_from: Option<String>,
+    /// Delete fetched files from the server. By default they stay, and each is fetched once.
+    pub delete_pulled: bool,
+    /// The folder below the URL to which files are sent.
+    pub push_to: Option<String>,
+    /// The gateway through which the partner's server or AS2 URL is reached.
+    pub gateway: Option<Name>,
+    /// Encrypt and sign the files that we send with OpenPGP, and decrypt those that we receive. Either key implies it.
+    pub pgp: bool,
+    /// The partner's OpenPGP public key. It is needed to send. With it, the partner's files must be signed.
+    pub pgp_key: Option<String>,
+    /// An existing OpenPGP key of ours. By default, one is generated for this partner.
+    pub our_pgp_key: Option<Name>,
+    /// When files are sent and fetched, as a cron expression. By default, as soon as they appear.
+    pub schedule: Option<String>,
+    /// When a file is due, as a cron expression: from the partner, or from us if files only go out.
+    pub expect_by: Option<String>,
+    /// A glob for the name of that file.
+    pub expect_name: Option<String>,
+    /// The IANA time zone of `schedule` and `expect_by`. By default, that of the settings.
+    pub time_zone: Option<String>,
+}
+
+/// How files move between us and a partner.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum Via {
+    /// The partner connects to us.
+    Login,
+    /// We connect to the partner's server.
+    Server,
+    /// Each side sends AS2 messages to the other.
+    As2,
+}
+
+/// Which way files move.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum Direction {
+    /// From the partner to us.
+    In,
+    /// From us to the partner.
+    Out,
+    /// Both ways.
+    Both,
+}
+
+/// How a partner logs in.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum LoginMethod {
+    /// With its SSH key.
+    Key,
+    /// With a generated password.
+    Password,
+    /// With a password or key that it sets at a link.
+    Invitation,
+}
+
+/// A partner that was created, or the plan for it.
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct Onboarded {
+    /// The result of a dry run.
+    #[serde(flatten)]
+    pub planned: Planned,
+    /// Where our side finds and puts the files, in sentences.
+    pub summary: Vec<String>,
+    /// In a dry run without `host_key`, the fingerprint that the server presents. Confirm it with the partner.
+    pub presented_host_key: Option<String>,
+    /// The generated password. It is returned only once.
+    pub password: Option<String>,
+    /// The invitation. It is returned only once.
+    pub invitation: Option<NewInvitation>,
+    /// The sheet, except in a dry run.
+    pub sheet: Option<PartnerSheet>,
+}
+
+/// What a partner needs to know. It addresses the partner as "you", and has no secret.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct PartnerSheet {
+    /// The heading.
+    pub title: String,
+    /// The addresses, names, folders and times.
+    pub sections: Vec<SheetSection>,
+    /// Our certificates and public keys.
+    pub files: Vec<SheetFile>,
+    /// For the administrator, not the partner: what to correct before the sheet is sent.
+    pub warnings: Vec<String>,
+}
+
+/// A part of a sheet.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct SheetSection {
+    /// The heading.
+    pub title: String,
+    /// The lines.
+    pub facts: Vec<SheetFact>,
+}
+
+/// A line of a sheet.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct SheetFact {
+    /// What the value is.
+    pub label: String,
+    /// The value.
+    pub value: String,
+}
+
+/// A certificate or public key of ours.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct SheetFile {
+    /// What it is.
+    pub format: SheetFileFormat,
+    /// Its purpose, fingerprint and expiry.
+    pub section: SheetSection,
+    /// The text of the file.
+    pub content: String,
+}
+
+/// The format of a file on a sheet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum SheetFileFormat {
+    /// An AS2 certificate in PEM format.
+    Certificate,
+    /// An OpenPGP public key in ASCII armor.
+    PgpKey,
+    /// An SSH public key in OpenSSH format.
+    SshKey,
+    /// A value of a later release. No node sends it.
+    #[serde(other)]
+    #[schemars(skip)]
+    Unknown,
+}
+
+impl SheetSection {
+    /// Starts a section without lines.
+    pub fn new(title: &str) -> Self {
+        Self {
+            title: title.to_owned(),
+            facts: Vec::new(),
+        }
+    }
+
+    /// Adds a line.
+    pub fn add(&mut self, label: &str, value: &str) {
+        self.facts.push(SheetFact {
+            label: label.to_owned(),
+            value: value.to_owned(),
+        });
+    }
+
+    fn to_text(&self) -> String {
+        let mut lines = vec![self.title.clone()];
+        for fact in &self.facts {
+            lines.push(format!("  {}: {}", fact.label, fact.value));
+        }
+        lines.join("\n")
+    }
+}
+
+impl PartnerSheet {
+    /// Returns the sheet as plain text for the partner, without the warnings.
+    pub fn to_text(&self) -> String {
+        let mut parts = vec![self.title.clone()];
+        parts.extend(self.sections.iter().map(SheetSection::to_text));
+        for file in &self.files {
+            parts.push(file.section.to_text());
+            parts.push(file.content.trim_end().to_owned());
+        }
+        parts.join("\n\n")
+    }
+}
