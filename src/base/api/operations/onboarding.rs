@@ -1,14 +1,22 @@
 //! The creation of a partner with all that it needs, and the sheet that it is sent.
 
+use argosy_model::catalog::Settings;
 use argosy_model::catalog::limits::MAX_KEYS;
 use argosy_model::ids::Name;
+use argosy_util::crypto::fill_random;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::Problem;
 use crate::accounts::{EndpointQuery, InvitationOptions, NewInvitation};
 use crate::changes::{Changed, Planned};
 use crate::options::{DryRun, Idempotency, ReadOptions, WriteOptions};
+
+/// The characters of a generated password. None resembles another, and their number divides 256.
+const PASSWORD_ALPHABET: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
+/// The length of a generated password, unless the policy requires more.
+const PASSWORD_CHARS: u32 = 24;
 
 operations! {
     /// Create a partner with its accounts, servers, keys, transfers and folders.
@@ -35,7 +43,8 @@ pub struct Answers {
     pub route: Option<Name>,
     /// How files move. `login` and `keys` imply `login`, and `server_url` implies `server`.
     pub via: Option<Via>,
-    /// Which way files move. Required with `server`. The default is `both`, or `in` for AS2 without a URL.
+    /// Which way files move. Required with `server`. The default is `both`, or `in` for AS2 without a URL. AS2
+    /// without this, a URL and the partner's certificate gets only what the sheet needs.
     pub direction: Option<Direction>,
     /// The storage of the partner's folder. The default is the tenant's first, `files`, or the only one.
     pub storage: Option<Name>,
@@ -243,4 +252,15 @@ impl PartnerSheet {
         }
         parts.join("\n\n")
     }
+}
+
+/// Returns a random password that satisfies the policy in `settings`.
+pub fn generate_password(settings: &Settings) -> Result<String, Problem> {
+    let policy = &settings.passwords;
+    // The policy estimates somewhat less than the five bits that a character has.
+    let length = PASSWORD_CHARS.max(policy.min_length).max(policy.min_entropy / 3);
+    let mut bytes = vec![0; usize::try_from(length).map_err(Problem::internal)?];
+    fill_random(&mut bytes).map_err(Problem::internal)?;
+    let character = |byte: u8| char::from(PASSWORD_ALPHABET[usize::from(byte) % PASSWORD_ALPHABET.len()]);
+    Ok(bytes.into_iter().map(character).collect())
 }
