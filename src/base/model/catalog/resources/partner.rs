@@ -73,6 +73,14 @@ impl Resource for Partner {
             ("HEALTH", "status.health"),
             ("PROBLEM", "status.problem"),
         ],
+        example: "\
+Creates the partner with its account, server, keys, transfers and folders, and prints the sheet to send to it.
+
+Examples:
+  argosy partner create acme --key-file acme.pub --direction in --expect-by '0 6 * * MON-FRI'
+  argosy partner create bank --server-url sftp://us@sftp.bank.example --direction out --push-to /in --pgp-key-file bank.asc --schedule '0 2 * * *'
+  argosy partner create globex --via as2 --as2-local-name US --as2-partner-name GLOBEX --as2-url https://globex.example/as2 --as2-partner-certificate-file globex.cer
+  argosy partner create acme --route reports --login invitation --direction out",
         ..KindMetadata::new(
             "partner",
             "partners",
