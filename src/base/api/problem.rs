@@ -126,8 +126,8 @@ members! {
     exists: bool, with_exists;
     /// The missing object that it refers to.
     refers_to: ObjectKey, with_refers_to;
-    /// An object that refers to it.
-    used_by: ObjectKey, with_used_by;
+    /// The objects that refer to it, up to 50.
+    used_by: Vec<ObjectKey>, with_used_by;
     /// The role that the request requires.
     role_needed: AdminRole, with_role_needed;
     /// The request ID of the change.

@@ -137,6 +137,7 @@ impl Event {
         Some(match self {
             Self::FileOperation(operation) if operation.details.provider.is_none() => (Kind::Account, operation.account.as_str()),
             Self::CatalogChanged { tenant, .. }
+            | Self::PartnerFilesProcessed { tenant, .. }
             | Self::ChangeRequested { tenant, .. }
             | Self::ChangeRequestClosed { tenant, .. } => (Kind::Tenant, tenant.as_ref()?.as_str()),
 

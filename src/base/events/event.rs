@@ -979,6 +979,18 @@ events! {
         unreadable_files: u64,
         unsearched: Vec<String>,
     },
+    /// The files of the deleted partner `name` have been dealt with. `action` is `moved aside`, `deleted` or `moved back`,
+    /// and `revision` is that of the deletion.
+    #[event(470, "partner-files-processed", Info, Success)]
+    #[sentence(Always, "The files of partner {name} were {action}")]
+    PartnerFilesProcessed {
+        name: Name,
+        action: String,
+        revision: u64,
+        folders: Vec<String>,
+        #[serde(skip)]
+        tenant: Option<Name>,
+    },
     /// A job of the node deleted a file.
     #[event(63, "job-file-deleted", Info, Success)]
     JobFileDeleted {

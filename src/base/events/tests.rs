@@ -578,6 +578,17 @@ fn node_events() -> Vec<(u32, &'static str, Event)> {
                 unsearched: Vec::new(),
             },
         ),
+        (
+            470,
+            "partner-files-processed",
+            Event::PartnerFilesProcessed {
+                name: name(),
+                action: "deleted".to_owned(),
+                revision: 1,
+                folders: Vec::new(),
+                tenant: None,
+            },
+        ),
         (70, "node-admitted", admitted),
         (71, "node-promoted", promoted),
         (72, "node-left", Event::NodeLeft { target, target_id }),

@@ -16,6 +16,7 @@ pub mod login;
 pub mod objects;
 pub mod partners;
 pub mod onboarding;
+pub mod partner_removal;
 pub mod reports;
 pub mod schedules;
 pub mod status;
@@ -39,6 +40,7 @@ pub fn declarations() -> impl Iterator<Item = &'static Declaration> {
         objects::DECLARATIONS,
         partners::DECLARATIONS,
         onboarding::DECLARATIONS,
+        partner_removal::DECLARATIONS,
         reports::DECLARATIONS,
         schedules::DECLARATIONS,
         status::DECLARATIONS,

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
+use super::tables::removals::FileRequest;
 use super::{AdminSession, EphemeralOp, ObjectKey, OperationalOp, Rejection, Spec};
 use crate::clock::UnixMillis;
 use crate::identity::AccountId;
@@ -79,6 +80,9 @@ pub struct Transaction {
     /// Changes to leases and to the state of jobs. They change no object revision and are not recorded in the history.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub operational: Vec<OperationalOp>,
+    /// What happens to the files of deleted partners.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub partner_files: Vec<FileRequest>,
     /// What happens if the change needs approval.
     #[serde(skip_serializing_if = "ApprovalOptions::is_default")]
     pub approval: ApprovalOptions,

@@ -34,6 +34,14 @@ pub const MAX_TEXT_BYTES: usize = 4 * 1024;
 pub const MAX_CONNECTION_LIMIT: u32 = 1_000_000;
 /// Maximum number of puts and deletes in one transaction.
 pub const MAX_TRANSACTION_STEPS: usize = 10_000;
+/// Maximum number of referrers that the refusal to delete an object lists.
+pub const MAX_LISTED_REFERRERS: usize = 50;
+/// Number of deleted partners outside tenants with kept files, from which further deletions are refused.
+pub const MAX_REMOVALS: usize = 10_000;
+/// Like [`MAX_REMOVALS`], for each tenant.
+pub const MAX_TENANT_REMOVALS: usize = 200;
+/// Maximum number of folders that are remembered for a partner after its objects have stopped using them.
+pub const MAX_FORMER_FOLDERS: usize = 100;
 /// Maximum number of per-node overrides in one object.
 pub const MAX_OVERRIDES: usize = 32;
 /// Maximum number of groups that one object lists directly.

@@ -19,6 +19,7 @@ pub mod limits;
 mod memo;
 mod object_id;
 mod object_map;
+pub mod partner_folders;
 mod partners;
 pub mod rejection;
 pub mod resource;

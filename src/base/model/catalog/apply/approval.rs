@@ -56,12 +56,17 @@ impl Catalog {
         if pending >= MAX_PENDING_REQUESTS || bytes >= MAX_PENDING_REQUEST_BYTES {
             return Err(Violation::TooManyChangeRequests.into());
         }
-        let keys = Vec::from_iter(transaction.keys());
+        let mut keys = Vec::from_iter(transaction.keys());
         let versions = [view, next].into_iter().flat_map(|view| {
             keys.iter()
                 .filter(|key| view.contains(key.kind, &key.name))
                 .map(|key| view.tenant_of(key))
         });
+        let mut tenants = Vec::from_iter(versions);
+        for removal in view.operational.removals.purged_by(transaction) {
+            keys.push(ObjectKey::new(Kind::Partner, &removal.partner));
+            tenants.push(removal.current_tenant(view).cloned());
+        }
         let request = ChangeRequest {
             id: revision,
             requested_by: command.actor.to_string(),
@@ -71,7 +76,7 @@ impl Catalog {
             reason,
             objects: keys.iter().take(MAX_REQUEST_SUMMARY_OBJECTS).cloned().collect(),
             object_count: keys.len(),
-            tenants: versions.collect(),
+            tenants: tenants.into_iter().collect(),
             charged_to: super::budgets::requesting_tenants(view, next, command),
             stored_state: RequestState::Pending,
             verdict: None,

@@ -5,6 +5,7 @@
 
 mod approval;
 mod budgets;
+mod removals;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -375,9 +376,10 @@ fn prepare(view: &View, revision: u64, command: &EncodedCommand, author: &str) -
     }
     let ephemeral = change_ephemeral(&mut next, command, &touched)?;
     let operational = change_operational(view, &mut next, revision, command, &touched)?;
+    let partner_files = removals::follow(view, &mut next, revision, command, &touched)?;
     budgets::check_objects(view, &mut next, command, &touched)?;
     budgets::check_account_tables(&next, command)?;
-    let rows = final_rows(ephemeral.into_iter().chain(operational));
+    let rows = final_rows(ephemeral.into_iter().chain(operational).chain(partner_files));
     Ok(Prepared { next, touched, rows })
 }
 

@@ -350,6 +350,7 @@ fn command() -> Command {
         transaction: Transaction {
             approval: Default::default(),
             decision: None,
+            partner_files: Vec::new(),
             expected,
             deletes: vec![key(&objects[3])],
             last_used: vec![(Name::parse("alice").unwrap(), 20_000)],
@@ -531,7 +532,8 @@ fn commands_and_outcomes_round_trip() {
         }),
         Outcome::Rejected(Rejection::InUse {
             key: key.clone(),
-            by: key,
+            by: vec![key],
+            has_more: false,
         }),
         Outcome::Rejected(Rejection::Locked { token: u128::MAX }),
         Outcome::Rejected(Denial::NotAdministrator.into()),

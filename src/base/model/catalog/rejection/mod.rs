@@ -9,7 +9,7 @@ use argosy_util::error::explained;
 use serde::{Deserialize, Serialize};
 
 use super::limits::{
-    MAX_BANS, MAX_EPHEMERAL_OPS, MAX_INHERITED, MAX_JOIN_TOKENS, MAX_LOCK_OWNER_BYTES, MAX_LOCKS,
+    MAX_BANS, MAX_EPHEMERAL_OPS, MAX_INHERITED, MAX_JOIN_TOKENS, MAX_LISTED_REFERRERS, MAX_LOCK_OWNER_BYTES, MAX_LOCKS,
     MAX_LOCKS_PER_ACCOUNT, MAX_PARTNER_OBJECTS, MAX_REVOKED_SESSIONS_PER_ACCOUNT, MAX_SHARES_PER_ACCOUNT,
     MAX_TENANT_OBJECTS, MAX_TRANSACTION_STEPS, MAX_USAGE_REPORT_ACCOUNTS,
 };
@@ -42,14 +42,20 @@ pub enum Rejection {
         /// The missing object.
         to: ObjectKey,
     },
-    /// An object cannot be deleted because another refers to it (HTTP 409).
-    #[error("{key} is in use by {by}")]
-    #[hint("remove that reference first")]
+    /// An object cannot be deleted because others refer to it (HTTP 409).
+    #[error("{key} is in use by {}", list_objects(by, *has_more))]
+    #[hint("{}", match (key.kind, by.len()) {
+        (Kind::Partner, _) => "`argosy partner delete` deletes a partner with what belongs to it",
+        (_, 1) => "remove that reference first",
+        _ => "remove those references first",
+    })]
     InUse {
         /// The object to delete.
         key: ObjectKey,
-        /// An object that refers to it.
-        by: ObjectKey,
+        /// The first objects that refer to it.
+        by: Vec<ObjectKey>,
+        /// Whether there are further ones.
+        has_more: bool,
     },
     /// A conflicting WebDAV lock exists (HTTP 423).
     #[error("a conflicting lock exists")]
@@ -70,6 +76,28 @@ pub enum Rejection {
     /// The result would be inconsistent or exceed a limit (HTTP 422).
     #[error(transparent)]
     Invalid(#[from] Violation),
+}
+
+impl Rejection {
+    /// Returns the refusal to delete `key`, unless there are no `referrers`.
+    pub fn in_use(key: &ObjectKey, referrers: &mut dyn Iterator<Item = ObjectKey>) -> Option<Self> {
+        let mut by = Vec::from_iter(referrers.take(MAX_LISTED_REFERRERS + 1));
+        if by.is_empty() {
+            return None;
+        }
+        let has_more = by.len() > MAX_LISTED_REFERRERS;
+        by.truncate(MAX_LISTED_REFERRERS);
+        Some(Self::InUse {
+            key: key.clone(),
+            by,
+            has_more,
+        })
+    }
+}
+
+fn list_objects(keys: &[ObjectKey], has_more: bool) -> String {
+    let names = Vec::from_iter(keys.iter().map(ToString::to_string));
+    argosy_util::text::enumerate(names.iter().map(String::as_str).chain(has_more.then_some("others")))
 }
 
 /// The reason why an actor is not authorized.
@@ -254,6 +282,21 @@ pub enum Violation {
     #[error("the home of account `{outer}` would contain the home of {inner}")]
     #[hint("choose another folder, or set `allow_nested_homes` on account `{outer}`")]
     NestedHomes { outer: Name, inner: ObjectKey },
+    #[error("the change to {key} must wait, because the files of a deleted partner are still being moved or deleted")]
+    #[hint("try again in a moment; `argosy partner deleted` shows the state")]
+    PartnerFilesPending { key: ObjectKey },
+    #[error("{key} would reach {folder}, which still has the files of a deleted partner because others use it")]
+    #[hint("choose another folder, or empty this one and release it with `argosy partner purge`")]
+    PartnerFilesRemain { key: ObjectKey, folder: StoragePath },
+    #[error("the partner's files cannot be moved back to {folder}, because {by} uses that folder now")]
+    #[hint("first delete that object, or give it another folder")]
+    RestoredFolderTaken { folder: StoragePath, by: ObjectKey },
+    #[error("no files of that deleted partner are kept")]
+    #[hint("`argosy partner deleted` lists those that are")]
+    NoKeptFiles,
+    #[error("the files of {max} deleted partners are kept, which is the limit")]
+    #[hint("delete some with `argosy partner purge`")]
+    TooManyRemovals { max: usize },
     #[error("the name of {key} can be mistaken for `{other}`")]
     #[hint("choose another name")]
     ConfusableName { key: ObjectKey, other: Name },

@@ -54,6 +54,11 @@ impl Rejection {
                 Path(path) => *path = Name::hidden().to_string(),
             }
         }
+        if let Self::InUse { by, .. } = &mut redacted {
+            // Neither the number nor the position of hidden objects may show.
+            by.sort();
+            by.dedup();
+        }
         redacted
     }
 
@@ -61,7 +66,7 @@ impl Rejection {
         match self {
             Self::PreconditionFailed { key, current: _ } => vec![object(key)],
             Self::MissingReference { from, to } => vec![object(from), object(to)],
-            Self::InUse { key, by } => vec![object(key), object(by)],
+            Self::InUse { key, by, has_more: _ } => std::iter::once(key).chain(by).map(object).collect(),
             Self::Locked { token: _ } | Self::LeaseLost { job: _ } => Vec::new(),
             Self::Forbidden(denial) => denial.mentions(),
             Self::Invalid(violation) => violation.mentions(),
@@ -153,6 +158,9 @@ impl Violation {
             ],
             Self::QuarantineMounted { scanner, key } => vec![Object(Kind::Scanner, scanner), object(key)],
             Self::BackupsMounted { schedule, key } => vec![Object(Kind::BackupSchedule, schedule), object(key)],
+            Self::PartnerFilesPending { key } => vec![object(key)],
+            Self::PartnerFilesRemain { key, folder } => vec![object(key), Folder(folder)],
+            Self::RestoredFolderTaken { folder, by } => vec![Folder(folder), object(by)],
             Self::NestedHomes { outer, inner } => vec![Object(Kind::Account, outer), object(inner)],
             Self::ConfusableName { key, other } => vec![Object(key.kind, &mut key.name), Object(key.kind, other)],
             Self::QuarantineReadOnly { scanner, storage } => {
@@ -231,6 +239,8 @@ impl Violation {
             | Self::UnknownChangeRequest { id: _ }
             | Self::NoApprover
             | Self::ChangeRequestClosed { id: _, state: _ }
+            | Self::NoKeptFiles
+            | Self::TooManyRemovals { max: _ }
             | Self::TooManyBans
             | Self::TooManyJoinTokens
             | Self::LastOwner
@@ -266,7 +276,8 @@ mod tests {
         let rejections: [Rejection; 6] = [
             Rejection::InUse {
                 key: key(Kind::Storage, "own`"),
-                by: key(Kind::Account, "secret"),
+                by: vec![key(Kind::Account, "secret")],
+                has_more: false,
             },
             Denial::Restricted {
                 key: key(Kind::Account, "own`"),

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::partners;
+use crate::catalog::tables::removals::FileRequest;
 use crate::catalog::{
     Account, Administrator, ApiToken, ApprovalSettings, Authority, Command, Gateway, GroupMapping, IdentityProvider,
     Kind, ObjectKey, Settings, Spec, StorageKeyState, TotpOwner, View,
@@ -15,6 +16,12 @@ pub(in crate::catalog) fn is_required(before: &View, next: &View, command: &Comm
     let Some(settings) = before.approval_settings() else {
         return false;
     };
+    let mut requests = command.transaction.partner_files.iter();
+    let destroys_files = requests.any(|request| !matches!(request, FileRequest::Restore(_)));
+    let guards_files = |kind: &Kind| matches!(kind, Kind::Partner | Kind::Account | Kind::Transfer | Kind::Storage);
+    if destroys_files && settings.kinds.iter().any(guards_files) {
+        return true;
+    }
     command.transaction.keys().any(|key| {
         if acts_through_partner(settings, before, next, &key) {
             return true;

@@ -15,8 +15,8 @@ use crate::ids::{Name, skeleton};
 pub(in crate::catalog) fn check(next: &View, touched: &Touched) -> Result<(), Rejection> {
     for (key, put) in touched {
         let Some(put) = put else {
-            if let Some(by) = next.referrers(key).next() {
-                return Err(Rejection::InUse { key: key.clone(), by });
+            if let Some(rejection) = Rejection::in_use(key, &mut next.referrers(key)) {
+                return Err(rejection);
             }
             continue;
         };

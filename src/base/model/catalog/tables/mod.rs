@@ -12,6 +12,7 @@ pub mod handler_cursors;
 pub mod migrations;
 pub mod operational;
 pub mod quota_usage;
+pub mod removals;
 pub mod shares;
 pub mod suspensions;
 mod table;

@@ -16,6 +16,7 @@ use super::claims::{Claim, ClaimOp};
 use super::handler_cursors::{HandlerCursors, HandlerOp};
 use super::migrations::{EncryptedSince, Migration, MigrationOp};
 use super::quota_usage::{QuotaOp, QuotaUsage};
+use super::removals::{FormerFolders, Removal, RemovalDone};
 use super::shares::{ShareOp, Shares};
 use super::suspensions::Suspension;
 use super::totp_usage::{TotpOp, TotpUsage};
@@ -143,6 +144,10 @@ pub struct OperationalState {
     pub totp: Table<TotpUsage>,
     /// The usage of the folders that have a quota.
     pub quotas: QuotaUsage,
+    /// The files of deleted partners.
+    pub removals: Table<Removal, Arc<Removal>>,
+    /// The folders that each partner has used earlier.
+    pub former_folders: Table<FormerFolders>,
     /// The share links.
     pub shares: Shares,
     /// The claims on keys of object stores.
@@ -201,6 +206,8 @@ pub enum OperationalOp {
     Totp { name: Name, id: TotpId, change: TotpOp },
     /// Changes the usage or the reservations of a folder that has a quota.
     Quota { folder: StoragePath, change: QuotaOp },
+    /// Records that the files of a deleted partner have been moved or deleted.
+    RemovalDone(RemovalDone),
     /// Creates, uses or revokes a share link.
     Share(ShareOp),
     /// Acquires or releases the claim on a key of an object store.
@@ -317,6 +324,7 @@ impl OperationalState {
                     value: Some(revision.to_string().as_bytes().into()),
                 });
             }
+            OperationalOp::RemovalDone(done) => changes.extend(self.removals.finish(*done)),
             OperationalOp::EraseKey(_) => {}
             OperationalOp::FileApplied(hash) => changes.push(self.applied_files.add(hash)),
             OperationalOp::As2(change) => self.as2_messages.apply(change, revision, at, changes)?,
@@ -355,6 +363,8 @@ impl OperationalState {
             || self.journals.0.restore(key, row)?
             || self.totp.restore(key, row)?
             || self.quotas.folders.restore(key, row)?
+            || self.removals.restore(key, row)?
+            || self.former_folders.restore(key, row)?
             || self.migrations.restore(key, row)?
             || self.encrypted_since.restore(key, row)?
             || self.suspensions.restore(key, row)?

@@ -14,6 +14,7 @@ mod join_tokens;
 mod operational;
 mod partners;
 mod rejections;
+mod removals;
 mod self_service;
 mod shares;
 mod storage_keys;
@@ -443,7 +444,8 @@ fn rejects_missing_group_and_deletion_of_used_group() {
     };
     let rejection = Rejection::InUse {
         key: key(Kind::Group, "partners"),
-        by: key(Kind::Account, "alice"),
+        by: vec![key(Kind::Account, "alice")],
+        has_more: false,
     };
     assert_eq!(fixture.apply_as_root(delete), Outcome::Rejected(rejection));
 }

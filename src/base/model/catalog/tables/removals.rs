@@ -1,0 +1,209 @@
+//! The files of deleted partners: what a job has yet to do with them, and where they are kept.
+
+use std::sync::Arc;
+
+use argosy_state_machine::Change;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{Row, Table};
+use crate::catalog::partner_folders::PartnerFolder;
+use crate::catalog::{JobId, ObjectId, Rights, StoragePath, Transaction, View};
+use crate::clock::UnixMillis;
+use crate::ids::Name;
+use crate::path::{PathError, VirtualPath};
+
+/// The folder for the files of deleted partners, at the root of a storage or in a folder of a tenant. Clients and
+/// transfers cannot list or access it.
+pub const REMOVED_FOLDER: &str = ".argosy-removed";
+
+/// What a transaction asks for the files of the partner with this ID. By default, a deletion moves them aside.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum FileRequest {
+    /// Deletes the files of a partner that the transaction deletes.
+    Delete(ObjectId),
+    /// Deletes the files that were moved aside.
+    Purge(ObjectId),
+    /// Moves the files back, if they were kept. The transaction creates the partner again.
+    Restore(ObjectId),
+}
+
+/// The state of the files of a deleted partner.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum RemovalState {
+    /// They are being moved aside.
+    Moving,
+    /// They are being deleted from the partner's folders.
+    Deleting,
+    /// They have been moved aside.
+    Kept,
+    /// They are being moved back, after a rollback.
+    Restoring,
+    /// They had been moved aside, and are being deleted.
+    Purging,
+}
+
+impl RemovalState {
+    /// Returns whether a job changes the folders that the partner had.
+    pub fn changes_folders(self) -> bool {
+        matches!(self, Self::Moving | Self::Deleting | Self::Restoring)
+    }
+}
+
+impl std::fmt::Display for RemovalState {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.serialize(f)
+    }
+}
+
+/// A folder whose files go with a partner.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RemovedFolder {
+    /// Where the partner had it.
+    pub folder: PartnerFolder,
+    /// The folder of a tenant that contains it, or else the root of the storage.
+    pub base: VirtualPath,
+}
+
+/// The files of a deleted partner.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Removal {
+    /// The ID that the partner had.
+    pub id: ObjectId,
+    /// Its name.
+    pub partner: Name,
+    /// Its tenant.
+    pub tenant: Option<Name>,
+    /// The revision that deleted it.
+    pub revision: u64,
+    /// The time of the deletion.
+    pub deleted_at: UnixMillis,
+    /// The state of the files.
+    pub state: RemovalState,
+    /// The folders that only it used. None contains another.
+    pub folders: Vec<RemovedFolder>,
+    /// The folders with its name that stayed, because others use them. No new partner gets them.
+    pub shared: Vec<StoragePath>,
+    /// Its transfers with a default archive, each with the folder that holds the archive.
+    pub archives: Vec<(Name, StoragePath)>,
+    /// Its accounts, whose IDs identify their partial uploads.
+    pub accounts: Vec<(Name, ObjectId)>,
+}
+
+impl Row for Removal {
+    type Key = Name;
+    const PREFIX: &str = "removal/";
+}
+
+impl Removal {
+    /// The kind of the job that moves and deletes the files.
+    pub const JOB_KIND: &str = "partner-files";
+
+    /// Returns the key of the row and the name of the job for the partner `id`.
+    pub fn key(id: ObjectId) -> Name {
+        // Digits, letters and a hyphen are always a valid name.
+        Name::parse(&id.to_string()).unwrap_or_else(|_| Name::hidden())
+    }
+
+    /// Returns why the job is failing, if it is.
+    pub fn error<'a>(&self, view: &'a View) -> Option<&'a str> {
+        let job = JobId::new(Self::JOB_KIND, &Self::key(self.id));
+        view.operational.leases.get(&job)?.error.as_deref()
+    }
+
+    /// Returns the tenant of the partner, unless that has been deleted too.
+    pub fn current_tenant<'a>(&self, view: &'a View) -> Option<&'a Name> {
+        let tenant = view.tenants.get(self.tenant.as_ref()?)?;
+        (tenant.id.first_revision() <= self.revision).then_some(&tenant.name)
+    }
+
+    /// Returns whether the partner was within `rights`.
+    pub fn is_visible_to(&self, view: &View, rights: &Rights) -> bool {
+        rights.covers(self.current_tenant(view))
+    }
+
+    /// Iterates over the places of [`Self::folders`].
+    pub fn locations(&self) -> impl Iterator<Item = &StoragePath> {
+        self.folders.iter().map(|removed| &removed.folder.location)
+    }
+
+    /// Returns the storage roots and folders of tenants that have its files, without duplicates.
+    pub fn bases(&self) -> Vec<StoragePath> {
+        let mut bases = Vec::from_iter(self.archives.iter().map(|(_, base)| base.clone()));
+        for removed in &self.folders {
+            bases.push(StoragePath::new(&removed.folder.location.storage, &removed.base));
+        }
+        bases.sort();
+        bases.dedup();
+        bases
+    }
+
+    /// Returns the folder in which the files from below `base` are kept, under the same relative paths.
+    pub fn kept_in(&self, base: &VirtualPath) -> Result<VirtualPath, PathError> {
+        base.join(REMOVED_FOLDER.as_bytes())?
+            .join(self.id.to_string().as_bytes())
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.folders.is_empty() && self.archives.is_empty() && self.shared.is_empty()
+    }
+}
+
+/// Reports that the job has done the work of a state.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RemovalDone {
+    /// The ID of the partner.
+    pub id: ObjectId,
+    /// The state. The report is ignored if there is another by now.
+    pub state: RemovalState,
+    /// Whether anything is kept in [`REMOVED_FOLDER`].
+    pub has_kept_files: bool,
+}
+
+impl Table<Removal, Arc<Removal>> {
+    /// Returns the row of the partner `id`.
+    pub fn of(&self, id: ObjectId) -> Option<&Arc<Removal>> {
+        self.get(&Removal::key(id))
+    }
+
+    /// Returns the rows whose kept files `transaction` deletes.
+    pub fn purged_by(&self, transaction: &Transaction) -> Vec<&Arc<Removal>> {
+        let rows = transaction.partner_files.iter().filter_map(|request| match request {
+            FileRequest::Purge(id) => self.of(*id),
+            FileRequest::Delete(_) | FileRequest::Restore(_) => None,
+        });
+        rows.collect()
+    }
+
+    /// Stores `removal`, or removes its row if it has no folder left.
+    pub(crate) fn save(&mut self, removal: Removal) -> Change {
+        let key = Removal::key(removal.id);
+        if removal.is_empty() {
+            self.delete(&key)
+        } else {
+            self.put(key, removal)
+        }
+    }
+
+    pub(super) fn finish(&mut self, done: RemovalDone) -> Option<Change> {
+        let mut removal = Removal::clone(self.of(done.id).filter(|removal| removal.state == done.state)?);
+        removal.state = RemovalState::Kept;
+        if !done.has_kept_files {
+            removal.folders.clear();
+            removal.archives.clear();
+        }
+        Some(self.save(removal))
+    }
+}
+
+/// The folders that the objects of an existing partner no longer use. They still go with the partner.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FormerFolders(pub Vec<PartnerFolder>);
+
+impl Row for FormerFolders {
+    type Key = Name;
+    const PREFIX: &str = "former-folders/";
+}
