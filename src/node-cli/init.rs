@@ -293,6 +293,7 @@ async fn propose_initial_objects(
             public_key: public,
             private_key: Secret::new(sealed),
             created_at: now,
+            rotation: Default::default(),
         };
         puts.push((key_name.clone(), Spec::HostKey(host_key)));
         key_names.push(key_name);

@@ -8,6 +8,7 @@ use argosy_auth::{credential_cleanup, last_used, lockout};
 use argosy_backup::BackupJob;
 use argosy_certificates::crl_refresh::CrlRefresher;
 use argosy_certificates::renewal::CertificateRenewal;
+use argosy_certificates::rotation::KeyRotation;
 use argosy_node::jobs::{Job, JobContext, runner, scheduler};
 use argosy_node::supervisor::WorkerKind::{Essential, Housekeeping};
 use argosy_node::supervisor::{StopSignal, Supervisor, WorkerOutput, until_stopped};
@@ -168,6 +169,7 @@ fn job_context(cx: Components) -> JobContext {
             node: node.clone(),
             vfs: vfs.clone(),
         }),
+        Arc::new(KeyRotation { node: node.clone() }),
         Arc::new(CertificateRenewal { node: node.clone() }),
         Arc::new(NotificationJob {
             node: node.clone(),

@@ -188,6 +188,7 @@ impl Victim {
                 json!({"ids": [self.id("files")], "transfer": name}),
             ],
             "retry" | "skip" | "discard" => vec![json!({"all": true})],
+            "rotation" => vec![json!({}), json!({"step": "retire"})],
             "forget" => vec![json!({"paths": ["/a"]})],
             "folders" => vec![json!({"paths": ["/planted"]})],
             "temporary-credentials" => vec![json!({"expires_at": "2099-01-01T00:00:00Z"})],

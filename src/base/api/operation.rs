@@ -106,6 +106,13 @@ impl Declaration {
         if !self.path.contains("{kind}") {
             return vec![None];
         }
+        if self.path.ends_with("/rotation") {
+            return Kind::ALL
+                .into_iter()
+                .filter(|kind| kind.is_rotatable())
+                .map(Some)
+                .collect();
+        }
         let exists = |kind: &Kind| kind.metadata().is_declarative || !matches!(self.method, "PUT" | "PATCH");
         Kind::ALL.into_iter().filter(exists).map(Some).collect()
     }

@@ -174,6 +174,7 @@ impl Event {
             | Self::DeadlineRecovered { progress }
             | Self::DeadlineMet { progress } => (Kind::ExpectedFile, progress.deadline.as_str()),
 
+            Self::KeySwitched { kind, name, .. } => (Kind::parse(kind)?, name.as_str()),
             Self::HandlerFailed { handler, .. }
             | Self::HandlerRecovered { handler }
             | Self::HandlerDeadLetter { handler, .. }

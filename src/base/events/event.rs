@@ -902,6 +902,15 @@ events! {
         not_after: UnixMillis,
         days: u32,
     },
+    /// The date of a rotation has come, and a host key, certificate or OpenPGP key now uses its prepared key.
+    #[event(59, "key-switched", Info, Success)]
+    KeySwitched {
+        /// `host-key`, `certificate` or `pgp-key`.
+        kind: &'static str,
+        name: Name,
+        #[serde(serialize_with = "json::truncated")]
+        fingerprint: String,
+    },
     /// This node renewed a certificate, or obtained the first one from an ACME CA.
     #[event(53, "certificate-renewed", Info, Success)]
     CertificateRenewed {

@@ -468,6 +468,15 @@ fn node_events() -> Vec<(u32, &'static str, Event)> {
         (57, "certificate-expiring", expiring),
         (58, "revocation-fetch-failed", fetch),
         (
+            59,
+            "key-switched",
+            Event::KeySwitched {
+                kind: "host-key",
+                name: name(),
+                fingerprint: text(),
+            },
+        ),
+        (
             240,
             "quota-exceeded",
             Event::QuotaExceeded {

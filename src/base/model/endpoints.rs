@@ -2,12 +2,10 @@
 
 use std::net::Ipv6Addr;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::{Object, SETTINGS_NAME, Service, ServiceKind, View};
+use crate::catalog::{Certificate, HostKey, Object, Rotatable, SETTINGS_NAME, Service, ServiceKind, View};
 use crate::ids::Name;
 
 /// One way to connect to the cluster.
@@ -30,14 +28,18 @@ pub struct Endpoint {
 /// The fingerprint of a host key or certificate.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Fingerprint {
-    /// The key's algorithm, or `Certificate (SHA-256)`.
+    /// The key's algorithm, or `Certificate (SHA-256)`. During a rotation, that of the other key says when it is used.
     pub label: String,
     /// The fingerprint as clients show it.
     pub value: String,
 }
 
 /// Iterates over the enabled services that allow `account`, which is a member of `groups`.
-fn services<'a>(view: &'a View, account: &'a Name, groups: &'a [Name]) -> impl Iterator<Item = &'a Object<Service>> {
+pub fn services<'a>(
+    view: &'a View,
+    account: &'a Name,
+    groups: &'a [Name],
+) -> impl Iterator<Item = &'a Object<Service>> {
     let local = view.accounts.get(account);
     let tenant = view.tenant(local.as_ref().and_then(|local| local.spec.tenant.as_ref()));
     view.services.values().map(|object| &**object).filter(move |object| {
@@ -128,22 +130,34 @@ pub fn origin(service: &Service, host: &str) -> String {
     }
 }
 
+/// Returns the fingerprint of the current key, and during a rotation that of the other one.
+fn versions<T: Rotatable>(spec: &T, label: fn(&T) -> &str) -> Vec<Fingerprint> {
+    let mut all = vec![Fingerprint {
+        label: label(spec).to_owned(),
+        value: spec.fingerprint(),
+    }];
+    all.extend(spec.rotation().other().map(|other| Fingerprint {
+        label: format!("{}{}", label(other), spec.rotation().label_suffix()),
+        value: other.fingerprint(),
+    }));
+    all.retain(|fingerprint| !fingerprint.value.is_empty());
+    all
+}
+
 fn fingerprints(view: &View, service: &Service) -> Vec<Fingerprint> {
-    let host_keys = service.host_keys.iter().filter_map(|key| {
-        let mut fields = view.host_keys.get(key.name())?.spec.public_key.split(' ');
-        let label = fields.next()?.to_owned();
-        let digest = argosy_util::crypto::sha256(&STANDARD.decode(fields.next()?).ok()?);
-        let value = format!("SHA256:{}", STANDARD_NO_PAD.encode(digest));
-        Some(Fingerprint { label, value })
-    });
-    let certificates = service.tls.certificates.iter().filter_map(|certificate| {
-        let issued = view.certificates.get(certificate.name())?.spec.issued.as_ref()?;
-        let digest = argosy_util::crypto::sha256(issued.chain.first()?.der());
-        Some(Fingerprint {
-            label: "Certificate (SHA-256)".to_owned(),
-            value: digest.map(|byte| format!("{byte:02X}")).join(":"),
-        })
-    });
+    let host_keys = service
+        .host_keys
+        .iter()
+        .filter_map(|key| view.host_keys.get(key.name()))
+        .flat_map(|object| {
+            versions::<HostKey>(&object.spec, |key| key.public_key.split(' ').next().unwrap_or_default())
+        });
+    let certificates = service
+        .tls
+        .certificates
+        .iter()
+        .filter_map(|certificate| view.certificates.get(certificate.name()))
+        .flat_map(|object| versions::<Certificate>(&object.spec, |_| "Certificate (SHA-256)"));
     match service.kind {
         ServiceKind::Sftp => host_keys.collect(),
         ServiceKind::Http => Vec::new(),

@@ -247,6 +247,7 @@ mod tests {
             private_key: Default::default(),
             certificate: Some(builder.sign(&random()).unwrap().to_openssh().unwrap()),
             created_at: UnixMillis(0),
+            rotation: Default::default(),
         }
     }
 

@@ -5,3 +5,4 @@ pub mod expiry;
 mod limits;
 pub mod metrics;
 pub mod renewal;
+pub mod rotation;

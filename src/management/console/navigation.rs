@@ -114,6 +114,7 @@ const ALIASES: [(&str, &str); 9] = [
 pub fn page_of(path: &str) -> Option<&'static Page> {
     let is_within =
         |path: &str, parent: &str| path == parent || !parent.is_empty() && path.starts_with(&format!("{parent}/"));
+    let path = path.replacen("/console/rotations/", "/console/resources/", 1);
     let path = path.strip_prefix("/console")?;
     let path = ALIASES
         .iter()

@@ -104,26 +104,24 @@ impl As2 {
         })
     }
 
-    /// Loads the certificate `name` with its key.
-    async fn identity(&self, name: &Name) -> Result<Identity, Error> {
+    /// Loads the certificate `name` with its key, and then the other one of a rotation.
+    async fn identities(&self, name: &Name) -> Result<Vec<Identity>, Error> {
         let missing = || Error::Unavailable(Message::new(format!("certificate `{name}` does not exist")));
-        let view = self.node.view();
-        let issued = view
-            .certificates
-            .get(name)
-            .and_then(|certificate| certificate.spec.issued.as_ref());
-        let issued = issued.ok_or_else(missing)?;
-        let key = self.unseal(Kind::Certificate, name, Some(&issued.key.private)).await?;
-        Identity::new(
-            issued.chain.first().ok_or_else(missing)?.clone(),
-            &key.ok_or_else(missing)?,
-        )
+        let object = self.node.view().certificates.get(name).cloned().ok_or_else(missing)?;
+        let mut identities = Vec::new();
+        for certificate in argosy_model::catalog::Rotatable::versions(&object.spec) {
+            let issued = certificate.issued.as_ref().ok_or_else(missing)?;
+            let key = self.unseal(Kind::Certificate, name, Some(&issued.key.private)).await?;
+            let leaf = issued.chain.first().ok_or_else(missing)?;
+            identities.push(Identity::new(leaf.clone(), &key.ok_or_else(missing)?)?);
+        }
+        Ok(identities)
     }
 
     /// Loads the certificate with which we sign for `partner`, if there is one.
     async fn signer(&self, partner: &As2Settings) -> Result<Option<Identity>, Error> {
         match partner.signer() {
-            Some(name) => self.identity(name).await.map(Some),
+            Some(name) => Ok(self.identities(name).await?.into_iter().next()),
             None => Ok(None),
         }
     }

@@ -149,6 +149,7 @@ mod tests {
                 private_key: Default::default(),
                 certificate: None,
                 created_at: UnixMillis(0),
+                rotation: Default::default(),
             };
             let name = Name::parse(key_name).unwrap();
             view.host_keys.insert(name.clone(), object(key_name, key));

@@ -69,6 +69,7 @@ fn view(revision: u64, enabled: bool) -> View {
         private_key: Default::default(),
         certificate: None,
         created_at: UnixMillis(0),
+        rotation: Default::default(),
     };
     view.host_keys.insert(name("main"), object("main", key));
     view

@@ -1,6 +1,7 @@
 //! AS2 in both directions, against pyas2lib, Bouncy Castle and OpenSSL.
 
 mod attacks;
+mod rotation;
 
 use argosy_storage::testing::{Flavor, ObjectServer};
 

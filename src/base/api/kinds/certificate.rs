@@ -55,6 +55,9 @@ pub struct Output {
     pub renews_at: Option<UnixMillis>,
     /// Whether a first or a requested certificate has yet to be obtained.
     pub renewal_pending: bool,
+    /// The rotation in progress.
+    #[serde(flatten)]
+    pub rotation: crate::rotation::RotationFields,
 }
 
 /// The DNS name in an AS2 certificate if no other is known. Partners compare the whole certificate, and ignore its names.

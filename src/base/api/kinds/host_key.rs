@@ -26,4 +26,7 @@ pub struct Input {
 pub struct Output {
     /// The SHA-256 fingerprint of the public key.
     pub fingerprint: String,
+    /// The rotation in progress.
+    #[serde(flatten)]
+    pub rotation: crate::rotation::RotationFields,
 }

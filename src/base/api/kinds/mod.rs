@@ -71,7 +71,7 @@ extended! {
     HostKey: host_key::Input, host_key::Output;
     JoinToken: NoFields, join_token::Output;
     Partner: NoFields, NoFields;
-    PgpKey: pgp_key::Input, NoFields;
+    PgpKey: pgp_key::Input, crate::rotation::RotationFields;
     Service: NoFields, NoFields;
     Settings: NoFields, NoFields;
     Storage: storage::Input, NoFields;

@@ -19,6 +19,7 @@ pub mod onboarding;
 pub mod partner_removal;
 pub mod reports;
 pub mod schedules;
+pub mod rotation;
 pub mod status;
 pub mod transfers;
 pub mod usage;
@@ -43,6 +44,7 @@ pub fn declarations() -> impl Iterator<Item = &'static Declaration> {
         partner_removal::DECLARATIONS,
         reports::DECLARATIONS,
         schedules::DECLARATIONS,
+        rotation::DECLARATIONS,
         status::DECLARATIONS,
         transfers::DECLARATIONS,
         usage::DECLARATIONS,

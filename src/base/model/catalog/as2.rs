@@ -7,7 +7,9 @@ use smart_default::SmartDefault;
 
 use crate::catalog::fields::parse_pem;
 use crate::catalog::limits::MAX_TENANT_AS2_MESSAGE_BYTES;
-use crate::catalog::{Account, Certificate, ClientTls, FieldError, Object, Partner, Ref, Secret, View, Violation};
+use crate::catalog::{
+    Account, Certificate, ClientTls, FieldError, Object, Partner, Ref, Rotatable, Secret, View, Violation,
+};
 use crate::clock::UnixMillis;
 use crate::ids::Name;
 use crate::path::VirtualPath;
@@ -478,18 +480,18 @@ pub(crate) fn check_as2_partners(view: &View) -> Result<(), Violation> {
         if !names.insert((&spec.local_name, &spec.partner_name)) {
             return Err(Violation::As2NamesTaken);
         }
-        for certificate in spec
+        for (name, certificate) in spec
             .certificates
             .iter()
             .chain(&spec.signing_certificate)
             .filter_map(|name| view.certificates.get(name.name()))
+            .flat_map(|object| std::iter::repeat(&object.name).zip(object.spec.versions()))
         {
-            let leaf = certificate.spec.issued.as_ref().and_then(|issued| issued.chain.first());
-            if !leaf.is_some_and(|leaf| matches!(key_kind(leaf), KeyKind::Rsa(_)))
-                || certificate.spec.renews_at().is_some()
+            let leaf = certificate.issued.as_ref().and_then(|issued| issued.chain.first());
+            if !leaf.is_some_and(|leaf| matches!(key_kind(leaf), KeyKind::Rsa(_))) || certificate.renews_at().is_some()
             {
                 return Err(Violation::As2Certificate {
-                    certificate: certificate.name.clone(),
+                    certificate: name.clone(),
                     partner: partner.name.clone(),
                 });
             }

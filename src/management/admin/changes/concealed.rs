@@ -33,6 +33,9 @@ const SHOWN_AS: &[(Kind, &str, &str)] = &[
     (Kind::HostKey, "private_key", "created_at"),
 ];
 
+/// The names under which a diff shows a step of a rotation.
+const ROTATION_SHOWN_AS: [&str; 3] = ["next_fingerprint", "switch_at", "previous_fingerprint"];
+
 /// A position in a stored spec.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Place {
@@ -74,7 +77,8 @@ pub(super) fn changed(kind: Kind, specs: [Option<&Spec>; 2], is_shown: &dyn Fn(&
         let is_covered = SHOWN_AS.iter().any(|(owner, fields, name)| {
             *owner == kind && fields.split(' ').any(|field| place.is_within(field)) && is_shown(name)
         });
-        if !is_covered {
+        let is_rotation = place.is_within("rotation") && ROTATION_SHOWN_AS.into_iter().any(is_shown);
+        if !is_covered && !is_rotation {
             paths.push(place.path.join("."));
         }
     }

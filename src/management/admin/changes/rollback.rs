@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use argosy_model::catalog::{ObjectKey, Spec};
+use argosy_model::catalog::{ObjectKey, Rotatable, Spec};
 use argosy_model::x509::RevocationList;
 use argosy_net::tls::crl::check_crl;
 use serde_json::Value;
@@ -63,7 +63,12 @@ pub fn target(key: &ObjectKey, old: Option<&Spec>, current: Option<&Spec>, with_
         return exactly(current);
     }
     if with_credentials {
-        return exactly(old);
+        return match old {
+            Some(Spec::HostKey(old)) => without_old_switch(old, current),
+            Some(Spec::Certificate(old)) => without_old_switch(old, current),
+            Some(Spec::PgpKey(old)) => without_old_switch(old, current),
+            _ => exactly(old),
+        };
     }
     let unchanged = || RollbackTarget {
         spec: current.cloned(),
@@ -73,6 +78,17 @@ pub fn target(key: &ObjectKey, old: Option<&Spec>, current: Option<&Spec>, with_
         _ if key.kind.metadata().is_credential => unchanged(),
         None => exactly(None),
         Some(old) => without_old_credentials(old, current).unwrap_or_else(unchanged),
+    }
+}
+
+/// Returns `old` without an earlier date of its rotation, which may have passed and would switch the key at once.
+fn without_old_switch<T: Rotatable>(old: &T, current: Option<&Spec>) -> RollbackTarget {
+    let date = current.and_then(T::from_spec).and_then(|key| key.rotation().switch_at);
+    let mut spec = old.clone();
+    let removed = spec.rotation_mut().switch_at.take_if(|time| Some(*time) != date);
+    RollbackTarget {
+        spec: Some(spec.into()),
+        skipped: Vec::from_iter(removed.map(|_| "switch_at".to_owned())),
     }
 }
 

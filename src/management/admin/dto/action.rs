@@ -2,11 +2,12 @@
 
 use argosy_api::Problem;
 use argosy_api::credentials::{RenewalOptions, SigningOptions};
+use argosy_api::rotation::RotationOptions;
 use argosy_model::catalog::{ObjectKey, Spec};
 use serde_json::Value;
 
 use super::kinds::{api_token, certificate, gateway};
-use super::{ParseContext, ParsedSpec, Request};
+use super::{ParseContext, ParsedSpec, Request, rotation};
 
 /// A change that generates a new secret, key or certificate.
 #[derive(Clone)]
@@ -19,6 +20,8 @@ pub enum Action {
     RenewCertificate(RenewalOptions),
     /// Generates a key and a certificate signing request.
     RequestCertificate(SigningOptions),
+    /// Takes a step in the rotation of a key that partners have pinned.
+    RotateKey(Box<RotationOptions>),
 }
 
 impl Action {
@@ -28,6 +31,7 @@ impl Action {
             Self::RotateApiToken | Self::RotateGateway => "rotate",
             Self::RenewCertificate(_) => "renew",
             Self::RequestCertificate(_) => "request",
+            Self::RotateKey(_) => "rotation",
         }
     }
 
@@ -41,12 +45,19 @@ impl Action {
             secret: None,
             uses_current: true,
         };
-        let spec: Spec = match self {
+        let mut spec: Spec = match self {
             Self::RotateApiToken => api_token::rotate(&mut request)?.into(),
             Self::RotateGateway => gateway::rotate(&mut request)?.into(),
             Self::RenewCertificate(options) => certificate::renew(options, &request)?.into(),
             Self::RequestCertificate(options) => certificate::request_signature(options, &request)?.into(),
+            Self::RotateKey(options) => rotation::take_step(key, options, context)?,
         };
+        if !matches!(self, Self::RotateKey(_))
+            && let Spec::Certificate(new) = &mut spec
+            && let Some(current) = context.view.certificates.get(&key.name)
+        {
+            new.rotation.clone_from(&current.spec.rotation);
+        }
         Ok(ParsedSpec {
             spec,
             secret: request.secret,

@@ -6,6 +6,7 @@
 mod action;
 mod credentials;
 mod kinds;
+mod rotation;
 mod secrets;
 pub(crate) mod validate;
 
@@ -26,6 +27,7 @@ use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
 
 pub use self::action::Action;
+pub use self::rotation::Pinned;
 pub use self::secrets::{MovedSecret, moved_secret};
 use super::limits;
 use super::request::list_query::{FilterType, ListQuery, Page};
@@ -354,7 +356,20 @@ pub(crate) fn pattern_bytes(kind: Kind, spec: &Value) -> usize {
 }
 
 /// Parses and validates the spec of the object `key`. `path` is the location of `spec` in the request body.
-pub fn build(key: &ObjectKey, mut spec: Value, path: &str, context: &ParseContext<'_>) -> Result<ParsedSpec, Problem> {
+pub fn build(key: &ObjectKey, spec: Value, path: &str, context: &ParseContext<'_>) -> Result<ParsedSpec, Problem> {
+    if key.kind.is_rotatable() {
+        return rotation::edit(key, spec, path, context);
+    }
+    build_plain(key, spec, path, context)
+}
+
+/// Like [`build`], without regard for a rotation.
+fn build_plain(
+    key: &ObjectKey,
+    mut spec: Value,
+    path: &str,
+    context: &ParseContext<'_>,
+) -> Result<ParsedSpec, Problem> {
     let api = api(key.kind);
     if let Some(name) = key.kind.metadata().singleton.filter(|name| *name != key.name.as_str()) {
         let reason = format!("must be `{name}`, the only {} object", key.kind);
@@ -508,6 +523,11 @@ pub fn export(spec: &Spec, with_credentials: bool) -> Export {
         omitted,
     };
     (api(kind).export)(spec, &mut export);
+    if rotation::is_in_progress(spec) {
+        export
+            .omitted
+            .push("the other key of its rotation, which only a backup contains".to_owned());
+    }
     export
 }
 

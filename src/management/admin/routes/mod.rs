@@ -28,6 +28,7 @@ mod quota;
 mod report;
 mod rollback;
 mod schedule;
+mod rotation;
 mod session;
 mod share;
 mod status;
@@ -67,6 +68,7 @@ pub fn all() -> Vec<Route> {
         report::routes,
         rollback::routes,
         schedule::routes,
+        rotation::routes,
         session::routes,
         share::routes,
         status::routes,

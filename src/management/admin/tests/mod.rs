@@ -15,6 +15,7 @@ mod partner_status;
 mod patches;
 mod reviews;
 mod rollbacks;
+mod rotations;
 mod safe_changes;
 mod sign_in;
 mod transfers;

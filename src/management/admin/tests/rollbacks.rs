@@ -1,5 +1,6 @@
 //! Rollbacks that race with history pruning or conflict with objects that are not rolled back.
 
+use argosy_crypto::host_key::{HostKeyAlgorithm, generate_host_key};
 use serde_json::json;
 
 use super::*;
@@ -28,10 +29,16 @@ fn service(policy: &str) -> Value {
     json!({ "port": 2222, "host_keys": ["main"], "ssh": { "policy": policy } })
 }
 
+/// Returns a spec that imports a host key, which unlike another `algorithm` can replace one in use.
+fn imported_key(algorithm: &str) -> Value {
+    let pair = generate_host_key(HostKeyAlgorithm::from_name(algorithm).unwrap()).unwrap();
+    json!({ "private_key": pair.private.as_str() })
+}
+
 /// Returns an apply request for a service and its only host key.
 fn service_with_key(algorithm: &str, policy: &str) -> Value {
     json!({ "objects": [
-        { "kind": "host-key", "name": "main", "spec": { "algorithm": algorithm } },
+        { "kind": "host-key", "name": "main", "spec": imported_key(algorithm) },
         { "kind": "service", "name": "sftp", "spec": service(policy) },
     ] })
 }
@@ -39,7 +46,7 @@ fn service_with_key(algorithm: &str, policy: &str) -> Value {
 #[tokio::test]
 async fn host_key_and_policy_must_change_together() {
     let node = TestNode::new();
-    let key = json!({ "algorithm": "ed25519" });
+    let key = imported_key("ed25519");
     for (algorithm, policy, path, partial_change) in [
         ("ecdsa-nistp256", "fips-names", "host-keys/main", &key),
         ("ed25519", "standard", "services/sftp", &service("fips-names")),
@@ -71,7 +78,7 @@ async fn rejects_service_without_usable_host_key() {
     assert_eq!(applied.status, 200, "{}", applied.text);
 
     node.put("services/sftp", service("standard")).await;
-    node.put("host-keys/main", json!({ "algorithm": "ed25519" })).await;
+    node.put("host-keys/main", imported_key("ed25519")).await;
     let rollback = json!({ "revision": applied.body["revision"] });
     assert_problem(
         &post(&node, "rollback", &rollback).await,

@@ -15,6 +15,7 @@ use base64::engine::general_purpose::STANDARD;
 use clap::{ArgGroup, Args, Subcommand};
 use serde_json::{Value, json};
 
+use super::rotation::RotateArgs;
 use crate::error::{CliError, Exit};
 use crate::output::{self, Format};
 use crate::resource::edit::{self, Target};
@@ -199,6 +200,10 @@ pub enum CertificateCommand {
         #[arg(long)]
         new_key: bool,
     },
+    /// Replace a certificate that partners have pinned, on a date
+    ///
+    /// Prepares a new one, and shows who uses the old one and the text to send them. Nothing changes for them until the switch.
+    Rotate(Box<RotateArgs>),
     /// Install a signed certificate chain for the stored key
     Chain {
         #[command(flatten)]
@@ -303,6 +308,7 @@ impl Run for CertificateCommand {
                 };
                 target.print(context, kind, "will be renewed now", &context.call(operation).await?)
             }
+            Self::Rotate(arguments) => arguments.run(context, kind).await,
             Self::Chain { target, chain } => {
                 let chain = input::read_certificates(&chain)?;
                 let fields = json!({ "chain": chain, "self_signed": null, "acme": null });

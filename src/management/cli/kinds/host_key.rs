@@ -1,14 +1,16 @@
-//! Flags of `argosy service host-key create` and `set`.
+//! Flags and additional subcommands of `argosy service host-key`.
 
 use std::path::PathBuf;
 
 use argosy_crypto::host_key::HostKeyAlgorithm;
-use clap::Args;
+use argosy_model::catalog::Kind;
+use clap::{Args, Subcommand};
 use serde_json::Value;
 
+use super::rotation::RotateArgs;
 use crate::error::CliError;
-use crate::input;
 use crate::resource::{Fields, ToPatch, put};
+use crate::{Context, Run, input};
 
 /// Flags of `argosy service host-key set`.
 #[derive(Debug, Args)]
@@ -51,5 +53,21 @@ impl ToPatch for HostKeyArgs {
             None => put(&mut fields, "algorithm", Some(self.algorithm)),
         }
         Ok(fields)
+    }
+}
+
+/// Additional subcommands of `argosy service host-key`.
+#[derive(Debug, Subcommand)]
+pub enum HostKeyCommand {
+    /// Replace a host key that partners have pinned, on a date
+    ///
+    /// Prepares a new one, and shows who uses the old one and the text to send them. Nothing changes for them until the switch.
+    Rotate(Box<RotateArgs>),
+}
+
+impl Run for HostKeyCommand {
+    async fn run(self, context: &Context) -> Result<(), CliError> {
+        let Self::Rotate(arguments) = self;
+        arguments.run(context, Kind::HostKey).await
     }
 }

@@ -21,6 +21,7 @@ mod join_token;
 mod mount;
 mod partner;
 mod pgp_key;
+mod rotation;
 mod scanner;
 mod schedule;
 mod script;
@@ -105,6 +106,7 @@ pub fn extension(kind: Kind) -> Extension {
         Kind::HostKey => {
             extension.create = CustomFlags::of::<host_key::HostKeyArgs>();
             extension.set = CustomFlags::of::<host_key::CertificateArgs>();
+            extension.verbs = CustomVerbs::of::<host_key::HostKeyCommand>();
         }
         Kind::IdentityProvider => extension.verbs = CustomVerbs::of::<identity_provider::IdentityProviderCommand>(),
         Kind::JoinToken => extension.verbs = CustomVerbs::of::<join_token::JoinTokenCommand>(),

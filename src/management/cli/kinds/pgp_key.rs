@@ -8,6 +8,7 @@ use argosy_model::catalog::{Kind, PgpKey};
 use clap::{Args, Subcommand};
 use serde_json::Value;
 
+use super::rotation::RotateArgs;
 use crate::error::CliError;
 use crate::resource::{CustomFlags, CustomVerbs, Extension, Fields, NameArg, ToPatch, put, read};
 use crate::{Context, Run, input};
@@ -69,7 +70,7 @@ impl<const IS_NEW: bool> ToPatch for ImportArgs<IS_NEW> {
 }
 
 /// Reads a `public` or `private` key, and converts a binary one to ASCII armor.
-fn read_key(file: &Path, part: &str) -> Result<String, CliError> {
+pub(super) fn read_key(file: &Path, part: &str) -> Result<String, CliError> {
     input::read_pem(file, &format!("PGP {} KEY BLOCK", part.to_uppercase()))
 }
 
@@ -78,11 +79,18 @@ fn read_key(file: &Path, part: &str) -> Result<String, CliError> {
 pub enum PgpKeyCommand {
     /// Print the public key in ASCII armor, to send it to a partner
     Export(NameArg),
+    /// Replace a key of ours that partners have pinned, on a date
+    ///
+    /// Prepares a new one, and shows who uses the old one and the text to send them. Nothing changes for them until the switch.
+    Rotate(Box<RotateArgs>),
 }
 
 impl Run for PgpKeyCommand {
     async fn run(self, context: &Context) -> Result<(), CliError> {
-        let Self::Export(target) = self;
+        let target = match self {
+            Self::Export(target) => target,
+            Self::Rotate(arguments) => return arguments.run(context, Kind::PgpKey).await,
+        };
         let key = read::get(context, Kind::PgpKey, &target.name).await?;
         let public = key.spec[field!(PgpKey, public_key)].as_str().unwrap_or_default();
         context.print(public.trim_end(), &key.json)

@@ -24,12 +24,12 @@ pub fn routes() -> Router {
         .route("/console/signing-request", get(request_form).post(request))
 }
 
-fn is_dry_run(ctx: &Context) -> bool {
+pub(super) fn is_dry_run(ctx: &Context) -> bool {
     !ctx.form.is("confirm", CONFIRMATION)
 }
 
 /// Responds with the dialog that asks for confirmation after a dry run, and otherwise with the result.
-fn respond(change: &Change, reply: Changed<Planned>) -> Result {
+pub(super) fn respond(change: &Change, reply: Changed<Planned>) -> Result {
     if !reply.details.dry_run {
         return review::applied(change, &reply);
     }

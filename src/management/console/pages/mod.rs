@@ -28,6 +28,7 @@ mod changes;
 mod credentials;
 mod partner_export;
 pub mod resources;
+mod rotations;
 pub mod schedule;
 mod services;
 mod storages;
@@ -67,6 +68,7 @@ pub fn routes() -> Router {
         credentials::routes(),
         partner_export::routes(),
         resources::routes(),
+        rotations::routes(),
         schedule::routes(),
         services::routes(),
         storages::routes(),

@@ -232,7 +232,7 @@ impl As2 {
         let _permits = share.start_verification().await;
         let mut identities = Vec::new();
         for name in &partner.certificates {
-            identities.push(self.identity(name).await?);
+            identities.extend(self.identities(name).await?);
         }
         let verifier = Verifier::new(
             partner,

@@ -423,8 +423,8 @@ impl<'a> Run<'a> {
     }
 
     async fn transform(&self, step: &Step, files: Vec<StepOutput>) -> Result<(Vec<StepOutput>, String), StepError> {
-        let public_keys = self.keys(transform::public_keys(step), false).await?;
-        let private_keys = self.keys(step.private_keys(), true).await?;
+        let public_keys = self.keys(step, transform::public_keys(step), false).await?;
+        let private_keys = self.keys(step, step.private_keys(), true).await?;
         let password = match step {
             Step::Zip(step) => self.zip_password(step.encrypt, step.password.as_ref()).await?,
             Step::Unzip(step) => self.zip_password(false, step.password.as_ref()).await?,
@@ -442,18 +442,25 @@ impl<'a> Run<'a> {
         blocking(work).await?
     }
 
-    async fn keys(&self, names: &[Ref<PgpKey>], with_private: bool) -> Result<Vec<StoredKey>, StepError> {
+    /// Loads keys for `step`. During a rotation both keys decrypt and verify, and only the current one does the rest.
+    async fn keys(&self, step: &Step, names: &[Ref<PgpKey>], with_private: bool) -> Result<Vec<StoredKey>, StepError> {
         let mut keys = Vec::new();
         for name in names {
             let name = name.name();
             let key = self.source.view.pgp_keys.get(name);
             let key = &key.ok_or_else(|| missing(Kind::PgpKey, name))?.spec;
-            let private = if with_private { key.private_key.as_ref() } else { None };
-            keys.push(StoredKey {
-                name: name.clone(),
-                public: key.public_key.clone(),
-                private: self.unseal(Kind::PgpKey, name, private).await?,
-            });
+            let mut versions = vec![key];
+            if matches!(step, Step::PgpDecrypt(_) | Step::PgpVerify(_)) {
+                versions.extend(key.rotation.other());
+            }
+            for key in versions {
+                let private = if with_private { key.private_key.as_ref() } else { None };
+                keys.push(StoredKey {
+                    name: name.clone(),
+                    public: key.public_key.clone(),
+                    private: self.unseal(Kind::PgpKey, name, private).await?,
+                });
+            }
         }
         Ok(keys)
     }

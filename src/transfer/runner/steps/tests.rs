@@ -1,6 +1,7 @@
 use std::os::unix::fs::PermissionsExt;
 
 use argosy_events::metrics::Metrics;
+use argosy_model::catalog::Rotatable;
 use argosy_model::catalog::testing::object;
 use argosy_model::clock::UnixMillis;
 use argosy_steps::archive::{NewEntry, write_archive};
@@ -35,6 +36,7 @@ impl Fixture {
                 created_at: UnixMillis(0),
                 expires_at: None,
                 revoked: false,
+                rotation: Default::default(),
             };
             view.pgp_keys.insert(Name::parse(name).unwrap(), object(name, spec));
         }
@@ -150,6 +152,43 @@ async fn steps_restore_the_file_and_leave_nothing_behind() {
     assert!(events[3]["detail"].as_str().unwrap().starts_with("signed by other ("));
     drop(outputs);
     fixture.await_empty_spool().await;
+}
+
+#[tokio::test]
+async fn both_keys_of_a_rotation_decrypt_and_one_signs() {
+    let mut fixture = Fixture::new();
+    let mut messages = Vec::new();
+    for recipient in ["ours", "other"] {
+        let steps = json!([{"type": "pgp-encrypt", "recipients": [recipient]}]);
+        let outputs = fixture.run("a", b"x", steps).await.unwrap();
+        messages.push(std::fs::read(outputs.files[0].path()).unwrap());
+    }
+    let [mut prepared, next] = ["ours", "other"].map(|name| fixture.view.pgp_keys.get(name).unwrap().spec.clone());
+    prepared.rotation.next = Some(Box::new(next));
+    let mut switched = prepared.clone();
+    switched.switch();
+    let mut retired = switched.clone();
+    retired.retire();
+    for (key, decrypts, signer) in [
+        (prepared, [true, true], "ours"),
+        (switched, [true, true], "other"),
+        (retired, [false, true], "other"),
+    ] {
+        fixture
+            .view
+            .pgp_keys
+            .insert(Name::parse("rotated").unwrap(), object("rotated", key));
+        for (encrypted, expected) in messages.iter().zip(decrypts) {
+            let result = fixture
+                .run("a", encrypted, json!([{"type": "pgp-decrypt", "keys": ["rotated"]}]))
+                .await;
+            assert_eq!(result.is_ok(), expected, "{result:?}");
+        }
+        for name in ["ours", "other"] {
+            let steps = json!([{"type": "pgp-sign", "key": "rotated"}, {"type": "pgp-verify", "signers": [name]}]);
+            assert_eq!(fixture.run("a", b"x", steps).await.is_ok(), name == signer);
+        }
+    }
 }
 
 #[tokio::test]

@@ -189,6 +189,11 @@ impl Key {
         Self::new(secret.to_public_key(), Some(secret))
     }
 
+    /// Returns the size of the primary key, if it is an RSA or DSA key.
+    pub fn modulus_bits(&self) -> Option<usize> {
+        super::algorithm::modulus_bits(&self.public.primary_key)
+    }
+
     /// Parses an armored public key.
     pub fn from_public(armored: &str) -> Result<Self, KeyError> {
         match &read_blocks(armored)?[..] {

@@ -167,6 +167,7 @@ pub fn one_of_each() -> Vec<Object<Spec>> {
                 private_key: Secret::new(vec![1, 2, 3]),
                 certificate: Some("ssh-ed25519-cert-v01@openssh.com AAAA".to_owned()),
                 created_at: UnixMillis(3),
+                rotation: Default::default(),
             }),
         ),
         (

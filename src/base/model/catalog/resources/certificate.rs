@@ -7,7 +7,7 @@ use smart_default::SmartDefault;
 
 use crate::catalog::fields::base64_bytes;
 use crate::catalog::limits::{MAX_CERTIFICATE_NAMES, MAX_RENEWAL_MARGIN_MILLIS};
-use crate::catalog::{FieldError, KindMetadata, Partner, Ref, Resource, Secret};
+use crate::catalog::{FieldError, KindMetadata, Partner, Ref, Resource, Rotation, Secret};
 use crate::clock::UnixMillis;
 use crate::ids::Name;
 use crate::units::TimeSpan;
@@ -43,6 +43,10 @@ pub struct Certificate {
     /// The key for which a new certificate is needed now, however long the current one is valid.
     #[schemars(skip)]
     pub pending_key: Option<CertificateKey>,
+    /// The prepared or the old key during a rotation.
+    #[serde(default, skip_serializing_if = "Rotation::is_unused")]
+    #[schemars(skip)]
+    pub rotation: Rotation<Certificate>,
 }
 
 /// The subject of a certificate or signing request.

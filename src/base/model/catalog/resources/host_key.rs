@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::{KindMetadata, Resource, Secret};
+use crate::catalog::{KindMetadata, Resource, Rotation, Secret};
 use crate::clock::UnixMillis;
 
 /// An SSH host key that all nodes present.
@@ -23,6 +23,10 @@ pub struct HostKey {
     /// When the key was generated or imported.
     #[schemars(extend("readOnly" = true))]
     pub created_at: UnixMillis,
+    /// The prepared or the old key during a rotation.
+    #[serde(default, skip_serializing_if = "Rotation::is_unused")]
+    #[schemars(skip)]
+    pub rotation: Rotation<HostKey>,
 }
 
 impl Resource for HostKey {
@@ -40,12 +44,7 @@ The private key is encrypted before it is stored, and is never shown.
 
 Examples:
   argosy service host-key create main
-  argosy service host-key create old-server --private-key-file /etc/ssh/ssh_host_ed25519_key
-
-To announce a new key to partners before a service presents it:
-  argosy service host-key create next
-  argosy service host-key show next               send `public_key` and `fingerprint` to partners
-  argosy service set sftp --host-key next         on the agreed day; list every key to present",
+  argosy service host-key create old-server --private-key-file /etc/ssh/ssh_host_ed25519_key",
         ..KindMetadata::new("host-key", "host-keys", "Manage SSH host keys")
     };
 }

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::{KindMetadata, Partner, Ref, Resource, Secret, Tenant};
+use crate::catalog::{KindMetadata, Partner, Ref, Resource, Rotation, Secret, Tenant};
 use crate::clock::UnixMillis;
 use crate::ids::Name;
 
@@ -35,6 +35,10 @@ pub struct PgpKey {
     /// Whether the owner has revoked the key.
     #[schemars(extend("readOnly" = true))]
     pub revoked: bool,
+    /// The prepared or the old key during a rotation.
+    #[serde(default, skip_serializing_if = "Rotation::is_unused")]
+    #[schemars(skip)]
+    pub rotation: Rotation<PgpKey>,
 }
 
 impl Resource for PgpKey {

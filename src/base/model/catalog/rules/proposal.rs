@@ -46,7 +46,9 @@ pub fn check_proposal(
     from: Option<IpAddr>,
     now: UnixMillis,
 ) -> Result<(), ProposalError> {
-    check_ssh_services(view, transaction)?;
+    check_ssh_services(view, transaction, |key| key)?;
+    // No administrator is present when a rotation switches on its date.
+    check_ssh_services(view, transaction, |key| key.rotation.next.as_deref().unwrap_or(key))?;
     check_totp_owners(view, transaction)?;
     check_gateways(view, transaction)?;
     check_second_factors(view, transaction)?;
@@ -72,10 +74,18 @@ fn after<'a, T: Registered>(objects: &'a ObjectMap<T>, transaction: &'a Transact
 
 /// Checks that each affected SSH service has a host key that its algorithm settings allow, without which no client
 /// could connect. A service that was already in that state can still be disabled.
-fn check_ssh_services(view: &View, transaction: &Transaction) -> Result<(), ProposalError> {
-    let stored = |name: &Name| view.host_keys.get(name).map(|key| key.spec.algorithm.as_str());
+fn check_ssh_services(
+    view: &View,
+    transaction: &Transaction,
+    presented: fn(&HostKey) -> &HostKey,
+) -> Result<(), ProposalError> {
+    let stored = |name: &Name| {
+        view.host_keys
+            .get(name)
+            .map(|key| presented(&key.spec).algorithm.as_str())
+    };
     // A key whose algorithm is unchanged, such as a resealed one, does not affect its services.
-    let keys = puts::<HostKey>(transaction).map(|(name, key)| (name, key.algorithm.as_str()));
+    let keys = puts::<HostKey>(transaction).map(|(name, key)| (name, presented(key).algorithm.as_str()));
     let keys: BTreeMap<_, _> = keys
         .filter(|(name, algorithm)| stored(name) != Some(*algorithm))
         .collect();

@@ -17,12 +17,13 @@
 use argosy_api::credentials::{RenewalOptions, SigningOptions};
 use argosy_api::kinds::Plaintext;
 use argosy_api::kinds::certificate::{Input, Output};
+use argosy_api::rotation::RotationFields;
 use argosy_api::{Problem, ProblemCode, field};
 use argosy_crypto::certificates;
 use argosy_crypto::certificates::issue::{CertificateSubject, GeneratedKey};
 use argosy_crypto::certificates::limits::PLACEHOLDER_DAYS;
 use argosy_crypto::certificates::{TlsKeyPair, chain, issue, pem, pkcs12};
-use argosy_model::catalog::{Acme, Certificate, CertificateKey, IssuedCertificate, SelfSigned, SigningRequest};
+use argosy_model::catalog::{Acme, Certificate, CertificateKey, IssuedCertificate, Kind, SelfSigned, SigningRequest};
 use argosy_model::x509;
 use argosy_model::x509::KeyKind;
 use argosy_util::error::{Explain, Message};
@@ -187,6 +188,7 @@ impl Extension for Certificate {
             fingerprint: metadata.map(|metadata| hex::encode(metadata.fingerprint)),
             renews_at: self.renews_at(),
             renewal_pending: self.pending_key.is_some(),
+            rotation: RotationFields::of(self),
         }
     }
 
@@ -222,6 +224,15 @@ impl Extension for Certificate {
 pub(in crate::dto) fn renew(options: &RenewalOptions, request: &Request<'_>) -> Result<Certificate, Problem> {
     let current = request.context.view.certificates.get(&request.key.name);
     let current = &current.ok_or_else(|| request.not_found())?.spec;
+    if request
+        .context
+        .view
+        .referrers(request.key)
+        .any(|user| user.kind == Kind::Partner)
+    {
+        let detail = format!("{} cannot be renewed, because AS2 partners have pinned it", request.key);
+        return Err(Problem::new(ProblemCode::Invalid, detail).with_hint(crate::dto::rotation::advice(request.key)));
+    }
     let algorithm = current.next_key().map(|key| KeyKind::from_spki(&key.public).name());
     let renewal = Renewal {
         renew: true,

@@ -4,6 +4,7 @@
 
 use argosy_api::kinds::Update;
 use argosy_api::kinds::host_key::{Input, Output};
+use argosy_api::rotation::RotationFields;
 use argosy_api::{Problem, field};
 use argosy_crypto::host_key::HostKeyAlgorithm;
 use argosy_crypto::keys::line_fingerprint;
@@ -46,6 +47,7 @@ impl Extension for HostKey {
                 algorithm: pair.algorithm,
                 public_key: pair.public,
                 created_at: context.now,
+                rotation: Default::default(),
             }
         };
         match input.certificate {
@@ -68,7 +70,10 @@ impl Extension for HostKey {
 
     fn output(&self) -> Output {
         let fingerprint = line_fingerprint(&self.public_key);
-        Output { fingerprint }
+        Output {
+            fingerprint,
+            rotation: RotationFields::of(self),
+        }
     }
 
     fn export(&self, export: &mut Export) {

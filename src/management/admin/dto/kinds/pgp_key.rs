@@ -2,8 +2,8 @@
 //!
 //! Only another private key replaces a private key. Another copy of the same key adds its renewals and revocations.
 
-use argosy_api::kinds::NoFields;
 use argosy_api::kinds::pgp_key::{Algorithm, Input};
+use argosy_api::rotation::RotationFields;
 use argosy_api::{Problem, field};
 use argosy_model::catalog::PgpKey;
 use argosy_model::clock::UnixMillis;
@@ -28,8 +28,18 @@ impl Extension for PgpKey {
         let public =
             (input.public_key.as_ref()).filter(|public| current.is_none_or(|current| current.public_key != **public));
         if let (Some(current), None, None) = (current, public, &input.private_key) {
-            if input.public_key.is_none() && input.user_id.is_some_and(|user_id| user_id != current.user_id) {
-                let reason = Message::hinted("cannot be changed", "create a new key under another name");
+            let is_ours = current.private_key.is_some();
+            if (is_ours || input.public_key.is_none())
+                && input.user_id.is_some_and(|user_id| user_id != current.user_id)
+            {
+                let reason = if is_ours {
+                    Message::hinted(
+                        "cannot be changed without a new key",
+                        crate::dto::rotation::advice(request.key),
+                    )
+                } else {
+                    Message::hinted("cannot be changed", "create a new key under another name")
+                };
                 return Err(request.invalid("user_id", reason));
             }
             return Ok(Self {
@@ -89,11 +99,12 @@ impl Extension for PgpKey {
             created_at: UnixMillis(key.created_at() * 1000),
             expires_at: key.expires_at().map(|seconds| UnixMillis(seconds * 1000)),
             revoked: key.is_revoked(),
+            rotation: Default::default(),
         })
     }
 
-    fn output(&self) -> NoFields {
-        NoFields {}
+    fn output(&self) -> RotationFields {
+        RotationFields::of(self)
     }
 
     fn export(&self, export: &mut Export) {

@@ -415,6 +415,17 @@ impl FormPage<'_> {
         state == Some(StorageKeyState::Destroyed)
     }
 
+    /// Returns whether the object is a key of ours that partners can pin.
+    fn is_rotatable(&self) -> bool {
+        self.object.is_some_and(|object| match self.kind {
+            Kind::Certificate => {
+                object.spec[field!(Certificate, issued)] == true && !object.spec[field!(Certificate, acme)].is_object()
+            }
+            Kind::PgpKey => object.spec["private_key_set"] == true,
+            kind => kind.is_rotatable(),
+        })
+    }
+
     /// Returns whether the object is a certificate that the cluster can renew.
     fn is_renewable(&self) -> bool {
         let has_source = |object: &Object| {
