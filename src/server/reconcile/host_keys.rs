@@ -7,8 +7,9 @@ use std::sync::Arc;
 
 use argosy_auth::HostIdentity;
 use argosy_cluster::NodeError;
-use argosy_model::catalog::{HostKey, Kind, Ref, Secret, Service, View};
+use argosy_model::catalog::{HostKey, Kind, Ref, Rotatable, Secret, Service, View};
 use argosy_model::ids::Name;
+use argosy_ssh::server::HostKeys;
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
@@ -39,22 +40,35 @@ pub type UnsealFn = Arc<
         + Sync,
 >;
 
-/// Unsealed host keys by name.
-pub type LoadedHostKeys = BTreeMap<Name, Arc<HostIdentity>>;
+/// Unsealed host keys by name: the current key, and then the other one of a rotation.
+pub type LoadedHostKeys = BTreeMap<Name, Vec<Arc<HostIdentity>>>;
+
+/// Returns the host keys of `service`. None is announced unless all are loaded.
+pub fn service_keys(view: &View, service: &Service, loaded: &LoadedHostKeys) -> HostKeys {
+    let all: Option<Vec<_>> = service
+        .host_keys
+        .iter()
+        .map(|key| loaded.get(key.name()).cloned())
+        .collect();
+    HostKeys {
+        presented: presented_keys(view, service, loaded),
+        announced: all.unwrap_or_default().concat(),
+    }
+}
 
 /// Returns the host keys that `service` presents: the first listed key of each algorithm, if it is loaded.
 ///
 /// A later key of the same algorithm is staged for rotation and is never presented, because clients would report a host
 /// key mismatch. This applies even if the first key fails to load, and even if the later key has a certificate, which
 /// OpenSSH would prefer to the plain key that it knows.
-pub fn presented_keys(view: &View, service: &Service, loaded: &LoadedHostKeys) -> Vec<Arc<HostIdentity>> {
+fn presented_keys(view: &View, service: &Service, loaded: &LoadedHostKeys) -> Vec<Arc<HostIdentity>> {
     let mut algorithms = BTreeSet::new();
     let is_first = |name: &&Name| {
         let key = view.host_keys.get(*name);
         key.is_none_or(|key| algorithms.insert(key.spec.algorithm.clone()))
     };
     let first = service.host_keys.iter().map(Ref::name).filter(is_first);
-    first.filter_map(|name| loaded.get(name).cloned()).collect()
+    first.filter_map(|name| loaded.get(name)?.first().cloned()).collect()
 }
 
 /// Cache of unsealed host keys that follows the view.
@@ -96,9 +110,9 @@ impl HostKeyCache {
             if self.revisions.get(name) == Some(&object.revision) {
                 continue;
             }
-            match self.load(name, &object.spec, deadline).await {
-                Ok(key) => {
-                    self.loaded.insert(name.clone(), Arc::new(key));
+            match self.load_versions(name, &object.spec, deadline).await {
+                Ok(keys) => {
+                    self.loaded.insert(name.clone(), keys);
                     self.revisions.insert(name.clone(), object.revision);
                 }
                 Err(reason) => {
@@ -110,6 +124,19 @@ impl HostKeyCache {
             }
         }
         failures
+    }
+
+    async fn load_versions(
+        &self,
+        name: &Name,
+        key: &HostKey,
+        deadline: Instant,
+    ) -> Result<Vec<Arc<HostIdentity>>, LoadKeyError> {
+        let mut keys = Vec::new();
+        for version in key.versions() {
+            keys.push(Arc::new(self.load(name, version, deadline).await?));
+        }
+        Ok(keys)
     }
 
     async fn load(&self, name: &Name, key: &HostKey, deadline: Instant) -> Result<HostIdentity, LoadKeyError> {
@@ -153,14 +180,18 @@ mod tests {
             };
             let name = Name::parse(key_name).unwrap();
             view.host_keys.insert(name.clone(), object(key_name, key));
-            all.insert(name.clone(), Arc::new(HostIdentity::parse(&private, None).unwrap()));
+            all.insert(
+                name.clone(),
+                vec![Arc::new(HostIdentity::parse(&private, None).unwrap())],
+            );
             service.host_keys.push(name.into());
         }
         for (unloaded, expected) in [("", &["present", "other"][..]), ("present", &["other"])] {
             let mut loaded = all.clone();
             loaded.retain(|name, _| name.as_str() != unloaded);
-            let name_of = |key| all.iter().find(|(_, known)| Arc::ptr_eq(known, key)).unwrap().0;
-            let presented = presented_keys(&view, &service, &loaded);
+            let name_of = |key| all.iter().find(|(_, known)| Arc::ptr_eq(&known[0], key)).unwrap().0;
+            let HostKeys { presented, announced } = service_keys(&view, &service, &loaded);
+            assert_eq!(announced.len(), if unloaded.is_empty() { 3 } else { 0 });
             let names: Vec<&str> = presented.iter().map(|key| name_of(key).as_str()).collect();
             assert_eq!(names, expected, "not loaded: {unloaded}");
         }

@@ -9,11 +9,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use argosy_auth::HostIdentity;
 use argosy_events::{Event, Journal};
 use argosy_model::catalog::{ServiceKind, View};
 use argosy_model::ids::Name;
 use argosy_net::{RemainingConnections, TlsSource};
+use argosy_ssh::server::HostKeys;
 use futures_util::future::BoxFuture;
 
 use super::tls::TlsConfigCache;
@@ -44,7 +44,7 @@ pub fn bind_hint(address: &SocketAddr, error: &std::io::Error) -> &'static str {
 }
 
 /// The current host keys of a service. Read for each new connection.
-pub type HostKeySource = Arc<ArcSwap<Vec<Arc<HostIdentity>>>>;
+pub type HostKeySource = Arc<ArcSwap<HostKeys>>;
 
 /// The unsealed keys that are available to services.
 pub struct LoadedKeys<'a> {
@@ -85,7 +85,6 @@ struct Port {
     kind: ServiceKind,
     address: SocketAddr,
     keys: HostKeySource,
-    presented: Vec<Arc<HostIdentity>>,
     open: Box<dyn OpenPort>,
 }
 
@@ -240,9 +239,9 @@ impl PortReconciler {
             let Some(address) = object.spec.endpoint(&self.node, self.service_address) else {
                 continue;
             };
-            let keys = host_keys::presented_keys(view, &object.spec, loaded.host_keys);
+            let keys = host_keys::service_keys(view, &object.spec, loaded.host_keys);
             let kind = object.spec.kind;
-            if keys.is_empty() && kind.is_ssh() {
+            if keys.presented.is_empty() && kind.is_ssh() {
                 let reason = "no usable host key; create one with `argosy service host-key create`".to_owned();
                 self.record_failure(name, address, reason);
                 // An unchanged port keeps its previous keys. A new port would have none to present.
@@ -270,7 +269,7 @@ impl PortReconciler {
             keys,
             tls,
         } = desired;
-        let source: HostKeySource = Arc::new(ArcSwap::from_pointee(Vec::new()));
+        let source: HostKeySource = Arc::new(ArcSwap::from_pointee(keys));
         let port_keys = PortKeys {
             host_keys: source.clone(),
             tls,
@@ -283,14 +282,12 @@ impl PortReconciler {
                     address,
                 });
                 self.failed.remove(&name);
-                let mut port = Port {
+                let port = Port {
                     kind,
                     address,
                     keys: source,
-                    presented: Vec::new(),
                     open,
                 };
-                port.set_host_keys(keys);
                 self.open.insert(name, port);
             }
             Err(error) => self.record_failure(&name, address, error.to_string()),
@@ -330,7 +327,7 @@ impl PortReconciler {
 struct DesiredPort {
     kind: ServiceKind,
     address: SocketAddr,
-    keys: Vec<Arc<HostIdentity>>,
+    keys: HostKeys,
     tls: TlsSource,
 }
 
@@ -340,12 +337,9 @@ impl Port {
     }
 
     /// Presents `keys` to new connections. An empty list keeps the previous keys.
-    fn set_host_keys(&mut self, keys: Vec<Arc<HostIdentity>>) {
-        let same =
-            keys.len() == self.presented.len() && keys.iter().zip(&self.presented).all(|(a, b)| Arc::ptr_eq(a, b));
-        if !same && !keys.is_empty() {
-            self.keys.store(Arc::new(keys.clone()));
-            self.presented = keys;
+    fn set_host_keys(&mut self, keys: HostKeys) {
+        if !keys.presented.is_empty() && !keys.is_same(&self.keys.load()) {
+            self.keys.store(Arc::new(keys));
         }
     }
 }
@@ -423,9 +417,9 @@ mod tests {
         view
     }
 
-    fn key(seed: u8) -> Arc<HostIdentity> {
+    fn key(seed: u8) -> Vec<Arc<argosy_auth::HostIdentity>> {
         let pair = russh::keys::ssh_key::private::Ed25519Keypair::from_seed(&[seed; 32]);
-        Arc::new(HostIdentity::without_certificate(pair.into()))
+        vec![Arc::new(argosy_auth::HostIdentity::without_certificate(pair.into()))]
     }
 
     fn empty_tls_configs() -> TlsConfigCache {
@@ -462,7 +456,10 @@ mod tests {
         };
         ports.pass(&first, &rotated).await;
         assert!(
-            !Arc::ptr_eq(&opener.open.lock()[&address(22)].load()[0], &before[0]),
+            !Arc::ptr_eq(
+                &opener.open.lock()[&address(22)].load().presented[0],
+                &before.presented[0]
+            ),
             "the port still presents the old key"
         );
 
