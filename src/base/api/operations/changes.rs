@@ -7,7 +7,6 @@ use argosy_model::catalog::limits::MAX_TRANSACTION_STEPS;
 use argosy_model::catalog::{Justification, Kind, MIN_BACKUP_PASSPHRASE_CHARS, ObjectKey};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
-use argosy_model::path::VirtualPath;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -288,7 +287,7 @@ pub struct SkippedFields {
 /// Changes that are applied together. An export can be sent back unchanged.
 #[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-#[schemars(extend("x-ignored" = ["revision", "omitted", "next", "folders"]))]
+#[schemars(extend("x-ignored" = ["revision", "omitted", "next"]))]
 pub struct ApplyDocument {
     /// The objects to create or replace. An unchanged one keeps its revision, unless it is also in `expected`.
     #[schemars(length(max = MAX_TRANSACTION_STEPS))]
@@ -397,9 +396,6 @@ pub struct ExportPage {
     /// With `partner`: the shared objects and the secrets that another cluster must have or be given.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub requires: BTreeSet<Prerequisite>,
-    /// With `partner`: the folders of each account, which the client creates after it has applied the objects.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub folders: BTreeMap<String, Vec<VirtualPath>>,
     /// The value of `after` for the next page, if there may be one.
     pub next: Option<String>,
 }
@@ -410,9 +406,6 @@ impl ExportPage {
         let mut document = json!({ "revision": self.revision, "objects": self.objects });
         if !self.requires.is_empty() {
             document["requires"] = json!(self.requires);
-        }
-        if !self.folders.is_empty() {
-            document["folders"] = json!(self.folders);
         }
         document
     }
