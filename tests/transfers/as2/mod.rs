@@ -443,7 +443,7 @@ fn file_is_delivered_only_with_a_valid_receipt() {
     });
     exchange.peer.call("behave", json!({"behavior": "wrong-digest"}));
     let test = ["partner", "test", &exchange.transfer.name];
-    assert!(cluster.cli(1, &test, b"").assert_failed().stdout.contains("digest"));
+    assert!(cluster.cli(1, &test, b"").assert_failed().stderr.contains("digest"));
     exchange.peer.call("behave", json!({"behavior": ""}));
     assert!(
         cluster

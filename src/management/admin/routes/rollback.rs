@@ -9,7 +9,9 @@
 use argosy_api::changes::{Changed, Planned, Rollback, RollbackTarget, SkippedFields};
 use argosy_api::{Problem, ProblemCode};
 use argosy_cluster::NodeError;
-use argosy_model::catalog::{Account, Kind, Object, ObjectKey, Precondition, Registered, Secret, Spec, Transaction};
+use argosy_model::catalog::{
+    Account, Kind, Object, ObjectKey, Precondition, Registered, Secret, Spec, Transaction, View,
+};
 
 use crate::changes::history::ChangedObjects;
 use crate::changes::retry::Retries;
@@ -44,6 +46,7 @@ async fn rollback(call: Call, request: Rollback) -> Result<Changed<Planned>, Pro
         let changes = history::changed_since(&call, &call.caller.rights, target.revision, &target.objects).await?;
         let warnings = changes.warnings();
         let (transaction, skipped) = build_transaction(&call, changes.objects, target).await?;
+        let transaction = release_kept_keys(&call.view(), transaction);
         transaction
             .keys()
             .try_for_each(|key| call.caller.require_write(key.kind))?;
@@ -159,6 +162,27 @@ pub(super) async fn check_secrets(api: &AdminApi, key: &ObjectKey, spec: &Spec) 
         })?;
     }
     Ok(())
+}
+
+/// Takes the keys and certificates that a rollback keeps out of the partners that it deletes.
+fn release_kept_keys(view: &View, mut transaction: Transaction) -> Transaction {
+    let changed = std::collections::BTreeSet::from_iter(transaction.keys());
+    let partners = transaction.deletes.iter().filter(|key| key.kind == Kind::Partner);
+    let mut kept = Vec::from_iter(partners.flat_map(|key| view.objects_of_partner(&key.name)));
+    kept.retain(|key| !changed.contains(key));
+    for key in kept {
+        let Some(mut object) = view.object(&key) else { continue };
+        match &mut object.spec {
+            Spec::Certificate(certificate) => certificate.partner = None,
+            Spec::PgpKey(pgp_key) => pgp_key.partner = None,
+            _ => continue,
+        }
+        transaction
+            .expected
+            .push((key, Precondition::Revision(object.revision)));
+        transaction.puts.push((object.name, object.spec));
+    }
+    transaction
 }
 
 /// Checks that no current secret would be sent to the endpoint of the earlier revision.

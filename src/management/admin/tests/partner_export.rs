@@ -57,3 +57,20 @@ async fn exported_partner_applies_elsewhere_once_all_that_is_listed_is_supplied(
         assert!(first.changed(&target.cluster.view(), kind).is_empty(), "{kind}");
     }
 }
+
+#[tokio::test]
+async fn rollback_removes_an_applied_partner_but_keeps_its_keys() {
+    let node = TestNode::new();
+    node.put("groups/earlier", json!({})).await;
+    let target = json!({ "revision": node.cluster.view().revision }).to_string();
+    let objects = json!([
+        { "kind": "pgp-key", "name": "acme", "spec": { "partner": "acme", "user_id": "Us <us@example.org>" } },
+        { "kind": "partner", "name": "acme", "spec": {} },
+    ]);
+    assert_eq!(apply(&node, &json!({ "objects": objects })).await.status, 200);
+    let rollback = node.request("POST", "/api/v1/rollback", &[], &target).await;
+    assert_eq!(rollback.status, 200, "{}", rollback.text);
+    let view = node.cluster.view();
+    assert!(view.partners.is_empty());
+    assert!(view.pgp_keys.contains_key("acme"));
+}

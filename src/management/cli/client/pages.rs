@@ -44,7 +44,7 @@ macro_rules! pages {
 }
 
 pages! {
-    ExportPage: objects, omitted, requires, folders;
+    ExportPage: objects, omitted, requires;
     FilePage: files;
     HistoryPage: entries;
     ObjectPage: objects;

@@ -69,7 +69,6 @@ fn first_step(kind: Kind) -> &'static str {
         Kind::Totp => "Users enroll an authenticator app in the web client. You can require that under Settings.",
         Kind::Ban => "Addresses are banned automatically after failed logins. You can also ban one yourself.",
         Kind::PgpKey => "Generate your own key or import a partner’s, and then use it in a step of a transfer.",
-        Kind::As2Partner => "Add one to exchange signed and encrypted files, with receipts.",
         Kind::Authority => "Add a CA to let clients log in with its SSH or TLS certificates.",
         Kind::BackupSchedule => "Schedule one, so that you can restore accounts and keys after the loss of every node.",
         Kind::ReportSchedule => "Schedule a report to have it mailed or stored regularly.",
@@ -131,8 +130,8 @@ impl ListPage<'_> {
     }
 
     fn new_url(&self) -> String {
-        if self.kind == Kind::As2Partner {
-            return "/console/as2-partners/new".to_owned();
+        if self.kind == Kind::Partner {
+            return "/console/partners/new".to_owned();
         }
         url(
             &format!("{}/new", collection_url(self.kind)),
