@@ -121,6 +121,8 @@ const OTHER_ROUTES: &[(&str, &str, &str)] = &[
     ("GET", "/api/v1/change-requests/{id}", "viewer"),
     ("POST", "/api/v1/change-requests/{id}/approve", "operator"),
     ("POST", "/api/v1/change-requests/{id}/reject", "operator"),
+    ("POST", "/api/v1/partners/{name}/onboarding", "operator"),
+    ("GET", "/api/v1/partners/{name}/sheet", "viewer"),
     ("GET", "/api/v1/accounts/{name}/endpoints", "viewer"),
     ("POST", "/api/v1/accounts/{name}/invitation", "operator"),
     ("DELETE", "/api/v1/accounts/{name}/invitation", "operator"),

@@ -189,6 +189,10 @@ impl Victim {
             ],
             "retry" | "skip" | "discard" => vec![json!({"all": true})],
             "rotation" => vec![json!({}), json!({"step": "retire"})],
+            "onboarding" => vec![
+                json!({"spec": {"tenant": "finance"}, "via": "login"}),
+                json!({"route": "planted", "via": "login"}),
+            ],
             "forget" => vec![json!({"paths": ["/a"]})],
             "folders" => vec![json!({"paths": ["/planted"]})],
             "temporary-credentials" => vec![json!({"expires_at": "2099-01-01T00:00:00Z"})],

@@ -23,10 +23,9 @@ fn onboards_a_partner() {
     let mut console = Console::sign_in(&cluster, "operator");
     console.click_text("Accounts");
     console.click_text("New partner");
-    console.fill("User name", &partner.name);
-    console.fill("Company or description", "Acme Ltd");
-    console.click_text("Inbox and outbox");
-    console.fill("Storage", "files");
+    console.fill("Name", &partner.name);
+    console.fill("Company", "Acme Ltd");
+    console.assert_accessible();
     console.fill("Public key", "not a key");
     console.click_text("Review");
     console.wait_until("document.querySelector('#key').validationMessage.includes('not recognized')");
@@ -56,57 +55,59 @@ fn onboards_a_partner() {
 }
 
 #[test]
-fn templates_allow_only_what_they_describe() {
+fn directions_allow_only_what_they_describe() {
     let cluster = shared_cluster();
     let operator = Client::sign_in(&cluster, "operator");
     let key = public_key(test_key(0));
-    for (layout, expected) in [
-        ("drop-box", [true, false, false, false]),
-        ("read-only", [false, true, false, false]),
+    for (direction, folder, expected) in [
+        ("in", "inbox", [true, false, false, false]),
+        ("out", "outbox", [false, true, false, true]),
     ] {
         let partner = Account::new(&cluster);
         let fields = [
             ("name", partner.name.as_str()),
-            ("layout", layout),
+            ("via", "login"),
+            ("direction", direction),
             ("storage", "files"),
-            ("credential", "key"),
+            ("login", "key"),
             ("key", &key),
-            ("networks", "any"),
+            ("allowed_networks", "any"),
         ];
         review_and_confirm(&operator, "/console/partners/new", &fields);
         let home = cluster.path("files").join("partners").join(&partner.name);
-        std::fs::write(home.join("old"), "old").unwrap();
+        std::fs::write(home.join(folder).join("old"), "old").unwrap();
         let local = partner.write_local_file(&cluster, "local", b"new");
         let commands = ["put LOCAL new", "get old LOCAL.old", "put LOCAL old", "rm old"];
         let succeeded = commands.map(|command| {
-            let command = command.replace("LOCAL", local.to_str().unwrap());
+            let command = format!("cd {folder}\n{command}").replace("LOCAL", local.to_str().unwrap());
             Login::new(&cluster, &partner, 0).sftp(&command).status.success()
         });
-        assert_eq!(succeeded, expected, "{layout}");
+        assert_eq!(succeeded, expected, "{direction}");
     }
 }
 
 #[test]
-fn wizard_warns_about_the_files_of_a_deleted_account() {
+fn wizard_warns_about_files_that_the_partner_would_reach() {
     let cluster = shared_cluster();
     let operator = Client::sign_in(&cluster, "operator");
     let warns = |name: &str| {
         let fields = [
             ("name", name),
-            ("layout", "drop-box"),
+            ("via", "login"),
+            ("direction", "both"),
             ("storage", "files"),
-            ("credential", "password"),
-            ("networks", "any"),
+            ("login", "password"),
+            ("allowed_networks", "any"),
         ];
         let review = operator.post("/console/partners/new", &fields).assert_ok().text();
         assert!(review.contains("name=\"confirm\""), "{review}");
-        review.contains("its files were not")
+        review.contains("already has files")
     };
-    let account = Account::create(&cluster);
-    let deleted = cluster
-        .api(0)
-        .request("DELETE", &format!("/api/v1/accounts/{}", account.name), &[], b"");
-    deleted.unwrap().assert_ok();
+    let account = Account::new(&cluster);
+    let outbox = cluster.path("files/partners").join(&account.name).join("outbox");
+    std::fs::create_dir_all(&outbox).unwrap();
+    assert!(!warns(&account.name));
+    std::fs::write(outbox.join("old"), "old").unwrap();
     assert!(warns(&account.name) && !warns("never-existed"));
 }
 
@@ -249,8 +250,8 @@ fn first_run_and_account_management() {
     for (name, credential) in [("globex", "Invitation"), ("acme", "Generated password")] {
         console.open("/console/partners/new");
         review(&mut console, "new-partner");
-        console.fill("User name", name);
-        console.fill("Company or description", "Orders and invoices");
+        console.fill("Name", name);
+        console.fill("Company", "Orders and invoices");
         console.click_text(credential);
         console.click_text("Review");
         save(&mut console);
@@ -266,7 +267,7 @@ fn first_run_and_account_management() {
     let login = Login::new(&cluster, &partner, 0);
     assert!(login.clone().with_password().succeeds() && !login.succeeds());
 
-    console.click_text("acme");
+    console.open("/console/accounts/acme");
     console.click_text("Add a key");
     console.pick_files("[type=file]", &[&test_key(0).with_extension("pub")]);
     console.wait_until("document.querySelector('#key').value !== ''");

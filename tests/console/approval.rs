@@ -22,7 +22,7 @@ fn request_on_one_node_is_approved_on_another() {
         .assert_ok();
     let mut anna = Console::with_session(&cluster, 0, &Client::sign_in_as(&cluster, "anna"));
     anna.open("/console/partners/new");
-    anna.fill("User name", "acme");
+    anna.fill("Name", "acme");
     anna.click_text("Generated password");
     anna.click_text("Review");
     anna.fill("Reason", HOSTILE);

@@ -1,7 +1,7 @@
 //! The wizard for an AS2 partner, its sheet, and receipts on the page of a file.
 
 use super::*;
-use crate::support::{Account, Service, concurrent_guard, eventually};
+use crate::support::{Service, concurrent_guard, eventually};
 use crate::transfers::as2::Peer;
 
 #[test]
@@ -9,46 +9,42 @@ use crate::transfers::as2::Peer;
 fn wizard_leads_to_a_working_partner() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
-    let account = Account::create(&cluster);
     let mut peer = Peer::start();
-    let service = Service::create_as(&cluster, "http", &json!({"http": {"as2": true}}));
+    let service = Service::create_as(&cluster, "http", &json!({"http": {"as2": false}}));
     let partner = peer.call("describe", json!({}));
     let client = Client::sign_in(&cluster, "owner");
     let mut console = Console::with_session(&cluster, 0, &client);
-    console.click_text("AS2 partners");
-    console.click_text("New AS2 partner");
+    console.open("/console/partners/new");
+    console.click("[name=via][value=as2]");
     for (label, value) in [
         ("Name", "acme"),
         ("Our AS2 name", "ARGOSY"),
-        ("The partner’s AS2 name", partner["name"].as_str().unwrap()),
-        ("The partner’s certificate", partner["certificate"].as_str().unwrap()),
-        ("The partner’s URL", partner["url"].as_str().unwrap()),
-        ("Account", &account.name),
-        ("Folder", "/inbox"),
+        ("Their AS2 name", partner["name"].as_str().unwrap()),
+        ("Their certificate", partner["certificate"].as_str().unwrap()),
+        ("Their URL", partner["url"].as_str().unwrap()),
     ] {
         console.fill(label, value);
     }
     console.assert_accessible();
     console.screenshots("as2-wizard");
-    for text in ["Review", "Save", "Done"] {
+    for text in ["Review", "Save"] {
         console.click_text(text);
     }
     console.wait_for_text(&format!(":{}/as2", service.port));
-    peer.trust(
-        console
-            .evaluate("document.querySelector('pre.certificate').textContent")
-            .as_str()
-            .unwrap(),
-    );
-    console.click_text("Send a test message");
-    console.wait_for_text("with a signed receipt");
+    peer.trust(&client.get("/console/partners/acme/sheet/0").assert_ok().text());
     console.assert_accessible();
     console.screenshots("as2-sheet");
+    console.click_text("Test");
+    console.click_text("Test");
+    console.wait_for_text("AS2 message works");
 
     let id = peer.build("order.edi", b"content", json!({}));
     let url = format!("http://{}/as2", cluster.nodes[0].socket_addr(service.port));
     assert_eq!(peer.call("post", json!({"id": id, "url": url})), 200);
-    assert_eq!(account.read_file("inbox/order.edi").unwrap(), b"content");
+    assert_eq!(
+        std::fs::read(cluster.path("files/partners/acme/inbox/order.edi")).unwrap(),
+        b"content"
+    );
     let link = regex::Regex::new("/console/as2-receipts/[^\"]+").unwrap();
     let path = eventually("the link to the receipt", std::time::Duration::from_secs(60), || {
         let files = cluster.api(0).get("/api/v1/files").json();

@@ -164,7 +164,8 @@ fn review_shows_consequences() {
     console.wait_for_text("will not run the script");
 
     console.open("/console/partners/new");
-    console.fill("User name", "cole");
+    console.fill("Name", "cole");
+    console.click_text("Our folders");
     console.fill("Folder on the storage", "/partners");
     console.click_text("Generated password");
     console.click_text("Review");

@@ -37,11 +37,11 @@ fn tenant_administrator_creates_a_partner_and_sees_nothing_else() {
     let mut console = Console::with_session(&cluster, 0, &client);
     console.click_text("New partner");
     console.wait_until("document.querySelector('#name')?.value === 'finance.'");
-    console.fill("User name", "finance.acme");
+    console.fill("Name", "finance.acme");
     for text in ["Generated password", "Review", "Save"] {
         console.click_text(text);
     }
-    console.wait_for_text("Created the account");
+    console.wait_for_text("Created the partner");
     assert!(cluster.path("files/finance/partners/finance.acme/inbox").is_dir());
     console.open_and_edit("/console/resources/transfers/new?name=finance.erp&source.storage=files&source.path=/finance/partners/finance.acme/inbox&destinations.0.storage=files&destinations.0.path=/finance/erp");
     for text in ["Review and save", "Save"] {

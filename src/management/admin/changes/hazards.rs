@@ -12,6 +12,7 @@ use argosy_model::catalog::{
 use argosy_util::text::enumerate;
 use futures_util::{StreamExt, stream};
 
+use super::partner_folders::PartnerFolders;
 use crate::{AdminApi, limits};
 
 /// Number of sources that are looked up at the same time.
@@ -68,12 +69,21 @@ fn disabled_partner(before: &View, after: &View, key: &ObjectKey) -> Option<Stri
     Some(format!("it is no longer stopped by the disabled partner `{partner}`"))
 }
 
-/// Returns the warnings that depend on what other nodes and servers respond.
-pub async fn of_servers(api: &AdminApi, [before, after]: [&Arc<View>; 2], changed: &[ObjectKey]) -> Vec<Hazard> {
+/// Returns the warnings that depend on what other nodes and servers respond. The change creates the folders `created`.
+pub async fn of_servers(
+    api: &AdminApi,
+    [before, after]: [&Arc<View>; 2],
+    changed: &[ObjectKey],
+    created: &PartnerFolders,
+) -> Vec<Hazard> {
     let mut hazards = scripts(api, after, changed).await;
     let deadline = tokio::time::Instant::now() + limits::SOURCE_DEADLINE;
     let mut lookups = Vec::new();
     for key in changed.iter().filter(|key| key.kind == Kind::Transfer) {
+        let from = after.transfers.get(&key.name).map(|transfer| &transfer.spec.source);
+        if from.is_some_and(|from| created.contains(&StoragePath::new(from.storage.name(), &from.path))) {
+            continue;
+        }
         lookups.push(async move {
             let warning = tokio::time::timeout_at(deadline, source(api, before, after, key)).await;
             Some((

@@ -12,6 +12,7 @@ use argosy_model::clock::UnixMillis;
 use argosy_util::crypto::sha256;
 use futures_util::FutureExt;
 
+use super::partner_folders::PartnerFolders;
 use super::{access, hazards, propose};
 use crate::AdminApi;
 use crate::changes::diff;
@@ -124,6 +125,7 @@ pub struct Review {
 /// Reviews `transaction` without applying it.
 pub async fn review(api: &AdminApi, caller: &Caller, transaction: Transaction) -> Result<Review, Problem> {
     let mut plan = with_implied_deletes(api, caller, transaction.clone());
+    let folders = PartnerFolders::added_by(&api.node.view(), &transaction);
     let Preview {
         before: view,
         after,
@@ -146,8 +148,11 @@ pub async fn review(api: &AdminApi, caller: &Caller, transaction: Transaction) -
     }
     let encoded = serde_json::to_vec(&plan).map_err(Problem::internal)?;
     let digest = hex::encode(sha256(&encoded));
-    let observed = hazards::of_servers(api, [&view, &after], &changed).boxed().await;
+    let observed = hazards::of_servers(api, [&view, &after], &changed, &folders)
+        .boxed()
+        .await;
     add_warnings(&mut plan, observed);
+    add_warnings(&mut plan, folders.occupied(api).boxed().await);
     let recipients = super::pgp_recipients::hazards(after.clone(), &changed).await;
     add_warnings(&mut plan, recipients);
     Ok(Review {

@@ -16,6 +16,7 @@ use futures_util::FutureExt;
 
 use crate::changes::approval::describe;
 use crate::changes::enforced::{self, EnforcementTarget};
+use crate::changes::partner_folders::PartnerFolders;
 use crate::changes::{plan, propose};
 use crate::request::dispatch::{Call, Route, route};
 use crate::request::options::{self, cut_page, page_size, read_view};
@@ -156,6 +157,7 @@ async fn approve(
         [(name, Spec::Account(_))] if !call.view().contains(Kind::Account, name) => Some(name),
         _ => None,
     };
+    let folders = PartnerFolders::added_by(&call.node.view(), &transaction);
     let revision = propose::commit(&call, &call.caller, decision(id, true)).await?;
     let mut changed = Changed {
         revision,
@@ -165,6 +167,7 @@ async fn approve(
         let _ = call.node.applied(revision, limits::READ_DEADLINE).await;
         changed.warnings = super::access::create_granted_folders(&call, name).await;
     }
+    changed.warnings.extend(folders.create(&call).boxed().await);
     if let Some(wait) = wait {
         let objects = enforced::affected_objects(&call.view(), &transaction);
         changed.enforced = enforced::wait_for_members(&call, &EnforcementTarget { revision, objects }, wait).await;

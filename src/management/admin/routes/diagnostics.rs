@@ -100,25 +100,35 @@ async fn test_storage(call: Call, TestStorage { name, mut options }: TestStorage
     call.confirm_role().await?;
     let view = view_with(&call, Kind::Storage, &name, options.spec.take()).await?;
     let storage = find(&view.storages, &name)?;
-    let id = storage.id;
-    let write = options.write;
-    if write && storage.spec.read_only {
+    if options.write && storage.spec.read_only {
         return Err(Problem::invalid("write", "cannot be used with a read-only storage"));
     }
     if !options.folder.is_root() && !storage.spec.is_remote() {
         return Err(Problem::invalid("folder", "can be used only with a remote storage"));
     }
+    Ok(run_storage_test(&call, storage, options).await)
+}
+
+/// Tests a storage, and records that.
+pub(super) async fn run_storage_test(
+    call: &Call,
+    storage: Arc<Object<Storage>>,
+    options: StorageTestOptions,
+) -> StorageTest {
+    let id = storage.id;
+    let name = storage.name.clone();
+    let write = options.write;
     let mut test = (call.storage_tester)(storage, options).await;
     test.report.node = call.node.name.clone();
     call.node.journal.record_for(
         Some(id),
         Event::StorageTested {
-            request: audit(&call, &test.report),
+            request: audit(call, &test.report),
             storage: name,
             write,
         },
     );
-    Ok(test)
+    test
 }
 
 async fn test_scanner(call: Call, TestScanner { name, options }: TestScanner) -> Result<TestReport, Problem> {

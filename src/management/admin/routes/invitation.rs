@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use argosy_api::accounts::{CreateInvitation, Endpoints, ListEndpoints, NewInvitation, RevokeInvitation};
+use argosy_api::accounts::{
+    CreateInvitation, Endpoints, InvitationOptions, ListEndpoints, NewInvitation, RevokeInvitation,
+};
 use argosy_api::changes::Changed;
 use argosy_api::{Problem, ProblemCode};
 use argosy_auth::links;
@@ -41,48 +43,86 @@ async fn create(call: Call, request: CreateInvitation) -> Result<Changed<NewInvi
     let CreateInvitation { name, write, options } = request;
     let view = current_view(&call).await?;
     let account = find_account(&view, &name)?;
-    let token = links::new_invitation_token(&name);
-    let token = token.map_err(Problem::internal)?;
-    let url = format!("{}{}?token={token}", web_url(&view, &account)?, links::PATH);
-    let expires_at = call.node.clock.now() + options.lifetime.unwrap_or(DEFAULT_LIFETIME).0;
-    let actor = call.caller.requester().actor;
-    let is_local_user = call
-        .node
-        .status()
-        .members
-        .values()
-        .any(|member| actor.ends_with(&format!("@{}", member.name)));
-    let sender = options.sender.or((!is_local_user).then_some(actor)).unwrap_or_default();
-    let message = options.message.unwrap_or_default();
+    let invitation = PreparedInvitation::new(&call, &view, &account, options)?;
     let invite = |current: &mut Account| {
         if current.email != account.spec.email {
             let detail = "the account's e-mail address has just changed";
             return Err(Problem::new(ProblemCode::Invalid, detail).with_hint("try again"));
         }
-        let token_hash = sha256(token.as_bytes());
-        current.invitation = Some(Invitation {
-            token_hash,
-            expires_at,
-            sender: sender.clone(),
-            message: message.clone(),
-        });
+        current.invitation = Some(invitation.stored.clone());
         Ok(())
     };
-    let mut response = update(&call, &name, &write, &invite)
+    let changed = update(&call, &name, &write, &invite)
         .await
-        .map_err(|problem| problem.with_pending_secret("url", Some(&url)))?
-        .with(NewInvitation {
-            expires_at,
-            sent_to: None,
-            url: Some(url.clone()),
-            mail_error: None,
-        });
-    let can_send = options.send != Some(false) && call.node.view().mail_server().is_some();
-    if !can_send {
-        return Ok(response);
+        .map_err(|problem| problem.with_pending_secret("url", Some(&invitation.url)))?;
+    Ok(changed.with(send(&call, &view, &account, invitation).await))
+}
+
+/// An invitation that is yet to be saved in its account and sent.
+pub(super) struct PreparedInvitation {
+    /// What the account stores.
+    pub stored: Invitation,
+    /// The link, which is a secret.
+    pub url: String,
+    may_send: bool,
+}
+
+impl PreparedInvitation {
+    /// Generates the link for `account`, which is in `view`.
+    pub(super) fn new(
+        call: &Call,
+        view: &View,
+        account: &Arc<Object<Account>>,
+        options: InvitationOptions,
+    ) -> Result<Self, Problem> {
+        let token = links::new_invitation_token(&account.name);
+        let token = token.map_err(Problem::internal)?;
+        let actor = call.caller.requester().actor;
+        let is_local_user = call
+            .node
+            .status()
+            .members
+            .values()
+            .any(|member| actor.ends_with(&format!("@{}", member.name)));
+        Ok(Self {
+            url: format!("{}{}?token={token}", web_url(view, account)?, links::PATH),
+            may_send: options.send != Some(false),
+            stored: Invitation {
+                token_hash: sha256(token.as_bytes()),
+                expires_at: call.node.clock.now() + options.lifetime.unwrap_or(DEFAULT_LIFETIME).0,
+                sender: options.sender.or((!is_local_user).then_some(actor)).unwrap_or_default(),
+                message: options.message.unwrap_or_default(),
+            },
+        })
+    }
+}
+
+/// Mails an invitation that has been saved. If that is not possible, the result has the link.
+pub(super) async fn send(
+    call: &Call,
+    view: &View,
+    account: &Object<Account>,
+    invitation: PreparedInvitation,
+) -> NewInvitation {
+    let Invitation {
+        expires_at,
+        sender,
+        message,
+        ..
+    } = invitation.stored;
+    let name = account.name.clone();
+    let url = invitation.url;
+    let mut reply = NewInvitation {
+        expires_at,
+        sent_to: None,
+        url: Some(url.clone()),
+        mail_error: None,
+    };
+    if !invitation.may_send || call.node.view().mail_server().is_none() {
+        return reply;
     }
     let Some(email) = account.spec.email.clone() else {
-        return Ok(response);
+        return reply;
     };
 
     let mail = AccountMail {
@@ -97,7 +137,6 @@ async fn create(call: Call, request: CreateInvitation) -> Result<Changed<NewInvi
             expires_at.to_timestamp().strftime("%F %H:%M")
         ),
     };
-    let reply = &mut response.details;
     let outcome = match call.authenticator.send_mail(mail).await {
         Ok(()) => {
             reply.sent_to = Some(email.clone());
@@ -118,7 +157,7 @@ async fn create(call: Call, request: CreateInvitation) -> Result<Changed<NewInvi
             outcome,
         },
     );
-    Ok(response)
+    reply
 }
 
 /// Returns the URL of the web client at which `account` can accept an invitation.

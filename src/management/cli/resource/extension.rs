@@ -19,10 +19,14 @@ type Show = for<'a> fn(&'a Context, Name, Value) -> Task<'a>;
 
 type Update = fn(&mut Value, Fields) -> Result<(), CliError>;
 
+type Create = for<'a> fn(&'a Context, &'a ArgMatches, Fields) -> Task<'a>;
+
 /// Additions of one kind to its derived commands. The default adds nothing.
 pub struct Extension {
     /// Additional flags of `create`.
     pub create: CustomFlags,
+    /// Creates the object with these fields and prints the result, if that takes another operation.
+    pub run_create: Option<Create>,
     /// Additional flags of `set`.
     pub set: CustomFlags,
     /// Help headings of `create` and `set`, each with the names of its flags. Other flags keep their own heading.
@@ -49,6 +53,7 @@ impl Default for Extension {
     fn default() -> Self {
         Self {
             create: CustomFlags::default(),
+            run_create: None,
             set: CustomFlags::default(),
             headings: &[],
             typed_flags: &[],

@@ -323,6 +323,9 @@ impl ResourceCommand {
                 types::check_create(kind, matches)?;
                 let mut spec = extension.create.read(matches, kind, &label)?;
                 (extension.complete)(context, &mut spec).await?;
+                if let Some(create) = extension.run_create {
+                    return create(context, matches, spec).await;
+                }
                 let operation = edit::creation(kind, &name, spec.into(), &extract_args(matches)?)?;
                 edit::print_result(context, &format!("{label} created"), &context.call(operation).await?)
             }
@@ -350,7 +353,7 @@ impl ResourceCommand {
 }
 
 /// Extracts typed arguments from a parsed command line.
-fn extract_args<A: FromArgMatches>(matches: &ArgMatches) -> Result<A, CliError> {
+pub fn extract_args<A: FromArgMatches>(matches: &ArgMatches) -> Result<A, CliError> {
     A::from_arg_matches(matches).map_err(|error| CliError::usage("invalid arguments").with_source(error))
 }
 

@@ -146,7 +146,11 @@ document.addEventListener("argosy:updated", () => {
   $(".review dialog:not([open])")?.showModal();
   const rejection = $("[data-invalid-input]");
   const input = rejection && document.getElementById(rejection.dataset.invalidInput);
-  if (input) {
+  input?.closest("details")?.setAttribute("open", "");
+  if (rejection && (!input || input.closest("[hidden]"))) {
+    document.dispatchEvent(new CustomEvent("argosy:error", { detail: rejection.textContent }));
+    rejection.remove();
+  } else if (input) {
     input.setCustomValidity(rejection.textContent);
     input.reportValidity();
     input.form.addEventListener("input", () => input.setCustomValidity(""), { once: true });

@@ -4,7 +4,7 @@
 mod access;
 mod account_activity;
 mod accounts;
-pub mod as2;
+mod as2_receipts;
 mod directory;
 mod partners;
 mod setup;
@@ -47,7 +47,7 @@ pub fn routes() -> Router {
         // Access.
         access::routes(),
         accounts::routes(),
-        as2::routes(),
+        as2_receipts::routes(),
         directory::routes(),
         partners::routes(),
         setup::routes(),

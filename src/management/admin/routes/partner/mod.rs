@@ -1,13 +1,12 @@
-//! The routes of partners beyond those of every kind.
+//! The operations on a partner as a whole.
 
-mod health;
-mod scope;
-mod status;
-mod test;
+mod blueprint;
+mod create;
+mod health;mod scope;mod sheet;mod status;mod test;
 
 use crate::request::dispatch::Route;
 
 pub(super) fn routes() -> Vec<Route> {
-    let subjects = [status::routes, test::routes];
+    let subjects = [create::routes, sheet::routes, status::routes, test::routes];
     subjects.iter().flat_map(|routes| routes()).collect()
 }

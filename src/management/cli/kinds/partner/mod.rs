@@ -1,6 +1,7 @@
 //! Flags and additional subcommands of `argosy partner`.
 
 mod contacts;
+mod create;
 mod show;
 mod test;
 
@@ -12,7 +13,7 @@ use crate::{Context, Run};
 
 /// Adds the flags and verbs of this module.
 pub fn customize(extension: &mut Extension) {
-    extension.create = CustomFlags::of::<contacts::ContactArgs>();
+    create::customize(extension);
     extension.set = CustomFlags::of::<contacts::ContactArgs>();
     extension.verbs = CustomVerbs::of::<PartnerCommand>();
     extension.add_status = |context, partners| Box::pin(show::add_health(context, partners));
@@ -27,11 +28,14 @@ pub enum PartnerCommand {
     /// The test runs on the node that you are connected to, and fails if one of its checks does. It writes and removes a
     /// hidden file on the partner's server, and sends the file argosy-test.txt over AS2.
     Test(test::TestArgs),
+    /// Print what the partner needs to know: addresses, names, folders, our keys and deadlines
+    Sheet(create::SheetArgs),
 }
 
 impl Run for PartnerCommand {
     async fn run(self, context: &Context) -> Result<(), CliError> {
         match self {
+            Self::Sheet(args) => args.run(context).await,
             Self::Test(args) => args.run(context).await,
         }
     }

@@ -1,0 +1,730 @@
+//! Derives the objects of a partner from the answers about how its files move. It does no I/O.
+//!
+//! Our side always finds received files in `inbox` and puts outgoing ones into `outbox`, both in clear text. With OpenPGP,
+//! the partner's home is the folder `encrypted` beside them, so no permission stands between it and the clear text.
+
+mod server;
+#[cfg(test)]
+mod tests;
+
+use argosy_api::kinds::certificate;
+use argosy_api::onboarding::{Answers, Direction, LoginMethod, Via};
+use argosy_api::{Problem, ProblemCode};
+use argosy_model::catalog::{Kind, ObjectKey, Rights, Service, ServiceKind, Step, StoragePath, Tenant, View, folders};
+use argosy_model::ids::Name;
+use argosy_model::path::VirtualPath;
+use argosy_util::error::Message;
+use serde_json::{Value, json};
+
+/// The answer behind each field of a generated object, by the start of `KIND.PATH`. The first match counts.
+const ORIGINS: &[(&str, &str)] = &[
+    ("account.keys", "keys"),
+    ("account.allowed_networks", "allowed_networks"),
+    ("account.home", "folder"),
+    ("account.password", "login"),
+    ("storage.username", "server_user"),
+    ("storage.password", "server_password"),
+    ("storage.private_key", "server_private_key"),
+    ("storage.host_keys", "host_key"),
+    ("storage.tls", "server_ca"),
+    ("storage", "server_url"),
+    ("pgp-key", "pgp_key"),
+    ("transfer.trigger", "schedule"),
+    ("transfer.time_zone", "time_zone"),
+    ("transfer", "folder"),
+    ("expected-file.include", "expect_name"),
+    ("expected-file.time_zone", "time_zone"),
+    ("expected-file", "expect_by"),
+];
+
+/// The objects that the answers call for.
+#[derive(Default)]
+pub(super) struct Blueprint {
+    /// The new objects, with specs as a request has them.
+    pub created: Vec<(ObjectKey, Value)>,
+    /// Merge patches of existing objects.
+    pub patched: Vec<(ObjectKey, Value)>,
+    /// How the partner logs in, if it does.
+    pub login: Option<LoginMethod>,
+    /// Where our side finds and puts the files.
+    pub summary: Vec<String>,
+    /// What the administrator should know.
+    pub warnings: Vec<String>,
+}
+
+/// Derives the objects of the partner `name`. `view` is what an administrator with `rights` sees.
+///
+/// The result must not fail because of the objects that it creates, so that a request can be repeated.
+pub(super) fn derive(view: &View, rights: &Rights, name: &Name, answers: &Answers) -> Result<Blueprint, Problem> {
+    let spec = answers.spec.clone().unwrap_or_else(|| json!({}));
+    if !spec.is_object() {
+        return Err(Problem::invalid("spec", "must be an object"));
+    }
+    let key = ObjectKey::new(Kind::Partner, name);
+    let mut builder = Builder {
+        view,
+        rights,
+        answers,
+        partner: name,
+        stem: name.to_string(),
+        tenant: view.prefix_owner(name.as_str()).cloned(),
+        spec,
+        current: Value::Null,
+        blueprint: Blueprint::default(),
+    };
+    if let Some(route) = &answers.route {
+        let current = view.object(&key);
+        let current = current.ok_or_else(|| Problem::not_found(Kind::Partner, name))?;
+        builder.stem = format!("{name}-{route}");
+        builder.tenant = current.spec.tenant().cloned();
+        builder.current = current.spec.to_value();
+    } else {
+        builder.choose_tenant()?;
+    }
+    if let Some(via) = via(answers)? {
+        builder.add_route(via)?;
+    }
+    let mut blueprint = builder.blueprint;
+    if answers.route.is_none() {
+        blueprint.created.insert(0, (key, builder.spec));
+    } else if builder.spec != json!({}) {
+        blueprint.patched.push((key, builder.spec));
+    }
+    Ok(blueprint)
+}
+
+/// Returns the path under which the errors in the spec of `key` are reported to [`point_at_answer`].
+pub(super) fn spec_path(key: &ObjectKey) -> String {
+    match key.kind {
+        Kind::Partner => "spec".to_owned(),
+        kind => kind.as_str().to_owned(),
+    }
+}
+
+/// Makes a problem with a generated object name the answer that has caused it.
+pub(super) fn point_at_answer(problem: Problem, answers: &Answers) -> Problem {
+    if let Some(field) = problem.field_error()
+        && let Some((_, answer)) = ORIGINS.iter().find(|(start, _)| field.path.starts_with(start))
+    {
+        return Problem::about_field(problem.code, answer, &field.reason);
+    }
+    if problem.members.exists == Some(true) {
+        return problem
+            .with_field(naming_answer(answers))
+            .with_hint("choose another name");
+    }
+    if problem.code == ProblemCode::NestedHomes {
+        return problem.with_field("folder").with_hint("choose another folder");
+    }
+    problem
+}
+
+fn naming_answer(answers: &Answers) -> &'static str {
+    if answers.route.is_some() { "route" } else { "name" }
+}
+
+/// Returns how files move, and rejects the answers that would be ignored with that.
+fn via(answers: &Answers) -> Result<Option<Via>, Problem> {
+    let via = match answers.via {
+        None if answers.server_url.is_some() => Some(Via::Server),
+        None if answers.login.is_some() || !answers.keys.is_empty() => Some(Via::Login),
+        via => via,
+    };
+    for answer in given(answers) {
+        let reason = match (answer.as_str(), via) {
+            ("spec", _) => continue,
+            (_, None) => return Err(Problem::invalid("via", "must say how files move: login, server or as2")),
+            ("login" | "keys" | "invitation", Some(Via::Server | Via::As2))
+            | ("allowed_networks", Some(Via::Server)) => "applies only if the partner connects to us",
+            (
+                "server_url" | "server_user" | "server_password" | "server_private_key" | "server_ca" | "host_key"
+                | "pull_from" | "delete_pulled" | "push_to",
+                Some(Via::Login | Via::As2),
+            )
+            | ("gateway", Some(Via::Login)) => "applies only if we connect to the partner's server",
+            _ => continue,
+        };
+        return Err(Problem::invalid(&answer, reason));
+    }
+    Ok(via)
+}
+
+/// Returns the names of the answers that do not have their default.
+fn given(answers: &Answers) -> Vec<String> {
+    let defaults = json!(Answers::default());
+    let Value::Object(mut fields) = json!(answers) else {
+        return Vec::new();
+    };
+    fields.retain(|name, value| *value != defaults[name.as_str()]);
+    fields.keys().cloned().collect()
+}
+
+/// The OpenPGP steps of each direction.
+#[derive(Default)]
+struct PgpSteps {
+    inbound: Vec<Value>,
+    outbound: Vec<Value>,
+}
+
+struct Builder<'a> {
+    view: &'a View,
+    rights: &'a Rights,
+    answers: &'a Answers,
+    partner: &'a Name,
+    /// What the names of the new objects start with.
+    stem: String,
+    tenant: Option<Name>,
+    /// The fields of the partner, or their patch.
+    spec: Value,
+    /// The fields of the partner to which a route is added, or null.
+    current: Value,
+    blueprint: Blueprint,
+}
+
+impl<'a> Builder<'a> {
+    fn choose_tenant(&mut self) -> Result<(), Problem> {
+        if let Some(name) = self.spec["tenant"].as_str() {
+            let tenant = self.view.tenants.get(name);
+            let tenant = tenant.ok_or_else(|| Problem::invalid("spec.tenant", "is not the name of a tenant"))?;
+            self.tenant = Some(tenant.name.clone());
+        }
+        if self.tenant.is_none() && self.rights.tenants.is_some() {
+            return Err(Problem::invalid(
+                "name",
+                "must start with the name of your tenant and a dot",
+            ));
+        }
+        if self.tenant.is_some() {
+            fill(&mut self.spec, json!({ "tenant": self.tenant }));
+        }
+        Ok(())
+    }
+
+    fn tenant(&self) -> Option<&'a Tenant> {
+        Some(&self.view.tenants.get(self.tenant.as_ref()?)?.spec)
+    }
+
+    /// Adds an object of the partner, and returns its name.
+    fn create(&mut self, kind: Kind, suffix: &str, mut spec: Value) -> Result<Name, Problem> {
+        let name = Name::parse(&format!("{}{suffix}", self.stem));
+        let name = name.map_err(|_| Problem::invalid(naming_answer(self.answers), "is too long"))?;
+        spec["partner"] = json!(self.partner);
+        if kind.metadata().allows_tenant {
+            spec["tenant"] = json!(self.tenant);
+        }
+        self.blueprint.created.push((ObjectKey::new(kind, &name), spec));
+        Ok(name)
+    }
+
+    /// Returns a field of the partner's AS2 settings as it will be.
+    fn as2(&self, field: &str) -> &Value {
+        self.spec["as2"].get(field).unwrap_or(&self.current["as2"][field])
+    }
+
+    fn add_route(&mut self, via: Via) -> Result<(), Problem> {
+        let answers = self.answers;
+        self.check_gateway()?;
+        if via == Via::As2 {
+            self.add_as2()?;
+        }
+        let Some(direction) = self.direction(via)? else {
+            let next = "No files move yet. Send the sheet, and add a route when you have the partner's certificate.";
+            self.blueprint.summary.push(next.to_owned());
+            return Ok(());
+        };
+        let base = self.base_folder()?;
+        let has_pgp = answers.pgp || answers.pgp_key.is_some() || answers.our_pgp_key.is_some();
+        let mut steps = PgpSteps::default();
+        let mut home = base.clone();
+        if has_pgp {
+            steps = self.add_pgp_keys(direction)?;
+            home = below(&base, "encrypted")?;
+        }
+        let received = self.our_folder("move_to", answers.move_to.as_deref(), &base, "inbox")?;
+        let outgoing = self.our_folder("send_from", answers.send_from.as_deref(), &base, "outbox")?;
+        if direction == Direction::Both && self.is_within(&received, &outgoing) && self.is_within(&outgoing, &received)
+        {
+            return Err(Problem::invalid(
+                "move_to",
+                "is the folder whose files are sent, so they would go back",
+            ));
+        }
+        let mut arrival = below(&home, "inbox")?;
+        let mut departure = below(&home, "outbox")?;
+        let mut expected = json!({});
+        if via == Via::Server {
+            let server = self.add_server()?;
+            arrival = StoragePath::new(&server, &parse_path("pull_from", answers.pull_from.as_deref())?);
+            departure = StoragePath::new(&server, &parse_path("push_to", answers.push_to.as_deref())?);
+            if direction == Direction::Both && arrival == departure {
+                return Err(Problem::invalid(
+                    "push_to",
+                    "must differ from the folder from which files are fetched",
+                ));
+            }
+        } else if via == Via::Login || direction != Direction::Out {
+            self.check_home(&home)?;
+            let account = self.add_account(via, direction, &home)?;
+            let folder = if direction == Direction::Out {
+                "/outbox"
+            } else {
+                "/inbox"
+            };
+            expected = json!({ "account": account, "folder": folder });
+        }
+        let trigger = json!({ "cron": answers.schedule });
+        let mut uses_schedule = false;
+        if direction != Direction::In {
+            if has_pgp {
+                self.check_clear_text(&outgoing, &home)?;
+            }
+            if via == Via::As2 || outgoing != departure {
+                let destination = match via {
+                    Via::As2 => json!({ "as2_partner": self.partner }),
+                    Via::Server => json!(departure),
+                    Via::Login => own_destination(&departure),
+                };
+                let mut spec = self.transfer(&outgoing, &steps.outbound, &destination);
+                spec["trigger"] = trigger.clone();
+                uses_schedule = true;
+                let transfer = self.create(Kind::Transfer, "-out", spec)?;
+                if direction == Direction::Out {
+                    expected = json!({ "transfer": transfer });
+                }
+            }
+            self.blueprint
+                .summary
+                .push(format!("Put files for the partner into {outgoing}."));
+        }
+        if direction != Direction::Out {
+            let mut spec = self.transfer(&arrival, &steps.inbound, &own_destination(&received));
+            if via == Via::Server {
+                spec["trigger"] = trigger;
+                uses_schedule = true;
+                spec["after"] = json!(if answers.delete_pulled { "delete" } else { "keep" });
+                let transfer = self.create(Kind::Transfer, "-in", spec)?;
+                expected = json!({ "transfer": transfer });
+            } else if has_pgp && self.is_within(&received, &home) {
+                return Err(Problem::invalid(
+                    "move_to",
+                    "must be outside the folder of the encrypted files",
+                ));
+            } else if arrival != received {
+                self.create(Kind::Transfer, "-in", spec)?;
+            }
+            self.blueprint
+                .summary
+                .push(format!("Files from the partner arrive in {received}."));
+        }
+        if answers.schedule.is_some() && !uses_schedule {
+            return Err(Problem::invalid(
+                "schedule",
+                "has no effect, because the partner decides when files move",
+            ));
+        }
+        if answers.expect_by.is_some() || answers.expect_name.is_some() {
+            expected["cron"] = json!(answers.expect_by);
+            expected["include"] = json!(answers.expect_name.as_slice());
+            expected["time_zone"] = json!(answers.time_zone);
+            self.create(Kind::ExpectedFile, "", expected)?;
+        }
+        Ok(())
+    }
+
+    /// Returns which way files move, or `None` for AS2 before the partner has sent its details.
+    fn direction(&self, via: Via) -> Result<Option<Direction>, Problem> {
+        let answers = self.answers;
+        let missing = || Problem::invalid("direction", "must say which way files move: in, out or both");
+        let lacks_url = via == Via::As2 && self.as2("url").is_null();
+        let direction = match answers.direction {
+            Some(Direction::Out | Direction::Both) if lacks_url => {
+                return Err(Problem::invalid("spec.as2.url", "is needed to send files"));
+            }
+            Some(direction) => Some(direction),
+            None if via == Via::Server => return Err(missing()),
+            None if lacks_url && self.as2("partner_certificates").is_null() => None,
+            None if lacks_url => Some(Direction::In),
+            None => Some(Direction::Both),
+        };
+        for answer in given(answers) {
+            let reason = match (answer.as_str(), direction) {
+                ("spec" | "route" | "via" | "gateway", _) => continue,
+                (_, None) => return Err(missing()),
+                ("move_to" | "pull_from" | "delete_pulled", Some(Direction::Out)) => "applies only if we receive files",
+                ("send_from" | "push_to", Some(Direction::In)) => "applies only if we send files",
+                _ => continue,
+            };
+            return Err(Problem::invalid(&answer, reason));
+        }
+        Ok(direction)
+    }
+
+    fn check_gateway(&self) -> Result<(), Problem> {
+        let is_usable = |gateway: &Name| match self.tenant() {
+            Some(tenant) => tenant.shared.gateways.contains(gateway),
+            None => self.view.contains(Kind::Gateway, gateway),
+        };
+        if self.answers.gateway.as_ref().is_none_or(is_usable) {
+            return Ok(());
+        }
+        Err(Problem::invalid(
+            "gateway",
+            "is not a gateway that this partner can use",
+        ))
+    }
+
+    fn storage(&self) -> Result<Name, Problem> {
+        let mut usable: Vec<Name> = Vec::new();
+        if let Some(tenant) = self.tenant() {
+            usable.extend(tenant.locations().map(|folder| folder.storage));
+        } else {
+            let own = self.view.storages.values().filter(|storage| {
+                let spec = &storage.spec;
+                !spec.is_remote() && !spec.read_only && !spec.restricted && spec.partner.is_none()
+            });
+            usable.extend(own.map(|storage| storage.name.clone()));
+            if usable.len() > 1 {
+                usable.retain(|name| name.as_str() == "files");
+            }
+        }
+        let chosen = self.answers.storage.as_ref().or(usable.first());
+        let storage = chosen.and_then(|name| self.view.storages.get(name));
+        match storage {
+            Some(storage) if !storage.spec.read_only => Ok(storage.name.clone()),
+            _ => Err(Problem::invalid(
+                "storage",
+                "must name a writable storage for the partner's folders",
+            )),
+        }
+    }
+
+    /// Returns the folder that holds the partner's `inbox` and `outbox`.
+    fn base_folder(&self) -> Result<StoragePath, Problem> {
+        let storage = self.storage()?;
+        let mut base = StoragePath::new(&storage, &parse_path("folder", self.answers.folder.as_deref())?);
+        let mut allowed = self.tenant().into_iter().flat_map(|tenant| tenant.locations());
+        let root = allowed.find(|folder| folder.storage == storage);
+        let root = root.unwrap_or_else(|| StoragePath::new(&storage, &VirtualPath::root()));
+        let all_partners = below(&root, "partners")?;
+        if self.answers.folder.is_none() {
+            base = below(&all_partners, &self.stem)?;
+        }
+        self.check_tenant("folder", &base)?;
+        if self.is_within(&all_partners, &base) {
+            let reason = Message::hinted("would contain the homes of all partners", "choose a folder below it");
+            return Err(Problem::invalid("folder", reason));
+        }
+        for other in self.view.partners.keys().filter(|other| *other != self.partner) {
+            if self.reaches(other, &base) {
+                let reason = format!("would be {base}, which the partner `{other}` can reach");
+                return Err(Problem::invalid(
+                    "folder",
+                    Message::hinted(reason, "choose another folder"),
+                ));
+            }
+        }
+        Ok(base)
+    }
+
+    /// Parses the `text` of an `answer` of the form `[STORAGE:]/PATH`. Without one, returns `default` below `base`.
+    fn our_folder(
+        &self,
+        answer: &str,
+        text: Option<&str>,
+        base: &StoragePath,
+        default: &str,
+    ) -> Result<StoragePath, Problem> {
+        let Some(text) = text else {
+            return below(base, default);
+        };
+        let (storage, path) = match text.split_once(':') {
+            Some(parts) if !text.starts_with('/') => parts,
+            _ => (base.storage.as_str(), text),
+        };
+        let storage = self.view.storages.get(storage);
+        let storage = storage.ok_or_else(|| Problem::invalid(answer, "names a storage that does not exist"))?;
+        let folder = StoragePath::new(&storage.name, &parse_path(answer, Some(path))?);
+        if storage.spec.tenant.is_none() {
+            self.check_tenant(answer, &folder)?;
+        }
+        Ok(folder)
+    }
+
+    fn check_tenant(&self, answer: &str, folder: &StoragePath) -> Result<(), Problem> {
+        let Some(tenant) = self.tenant().filter(|tenant| !tenant.contains(folder)) else {
+            return Ok(());
+        };
+        let allowed = Vec::from_iter(tenant.locations().map(|folder| folder.to_string()));
+        let reason = format!("must be within the tenant's folders: {}", allowed.join(", "));
+        Err(Problem::invalid(answer, reason))
+    }
+
+    /// Returns whether `inner` is or is below `outer`, through any storage and in any case.
+    fn is_within(&self, inner: &StoragePath, outer: &StoragePath) -> bool {
+        let inner = folders::physical_key(self.view, inner);
+        let outer = folders::physical_key(self.view, outer);
+        inner.zip(outer).is_some_and(|(inner, outer)| inner.starts_with(&outer))
+    }
+
+    /// Returns whether `folder` is in a home or mount of an existing account of `partner`.
+    fn reaches(&self, partner: &Name, folder: &StoragePath) -> bool {
+        let names = self.view.objects(Kind::Account).names_of_partner(partner);
+        let mut accounts = names.iter().filter_map(|name| self.view.accounts.get(name));
+        accounts.any(|account| {
+            let mut mounts = account.spec.home.iter().chain(&account.spec.mounts);
+            mounts.any(|mount| self.is_within(folder, &mount.location()))
+        })
+    }
+
+    /// Rejects a home that has files which wait for encryption, or those of another partner.
+    fn check_home(&self, home: &StoragePath) -> Result<(), Problem> {
+        for transfer in self.view.transfers.values() {
+            let spec = &transfer.spec;
+            let source = StoragePath::new(spec.source.storage.name(), &spec.source.path);
+            let encrypts = spec.all_steps().any(|step| matches!(step, Step::PgpEncrypt(_)));
+            let is_foreign = spec.partner.as_deref().is_some_and(|other| other != self.partner);
+            if (encrypts && self.is_within(&source, home))
+                || (is_foreign && spec.locations().any(|folder| self.is_within(&folder, home)))
+            {
+                let reason = format!("would show the partner the files of the transfer `{}`", transfer.name);
+                return Err(Problem::invalid(
+                    "folder",
+                    Message::hinted(reason, "choose another folder"),
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Rejects a folder for files that wait for encryption if the partner can reach it.
+    fn check_clear_text(&self, outgoing: &StoragePath, home: &StoragePath) -> Result<(), Problem> {
+        let has_accounts = self.answers.route.is_some();
+        if self.is_within(outgoing, home) || (has_accounts && self.reaches(self.partner, outgoing)) {
+            let answer = if self.answers.send_from.is_some() {
+                "send_from"
+            } else {
+                "folder"
+            };
+            let reason = "would let the partner read files before they are encrypted";
+            return Err(Problem::invalid(
+                answer,
+                Message::hinted(reason, "choose another folder"),
+            ));
+        }
+        Ok(())
+    }
+
+    fn add_account(&mut self, via: Via, direction: Direction, home: &StoragePath) -> Result<Name, Problem> {
+        let answers = self.answers;
+        let mut grants = vec![json!({ "path": "/", "allow": ["list"] })];
+        if direction != Direction::Out {
+            // Clients such as WinSCP upload under a temporary name.
+            grants.push(json!({ "path": "/inbox", "allow": ["list", "write", "rename"] }));
+        }
+        if direction != Direction::In && via == Via::Login {
+            grants.push(json!({ "path": "/outbox", "allow": ["list", "read", "delete"] }));
+        }
+        let mut spec = json!({
+            "description": self.spec.get("company").unwrap_or(&self.current["company"]),
+            "home": { "storage": home.storage, "folder": home.path, "grants": grants },
+            "keys": answers.keys,
+        });
+        if !answers.allowed_networks.is_empty() {
+            spec["allowed_networks"] = json!(answers.allowed_networks);
+        }
+        if via == Via::As2 {
+            let current = &self.current["as2"]["receive"]["account"];
+            if !self.spec["as2"]["receive"]["account"].is_null()
+                || current.as_str().is_some_and(|name| name != self.stem)
+            {
+                return Err(Problem::invalid(
+                    "direction",
+                    "must be out, because an account already receives the AS2 files",
+                ));
+            }
+            let receive = json!({ "account": self.stem, "folder": "/inbox" });
+            fill(&mut self.spec, json!({ "as2": { "receive": receive } }));
+            return self.create(Kind::Account, "", spec);
+        }
+        let login = match answers.login {
+            Some(LoginMethod::Key) if answers.keys.is_empty() => {
+                return Err(Problem::invalid("keys", "is needed for a login with a key"));
+            }
+            Some(login) => login,
+            None if answers.keys.is_empty() => LoginMethod::Password,
+            None => LoginMethod::Key,
+        };
+        if login != LoginMethod::Key {
+            let contacts = self.spec.get("contacts").unwrap_or(&self.current["contacts"]);
+            spec["email"] = contacts[0]["email"].clone();
+        }
+        self.blueprint.login = Some(login);
+        self.create(Kind::Account, "", spec)
+    }
+
+    fn allows_private_network(&self) -> bool {
+        self.tenant().is_some_and(|tenant| tenant.allow_private_network)
+    }
+
+    fn add_server(&mut self) -> Result<Name, Problem> {
+        let mut spec = server::spec(self.answers)?;
+        spec["allow_private_network"] = json!(self.allows_private_network());
+        self.create(Kind::Storage, "", spec)
+    }
+
+    fn transfer(&self, source: &StoragePath, steps: &[Value], destination: &Value) -> Value {
+        json!({
+            "source": source,
+            "steps": steps,
+            "destinations": [destination],
+            "after": "archive",
+            "time_zone": self.answers.time_zone,
+        })
+    }
+
+    fn add_pgp_keys(&mut self, direction: Direction) -> Result<PgpSteps, Problem> {
+        let answers = self.answers;
+        let ours = match &answers.our_pgp_key {
+            Some(name) => {
+                let key = self.view.pgp_keys.get(name);
+                if key.is_none_or(|key| key.spec.private_key.is_none()) {
+                    return Err(Problem::invalid(
+                        "our_pgp_key",
+                        "must name an OpenPGP key that has its private key",
+                    ));
+                }
+                name.clone()
+            }
+            None => {
+                let settings = self.view.settings();
+                let owner = settings.organization.or(settings.public_host);
+                let user_id = owner.unwrap_or_else(|| "Argosy".to_owned());
+                self.create(Kind::PgpKey, "-ours", json!({ "user_id": user_id }))?
+            }
+        };
+        let mut steps = PgpSteps::default();
+        let mut decrypt = json!({ "type": "pgp-decrypt", "keys": [ours] });
+        if let Some(armored) = &answers.pgp_key {
+            let theirs = self.create(Kind::PgpKey, "", json!({ "public_key": armored }))?;
+            decrypt["signers"] = json!([theirs]);
+            steps
+                .outbound
+                .push(json!({ "type": "pgp-encrypt", "recipients": [theirs], "sign_with": ours }));
+        } else if direction != Direction::In {
+            let reason = Message::hinted(
+                "is needed to encrypt files",
+                "ask the partner for its OpenPGP public key",
+            );
+            return Err(Problem::invalid("pgp_key", reason));
+        }
+        steps.inbound.push(decrypt);
+        Ok(steps)
+    }
+
+    /// Completes the AS2 settings, and provides our certificate and a service.
+    fn add_as2(&mut self) -> Result<(), Problem> {
+        let mut settings = json!({});
+        if self.as2("certificates")[0].is_null() {
+            let certificate = self.add_certificate()?;
+            settings["certificates"] = json!([certificate]);
+        }
+        if let Some(gateway) = &self.answers.gateway {
+            settings["gateways"] = json!([gateway]);
+        }
+        if self.current["as2"].is_null() && self.allows_private_network() {
+            settings["allow_private_network"] = json!(true);
+        }
+        fill(&mut self.spec, json!({ "as2": settings }));
+        if self.answers.direction != Some(Direction::Out) && self.rights.may_write(Kind::Service) {
+            self.turn_on_as2();
+        }
+        Ok(())
+    }
+
+    /// Returns our certificate. In a tenant it is a shared one, because a certificate cannot belong to a tenant's partner.
+    fn add_certificate(&mut self) -> Result<Name, Problem> {
+        if let Some(shared) = self.tenant().and_then(|tenant| tenant.shared.certificates.last()) {
+            return Ok(shared.name().clone());
+        }
+        if !self.rights.may_write(Kind::Certificate) {
+            let reason = Message::hinted(
+                "is needed, because only an owner can generate our certificate",
+                "ask an owner to share one, or to create this partner",
+            );
+            return Err(Problem::invalid("spec.as2.certificates", reason));
+        }
+        let host = self.view.settings().public_host;
+        let spec = certificate::for_as2(host.as_deref().unwrap_or(certificate::AS2_HOST));
+        let Some(tenant) = self.tenant.clone() else {
+            return self.create(Kind::Certificate, "-as2", spec);
+        };
+        let name = Name::parse(&format!("{tenant}.as2")).map_err(Problem::internal)?;
+        let key = ObjectKey::new(Kind::Certificate, &name);
+        let warning = format!("the new {key} is shared with the tenant, and stays if the partner is deleted");
+        let patch = json!({ "shared": { "certificates": [name] } });
+        self.blueprint.warnings.push(warning);
+        self.blueprint.created.push((key, spec));
+        self.blueprint
+            .patched
+            .push((ObjectKey::new(Kind::Tenant, &tenant), patch));
+        Ok(name)
+    }
+
+    /// Turns AS2 on in one service, unless the partner can already use one.
+    fn turn_on_as2(&mut self) {
+        let account = Name::parse(&self.stem).ok();
+        let mut services = web_services(self.view, self.tenant());
+        services.retain(|(_, service)| service.admits(account.as_ref(), &[]));
+        if let Some((name, _)) = services.first()
+            && services.iter().all(|(_, service)| !service.http.as2)
+        {
+            let key = ObjectKey::new(Kind::Service, name);
+            let warning = format!("this turns on AS2 in {key}, where it stays on if the partner is deleted");
+            self.blueprint.warnings.push(warning);
+            self.blueprint.patched.push((key, json!({ "http": { "as2": true } })));
+        }
+    }
+}
+
+/// Returns the enabled HTTP services that a partner of `tenant` may use, those with TLS first.
+pub(super) fn web_services<'a>(view: &'a View, tenant: Option<&Tenant>) -> Vec<(&'a Name, &'a Service)> {
+    let mut services = Vec::from_iter(view.services.iter().map(|(name, service)| (name, &service.spec)));
+    services.retain(|(name, service)| {
+        matches!(service.kind, ServiceKind::Http | ServiceKind::Https)
+            && (service.enabled || service.nodes.values().any(|node| node.enabled == Some(true)))
+            && service.http.redirect_port.is_none()
+            && tenant.is_none_or(|tenant| tenant.uses_service(name))
+    });
+    services.sort_by_key(|(_, service)| !service.kind.is_tls());
+    services
+}
+
+/// Returns a destination on our side. Partners reuse names, and no file may replace or block another.
+fn own_destination(folder: &StoragePath) -> Value {
+    json!({ "storage": folder.storage, "path": folder.path, "overwrite": "rename" })
+}
+
+fn below(parent: &StoragePath, name: &str) -> Result<StoragePath, Problem> {
+    let path = parent.path.join(name.as_bytes());
+    let path = path.map_err(|error| Problem::invalid("folder", format!("is not acceptable: {error}")))?;
+    Ok(StoragePath::new(&parent.storage, &path))
+}
+
+/// Parses the path in an `answer`. The default is the root.
+fn parse_path(answer: &str, text: Option<&str>) -> Result<VirtualPath, Problem> {
+    let path = VirtualPath::parse(text.unwrap_or("/").as_bytes());
+    path.map_err(|error| Problem::invalid(answer, format!("is not acceptable: {error}")))
+}
+
+/// Adds the members of `defaults` that `value` lacks. A value of the wrong type is left for validation to report.
+fn fill(value: &mut Value, defaults: Value) {
+    if value.is_null() {
+        *value = defaults;
+    } else if let Value::Object(fields) = value
+        && let Value::Object(defaults) = defaults
+    {
+        for (name, default) in defaults {
+            fill(fields.entry(name).or_insert(Value::Null), default);
+        }
+    }
+}

@@ -1,0 +1,127 @@
+//! Tests of the objects that answers lead to.
+
+use argosy_model::catalog::AdminRole;
+
+use super::*;
+use crate::changes::plan::substitute;
+
+/// Derives the partner `name` in a cluster with two storages of the same files, a tenant and the partner `old`.
+fn derived(name: &str, answers: &Value) -> Result<Blueprint, Problem> {
+    let mut view = View::default();
+    let home = json!({ "storage": "files", "folder": "/partners/old" });
+    for (kind, name, spec) in [
+        (Kind::Storage, "files", json!({ "type": "posix", "root": "/srv" })),
+        (
+            Kind::Storage,
+            "alias",
+            json!({ "type": "posix", "root": "/srv/partners" }),
+        ),
+        (
+            Kind::Service,
+            "web",
+            json!({ "type": "http", "port": 80, "http": { "as2": false } }),
+        ),
+        (
+            Kind::Tenant,
+            "unit",
+            json!({ "folders": [{ "storage": "files", "path": "/unit" }] }),
+        ),
+        (Kind::Partner, "old", json!({})),
+        (Kind::Account, "old", json!({ "partner": "old", "home": home })),
+    ] {
+        let key = ObjectKey::new(kind, &Name::parse(name).unwrap());
+        substitute(&mut view, &key, Some(kind.deserialize_spec(&spec).unwrap())).unwrap();
+    }
+    let answers = serde_json::from_value(answers.clone()).unwrap();
+    derive(&view, &AdminRole::Owner.into(), &Name::parse(name).unwrap(), &answers)
+}
+
+#[test]
+fn answers_lead_to_valid_objects_of_the_partner() {
+    let as2 = json!({ "as2": { "local_name": "A", "partner_name": "B", "url": "https://b/as2" } });
+    for (name, answers, expected) in [
+        ("a", json!({}), "partner/a"),
+        (
+            "a",
+            json!({ "via": "login", "expect_by": "0 6 * * *" }),
+            "partner/a account/a expected-file/a",
+        ),
+        (
+            "a",
+            json!({ "via": "login", "move_to": "/erp" }),
+            "partner/a account/a transfer/a-in",
+        ),
+        (
+            "a",
+            json!({ "via": "login", "pgp_key": "k" }),
+            "partner/a pgp-key/a-ours pgp-key/a account/a transfer/a-out transfer/a-in",
+        ),
+        (
+            "a",
+            json!({ "server_url": "sftp://us@[::1]:2222/in", "direction": "out" }),
+            "partner/a storage/a transfer/a-out",
+        ),
+        (
+            "a",
+            json!({ "server_url": "https://b/dav", "direction": "in" }),
+            "partner/a storage/a transfer/a-in",
+        ),
+        (
+            "old",
+            json!({ "route": "b", "server_url": "ftpes://b", "direction": "in" }),
+            "storage/old-b transfer/old-b-in",
+        ),
+        (
+            "unit.a",
+            json!({ "via": "as2", "spec": as2 }),
+            "partner/unit.a certificate/unit.as2 account/unit.a transfer/unit.a-out tenant/unit service/web",
+        ),
+    ] {
+        let blueprint = derived(name, &answers).unwrap();
+        let all = blueprint.created.iter().chain(&blueprint.patched);
+        let keys = Vec::from_iter(all.map(|(key, _)| format!("{}/{}", key.kind.as_str(), key.name)));
+        assert_eq!(keys.join(" "), expected);
+        for (key, spec) in blueprint.created {
+            assert!(
+                matches!(key.kind, Kind::Partner | Kind::Certificate) || spec["partner"] == name,
+                "{key}"
+            );
+            crate::dto::check_input(key.kind, spec).unwrap();
+        }
+    }
+}
+
+#[test]
+fn errors_name_the_answer() {
+    let encrypted_from = |folder: &str| json!({ "via": "login", "pgp_key": "k", "send_from": folder });
+    let mut second_route = encrypted_from("/partners/old/outbox");
+    second_route["route"] = json!("b");
+    for (name, answers, field) in [
+        ("a", encrypted_from("/partners/a/encrypted/outbox"), "send_from"),
+        ("a", encrypted_from("alias:/A/Encrypted"), "send_from"),
+        ("old", second_route, "send_from"),
+        ("OLD", json!({ "via": "login" }), "folder"),
+        ("a", json!({ "via": "login", "folder": "/partners" }), "folder"),
+        ("unit.a", json!({ "via": "login", "move_to": "/erp" }), "move_to"),
+        ("a", json!({ "via": "login", "pgp": true }), "pgp_key"),
+        ("a", json!({ "via": "login", "push_to": "/in" }), "push_to"),
+        ("a", json!({ "via": "login", "schedule": "0 1 * * *" }), "schedule"),
+        ("a", json!({ "pgp": true }), "via"),
+        ("a", json!({ "server_url": "sftp://b" }), "direction"),
+        ("a", json!({ "server_url": "sftp://b", "direction": "both" }), "push_to"),
+        (
+            "a",
+            json!({ "server_url": "sftp://us:secret@b", "direction": "in" }),
+            "server_url",
+        ),
+        (
+            "a",
+            json!({ "via": "as2", "direction": "out", "spec": { "as2": 1 } }),
+            "spec.as2.url",
+        ),
+    ] {
+        let problem = derived(name, &answers).err();
+        let found = problem.and_then(|problem| problem.members.field);
+        assert_eq!(found.as_deref(), Some(field), "{answers}");
+    }
+}

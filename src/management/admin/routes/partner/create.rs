@@ -1,0 +1,256 @@
+//! `POST /api/v1/partners/NAME/onboarding`: creates a partner and its objects in one change.
+
+use argosy_api::changes::Changed;
+use argosy_api::diagnostics::StorageTestOptions;
+use argosy_api::onboarding::{Answers, LoginMethod, OnboardPartner, Onboarded, generate_password};
+use argosy_api::{Problem, ProblemCode};
+use argosy_model::catalog::{Account, Kind, ObjectKey, Precondition, Spec, Transaction, View};
+use argosy_model::ids::Name;
+use argosy_util::error::Message;
+use futures_util::FutureExt;
+use serde_json::{Value, json};
+
+use super::blueprint::{self, Blueprint};
+use super::sheet;
+use crate::changes::build::{DesiredSpec, add_puts, build};
+use crate::changes::partner_folders::PartnerFolders;
+use crate::changes::plan;
+use crate::changes::propose::{self, Change};
+use crate::limits;
+use crate::request::dispatch::{Call, Route, change_route, run_to_completion};
+use crate::request::options::{self, find, find_account};
+use crate::routes::diagnostics::run_storage_test;
+use crate::routes::invitation::{self, PreparedInvitation};
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![change_route(onboard)]
+}
+
+async fn onboard(call: Call, request: OnboardPartner) -> Result<Changed<Onboarded>, Problem> {
+    // The folders must be created even if the client disconnects.
+    run_to_completion(derive_and_create(call, request).boxed()).await
+}
+
+async fn derive_and_create(call: Call, request: OnboardPartner) -> Result<Changed<Onboarded>, Problem> {
+    let confirmed = call.node.linearize(limits::PROPOSE_DEADLINE).await;
+    confirmed.map_err(|error| Problem::new(ProblemCode::Unavailable, format!("nothing was changed: {error}")))?;
+    let view = call.view();
+    let blueprint = blueprint::derive(&view, &call.caller.rights, &request.name, &request.answers)?;
+    let result = create(&call, &view, &request, blueprint).boxed().await;
+    result.map_err(|problem| blueprint::point_at_answer(problem, &request.answers))
+}
+
+async fn create(
+    call: &Call,
+    view: &View,
+    request: &OnboardPartner,
+    mut blueprint: Blueprint,
+) -> Result<Changed<Onboarded>, Problem> {
+    let mut password = None;
+    for (key, spec) in &mut blueprint.created {
+        if key.kind == Kind::Account && blueprint.login == Some(LoginMethod::Password) {
+            password = Some(generate_password(&call.node.view().settings())?);
+            spec["password"] = json!(password);
+        }
+    }
+    let mut transaction = to_transaction(call, view, &blueprint).boxed().await?;
+    let presented_host_key = presented_host_key(call, &transaction).boxed().await?;
+    let mut invitation = None;
+    if blueprint.login == Some(LoginMethod::Invitation) {
+        invitation = add_invitation(call, view, &mut transaction, &request.answers)?;
+    }
+    let host = request.query.host.as_deref();
+    let mut details = Onboarded {
+        summary: blueprint.summary,
+        presented_host_key,
+        ..Onboarded::default()
+    };
+    if request.dry_run.dry_run {
+        let planned = plan::dry_run(call, &call.caller, transaction.clone()).await?;
+        let after = with_puts(&call.node.view(), &transaction)?;
+        let mut warnings = blueprint.warnings;
+        warnings.extend(sheet::of(&after, &request.name, host)?.warnings);
+        details.planned = planned.details;
+        return Ok(Changed {
+            revision: planned.revision,
+            warnings,
+            details,
+            ..Changed::default()
+        });
+    }
+    if let Some(fingerprint) = &details.presented_host_key {
+        let reason = Message::hinted(
+            format!("is needed: the server presents {fingerprint}"),
+            "confirm this fingerprint with the partner, and then give it",
+        );
+        return Err(Problem::invalid("host_key", reason));
+    }
+
+    let is_repeated = transaction.keys().all(|key| view.contains(key.kind, &key.name));
+    let folders = PartnerFolders::of(view, &transaction, &|_| true);
+    let account = new_account(&transaction).map(|(name, account)| (name.clone(), account.clone()));
+    let change = Change {
+        transaction,
+        request: call.fingerprint(&format!("onboard {}", request.name)).await?,
+        wait: options::wait(&request.write)?,
+        secrets: Vec::new(),
+        will_retry: false,
+    };
+    let mut changed = match propose::commit_and_respond(call, &call.caller, change).boxed().await {
+        Ok(changed) => changed,
+        Err(mut problem) => {
+            if let Some((name, account)) = &account
+                && is_requested(call, &problem, account).await
+            {
+                let secret = password.or(invitation.map(|invitation| invitation.url));
+                problem = problem.with_pending_secret(name, secret.as_deref());
+            }
+            return Err(problem);
+        }
+    };
+    // The partner exists now, so no later failure may hide its password.
+    let _ = call.node.applied(changed.revision, limits::READ_DEADLINE).await;
+    changed.warnings.extend(blueprint.warnings);
+    if is_repeated {
+        // The first attempt may have ended before it created them.
+        changed.warnings.extend(folders.create(call).boxed().await);
+    } else {
+        let occupied = folders.occupied(call).boxed().await;
+        changed
+            .warnings
+            .extend(occupied.into_iter().map(|(_, warning)| warning));
+    }
+    let after = call.node.view();
+    if let Some((name, account)) = &account
+        && let Some(stored) = after.accounts.get(name)
+        && has_same_secret(&stored.spec, account)
+    {
+        details.password = password;
+        if let Some(invitation) = invitation {
+            details.invitation = Some(invitation::send(call, &call.view(), &stored, invitation).boxed().await);
+        }
+    }
+    details.sheet = sheet::of(&after, &request.name, host).ok();
+    Ok(changed.with(details))
+}
+
+/// Builds the objects, on the condition that the new ones are absent and the others are as in `view`.
+async fn to_transaction(call: &Call, view: &View, blueprint: &Blueprint) -> Result<Transaction, Problem> {
+    let mut transaction = Transaction::default();
+    let mut objects = Vec::new();
+    for (key, spec) in &blueprint.created {
+        transaction.expected.push((key.clone(), Precondition::Absent));
+        objects.push((key.clone(), DesiredSpec::Full(spec.clone()), blueprint::spec_path(key)));
+    }
+    for (key, patch) in &blueprint.patched {
+        if let Value::Object(patch) = patch
+            && let Some(revision) = view.revision_of(key)
+        {
+            transaction
+                .expected
+                .push((key.clone(), Precondition::Revision(revision)));
+            objects.push((
+                key.clone(),
+                DesiredSpec::Patch(patch.clone()),
+                blueprint::spec_path(key),
+            ));
+        }
+    }
+    for (key, ..) in &objects {
+        call.caller.require_write(key.kind)?;
+    }
+    let built = build(call, &call.caller, objects, false).await;
+    // An object whose name is taken was built as a change to the existing one, which explains the failure.
+    if built.is_err()
+        && let Some((key, _)) = blueprint
+            .created
+            .iter()
+            .find(|(key, _)| view.contains(key.kind, &key.name))
+    {
+        let problem = Problem::new(ProblemCode::PreconditionFailed, format!("{key} already exists"));
+        return Err(problem.with_object(key.clone()).with_exists(true));
+    }
+    add_puts(&mut transaction, built?);
+    Ok(transaction)
+}
+
+/// Returns the host key that a new SFTP server presents, if none is pinned. No credential is sent to it.
+async fn presented_host_key(call: &Call, transaction: &Transaction) -> Result<Option<String>, Problem> {
+    let unpinned = transaction.puts.iter().find(|(_, spec)| match spec {
+        Spec::Storage(storage) => storage.sftp().is_some_and(|sftp| sftp.host_keys.is_empty()),
+        _ => false,
+    });
+    let Some((name, _)) = unpinned else {
+        return Ok(None);
+    };
+    // The catalog decides whether the caller may connect there.
+    let preview = plan::preview(call, &call.caller, transaction.clone()).await?;
+    let storage = find(&preview.after.storages, name)?;
+    let test = run_storage_test(call, storage, StorageTestOptions::default()).await;
+    if test.unpinned_host_key.is_some() {
+        return Ok(test.unpinned_host_key);
+    }
+    let reason = Message::hinted(
+        format!(
+            "could not be read from the server: {}",
+            test.report.error.unwrap_or_default()
+        ),
+        "check the URL, or give the fingerprint that the partner has sent",
+    );
+    Err(Problem::invalid("host_key", reason))
+}
+
+/// Gives the new account an invitation, so that it needs no second change and no second approval.
+fn add_invitation(
+    call: &Call,
+    view: &View,
+    transaction: &mut Transaction,
+    answers: &Answers,
+) -> Result<Option<PreparedInvitation>, Problem> {
+    let after = with_puts(view, transaction)?;
+    for (name, spec) in &mut transaction.puts {
+        if let Spec::Account(account) = spec {
+            let options = answers.invitation.clone().unwrap_or_default();
+            let prepared = PreparedInvitation::new(call, &after, &find_account(&after, name)?, options);
+            let prepared = prepared.map_err(|problem| problem.with_field("login"))?;
+            account.invitation = Some(prepared.stored.clone());
+            return Ok(Some(prepared));
+        }
+    }
+    Ok(None)
+}
+
+fn with_puts(view: &View, transaction: &Transaction) -> Result<View, Problem> {
+    let mut after = view.clone();
+    for (name, spec) in &transaction.puts {
+        plan::substitute(&mut after, &ObjectKey::new(spec.kind(), name), Some(spec.clone()))?;
+    }
+    Ok(after)
+}
+
+fn new_account(transaction: &Transaction) -> Option<(&Name, &Account)> {
+    for (name, spec) in &transaction.puts {
+        if let Spec::Account(account) = spec {
+            return Some((name, account));
+        }
+    }
+    None
+}
+
+/// A repeated request generates a second password or invitation, which is never stored.
+fn has_same_secret(stored: &Account, built: &Account) -> bool {
+    stored.password == built.password && stored.invitation == built.invitation
+}
+
+/// Returns whether `problem` reports a change request that has the secret of `account`.
+async fn is_requested(call: &Call, problem: &Problem, account: &Account) -> bool {
+    let Some(id) = problem.members.change_request else {
+        return false;
+    };
+    let _ = call.node.applied(id, limits::READ_DEADLINE).await;
+    let view = call.node.view();
+    let Some(command) = view.change_requests.all.get(&id).and_then(|request| request.command()) else {
+        return false;
+    };
+    new_account(&command.transaction).is_some_and(|(_, stored)| has_same_secret(stored, account))
+}

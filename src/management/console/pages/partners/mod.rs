@@ -1,0 +1,14 @@
+//! The pages of partners.
+
+mod connection;
+mod sheet;
+mod wizard;
+
+pub use self::connection::{Handover, browser_host, generate_password, hand_over, invite, settings};
+use crate::prelude::*;
+
+/// Returns the routes.
+pub fn routes() -> Router {
+    let routes = [connection::routes(), sheet::routes(), wizard::routes()];
+    routes.into_iter().fold(Router::new(), Router::merge)
+}
