@@ -8,7 +8,7 @@ use argosy_crypto::certificates::pem;
 use argosy_crypto::keys::line_fingerprint;
 use argosy_model::catalog::{
     Account, As2Receipt, As2Settings, CronSchedule, ExpectedFile, GrantScope, Kind, Object, Operations, Partner,
-    ServiceKind, Step, Storage, Transfer, View, inherit,
+    Rotatable, ServiceKind, Step, Storage, Transfer, View, inherit,
 };
 use argosy_model::clock::UnixMillis;
 use argosy_model::endpoints;
@@ -228,21 +228,22 @@ impl Writer<'_> {
     }
 
     fn attach_certificate(&mut self, title: &str, name: &Name) {
-        let certificate = self.view.certificates.get(name);
-        // Partners trust the certificate itself, and not its CAs.
-        let Some(leaf) = certificate.and_then(|certificate| certificate.spec.issued.as_ref()?.chain.first()) else {
+        let view = self.view;
+        let Some(object) = view.certificates.get(name) else {
             return;
         };
-        let mut section = SheetSection::new(title);
-        if let Some(metadata) = leaf.metadata() {
-            section.add("Fingerprint (SHA-256)", &hex::encode(metadata.fingerprint));
-            section.add("Expires", &date(metadata.not_after));
+        for (mut section, certificate) in current_and_next(title, &object.spec) {
+            // Partners trust the certificate itself, and not its CAs.
+            let Some(leaf) = certificate.issued.as_ref().and_then(|issued| issued.chain.first()) else {
+                continue;
+            };
+            if let Some(metadata) = leaf.metadata() {
+                section.add("Fingerprint (SHA-256)", &hex::encode(metadata.fingerprint));
+                section.add("Expires", &date(metadata.not_after));
+            }
+            let content = pem::encode("CERTIFICATE", leaf.der());
+            self.attach(SheetFileFormat::Certificate, section, content);
         }
-        self.attach(
-            SheetFileFormat::Certificate,
-            section,
-            pem::encode("CERTIFICATE", leaf.der()),
-        );
     }
 
     fn add_server(&mut self, storage: &Storage) {
@@ -300,17 +301,16 @@ impl Writer<'_> {
                 Step::PgpVerify(_) => files.add("Your files, with OpenPGP", protection(true, false)),
                 _ => {}
             }
-            for key in step
+            let keys = step
                 .private_keys()
                 .iter()
-                .filter_map(|key| view.pgp_keys.get(key.name()))
-            {
-                let mut about = SheetSection::new("Our OpenPGP key");
-                about.add("Fingerprint", &key.spec.fingerprint);
-                if let Some(expires_at) = key.spec.expires_at {
+                .filter_map(|key| view.pgp_keys.get(key.name()));
+            for (mut about, key) in keys.flat_map(|key| current_and_next("Our OpenPGP key", &key.spec)) {
+                about.add("Fingerprint", &key.fingerprint);
+                if let Some(expires_at) = key.expires_at {
                     about.add("Expires", &date(expires_at));
                 }
-                self.attach(SheetFileFormat::PgpKey, about, key.spec.public_key.clone());
+                self.attach(SheetFileFormat::PgpKey, about, key.public_key.clone());
             }
         }
     }
@@ -340,6 +340,16 @@ impl Writer<'_> {
         let times = CronSchedule::parse(cron, &zone).map_or_else(|_| cron.to_owned(), |schedule| schedule.describe());
         format!("{times} ({zone})")
     }
+}
+
+/// Starts a section for a key, and one for the key that is prepared to replace it.
+fn current_and_next<'a, T: Rotatable>(title: &str, key: &'a T) -> Vec<(SheetSection, &'a T)> {
+    let mut keys = vec![(SheetSection::new(title), key)];
+    if let Some(next) = key.rotation().next.as_deref() {
+        let title = format!("{title}{}", key.rotation().label_suffix());
+        keys.push((SheetSection::new(&title), next));
+    }
+    keys
 }
 
 fn protection(is_signed: bool, is_encrypted: bool) -> &'static str {
