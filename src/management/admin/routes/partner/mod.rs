@@ -2,7 +2,11 @@
 
 mod blueprint;
 mod create;
-mod health;mod scope;mod sheet;mod status;mod test;
+mod health;
+mod scope;
+mod sheet;
+mod status;
+mod test;
 
 use crate::request::dispatch::Route;
 
