@@ -98,9 +98,10 @@ const FOR_AUDITORS: [&str; 5] = ["/activity", "/files", "/reports", "/directory"
 /// The pages of an administrator who is limited to tenants, besides those of the first two sections.
 const FOR_TENANTS: &str = "/resources/storages /changes /approvals /resources/tenants /access /links /resources/totp-enrollments /resources/pgp-keys";
 /// Paths, and the page of the sidebar to which they belong.
-const ALIASES: [(&str, &str); 9] = [
+const ALIASES: [(&str, &str); 10] = [
     ("/signing-request", "/resources/certificates"),
     ("/resources/partners", "/partners"),
+    ("/deleted-partners", "/partners"),
     ("/recipes", "/handlers"),
     ("/storages", "/resources/storages"),
     ("/services", "/resources/services"),

@@ -1,5 +1,6 @@
 //! The list of partners, and the page of one with its test.
 
+use argosy_api::partner_removal::ListDeletedPartners;
 use argosy_api::partners::{
     Check, CheckResult, GetPartnerStatus, ListPartnerHealth, PartnerHealth, PartnerStatus, PartnerSummary, PartnerTest,
     PartnerTestOptions, TestPartner,
@@ -68,6 +69,7 @@ struct ListPage<'a> {
     /// The number of all partners, and of those with a problem.
     total: usize,
     with_problems: usize,
+    has_deleted: bool,
     next: Option<String>,
 }
 
@@ -85,11 +87,14 @@ async fn list(ctx: Context) -> Result {
     });
     let next = (partners.len() > PAGE_SIZE).then(|| partners[PAGE_SIZE - 1].name.to_string());
     partners.truncate(PAGE_SIZE);
+    let read = Default::default();
+    let deleted = ctx.call(ListDeletedPartners { read }).await?;
     render(&ListPage {
         ctx: &ctx,
         partners,
         total,
         with_problems,
+        has_deleted: !deleted.partners.is_empty(),
         next,
     })
 }
