@@ -186,6 +186,26 @@ pub(crate) fn of_object(view: &View, partner: &Name, object: &Object<Spec>) -> V
     found
 }
 
+/// Gives the partner the `inbox` and `outbox` beside a home named `encrypted`, which is how it is onboarded with OpenPGP.
+fn claim_clear_text(view: &View, all: &mut [PartnerFolder]) {
+    let mut siblings = Vec::new();
+    for PartnerFolder { location, ownership } in all.iter() {
+        if *ownership == Some(Ownership::Home)
+            && location.path.file_name() == Some("encrypted".as_bytes())
+            && let Some(parent) = location.path.parent()
+            && parent != base_of(view, location)
+        {
+            for name in ["inbox", "outbox"] {
+                let path = parent.join(name.as_bytes()).ok();
+                siblings.extend(path.map(|path| StoragePath::new(&location.storage, &path)));
+            }
+        }
+    }
+    for folder in all.iter_mut().filter(|folder| siblings.contains(&folder.location)) {
+        folder.ownership = folder.ownership.max(Some(Ownership::Named));
+    }
+}
+
 /// A folder that an object uses.
 struct FolderUse {
     user: ObjectKey,
@@ -323,6 +343,7 @@ impl<'a> FolderUsers<'a> {
                 all.extend(of_object(before, &partner.name, &object));
             }
         }
+        claim_clear_text(before, &mut all);
         // A folder precedes those within it.
         all.sort_by_key(|folder| (folder.location.clone(), std::cmp::Reverse(folder.ownership)));
         all.dedup_by(|later, earlier| later.location == earlier.location);
