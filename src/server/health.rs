@@ -145,6 +145,7 @@ impl Components {
         argosy_encryption::report_metrics(samples, &view);
         argosy_node::jobs::report_metrics(samples, &view);
         argosy_vfs::quota::background::report_metrics(samples, &view, &self.vfs);
+        argosy_vfs::removal::report_metrics(samples, &view);
         self.clocks.report_metrics(samples);
         self.gateways.report_metrics(samples);
         self.probes.report_metrics(samples);

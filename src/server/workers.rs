@@ -190,6 +190,10 @@ fn job_context(cx: Components) -> JobContext {
             index: cx.index,
             write_file: file_writer(node.clone(), vfs.clone()),
         }),
+        Arc::new(argosy_vfs::removal::RemovalJob {
+            node: node.clone(),
+            vfs: vfs.clone(),
+        }),
         Arc::new(QuotaJob {
             node: node.clone(),
             vfs,

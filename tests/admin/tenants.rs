@@ -183,6 +183,7 @@ impl Victim {
                 json!({"revision": self.revision - 1}),
                 json!({"revision": self.revision - 1, "objects": [key]}),
             ],
+            "delete" => vec![json!({}), json!({"delete_files": true})],
             "resends" => vec![
                 json!({"ids": [self.id("files")]}),
                 json!({"ids": [self.id("files")], "transfer": name}),

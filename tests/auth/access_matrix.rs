@@ -419,7 +419,7 @@ fn group_changes_apply_to_open_sessions() {
         .assert_problem(&[409])
         .text();
     assert!(
-        in_use.contains("is in use by account") && in_use.contains("remove that reference first"),
+        in_use.contains("is in use by account") && in_use.contains("reference"),
         "{in_use}"
     );
     let inherits = |group: &str, from: &str| {

@@ -1,5 +1,6 @@
 //! Names and relative paths on a storage.
 
+use argosy_model::catalog::tables::removals::REMOVED_FOLDER;
 use argosy_model::path::fold_case;
 use argosy_util::crypto::random;
 
@@ -37,6 +38,7 @@ pub fn is_reserved(component: &[u8]) -> bool {
         || is_nfs_deleted(component)
         || is_same_name(component, UNDELIVERED_FOLDER.as_bytes())
         || is_same_name(component, ARCHIVE_FOLDER.as_bytes())
+        || is_same_name(component, REMOVED_FOLDER.as_bytes())
         || is_same_name(component, KEYS_FOLDER.as_bytes())
 }
 

@@ -171,7 +171,7 @@ impl OpContext {
         // A later account of the same name must not find the partial uploads of this one.
         let id = self.session.object_id(&(self.inner.view)()).unwrap_or_default();
         let caller = Caller {
-            owner: format!("{}/{id}", self.session.account_id()).into(),
+            owner: staging_owner(self.session.account_id(), id),
             client: self.client_id(),
             policy: Arc::new(self.clone()),
         };
@@ -418,6 +418,11 @@ impl Policy for OpContext {
     fn hashes_uploads(&self) -> bool {
         self.inner.hashes_files()
     }
+}
+
+/// Returns the key of the staging area of an account.
+pub(super) fn staging_owner(account: impl std::fmt::Display, id: argosy_model::catalog::ObjectId) -> Arc<str> {
+    format!("{account}/{id}").into()
 }
 
 /// Rejects a path with a component for which `is_reserved` holds.

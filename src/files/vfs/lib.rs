@@ -38,6 +38,7 @@ mod properties;
 pub mod quota;
 mod rate_limit;
 mod recent_uploads;
+pub mod removal;
 mod resumable;
 mod scan;
 pub mod staging_gc;

@@ -45,7 +45,11 @@ pub fn from_rejection(rejection: &Rejection) -> Problem {
         Rejection::MissingReference { from, to } => problem(ProblemCode::MissingReference)
             .with_object(from)
             .with_refers_to(to),
-        Rejection::InUse { key, by } => problem(ProblemCode::InUse).with_object(key).with_used_by(by),
+        Rejection::InUse { key, mut by, .. } => {
+            by.retain(|user| objects.contains(user));
+            problem(ProblemCode::InUse).with_object(key).with_used_by(by)
+        }
+        Rejection::Invalid(Violation::PartnerFilesPending { .. }) => problem(ProblemCode::InUse),
         Rejection::Locked { .. } | Rejection::LeaseLost { .. } => problem(ProblemCode::InUse),
         Rejection::Forbidden(Denial::RoleTooLow { needed, .. }) => {
             problem(ProblemCode::Forbidden).with_role_needed(needed)
@@ -63,9 +67,10 @@ pub fn from_rejection(rejection: &Rejection) -> Problem {
     };
     let members = &mut *problem.members;
     // A client must not offer a link or a command for a hidden object.
-    for related in [&mut members.object, &mut members.refers_to, &mut members.used_by] {
+    for related in [&mut members.object, &mut members.refers_to] {
         related.take_if(|key| !objects.contains(key));
     }
+    members.used_by.take_if(|users| users.is_empty());
     members.objects = (!objects.is_empty()).then_some(objects);
     problem
 }
@@ -144,7 +149,8 @@ mod tests {
         let group = key(Kind::Group, "own");
         let rejection = Rejection::InUse {
             key: group.clone(),
-            by: key(Kind::Account, "secret"),
+            by: vec![key(Kind::Account, "secret"), key(Kind::Account, "secret-2")],
+            has_more: false,
         };
         let problem = from_rejection(&rejection.redacted(&|key| *key == group));
         assert!(!problem.to_json().to_string().contains("secret"));
@@ -183,9 +189,13 @@ mod tests {
             "storage `disk`",
         );
         let key = disk;
-        let by = alice;
+        let by = vec![alice];
         check(
-            rejected(Rejection::InUse { key, by }),
+            rejected(Rejection::InUse {
+                key,
+                by,
+                has_more: false,
+            }),
             409,
             "in-use",
             "in use by account `alice`",

@@ -159,7 +159,9 @@ impl CliError {
     fn from_problem(exit: Exit, problem: &Problem) -> Self {
         let members = &problem.members;
         let mut message = problem.detail.clone();
-        let related = [&members.used_by, &members.refers_to, &members.object];
+        let users = members.used_by.as_deref().unwrap_or_default();
+        let is_partner = members.object.as_ref().is_some_and(|key| key.kind == Kind::Partner);
+        let related = [users.first(), members.refers_to.as_ref(), members.object.as_ref()];
         let related = related.into_iter().flatten().next().map(|key| (key.kind, &key.name));
         let hint = match (problem.code, related) {
             (ProblemCode::NotFound, Some((kind, name))) => {
@@ -172,6 +174,8 @@ impl CliError {
                     command_of(kind, name)
                 )
             }
+            (ProblemCode::InUse, _) if is_partner => problem.hint.clone().unwrap_or_default(),
+            (ProblemCode::InUse, _) if users.len() > 1 => "remove the references from each of them first".to_owned(),
             (ProblemCode::InUse, Some((Kind::Settings, _))) => {
                 "remove the reference first; `argosy settings show` shows it".to_owned()
             }

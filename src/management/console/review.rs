@@ -238,6 +238,9 @@ pub async fn submit(ctx: &Context, change: &Change) -> Result<Step> {
         }
         Err(error) => error,
     };
+    if error.members.used_by.is_some() {
+        return render(&InUse { error: &error }).map(Step::Dialog);
+    }
     let expected = error.members.object.as_ref().and_then(|key| {
         document
             .expected
@@ -250,6 +253,43 @@ pub async fn submit(ctx: &Context, change: &Change) -> Result<Step> {
             conflict(ctx, expected).await.map(Step::Dialog)
         }
         _ => Err(relative_to_object(error)),
+    }
+}
+
+/// The dialog that lists what prevents a deletion.
+#[derive(Template)]
+#[template(path = "review/in_use.html")]
+struct InUse<'a> {
+    error: &'a Error,
+}
+
+/// The kind of an object, and its name as a link to its page.
+#[derive(Template)]
+#[template(
+    source = r#"{{ kind }} <a href="{{ href }}"><bdi>{{ name }}</bdi></a>"#,
+    ext = "html"
+)]
+pub struct ObjectLink {
+    kind: String,
+    href: String,
+    name: Name,
+}
+
+impl ObjectLink {
+    /// Links to the object `key`.
+    pub fn new(key: &ObjectKey) -> Self {
+        Self {
+            kind: crate::html::capitalize(crate::form::labels::noun(key.kind.as_str())),
+            href: crate::navigation::object_url(key.kind, key.name.as_str()),
+            name: key.name.clone(),
+        }
+    }
+}
+
+impl Error {
+    /// Returns the objects that prevent a deletion.
+    pub fn referrers(&self) -> Vec<ObjectLink> {
+        self.members.used_by.iter().flatten().map(ObjectLink::new).collect()
     }
 }
 

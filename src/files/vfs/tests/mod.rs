@@ -23,6 +23,7 @@ mod names;
 mod permissions;
 mod probe;
 mod reads;
+mod removal;
 mod renamed;
 mod restricted;
 mod resumable;

@@ -11,6 +11,7 @@ use argosy_events::{ChangeStep, Event};
 use argosy_model::catalog::history::Record;
 use argosy_model::catalog::tables::handler_cursors::HandlerOp;
 use argosy_model::catalog::tables::migrations::MigrationOp;
+use argosy_model::catalog::tables::removals::FileRequest;
 use argosy_model::catalog::tables::shares::ShareOp;
 use argosy_model::catalog::{
     Justification, Kind, Object, ObjectKey, OperationalOp, Outcome, Partner, Precondition, Spec, Transaction, View,
@@ -120,6 +121,22 @@ impl Applied<'_> {
             .collect()
     }
 
+    /// Describes the deletion of the files of partners, which no history row shows.
+    fn file_steps(&self) -> Vec<ChangeStep> {
+        let mut steps = Vec::new();
+        for request in &self.transaction.partner_files {
+            if let FileRequest::Delete(id) = request
+                && let Some(partner) = self.before.partners.values().find(|partner| partner.id == *id)
+            {
+                steps.push(format!("destroy the files of partner `{}`", partner.name));
+            }
+        }
+        for removal in self.before.operational.removals.purged_by(self.transaction) {
+            steps.push(format!("purge the files of deleted partner `{}`", removal.partner));
+        }
+        steps.into_iter().map(ChangeStep::Other).collect()
+    }
+
     /// Returns substitutes for the first history rows, which a tenant can displace at once with another change.
     ///
     /// Unless a precondition confirms its previous version, an object is described in full, like a new one.
@@ -166,6 +183,7 @@ impl Applied<'_> {
 async fn catalog_changed(api: &Arc<AdminApi>, caller: &Caller, applied: &Applied<'_>) -> Event {
     let revision = applied.revision;
     let mut objects = list_objects(api, applied.transaction, revision);
+    objects.extend(applied.file_steps());
     let object_count = objects.len();
     objects.truncate(limits::MAX_EVENT_OBJECTS);
     // Only the history has the exact previous versions. A view from before the proposal could miss a concurrent change.
@@ -180,7 +198,13 @@ async fn catalog_changed(api: &Arc<AdminApi>, caller: &Caller, applied: &Applied
     }
     let records = records.iter();
     let first = records.clone().next().map(|(_, record)| record);
-    let justification = first.map(|record| record.justification.clone()).unwrap_or_default();
+    let mut justification = first.map(|record| record.justification.clone()).unwrap_or_default();
+    // A purge changes no object.
+    if first.is_none() && !applied.transaction.partner_files.is_empty() {
+        justification = applied.justification.clone();
+        justification.emergency_override =
+            applied.transaction.approval.is_override && justification.approved_by.is_none();
+    }
     if justification.emergency_override {
         let mut objects = Vec::from_iter(objects.iter().map(ToString::to_string));
         if object_count > objects.len() {

@@ -11,6 +11,8 @@ mod gateway_claims;
 mod hazards;
 pub mod history;
 pub mod merge;
+pub mod partner_deletion;
+pub mod partner_files;
 pub mod partner_folders;
 pub(crate) mod pgp_recipients;
 pub mod plan;

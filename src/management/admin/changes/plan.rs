@@ -51,6 +51,18 @@ pub fn substitute(view: &mut View, key: &ObjectKey, spec: Option<Spec>) -> Resul
     view.restore(key, object.as_ref()).map_err(Problem::internal)
 }
 
+/// Returns a copy of `view` with the objects that `transaction` leads to. Nothing is checked.
+pub fn view_after(view: &View, transaction: &Transaction) -> Result<View, Problem> {
+    let mut after = view.clone();
+    for key in &transaction.deletes {
+        substitute(&mut after, key, None)?;
+    }
+    for (name, spec) in &transaction.puts {
+        substitute(&mut after, &ObjectKey::new(spec.kind(), name), Some(spec.clone()))?;
+    }
+    Ok(after)
+}
+
 /// What a transaction would lead to, as far as the caller may see it.
 pub struct Preview {
     /// The objects before it.
@@ -76,20 +88,7 @@ pub async fn preview(api: &AdminApi, caller: &Caller, mut transaction: Transacti
     if let Outcome::Rejected(rejection) = &outcome {
         return Err(propose::rejection_to_problem(api, caller, rejection, &transaction));
     }
-    let mut after = View::clone(&view);
-    for key in &transaction.deletes {
-        substitute(&mut after, key, None)?;
-    }
-    for (name, spec) in transaction.puts {
-        substitute(
-            &mut after,
-            &ObjectKey {
-                kind: spec.kind(),
-                name,
-            },
-            Some(spec),
-        )?;
-    }
+    let after = view_after(&view, &transaction)?;
     Ok(Preview {
         before: caller.visible(view),
         after: caller.visible(Arc::new(after)),
@@ -130,7 +129,7 @@ pub async fn review(api: &AdminApi, caller: &Caller, transaction: Transaction) -
         before: view,
         after,
         needs_approval,
-    } = preview(api, caller, transaction)
+    } = preview(api, caller, transaction.clone())
         .boxed()
         .await
         .map_err(|problem| problem.with_plan(plan.clone()))?;
@@ -146,6 +145,7 @@ pub async fn review(api: &AdminApi, caller: &Caller, transaction: Transaction) -
     if caller.tenants().is_none() || api.node.view().mail_server().is_none() {
         add_warnings(&mut plan, super::undeliverable::hazards(&after, &changed));
     }
+    super::partner_files::add_warnings(&mut plan, &api.node.view(), &view, &transaction)?;
     let encoded = serde_json::to_vec(&plan).map_err(Problem::internal)?;
     let digest = hex::encode(sha256(&encoded));
     let observed = hazards::of_servers(api, [&view, &after], &changed, &folders)
@@ -159,7 +159,7 @@ pub async fn review(api: &AdminApi, caller: &Caller, transaction: Transaction) -
         plan,
         digest,
         revision: view.revision,
-        needs_approval: needs_approval && !changed.is_empty(),
+        needs_approval: needs_approval && !(changed.is_empty() && transaction.partner_files.is_empty()),
     })
 }
 

@@ -235,6 +235,7 @@ pub async fn commit_and_respond(api: &Arc<AdminApi>, caller: &Caller, change: Ch
     }));
     let before = api.node.view();
     let folders = PartnerFolders::added_by(&before, &change.transaction);
+    let partners = super::partner_files::concerned(&before, &change.transaction);
     let waited_for = change.wait.map(|wait| (wait, change.transaction.clone()));
     let revision = propose(api, caller, change.transaction, change.request, change.will_retry)
         .boxed()
@@ -257,6 +258,7 @@ pub async fn commit_and_respond(api: &Arc<AdminApi>, caller: &Caller, change: Ch
             .take(limits::MAX_WARNINGS)
             .map(|(key, warning)| format!("{key}: {warning}")),
     );
+    warnings.extend(super::partner_files::wait(api, revision, &partners).boxed().await);
     let mut changed = Changed {
         revision,
         request: Some(change.request.original_id.to_string()),

@@ -17,7 +17,7 @@ use futures_util::FutureExt;
 use crate::changes::approval::describe;
 use crate::changes::enforced::{self, EnforcementTarget};
 use crate::changes::partner_folders::PartnerFolders;
-use crate::changes::{plan, propose};
+use crate::changes::{partner_files, plan, propose};
 use crate::request::dispatch::{Call, Route, route};
 use crate::request::options::{self, cut_page, page_size, read_view};
 use crate::security::authn::Caller;
@@ -145,7 +145,7 @@ async fn approve(
         let usable = super::rollback::check_secrets(&call, &ObjectKey::new(spec.kind(), name), spec).await;
         usable.map_err(|problem| problem.with_hint("request the change again"))?;
     }
-    if transaction.keys().next().is_some() {
+    if transaction.keys().next().is_some() || !transaction.partner_files.is_empty() {
         // What cannot be reviewed cannot be approved, with or without a digest.
         let current = review(&call, transaction.clone()).await?.digest;
         if approval.digest.is_some_and(|reviewed| reviewed != current) {
@@ -158,6 +158,7 @@ async fn approve(
         _ => None,
     };
     let folders = PartnerFolders::added_by(&call.node.view(), &transaction);
+    let partners = partner_files::concerned(&call.node.view(), &transaction);
     let revision = propose::commit(&call, &call.caller, decision(id, true)).await?;
     let mut changed = Changed {
         revision,
@@ -168,6 +169,9 @@ async fn approve(
         changed.warnings = super::access::create_granted_folders(&call, name).await;
     }
     changed.warnings.extend(folders.create(&call).boxed().await);
+    changed
+        .warnings
+        .extend(partner_files::wait(&call, revision, &partners).boxed().await);
     if let Some(wait) = wait {
         let objects = enforced::affected_objects(&call.view(), &transaction);
         changed.enforced = enforced::wait_for_members(&call, &EnforcementTarget { revision, objects }, wait).await;

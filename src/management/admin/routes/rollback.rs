@@ -16,7 +16,7 @@ use argosy_model::catalog::{
 use crate::changes::history::ChangedObjects;
 use crate::changes::retry::Retries;
 use crate::changes::rollback::target;
-use crate::changes::{history, plan};
+use crate::changes::{history, partner_files, plan};
 use crate::dto::{MovedSecret, moved_secret};
 use crate::request::dispatch::{Call, Route, change_route};
 use crate::request::options;
@@ -29,7 +29,8 @@ pub(super) fn routes() -> Vec<Route> {
 
 /// Extends the hint of a reference error, which may be caused by credentials that were excluded from the rollback.
 fn add_hint(target: &RollbackTarget, mut problem: Problem) -> Problem {
-    if !target.with_credentials && matches!(problem.code, ProblemCode::InUse | ProblemCode::MissingReference) {
+    let is_reference = matches!(problem.code, ProblemCode::InUse | ProblemCode::MissingReference);
+    if !target.with_credentials && is_reference && problem.members.object.is_some() {
         *problem.hint.get_or_insert_default() += ", or also roll back credentials (`with_credentials`, --with-credentials), or select only the \
              objects that can be rolled back (`objects`, --object)";
     }
@@ -44,9 +45,11 @@ async fn rollback(call: Call, request: Rollback) -> Result<Changed<Planned>, Pro
     loop {
         current_view(&call).await?;
         let changes = history::changed_since(&call, &call.caller.rights, target.revision, &target.objects).await?;
-        let warnings = changes.warnings();
+        let mut warnings = changes.warnings();
+        let restored = partner_files::restore(&call.node.view(), &changes.objects, &mut warnings)?;
         let (transaction, skipped) = build_transaction(&call, changes.objects, target).await?;
-        let transaction = release_kept_keys(&call.view(), transaction);
+let mut transaction = release_kept_keys(&call.view(), transaction);
+        transaction.partner_files = restored;
         transaction
             .keys()
             .try_for_each(|key| call.caller.require_write(key.kind))?;

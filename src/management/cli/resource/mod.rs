@@ -190,8 +190,10 @@ fn add_verbs(group: Command, place: Place) -> Command {
                 verbs.push(command.about(format!("{about} one or more {plural}")));
             }
         }
-        let delete = WriteArgs::augment_args(named("delete")).alias("remove");
-        verbs.push(delete.about(format!("Delete {with_article}")));
+        if !has_own_delete(kind) {
+            let delete = WriteArgs::augment_args(named("delete")).alias("remove");
+            verbs.push(delete.about(format!("Delete {with_article}")));
+        }
     }
     let group = (extension.verbs.add_to)(group.subcommands(verbs));
     let mut group = describe_names(group, &singular);
@@ -232,10 +234,18 @@ fn destructive_action(verb: &str) -> Option<&'static str> {
     }
 }
 
+/// Returns whether `delete` is a hand-written verb of `kind`, which prompts with its own review.
+fn has_own_delete(kind: Kind) -> bool {
+    kind == Kind::Partner
+}
+
 /// Adds `--yes` to every destructive verb below `command`.
 fn add_confirmation(command: Command) -> Command {
     if destructive_action(command.get_name()).is_none() {
         return command.mut_subcommands(add_confirmation);
+    }
+    if command.get_arguments().any(|arg| arg.get_id() == "yes") {
+        return command;
     }
     let flags = ConfirmArgs::augment_args(Command::new("confirm"));
     command.args(flags.get_arguments().cloned())
@@ -265,6 +275,7 @@ impl Run for ResourceCommand {
         let is_dry_run = matches!(matches.try_get_one("dry_run"), Ok(Some(true)));
         if let Some(action) = verbs.last().and_then(|verb| destructive_action(verb))
             && !is_dry_run
+            && !(verbs == ["delete"] && has_own_delete(self.place.kind))
         {
             let label = label(self.place.kind, &extract_args::<NameArg>(matches)?.name);
             extract_args::<ConfirmArgs>(matches)?.confirm(&match verbs[..] {
@@ -346,7 +357,7 @@ impl ResourceCommand {
                 let NamesArg { names } = extract_args(matches)?;
                 set_enabled(context, kind, &names, &extract_args(matches)?, verb == "enable").await
             }
-            "delete" => target()?.delete(context, kind, "deleted").await,
+            "delete" if !has_own_delete(kind) => target()?.delete(context, kind, "deleted").await,
             _ => (extension.verbs.run)(context, &self.matches).await,
         }
     }

@@ -1,6 +1,6 @@
 //! Which of a partner's certificates and URLs are used.
 
-use argosy_model::catalog::{Resource, Secret};
+use argosy_model::catalog::Secret;
 
 use super::*;
 use crate::client::allows_receipts_at;
@@ -43,7 +43,7 @@ fn unusable_or_ambiguous_certificates_are_refused() {
     ] {
         let mut partner = partner(names);
         partner.allow_weak_algorithms = allows_weak;
-        assert_eq!(partner.validate().is_ok(), is_valid, "{names}");
+        assert_eq!(partner.validate(None).is_ok(), is_valid, "{names}");
     }
 }
 
@@ -58,7 +58,7 @@ fn next_certificate_is_used_from_its_date_and_that_of_a_ca_never() {
     ] {
         let mut partner = partner(names);
         partner.switch_certificate_at = switch_day.map(|day| now() + DAY * day);
-        partner.validate().unwrap();
+        partner.validate(None).unwrap();
         assert_eq!(
             partner.recipient(now() + DAY * day),
             expected.map(certificate),
@@ -67,7 +67,7 @@ fn next_certificate_is_used_from_its_date_and_that_of_a_ca_never() {
     }
     let mut with_earlier_date = partner("partner next");
     with_earlier_date.switch_certificate_at = Some(now() - DAY);
-    with_earlier_date.validate().unwrap_err();
+    with_earlier_date.validate(None).unwrap_err();
 }
 
 #[test]

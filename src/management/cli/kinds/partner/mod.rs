@@ -2,7 +2,6 @@
 
 mod contacts;
 mod create;
-mod create;
 mod delete;
 mod show;
 mod test;
@@ -32,8 +31,6 @@ pub enum PartnerCommand {
     Test(test::TestArgs),
     /// Print what the partner needs to know: addresses, names, folders, our keys and deadlines
     Sheet(create::SheetArgs),
-    /// Print what the partner needs to know: addresses, names, folders, our keys and deadlines
-    Sheet(create::SheetArgs),
     #[command(flatten)]
     Removal(delete::RemovalCommand),
 }
@@ -41,7 +38,6 @@ pub enum PartnerCommand {
 impl Run for PartnerCommand {
     async fn run(self, context: &Context) -> Result<(), CliError> {
         match self {
-            Self::Sheet(args) => args.run(context).await,
             Self::Removal(command) => command.run(context).await,
             Self::Sheet(args) => args.run(context).await,
             Self::Test(args) => args.run(context).await,

@@ -670,6 +670,9 @@ fn count_values(value: &Value) -> usize {
 
 async fn delete(ctx: Context, Path((plural, name)): Path<(String, String)>) -> Result {
     let kind = parse_kind(&plural)?;
+    if kind == Kind::Partner {
+        return Ok(ctx.redirect(&format!("/console/partners/{}/delete", encode(&name)), ""));
+    }
     let mut change = Change::new(format!("Delete {} {name}", noun(kind.as_str())), list_url(kind));
     change.delete(kind, &name, ctx.form.get("revision").parse().map_err(Error::invalid)?);
     review::respond(&ctx, &change).await

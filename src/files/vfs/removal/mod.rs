@@ -1,0 +1,314 @@
+//! The job that moves the files of a deleted partner aside, moves them back, or deletes them.
+//!
+//! Every step can be repeated, so a run keeps no progress and another node can take over at any time.
+
+pub(crate) mod sweep;
+
+use std::time::Duration;
+
+use argosy_events::Event;
+use argosy_events::metrics::Samples;
+use argosy_model::catalog::limits::MAX_OPERATIONAL_OPS;
+use argosy_model::catalog::partner_folders::is_within;
+use argosy_model::catalog::tables::quota_usage::QuotaOp;
+use argosy_model::catalog::tables::removals::{Removal, RemovalDone, RemovalState};
+use argosy_model::catalog::{Kind, ObjectKey, OperationalOp, StoragePath, Transaction, View};
+use argosy_model::ids::Name;
+use argosy_model::path::VirtualPath;
+use argosy_node::NodeHandle;
+use argosy_node::enforcement::{ENFORCED, EnforcedRequest};
+use argosy_node::jobs::{Job, JobError, Lease};
+use argosy_storage::names::ARCHIVE_FOLDER;
+use async_trait::async_trait;
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep};
+
+use self::sweep::{Fence, Sweep};
+use crate::context::staging_owner;
+use crate::{Vfs, VfsError};
+
+/// How long to wait for a member that does not confirm the deletion. An isolated one has stopped its transfers by then.
+const MEMBER_TIMEOUT: Duration = Duration::from_secs(7);
+/// Time for a member to stop the transfers of the partner, and for its last writes to end.
+const SETTLE_TIME: Duration = Duration::from_secs(1);
+/// How long a run changes files after the cluster has last confirmed its lease.
+const CONFIRMATION_TTL: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const CALL_TIMEOUT: Duration = Duration::from_secs(1);
+/// Number of passes after which a run fails if files still appear.
+const MAX_PASSES: usize = 5;
+/// Maximum number of folders in an event.
+const MAX_EVENT_FOLDERS: usize = 10;
+
+/// Does the work that the catalog has recorded for the files of deleted partners.
+#[derive(Clone)]
+pub struct RemovalJob {
+    /// This node.
+    pub node: NodeHandle,
+    /// Its storages.
+    pub vfs: Vfs,
+}
+
+impl Job for RemovalJob {
+    fn kind(&self) -> &'static str {
+        Removal::JOB_KIND
+    }
+
+    fn instances(&self, view: &View) -> Vec<Name> {
+        let removals = view.operational.removals.iter();
+        let unfinished = removals.filter(|(_, removal)| removal.state != RemovalState::Kept);
+        unfinished.map(|(name, _)| name.clone()).collect()
+    }
+
+    fn objects(&self, name: &Name, view: &View) -> Vec<ObjectKey> {
+        let bases = view.operational.removals.get(name).map(|removal| removal.bases());
+        bases
+            .iter()
+            .flatten()
+            .map(|base| ObjectKey::new(Kind::Storage, &base.storage))
+            .collect()
+    }
+
+    fn run(&self, name: Name, lease: Lease) -> BoxFuture<'static, Result<(), JobError>> {
+        Box::pin(self.clone().follow(name, lease))
+    }
+}
+
+impl RemovalJob {
+    async fn follow(self, name: Name, lease: Lease) -> Result<(), JobError> {
+        loop {
+            let removal = self.node.view().operational.removals.get(&name).cloned();
+            if let Some(removal) = removal.filter(|removal| removal.state != RemovalState::Kept) {
+                let run = Run {
+                    job: &self,
+                    lease: &lease,
+                    removal: &removal,
+                    confirmed_at: Mutex::new(None),
+                };
+                let result = run.complete().await;
+                if run.is_current() {
+                    result?;
+                }
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+/// The work for one state of a removal.
+struct Run<'a> {
+    job: &'a RemovalJob,
+    lease: &'a Lease,
+    removal: &'a Removal,
+    confirmed_at: Mutex<Option<Instant>>,
+}
+
+#[async_trait]
+impl Fence for Run<'_> {
+    async fn check(&self) -> Result<(), JobError> {
+        let now = Instant::now();
+        let confirmed_at = *self.confirmed_at.lock();
+        // After a pause of this process, another node may have finished, and a successor may have the folders.
+        if confirmed_at.is_none_or(|at| now.duration_since(at) > CONFIRMATION_TTL) {
+            self.commit(Vec::new()).await?;
+            *self.confirmed_at.lock() = Some(now);
+        }
+        if self.is_current() {
+            Ok(())
+        } else {
+            Err("the work has been replaced".into())
+        }
+    }
+}
+
+impl Run<'_> {
+    fn is_current(&self) -> bool {
+        let view = self.job.node.view();
+        view.operational
+            .removals
+            .of(self.removal.id)
+            .is_some_and(|current| **current == *self.removal)
+    }
+
+    async fn commit(&self, operational: Vec<OperationalOp>) -> Result<(), JobError> {
+        self.lease
+            .commit(Transaction {
+                operational,
+                ..Transaction::default()
+            })
+            .await?;
+        Ok(())
+    }
+
+    async fn complete(&self) -> Result<(), JobError> {
+        let removal = self.removal;
+        if matches!(removal.state, RemovalState::Moving | RemovalState::Deleting) {
+            self.wait_for_members().await;
+        }
+        let mut has_kept_files = false;
+        for base in removal.bases() {
+            let result = Box::pin(self.process(&base)).await;
+            has_kept_files |= result.map_err(|error| {
+                format!(
+                    "failed to process the files of partner `{}` on storage `{}`: {error}",
+                    removal.partner, base.storage
+                )
+            })?;
+        }
+        // The check of the lease is one more operation.
+        for rescans in self.quota_rescans().chunks(MAX_OPERATIONAL_OPS - 1) {
+            self.commit(rescans.to_vec()).await?;
+        }
+        self.lease.report(None).await?;
+        // Recorded first, because the report ends this job at any moment.
+        let action = match removal.state {
+            RemovalState::Moving | RemovalState::Kept => "moved aside",
+            RemovalState::Deleting | RemovalState::Purging => "deleted",
+            RemovalState::Restoring => "moved back",
+        };
+        let tenant = removal.current_tenant(&self.job.node.view()).cloned();
+        self.job.node.journal.record(Event::PartnerFilesProcessed {
+            name: removal.partner.clone(),
+            action: action.to_owned(),
+            revision: removal.revision,
+            folders: removal
+                .locations()
+                .take(MAX_EVENT_FOLDERS)
+                .map(ToString::to_string)
+                .collect(),
+            tenant,
+        });
+        let done = RemovalDone {
+            id: removal.id,
+            state: removal.state,
+            has_kept_files,
+        };
+        self.commit(vec![OperationalOp::RemovalDone(done)]).await
+    }
+
+    /// Waits until the members have ended the sessions and transfers of the partner.
+    async fn wait_for_members(&self) {
+        let deadline = Instant::now() + MEMBER_TIMEOUT;
+        let revision = self.removal.revision;
+        let request = EnforcedRequest::default();
+        while Instant::now() < deadline {
+            let responses = self.job.node.call_all(ENFORCED, &request, CALL_TIMEOUT).await;
+            if responses
+                .iter()
+                .all(|response| response.result.as_ref().is_ok_and(|report| report.revision >= revision))
+            {
+                break;
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        sleep(SETTLE_TIME).await;
+    }
+
+    /// Does the work below `base`, and returns whether files are kept there afterwards.
+    async fn process(&self, base: &StoragePath) -> Result<bool, JobError> {
+        let removal = self.removal;
+        let storage = self.job.node.view().storages.get(&base.storage).cloned();
+        let storage = storage.ok_or("the storage does not exist")?;
+        let job = format!("{}/{}", Removal::JOB_KIND, removal.id);
+        let sweep = Sweep {
+            files: self.job.vfs.for_job(&job, &storage),
+            fence: self,
+        };
+        let kept = removal.kept_in(&base.path)?;
+        let mut steps: Vec<(VirtualPath, Option<VirtualPath>)> = Vec::new();
+        match removal.state {
+            RemovalState::Kept => {}
+            RemovalState::Purging => steps.push((kept.clone(), None)),
+            RemovalState::Restoring => steps.push((kept.clone(), Some(base.path.clone()))),
+            RemovalState::Moving | RemovalState::Deleting => {
+                self.remove_partial_uploads(&sweep).await?;
+                let folders = self.folders(&sweep, base).await?;
+                for folder in folders {
+                    let target = folder.rebase(&base.path, &kept).ok_or("a path is too long")?;
+                    steps.push((folder, (removal.state == RemovalState::Moving).then_some(target)));
+                }
+            }
+        }
+        for _ in 0..MAX_PASSES {
+            let mut has_found = false;
+            for (from, to) in &steps {
+                has_found |= sweep.clear(from, to.as_ref()).await?;
+            }
+            if !has_found {
+                return Ok(sweep.file_type(&kept).await?.is_some());
+            }
+        }
+        Err("something keeps writing to its folders; stop that".into())
+    }
+
+    /// Returns the folders of the partner below `base`, including those in the default archive.
+    async fn folders(&self, sweep: &Sweep<'_>, base: &StoragePath) -> Result<Vec<VirtualPath>, JobError> {
+        let mut folders = Vec::new();
+        for removed in &self.removal.folders {
+            if removed.folder.location.storage == base.storage && removed.base == base.path {
+                folders.push(removed.folder.location.path.clone());
+            }
+        }
+        let archive = base.path.join(ARCHIVE_FOLDER.as_bytes())?;
+        if self.removal.archives.is_empty() || sweep.file_type(&archive).await?.is_none() {
+            return Ok(folders);
+        }
+        let mut listing = sweep.files.list(&archive).await?;
+        while let Some(day) = listing.next(1).await?.pop() {
+            for (transfer, _) in self.removal.archives.iter().filter(|(_, own)| own == base) {
+                folders.push(archive.join(&day.name)?.join(transfer.as_str().as_bytes())?);
+            }
+        }
+        Ok(folders)
+    }
+
+    /// Removes the interrupted uploads of the accounts, which nobody can resume.
+    async fn remove_partial_uploads(&self, sweep: &Sweep<'_>) -> Result<(), VfsError> {
+        for (account, id) in &self.removal.accounts {
+            let (backend, mut request) = sweep.files.request_change(&VirtualPath::root())?;
+            request.caller.owner = staging_owner(account, *id);
+            match backend.trim_partials(&request, 0).await {
+                Ok(()) | Err(VfsError::NotFound) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the requests to measure each folder with a quota whose usage may have changed.
+    fn quota_rescans(&self) -> Vec<OperationalOp> {
+        let view = self.job.node.view();
+        let mut rescans = Vec::new();
+        for folder in view.operational.quotas.folders.keys() {
+            if self
+                .removal
+                .locations()
+                .any(|own| is_within(&view, own, folder) || is_within(&view, folder, own))
+            {
+                rescans.push(OperationalOp::Quota {
+                    folder: folder.clone(),
+                    change: QuotaOp::Rescan,
+                });
+            }
+        }
+        rescans
+    }
+}
+
+/// Reports the deleted partners that have files. Every node reports the same values.
+pub fn report_metrics(samples: &mut Samples, view: &View) {
+    let removals = &view.operational.removals;
+    let kept = removals
+        .values()
+        .filter(|removal| removal.state == RemovalState::Kept)
+        .count();
+    for (state, count) in [("kept", kept), ("pending", removals.len() - kept)] {
+        samples.gauge(
+            "argosy_deleted_partners",
+            "Deleted partners that have files, by state: `kept`, or `pending` while a job moves or deletes them.",
+            &[("state", state)],
+            count as f64,
+        );
+    }
+}

@@ -1,0 +1,85 @@
+//! Deleting a partner: its files are moved aside, come back with a rollback, and never reach a successor.
+
+use argosy_storage::testing::Flavor;
+use serde_json::{Value, json};
+
+use crate::storage::matrix::start_on_bucket;
+use crate::support::{Account, Cluster, Login, concurrent_guard, eventually, limits};
+
+fn run(cluster: &Cluster, line: &str) -> String {
+    cluster.cli(0, &Vec::from_iter(line.split(' ')), b"").assert_ok().stdout
+}
+
+/// Waits until no job has work left, and returns the deleted partners.
+fn deleted_partners(cluster: &Cluster) -> Vec<Value> {
+    eventually("the work on the files", limits::START, || {
+        let list = cluster.api(0).get("/api/v1/deleted-partners").assert_ok().json();
+        let partners = list["partners"].as_array().unwrap().clone();
+        if partners.iter().all(|partner| partner["state"] == "kept") {
+            Ok(partners)
+        } else {
+            Err(list.to_string())
+        }
+    })
+}
+
+fn assert_files_follow_the_partner(cluster: &Cluster) {
+    let mut account = Account::new(cluster);
+    account.spec["partner"] = json!("acme");
+    let onboard = || {
+        cluster.api(0).put("/api/v1/partners/acme", &json!({})).assert_ok();
+        account.put(cluster, 0);
+    };
+    let list = || Login::new(cluster, &account, 0).sftp("ls").assert_ok().stdout;
+    onboard();
+    account.write_file("first/order.csv", b"1");
+    let review = run(cluster, "partner delete acme --dry-run");
+    assert!(
+        review.contains(&format!("moved aside:\n    files:/{}\n", account.name)),
+        "{review}"
+    );
+    run(cluster, "partner delete acme --yes");
+    let revision = deleted_partners(cluster)[0]["revision"].as_u64().unwrap();
+
+    onboard();
+    assert!(!list().contains("first"));
+    account.write_file("second.csv", b"2");
+    run(cluster, "partner delete acme --delete-files --yes");
+    assert_eq!(deleted_partners(cluster).len(), 1);
+
+    run(
+        cluster,
+        &format!("history rollback {} --with-credentials --yes --wait", revision - 1),
+    );
+    assert!(deleted_partners(cluster).is_empty());
+    assert!(!list().contains("second"));
+    let copy = cluster.path("restored");
+    Login::new(cluster, &account, 0)
+        .sftp(&format!("get first/order.csv {}", copy.display()))
+        .assert_ok();
+    assert_eq!(std::fs::read(copy).unwrap(), b"1");
+
+    // One object at a time, as Ansible does it.
+    cluster.api(0).delete(&account.api_path()).assert_ok();
+    cluster.api(0).delete("/api/v1/partners/acme").assert_ok();
+    assert_eq!(deleted_partners(cluster).len(), 1);
+    run(cluster, "partner purge acme --yes");
+    assert!(deleted_partners(cluster).is_empty());
+    onboard();
+    assert!(!list().contains("first"));
+}
+
+#[test]
+fn files_follow_a_deleted_partner() {
+    let _guard = concurrent_guard();
+    assert_files_follow_the_partner(&Cluster::start(1));
+}
+
+#[test]
+#[ignore = "full: three nodes and an object store"]
+fn files_follow_a_deleted_partner_on_encrypted_garage() {
+    let _guard = concurrent_guard();
+    let mut cluster = start_on_bucket(Flavor::Garage);
+    cluster.encrypt("files");
+    assert_files_follow_the_partner(&cluster);
+}
