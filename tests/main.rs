@@ -23,6 +23,7 @@ mod gateway;
 mod identity;
 mod notifications;
 mod packaging;
+mod partners;
 mod release;
 mod serial;
 mod ssh;

@@ -418,6 +418,7 @@ fn is_printable(text: &str) -> bool {
 }
 
 impl As2Settings {
+    /// Checks the rules that the schema cannot express, for a partner of `tenant`.
     pub fn validate(&self, tenant: Option<&Name>) -> Result<(), FieldError> {
         for (field, name) in [("local_name", &self.local_name), ("partner_name", &self.partner_name)] {
             if !is_printable(name) || name.trim() != name {

@@ -48,7 +48,7 @@ async fn rollback(call: Call, request: Rollback) -> Result<Changed<Planned>, Pro
         let mut warnings = changes.warnings();
         let restored = partner_files::restore(&call.node.view(), &changes.objects, &mut warnings)?;
         let (transaction, skipped) = build_transaction(&call, changes.objects, target).await?;
-let mut transaction = release_kept_keys(&call.view(), transaction);
+        let mut transaction = release_kept_keys(&call.view(), transaction);
         transaction.partner_files = restored;
         transaction
             .keys()

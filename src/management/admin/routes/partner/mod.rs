@@ -2,7 +2,8 @@
 
 mod blueprint;
 mod create;
-mod delete;mod health;
+mod delete;
+mod health;
 mod scope;
 mod sheet;
 mod status;
@@ -11,6 +12,12 @@ mod test;
 use crate::request::dispatch::Route;
 
 pub(super) fn routes() -> Vec<Route> {
-    let subjects = [create::routes, delete::routes, sheet::routes, status::routes, test::routes];
+    let subjects = [
+        create::routes,
+        delete::routes,
+        sheet::routes,
+        status::routes,
+        test::routes,
+    ];
     subjects.iter().flat_map(|routes| routes()).collect()
 }

@@ -1,7 +1,9 @@
 //! The pages of partners.
 
 mod connection;
-mod delete;mod sheet;mod show;
+mod delete;
+mod sheet;
+mod show;
 mod wizard;
 
 pub use self::connection::{Handover, browser_host, generate_password, hand_over, invite, settings};
@@ -9,6 +11,12 @@ use crate::prelude::*;
 
 /// Returns the routes.
 pub fn routes() -> Router {
-    let routes = [connection::routes(), delete::routes(), sheet::routes(), show::routes(), wizard::routes()];
+    let routes = [
+        connection::routes(),
+        delete::routes(),
+        sheet::routes(),
+        show::routes(),
+        wizard::routes(),
+    ];
     routes.into_iter().fold(Router::new(), Router::merge)
 }

@@ -61,8 +61,8 @@ async fn openssh_learns_every_key_whichever_was_negotiated() {
 async fn proves_each_announced_key_once() {
     let (fixture, keys) = start();
     let mut config = russh::client::Config::default();
-config.client_id = SshId::Standard("SSH-2.0-OpenSSH_9.2".into());
-let client = log_in_with(&fixture, config).await;
+    config.client_id = SshId::Standard("SSH-2.0-OpenSSH_9.2".into());
+    let client = log_in_with(&fixture, config).await;
     let _first = client.channel_open_session().await.unwrap();
     client.hostkeys_prove(keys.clone()).await.unwrap();
     let _second = client.channel_open_session().await.unwrap();

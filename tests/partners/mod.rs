@@ -1,0 +1,5 @@
+//! Partners, from onboarding to removal.
+
+mod create;
+mod delete;
+mod rotate;
