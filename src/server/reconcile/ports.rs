@@ -183,7 +183,7 @@ impl PortReconciler {
         for (name, desired) in desired {
             match self.open.get_mut(&name) {
                 Some(port) => {
-                    if !desired.keys.is_empty() || !desired.kind.is_ssh() {
+                    if !desired.keys.presented.is_empty() || !desired.kind.is_ssh() {
                         self.failed.remove(&name);
                     }
                     port.set_host_keys(desired.keys);
