@@ -19,6 +19,7 @@ use argosy_model::catalog::{StoragePath, View};
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_vfs::Endpoint;
+use parking_lot::Mutex;
 
 use self::destinations::OutputFiles;
 use self::record::FileRecord;
@@ -57,6 +58,8 @@ pub(super) struct Attempt<'a> {
     slot: Slot,
     /// Whether an outage has been attributed to the steps or to a destination.
     has_noted_outage: AtomicBool,
+    /// The last failure of the steps or at a destination. The protocol reports an outage of another destination instead.
+    failure: Mutex<Option<String>>,
 }
 
 fn step_fault(error: StepError) -> Fault {
@@ -116,6 +119,7 @@ impl<'a> Attempt<'a> {
             slot: Slot::new(config.slots.clone(), config.tenant.clone(), file.version.size),
             file,
             has_noted_outage: AtomicBool::new(false),
+            failure: Mutex::new(None),
         }
     }
 
@@ -221,6 +225,10 @@ impl<'a> Attempt<'a> {
             self.has_noted_outage.store(true, Ordering::Relaxed);
             self.run
                 .note_outage(self.config, dependency, storage, &message.to_string());
+        } else if let Err(fault) = &result
+            && matches!(fault.kind, FaultKind::Failed | FaultKind::Permanent)
+        {
+            *self.failure.lock() = Some(fault.to_string());
         }
         result
     }

@@ -233,7 +233,7 @@ impl Attempt<'_> {
                     run.request_scan();
                 }
             }
-            Outcome::Retry { fault, .. } if fault.kind == FaultKind::Outage => {
+            Outcome::Retry { fault, attempts } if fault.kind == FaultKind::Outage => {
                 if !self.has_noted_outage.load(Ordering::Relaxed) {
                     run.note_outage(
                         self.config,
@@ -242,7 +242,7 @@ impl Attempt<'_> {
                         &fault.to_string(),
                     );
                 }
-                return Ok(run.queue.count_outage(self.key, retry));
+                return Ok(self.wait_for_outage(attempts));
             }
             Outcome::Retry { fault, attempts } => {
                 let delay = backoff::jittered(retry.delay.0, retry.max_delay(), attempts);
@@ -251,6 +251,32 @@ impl Attempt<'_> {
             }
         }
         Ok(Duration::ZERO)
+    }
+
+    /// Concludes an attempt that has met an outage. That of a disabled partner can last for weeks, so it must neither hold
+    /// up other files nor hide a failure elsewhere.
+    fn wait_for_outage(&self, attempts: u32) -> Duration {
+        let retry = &self.config.spec.retry;
+        let mut awaits_partner = false;
+        let mut awaits_other = false;
+        for route in self.routes() {
+            let progress = self.record.progress(&route.key);
+            if progress.is_none_or(|progress| progress.done < progress.outputs.count) {
+                let is_disabled = self.run.partners.check(&route.spec).is_err();
+                awaits_partner |= is_disabled;
+                awaits_other |= !is_disabled;
+            }
+        }
+        let delay = self.run.queue.count_outage(self.key, retry);
+        let failure = self.failure.lock().take();
+        if awaits_partner && !awaits_other && !self.config.spec.has_batches() {
+            self.run.queue.park(self.key);
+        } else if awaits_partner && let Some(reason) = failure {
+            let delay = delay.max(retry.delay.0);
+            self.record_retry(reason, attempts, delay);
+            return delay;
+        }
+        delay
     }
 
     /// Describes the file together with the place that it was moved to.

@@ -21,6 +21,8 @@ const EXTRA_ACTIVE_FILES: usize = 128;
 const MAX_LINGERING_FILES: usize = 5_000;
 /// The number of files that wait for another attempt from which no new file is started.
 const MAX_RETRYING_FILES: usize = 10_000;
+/// The time between attempts at files that wait for disabled partners, so that any number of them leaves time for new files.
+const PARKED_SPACING: Duration = Duration::from_millis(100);
 /// Maximum number of removed files that are remembered until the next scan.
 const MAX_REMOVED_FILES: usize = 200_000;
 /// The total size of the records from which no new file is started. Those who write to the source control their number.
@@ -46,6 +48,8 @@ pub(super) struct Active {
     pub outages: u32,
     /// Signals that another version may have arrived.
     pub has_deferred: Arc<Notify>,
+    /// Whether the attempt has left only the destinations of disabled partners.
+    pub is_parked: bool,
     is_lingering: bool,
     deferred: Vec<Work>,
 }
@@ -80,6 +84,8 @@ pub(super) struct Files {
     pub unstable: HashMap<FileKey, Unstable>,
     /// The time of each file's next attempt, and [`Active::outages`].
     pub retries: HashMap<FileKey, (Instant, u32)>,
+    /// Those of `retries` that wait only for disabled partners. The size of the records limits their number.
+    pub parked: HashSet<FileKey>,
     timers: BTreeSet<(Instant, FileKey)>,
     pub outages: BTreeMap<Dependency, Outage>,
     /// The one file that finds out whether an outage has ended.
@@ -221,6 +227,7 @@ impl Files {
     pub(super) fn reconfigure(&mut self) -> Vec<VirtualPath> {
         self.scanned = VecDeque::new();
         self.overflow = 0;
+        self.parked.clear();
         self.retry_now();
         let arrivals = self.urgent.drain(..).filter_map(|(_, work)| match work {
             Work::Deliver(file) if file.is_announced => Some(file.path),
@@ -269,6 +276,11 @@ impl Files {
         Some(active.has_deferred.clone())
     }
 
+    /// Returns the number of files that wait for another attempt, without those that wait only for disabled partners.
+    pub(super) fn retrying(&self) -> usize {
+        self.retries.len() - self.parked.len()
+    }
+
     /// Returns the number of files that are ready and have not been started.
     pub(super) fn queued(&self) -> u64 {
         (self.urgent.len() + self.scanned.len()) as u64
@@ -306,6 +318,7 @@ impl Files {
             if matches!(&work, Work::Deliver(file) if self.is_recorded(key, || file.fingerprint())) {
                 continue;
             }
+            self.parked.remove(&key);
             let retry = self.retries.remove(&key);
             if let Some((at, _)) = retry {
                 self.timers.remove(&(at, key));
@@ -318,6 +331,7 @@ impl Files {
                     shown: None,
                     outages,
                     has_deferred: Arc::default(),
+                    is_parked: false,
                     is_lingering: false,
                     deferred,
                 },
@@ -349,12 +363,12 @@ impl Files {
         if due.is_some() && outage.is_none() {
             return due;
         }
-        let max_retries = if spec.source.strict_order {
-            1
+        let has_room = if spec.source.strict_order {
+            self.retries.is_empty()
         } else {
-            MAX_RETRYING_FILES
+            self.retrying() < MAX_RETRYING_FILES
         };
-        if self.retries.len() < max_retries && self.hold_reason(config).is_none() {
+        if has_room && self.hold_reason(config).is_none() {
             if let Some(urgent) = self.urgent.pop_front() {
                 return Some(urgent);
             }
@@ -402,7 +416,11 @@ impl Files {
         self.lingering -= usize::from(active.as_ref().is_some_and(|active| active.is_lingering));
         self.trial.take_if(|trial| *trial == key);
         if self.state(key) == Some(FileState::Retrying) {
-            let at = Instant::now() + delay;
+            let mut at = Instant::now() + delay;
+            if active.as_ref().is_some_and(|active| active.is_parked) {
+                at += PARKED_SPACING * self.parked.len() as u32;
+                self.parked.insert(key);
+            }
             self.retries
                 .insert(key, (at, active.as_ref().map_or(0, |active| active.outages)));
             self.timers.insert((at, key));

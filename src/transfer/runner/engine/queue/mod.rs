@@ -91,7 +91,7 @@ pub(super) struct Load {
     pub queued: u64,
     /// The ready ones that did not fit into the last scan.
     pub overflow: u64,
-    /// Those that wait for another attempt.
+    /// Those that wait for another attempt, and not only for disabled partners.
     pub retrying: usize,
     /// Those that have failed or are in doubt.
     pub held: u64,
@@ -230,6 +230,13 @@ impl Queue {
         }
     }
 
+    /// Notes that an active file waits only for disabled partners, so that it holds up neither other files nor the run.
+    pub(super) fn park(&self, key: FileKey) {
+        if let Some(active) = self.files.lock().active.get_mut(&key) {
+            active.is_parked = true;
+        }
+    }
+
     /// Notes that a file has been delivered and waits for its removal. Returns what signals more work for its path.
     pub(super) fn linger(&self, key: FileKey) -> Arc<Notify> {
         let has_deferred = self.files.lock().linger(key);
@@ -355,7 +362,7 @@ impl Queue {
             working: files.working(),
             queued: files.queued(),
             overflow: files.overflow,
-            retrying: files.retries.len(),
+            retrying: files.retrying(),
             held: files.failed + files.in_doubt,
         }
     }

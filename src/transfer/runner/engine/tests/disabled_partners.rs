@@ -72,3 +72,38 @@ async fn disabling_the_partner_of_a_transfer_interrupts_its_copy() {
     enable_and_finish(&fixture, &run).await;
     assert_eq!(fs::read_to_string(fixture.path("files/out/a")).unwrap(), content);
 }
+
+#[tokio::test]
+async fn files_that_wait_for_a_disabled_partner_hold_up_no_run() {
+    let mut fixture = Fixture::new(json!({
+        "destinations": [{"storage": "other", "path": "/out"}, {"storage": "files", "path": "/out"}],
+        "trigger": {"manual": true},
+        "retry": {"delay": "1h"},
+    }));
+    set_enabled(&fixture, false);
+    fixture.write("files/in/a", "1");
+    let (run, _work) = fixture.start();
+    run_once(&run).await;
+    assert_eq!(run.queue.load().retrying, 0);
+    assert_eq!(fixture.read("files/out"), ["a=1"]);
+    enable_and_finish(&fixture, &run).await;
+    assert_eq!(fixture.read("other/out"), ["a=1"]);
+}
+
+#[tokio::test]
+async fn disabled_partner_hides_no_failure_at_another_destination() {
+    let mut fixture = Fixture::new(json!({
+        "destinations": [{"storage": "other", "path": "/out"}, {"storage": "files", "path": "/out", "overwrite": "fail"}],
+    }));
+    set_enabled(&fixture, false);
+    fixture.write("files/in/a", "1");
+    fixture.write("files/out/a", "taken");
+    let (_run, _work) = fixture.start();
+    eventually("the report of the failure", || {
+        let events = fixture.events.lock();
+        events
+            .iter()
+            .any(|event| matches!(event, Event::TransferRetrying { .. }))
+    })
+    .await;
+}
