@@ -16,7 +16,6 @@ use argosy_model::catalog::{Kind, ObjectKey, OperationalOp, StoragePath, Transac
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_node::NodeHandle;
-use argosy_node::enforcement::{ENFORCED, EnforcedRequest};
 use argosy_node::jobs::{Job, JobError, Lease};
 use argosy_storage::names::ARCHIVE_FOLDER;
 use async_trait::async_trait;
@@ -28,13 +27,15 @@ use self::sweep::{Fence, Sweep};
 use crate::context::staging_owner;
 use crate::{Vfs, VfsError};
 
-/// How long to wait for a member that does not confirm the deletion. An isolated one has stopped its transfers by then.
+/// How long the first sweep waits for a member to confirm the deletion. An isolated one has stopped its transfers by then.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(7);
 /// Time for a member to stop the transfers of the partner, and for its last writes to end.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
 /// How long a run changes files after the cluster has last confirmed its lease.
 const CONFIRMATION_TTL: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Interval at which the members are asked after the first sweep.
+const MEMBER_INTERVAL: Duration = Duration::from_secs(1);
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 /// Number of passes after which a run fails if files still appear.
 const MAX_PASSES: usize = 5;
@@ -141,11 +142,9 @@ impl Run<'_> {
         Ok(())
     }
 
-    async fn complete(&self) -> Result<(), JobError> {
+    /// Does the work on every storage, and returns whether files are kept afterwards.
+    async fn process_all(&self) -> Result<bool, JobError> {
         let removal = self.removal;
-        if matches!(removal.state, RemovalState::Moving | RemovalState::Deleting) {
-            self.wait_for_members().await;
-        }
         let mut has_kept_files = false;
         for base in removal.bases() {
             let result = Box::pin(self.process(&base)).await;
@@ -156,6 +155,15 @@ impl Run<'_> {
                 )
             })?;
         }
+        Ok(has_kept_files)
+    }
+
+    async fn complete(&self) -> Result<(), JobError> {
+        let removal = self.removal;
+        if matches!(removal.state, RemovalState::Moving | RemovalState::Deleting) {
+            Box::pin(self.wait_for_members()).await?;
+        }
+        let has_kept_files = self.process_all().await?;
         // The check of the lease is one more operation.
         for rescans in self.quota_rescans().chunks(MAX_OPERATIONAL_OPS - 1) {
             self.commit(rescans.to_vec()).await?;
@@ -187,22 +195,55 @@ impl Run<'_> {
         self.commit(vec![OperationalOp::RemovalDone(done)]).await
     }
 
-    /// Waits until the members have ended the sessions and transfers of the partner.
-    async fn wait_for_members(&self) {
+    /// Waits until no member serves the partner any more. The catalog withholds its folders for that long.
+    async fn wait_for_members(&self) -> Result<(), JobError> {
         let deadline = Instant::now() + MEMBER_TIMEOUT;
-        let revision = self.removal.revision;
-        let request = EnforcedRequest::default();
-        while Instant::now() < deadline {
-            let responses = self.job.node.call_all(ENFORCED, &request, CALL_TIMEOUT).await;
-            if responses
-                .iter()
-                .all(|response| response.result.as_ref().is_ok_and(|report| report.revision >= revision))
-            {
-                break;
+        let mut has_swept = false;
+        while let Some(node) = self.serving_member().await {
+            if !self.is_current() {
+                return Err("the work has been replaced".into());
             }
-            sleep(POLL_INTERVAL).await;
+            if Instant::now() < deadline {
+                sleep(POLL_INTERVAL).await;
+                continue;
+            }
+            if !has_swept {
+                // The partner could still download its files from that node.
+                self.process_all().await?;
+                has_swept = true;
+            }
+            let reason = format!(
+                "node `{node}` has not confirmed the deletion and may still serve the partner; reconnect that node, \
+                 or stop and remove it"
+            );
+            self.lease.report(Some(reason)).await?;
+            sleep(MEMBER_INTERVAL).await;
         }
         sleep(SETTLE_TIME).await;
+        Ok(())
+    }
+
+    /// Returns the name of a member that has not enforced the deletion, and may still serve clients.
+    async fn serving_member(&self) -> Option<String> {
+        let node = &self.job.node;
+        for response in node.member_reports(CALL_TIMEOUT).await {
+            let enforced = response.result.as_ref().ok().map(|report| report.revision);
+            if enforced < Some(self.removal.revision) && !self.is_stale(enforced) {
+                return Some(response.member.name.to_string());
+            }
+        }
+        None
+    }
+
+    /// Returns whether `max_staleness` has stopped a member that has missed the deletion, and is at revision `enforced`.
+    fn is_stale(&self, enforced: Option<u64>) -> bool {
+        let node = &self.job.node;
+        node.view().settings.values().any(|settings| {
+            // The member does not know of a limit that was set later.
+            let is_known = settings.revision <= enforced.unwrap_or(self.removal.revision - 1);
+            let limit = settings.spec.max_staleness;
+            is_known && limit.is_some_and(|max| node.clock.now() > self.removal.deleted_at + max.0 + MEMBER_TIMEOUT)
+        })
     }
 
     /// Does the work below `base`, and returns whether files are kept there afterwards.
