@@ -73,3 +73,42 @@ fn push_needs_a_confirmed_host_key_and_logs_in_with_the_key_on_the_sheet() {
     run(&format!("transfer delete {name}-out")).assert_ok();
     run(&format!("storage delete {name}")).assert_ok();
 }
+
+#[test]
+fn files_that_were_left_in_a_source_are_not_sent_to_a_new_partner() {
+    let cluster = shared_cluster();
+    let name = Account::new(&cluster).name.clone();
+    let source = cluster.path("files").join(format!("for-{name}"));
+    std::fs::create_dir(&source).unwrap();
+    std::fs::write(source.join("old.csv"), "old").unwrap();
+    let answers = json!({"via": "login", "direction": "out", "send_from": format!("/for-{name}")});
+    let created = cluster
+        .api(0)
+        .post(&format!("/api/v1/partners/{name}/onboarding"), &answers);
+    let warnings = created.assert_ok().json()["warnings"].to_string();
+    assert!(
+        warnings.contains("undelivered files of an earlier partner"),
+        "{warnings}"
+    );
+    let transfer = format!("/api/v1/transfers/{name}-out");
+    assert_eq!(cluster.api(0).get(&transfer).json()["spec"]["paused"], true);
+    cluster.api(0).delete(&transfer).assert_ok();
+}
+
+#[test]
+fn one_change_creates_the_folders_of_many_accounts() {
+    let cluster = shared_cluster();
+    let name = Account::new(&cluster).name.clone();
+    let mut objects = vec![json!({"kind": "partner", "name": name, "spec": {}})];
+    let grants = Vec::from_iter((0..8).map(|number| json!({"path": format!("/{number}"), "allow": ["list"]})));
+    for number in 0..5 {
+        let home = json!({"storage": "files", "folder": format!("/{name}/{number}"), "grants": grants});
+        let spec = json!({"partner": name, "home": home});
+        objects.push(json!({"kind": "account", "name": format!("{name}-{number}"), "spec": spec}));
+    }
+    cluster
+        .api(0)
+        .post("/api/v1/apply", &json!({"objects": objects}))
+        .assert_ok();
+    assert!(cluster.path("files").join(&name).join("4/7").is_dir());
+}

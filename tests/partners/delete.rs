@@ -83,3 +83,36 @@ fn files_follow_a_deleted_partner_on_encrypted_garage() {
     cluster.encrypt("files");
     assert_files_follow_the_partner(&cluster);
 }
+
+#[test]
+#[ignore = "full: three nodes, of which one does not respond"]
+fn folders_are_withheld_until_every_node_has_enforced_the_deletion() {
+    let _guard = concurrent_guard();
+    let cluster = Cluster::start(3);
+    run(&cluster, "partner create acme --via login --wait");
+    cluster.nodes[2].pause();
+    eventually("the deletion", limits::START, || {
+        let response = cluster.api(0).post("/api/v1/partners/acme/delete", &json!({}));
+        match response.status {
+            200 | 404 => Ok(()),
+            status => Err(status.to_string()),
+        }
+    });
+    let answers = json!({ "via": "login", "folder": "/partners/acme" });
+    let onboard = || cluster.api(0).post("/api/v1/partners/next/onboarding", &answers);
+    eventually("a refusal that names the node", limits::START, || {
+        let refusal = onboard().json().to_string();
+        if refusal.contains("has not confirmed the deletion") {
+            Ok(())
+        } else {
+            Err(refusal)
+        }
+    });
+    let home = cluster.path("files/partners/acme");
+    std::fs::create_dir(&home).unwrap();
+    std::fs::write(home.join("late"), "1").unwrap();
+    cluster.nodes[2].resume();
+    deleted_partners(&cluster);
+    onboard().assert_ok();
+    assert!(!home.join("late").exists());
+}

@@ -5,6 +5,7 @@ pub mod approval;
 pub mod build;
 mod concealed;
 pub mod diff;
+pub mod disabled_partners;
 pub mod enforced;
 mod events;
 mod gateway_claims;

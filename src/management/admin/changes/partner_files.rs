@@ -7,7 +7,7 @@ use argosy_api::partner_removal::DeletionFolder;
 use argosy_api::{Problem, ProblemCode};
 use argosy_model::catalog::partner_folders::{FolderPlan, FolderUsers};
 use argosy_model::catalog::tables::removals::{FileRequest, Removal, RemovalState};
-use argosy_model::catalog::{Kind, Object, ObjectId, Partner, StoragePath, Transaction, View};
+use argosy_model::catalog::{Kind, Object, ObjectId, Partner, Rights, StoragePath, Transaction, View};
 use argosy_model::ids::Name;
 use argosy_util::text::enumerate;
 use tokio::time::Instant;
@@ -157,6 +157,28 @@ pub fn restore(view: &View, changes: &ChangedObjects, warnings: &mut Vec<String>
     Ok(requests)
 }
 
+/// Adds what holds up the work on the files of deleted partners to the `problem` of a change that must wait for it.
+pub fn explain_delay(view: &View, rights: &Rights, mut problem: Problem) -> Problem {
+    let mut reasons = Vec::new();
+    for removal in view.operational.removals.values() {
+        if removal.state != RemovalState::Kept
+            && removal.is_visible_to(view, rights)
+            && let Some(error) = removal.error(view)
+            && !reasons.contains(&error)
+            && reasons.len() < limits::MAX_WARNINGS
+        {
+            reasons.push(error);
+        }
+    }
+    if reasons.is_empty() {
+        return problem;
+    }
+    problem.detail = format!("{}: {}", problem.detail, reasons.join("; "));
+    problem.with_hint(
+        "until then, give new objects another name and another folder; `argosy partner deleted` shows the state",
+    )
+}
+
 /// Returns the partners whose files `transaction` concerns.
 pub fn concerned(view: &View, transaction: &Transaction) -> Vec<ObjectId> {
     let mut ids = Vec::from_iter(deleted(view, transaction).iter().map(|partner| partner.id));
@@ -184,8 +206,11 @@ pub async fn wait(api: &AdminApi, revision: u64, partners: &[ObjectId]) -> Vec<S
                 && removal.state != RemovalState::Kept
             {
                 is_progressing |= removal.error(&view).is_none() && view.operational.pause.is_none();
+                let state = removal
+                    .error(&view)
+                    .unwrap_or("`argosy partner deleted` shows its state");
                 warnings.push(format!(
-                    "the work on the files of partner `{}` has not finished; `argosy partner deleted` shows its state",
+                    "the work on the files of partner `{}` has not finished; {state}",
                     removal.partner
                 ));
             }

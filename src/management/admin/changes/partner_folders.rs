@@ -1,16 +1,18 @@
 //! The folders that a change gives to a partner: creates them, and warns of the files that they already have.
 
 use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
 
 use argosy_model::catalog::{GrantScope, Kind, ObjectKey, Operation, Spec, StoragePath, Transaction, View};
-use futures_util::future::join_all;
-use tokio::time::timeout;
+use futures_util::future::BoxFuture;
+use futures_util::{StreamExt, stream};
+use tokio::time::{Instant, timeout_at};
 
 use super::hazards::Hazard;
 use crate::{AdminApi, limits};
 
-/// A change with more folders is an import of partners whose folders exist.
-const MAX_FOLDERS: usize = 32;
+/// Number of folders that are listed or created at the same time.
+const CONCURRENT_FOLDERS: usize = 16;
 
 /// The folders on our own storages that the new accounts and transfers of partners use.
 pub struct PartnerFolders {
@@ -59,9 +61,6 @@ impl PartnerFolders {
             let has_date = folder.path.as_bytes().contains(&b'{');
             !has_date && storage.is_some_and(|storage| !storage.spec.is_remote() && !storage.spec.read_only)
         });
-        if folders.len() > MAX_FOLDERS {
-            folders.clear();
-        }
         Self { folders }
     }
 
@@ -70,44 +69,66 @@ impl PartnerFolders {
         self.folders.contains_key(folder)
     }
 
-    /// Warns of each folder that has files. The catalog must have authorized the change.
+    /// Warns of each folder that has files, or cannot be listed. The catalog must have authorized the change.
     pub async fn occupied(&self, api: &AdminApi) -> Vec<Hazard> {
+        let deadline = Instant::now() + limits::FOLDER_DEADLINE;
         let mut lookups = Vec::new();
         for (folder, user) in &self.folders {
             if let Some(user) = user {
-                lookups.push(warn_of_files(api, folder, user));
+                lookups.push(warn_of_files(api, folder, user, deadline));
             }
         }
-        let warnings = join_all(lookups).await;
+        let warnings: Vec<_> = stream::iter(lookups).buffered(CONCURRENT_FOLDERS).collect().await;
         warnings.into_iter().flatten().collect()
     }
 
     /// Creates the folders once the change is committed, and returns the failures.
     pub async fn create(&self, api: &AdminApi) -> Vec<String> {
-        let view = api.node.view();
-        let deadline = tokio::time::Instant::now() + limits::FOLDER_DEADLINE;
-        let mut failures = Vec::new();
-        let Some(files) = api.files.as_deref() else {
-            return failures;
-        };
+        let deadline = Instant::now() + limits::FOLDER_DEADLINE;
+        let mut creations = Vec::new();
         for folder in self.folders.keys() {
-            let Some(storage) = view.storages.get(&folder.storage) else {
-                continue;
-            };
-            let creation = files.create_folder(storage.clone(), folder.path.clone());
-            let created = tokio::time::timeout_at(deadline, creation).await;
-            if let Err(error) = created.unwrap_or_else(|elapsed| Err(elapsed.into())) {
-                failures.push(format!("failed to create the folder {folder}: {error}"));
-            }
+            creations.push(try_to_create(api, folder, deadline));
+        }
+        let results: Vec<_> = stream::iter(creations).buffered(CONCURRENT_FOLDERS).collect().await;
+        let mut failures = Vec::from_iter(results.into_iter().flatten());
+        let count = failures.len();
+        if count > limits::MAX_WARNINGS {
+            failures.truncate(limits::MAX_WARNINGS);
+            failures.push(format!(
+                "{count} folders in all were not created; create them on the storage"
+            ));
         }
         failures
     }
 }
 
-async fn warn_of_files(api: &AdminApi, folder: &StoragePath, user: &ObjectKey) -> Option<Hazard> {
+/// Runs `request` until `deadline`, and does not start it after that.
+async fn until<T>(deadline: Instant, request: BoxFuture<'_, io::Result<T>>) -> io::Result<T> {
+    if Instant::now() >= deadline {
+        return Err(ErrorKind::TimedOut.into());
+    }
+    timeout_at(deadline, request).await?
+}
+
+/// Creates `folder`, and returns the failure if there is one.
+async fn try_to_create(api: &AdminApi, folder: &StoragePath, deadline: Instant) -> Option<String> {
+    let storage = api.node.view().storages.get(&folder.storage)?.clone();
+    let creation = api.files.as_deref()?.create_folder(storage, folder.path.clone());
+    let error = until(deadline, creation).await.err()?;
+    Some(format!("failed to create the folder {folder}: {error}"))
+}
+
+async fn warn_of_files(api: &AdminApi, folder: &StoragePath, user: &ObjectKey, deadline: Instant) -> Option<Hazard> {
     let storage = api.node.view().storages.get(&folder.storage)?.clone();
     let listing = api.files.as_deref()?.list(storage, folder.path.clone(), String::new());
-    let listing = timeout(limits::FOLDER_DEADLINE, listing).await.ok()?.ok()?;
+    let listing = match until(deadline, listing).await {
+        Ok(listing) => listing,
+        Err(error) if error.kind() == ErrorKind::NotFound => return None,
+        Err(error) => {
+            let warning = format!("{folder} could not be checked for the files of an earlier partner: {error}");
+            return Some((user.clone(), warning));
+        }
+    };
     let is_account = user.kind == Kind::Account;
     // These two are examined by themselves.
     let is_other_folder = |name: &str| is_account && !matches!(name, "inbox" | "outbox");
@@ -118,7 +139,8 @@ async fn warn_of_files(api: &AdminApi, folder: &StoragePath, user: &ObjectKey) -
     let consequence = if is_account {
         "the partner gets access to"
     } else {
-        "will be transferred"
+        "the transfer takes when it runs"
     };
-    Some((user.clone(), format!("{folder} already has files, which {consequence}")))
+    let warning = format!("{folder} already has files, which {consequence}; they may be those of an earlier partner");
+    Some((user.clone(), warning))
 }

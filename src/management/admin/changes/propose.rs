@@ -248,6 +248,10 @@ pub async fn commit_and_respond(api: &Arc<AdminApi>, caller: &Caller, change: Ch
         .await;
     hazards.extend(super::pgp_recipients::hazards(caller.visible(view.clone()), &written).await);
     hazards.extend(super::gateway_claims::hazards(&before, &view, &written));
+    hazards.extend(super::disabled_partners::hazards(
+        &caller.visible(view.clone()),
+        &written,
+    ));
     hazards.extend(super::undeliverable::hazards(&view, &written));
     if written.iter().any(|key| key.kind == Kind::Settings) {
         warnings.extend(super::hazards::trusted_approvers(&before, &view));
@@ -352,6 +356,9 @@ pub fn rejection_to_problem(
     transaction: &Transaction,
 ) -> Problem {
     let mut problem = problem::from_rejection(&tenants::redact(api, caller, transaction, rejection));
+    if let Rejection::Invalid(argosy_model::catalog::Violation::PartnerFilesPending { .. }) = rejection {
+        return super::partner_files::explain_delay(&api.node.view(), &caller.rights, problem);
+    }
     if let Rejection::PreconditionFailed {
         key,
         current: Some(revision),

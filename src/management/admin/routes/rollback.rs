@@ -6,6 +6,8 @@
 //!
 //! `changes::rollback` defines which fields are restored and which are skipped.
 
+use std::collections::BTreeSet;
+
 use argosy_api::changes::{Changed, Planned, Rollback, RollbackTarget, SkippedFields};
 use argosy_api::{Problem, ProblemCode};
 use argosy_cluster::NodeError;
@@ -47,8 +49,14 @@ async fn rollback(call: Call, request: Rollback) -> Result<Changed<Planned>, Pro
         let changes = history::changed_since(&call, &call.caller.rights, target.revision, &target.objects).await?;
         let mut warnings = changes.warnings();
         let restored = partner_files::restore(&call.node.view(), &changes.objects, &mut warnings)?;
-        let (transaction, skipped) = build_transaction(&call, changes.objects, target).await?;
-        let mut transaction = release_kept_keys(&call.view(), transaction);
+        if !target.with_credentials {
+            check_restored_partners(&changes.objects)?;
+        }
+        let created = created_objects(&changes.objects);
+        let (mut transaction, mut skipped) = build_transaction(&call, changes.objects, target).await?;
+        for key in remove_partner_keys(&call.node.view(), &created, &mut transaction)? {
+            skipped.retain(|entry| entry.kind != key.kind || entry.name != key.name);
+        }
         transaction.partner_files = restored;
         transaction
             .keys()
@@ -167,12 +175,51 @@ pub(super) async fn check_secrets(api: &AdminApi, key: &ObjectKey, spec: &Spec) 
     Ok(())
 }
 
-/// Takes the keys and certificates that a rollback keeps out of the partners that it deletes.
-fn release_kept_keys(view: &View, mut transaction: Transaction) -> Transaction {
-    let changed = std::collections::BTreeSet::from_iter(transaction.keys());
+fn created_objects(changes: &ChangedObjects) -> BTreeSet<ObjectKey> {
+    let created = changes
+        .iter()
+        .filter(|(_, change)| change.original.is_none() && !change.has_moved);
+    created.map(|(key, _)| key.clone()).collect()
+}
+
+/// Checks that each deleted partner would work again after a rollback that restores no credentials.
+fn check_restored_partners(changes: &ChangedObjects) -> Result<(), Problem> {
+    let is_restored = |change: &history::ChangedObject| change.current.is_none() && !change.has_moved;
+    for (key, change) in changes {
+        if is_restored(change)
+            && let Some(original) = &change.original
+            && let Some(partner) = original.spec.partner()
+            && changes
+                .get(&ObjectKey::new(Kind::Partner, partner))
+                .is_some_and(is_restored)
+            && !target(key, Some(&original.spec), None, false).skipped.is_empty()
+        {
+            let detail = format!("partner `{partner}` cannot be restored without the credentials of {key}");
+            return Err(Problem::new(ProblemCode::Invalid, detail).with_hint(
+                "also restore credentials (`with_credentials`, --with-credentials), or select only the other objects \
+                 (`objects`, --object)",
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Deals with the keys and certificates of the partners that a rollback deletes. Those that were `created` since and that
+/// nothing else uses are deleted and returned, so that their names are free again. The others stay without a partner.
+fn remove_partner_keys(
+    view: &View,
+    created: &BTreeSet<ObjectKey>,
+    transaction: &mut Transaction,
+) -> Result<Vec<ObjectKey>, Problem> {
+    let changed = BTreeSet::from_iter(transaction.keys());
     let partners = transaction.deletes.iter().filter(|key| key.kind == Kind::Partner);
     let mut kept = Vec::from_iter(partners.flat_map(|key| view.objects_of_partner(&key.name)));
     kept.retain(|key| !changed.contains(key));
+    let mut deleted = Vec::new();
+    if kept.is_empty() {
+        return Ok(deleted);
+    }
+    let after = plan::view_after(view, transaction)?;
     for key in kept {
         let Some(mut object) = view.object(&key) else { continue };
         match &mut object.spec {
@@ -182,10 +229,15 @@ fn release_kept_keys(view: &View, mut transaction: Transaction) -> Transaction {
         }
         transaction
             .expected
-            .push((key, Precondition::Revision(object.revision)));
-        transaction.puts.push((object.name, object.spec));
+            .push((key.clone(), Precondition::Revision(object.revision)));
+        if created.contains(&key) && after.referrers(&key).next().is_none() {
+            transaction.deletes.push(key.clone());
+            deleted.push(key);
+        } else {
+            transaction.puts.push((object.name, object.spec));
+        }
     }
-    transaction
+    Ok(deleted)
 }
 
 /// Checks that no current secret would be sent to the endpoint of the earlier revision.

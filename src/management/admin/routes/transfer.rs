@@ -67,16 +67,11 @@ fn describe(
         (report.active, report.waiting_files, report.ignored_files) = Default::default();
     }
     let pausing = view.partner_pausing(&transfer.spec);
-    if pausing.is_none()
-        && let Some(report) = report.as_mut()
-        && let Some(partner) = transfer
-            .spec
-            .destinations
-            .iter()
-            .find_map(|to| view.disabled_partner_at(to))
+    if let Some(report) = report.as_mut()
+        && let Some((partner, effect)) = crate::changes::disabled_partners::side_effect(view, &transfer.spec)
     {
         report.note = Some(format!(
-            "the files for partner `{partner}` wait, because it is disabled"
+            "the files for partner `{partner}` wait, because it is disabled; the transfer {effect}"
         ));
     }
     TransferStatus {

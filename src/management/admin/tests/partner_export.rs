@@ -59,7 +59,7 @@ async fn exported_partner_applies_elsewhere_once_all_that_is_listed_is_supplied(
 }
 
 #[tokio::test]
-async fn rollback_removes_an_applied_partner_but_keeps_its_keys() {
+async fn rollback_removes_an_applied_partner_with_its_keys() {
     let node = TestNode::new();
     node.put("groups/earlier", json!({})).await;
     let target = json!({ "revision": node.cluster.view().revision }).to_string();
@@ -72,5 +72,5 @@ async fn rollback_removes_an_applied_partner_but_keeps_its_keys() {
     assert_eq!(rollback.status, 200, "{}", rollback.text);
     let view = node.cluster.view();
     assert!(view.partners.is_empty());
-    assert!(view.pgp_keys.contains_key("acme"));
+    assert!(!view.pgp_keys.contains_key("acme"));
 }

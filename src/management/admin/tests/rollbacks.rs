@@ -90,3 +90,29 @@ async fn rejects_service_without_usable_host_key() {
     let rollback = post(&node, "rollback", &with_key).await;
     assert_eq!(rollback.status, 200, "{}", rollback.text);
 }
+
+#[tokio::test]
+async fn keys_of_a_partner_go_with_it_and_return_only_on_request() {
+    let node = TestNode::new();
+    let before = node.put("pgp-keys/older", json!({ "user_id": "A" })).await;
+    node.put("partners/acme", json!({})).await;
+    let key = json!({ "user_id": "A", "partner": "acme" });
+    node.put("pgp-keys/older", key.clone()).await;
+    let created = node.put("pgp-keys/acme", key).await;
+    let undone = post(&node, "rollback", &json!({ "revision": before.body["revision"] })).await;
+    assert_eq!(undone.status, 200, "{}", undone.text);
+    let view = node.cluster.view();
+    assert_eq!(Vec::from_iter(view.pgp_keys.keys().map(ToString::to_string)), ["older"]);
+
+    let mut target = json!({ "revision": created.body["revision"] });
+    assert_problem(
+        &post(&node, "rollback", &target).await,
+        422,
+        "invalid",
+        "without the credentials",
+    );
+    target["with_credentials"] = json!(true);
+    let restored = post(&node, "rollback", &target).await;
+    assert_eq!(restored.status, 200, "{}", restored.text);
+    assert_eq!(node.cluster.view().pgp_keys.len(), 2);
+}

@@ -4,7 +4,7 @@ use argosy_api::changes::Changed;
 use argosy_api::diagnostics::StorageTestOptions;
 use argosy_api::onboarding::{Answers, LoginMethod, OnboardPartner, Onboarded, generate_password};
 use argosy_api::{Problem, ProblemCode};
-use argosy_model::catalog::{Account, Kind, ObjectKey, Precondition, Spec, Transaction, View};
+use argosy_model::catalog::{Account, Kind, ObjectKey, Precondition, Spec, StoragePath, Transaction, View};
 use argosy_model::ids::Name;
 use argosy_util::error::Message;
 use futures_util::FutureExt;
@@ -59,6 +59,23 @@ async fn create(
     if blueprint.login == Some(LoginMethod::Invitation) {
         invitation = add_invitation(call, view, &mut transaction, &request.answers)?;
     }
+    let is_repeated = transaction.keys().all(|key| view.contains(key.kind, &key.name));
+    let folders = PartnerFolders::of(view, &transaction, &|_| true);
+    let mut occupied = Vec::new();
+    if !is_repeated {
+        // The catalog decides whether the caller may look into the folders. The commit reports and audits a refusal.
+        let mut examined = None;
+        if plan::preview(call, &call.caller, transaction.clone())
+            .boxed()
+            .await
+            .is_ok()
+        {
+            occupied = folders.occupied(call).boxed().await;
+            examined = Some(&folders);
+        }
+        let held = hold_earlier_files(view, &mut transaction, examined, &occupied);
+        blueprint.warnings.extend(held);
+    }
     let host = request.query.host.as_deref();
     let mut details = Onboarded {
         summary: blueprint.summary,
@@ -86,8 +103,6 @@ async fn create(
         return Err(Problem::invalid("host_key", reason));
     }
 
-    let is_repeated = transaction.keys().all(|key| view.contains(key.kind, &key.name));
-    let folders = PartnerFolders::of(view, &transaction, &|_| true);
     let account = new_account(&transaction).map(|(name, account)| (name.clone(), account.clone()));
     let change = Change {
         transaction,
@@ -110,15 +125,13 @@ async fn create(
     };
     // The partner exists now, so no later failure may hide its password.
     let _ = call.node.applied(changed.revision, limits::READ_DEADLINE).await;
+    changed
+        .warnings
+        .extend(occupied.into_iter().map(|(_, warning)| warning));
     changed.warnings.extend(blueprint.warnings);
     if is_repeated {
         // The first attempt may have ended before it created them.
         changed.warnings.extend(folders.create(call).boxed().await);
-    } else {
-        let occupied = folders.occupied(call).boxed().await;
-        changed
-            .warnings
-            .extend(occupied.into_iter().map(|(_, warning)| warning));
     }
     let after = call.node.view();
     if let Some((name, account)) = &account
@@ -132,6 +145,33 @@ async fn create(
     }
     details.sheet = sheet::of(&after, &request.name, host).ok();
     Ok(changed.with(details))
+}
+
+/// Pauses each new transfer whose source may have files for another partner, because a warning would come after their
+/// delivery. Returns what the administrator must do.
+fn hold_earlier_files(
+    view: &View,
+    transaction: &mut Transaction,
+    examined: Option<&PartnerFolders>,
+    occupied: &[(ObjectKey, String)],
+) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for (name, spec) in &mut transaction.puts {
+        let Spec::Transfer(transfer) = spec else { continue };
+        let key = ObjectKey::new(Kind::Transfer, name);
+        let source = StoragePath::new(transfer.source.storage.name(), &transfer.source.path);
+        // The only new storage is the partner's own server.
+        let is_unexamined =
+            view.contains(Kind::Storage, &source.storage) && examined.is_none_or(|folders| !folders.contains(&source));
+        if is_unexamined || occupied.iter().any(|(user, _)| *user == key) {
+            transfer.paused = true;
+            warnings.push(format!(
+                "{key} starts paused, because {source} may have undelivered files of an earlier partner; remove any \
+                 that this partner must not get, and run `argosy transfer resume {name}`"
+            ));
+        }
+    }
+    warnings
 }
 
 /// Builds the objects, on the condition that the new ones are absent and the others are as in `view`.

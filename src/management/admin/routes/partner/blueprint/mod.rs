@@ -10,7 +10,9 @@ mod tests;
 use argosy_api::kinds::certificate;
 use argosy_api::onboarding::{Answers, Direction, LoginMethod, Via};
 use argosy_api::{Problem, ProblemCode};
-use argosy_model::catalog::{Kind, ObjectKey, Rights, Service, ServiceKind, Step, StoragePath, Tenant, View, folders};
+use argosy_model::catalog::{
+    Kind, ObjectKey, Rights, Service, ServiceKind, Step, StoragePath, Tenant, View, partner_folders,
+};
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_util::error::Message;
@@ -461,9 +463,7 @@ impl<'a> Builder<'a> {
 
     /// Returns whether `inner` is or is below `outer`, through any storage and in any case.
     fn is_within(&self, inner: &StoragePath, outer: &StoragePath) -> bool {
-        let inner = folders::physical_key(self.view, inner);
-        let outer = folders::physical_key(self.view, outer);
-        inner.zip(outer).is_some_and(|(inner, outer)| inner.starts_with(&outer))
+        partner_folders::is_within(self.view, inner, outer)
     }
 
     /// Returns whether `folder` is in a home or mount of an existing account of `partner`.
@@ -660,10 +660,13 @@ impl<'a> Builder<'a> {
         };
         let name = Name::parse(&format!("{tenant}.as2")).map_err(Problem::internal)?;
         let key = ObjectKey::new(Kind::Certificate, &name);
-        let warning = format!("the new {key} is shared with the tenant, and stays if the partner is deleted");
+        let warning = format!("{key} is shared with the tenant, and stays if the partner is deleted");
         let patch = json!({ "shared": { "certificates": [name] } });
         self.blueprint.warnings.push(warning);
-        self.blueprint.created.push((key, spec));
+        // A rollback of an earlier onboarding leaves it.
+        if !self.view.contains(Kind::Certificate, &name) {
+            self.blueprint.created.push((key, spec));
+        }
         self.blueprint
             .patched
             .push((ObjectKey::new(Kind::Tenant, &tenant), patch));
