@@ -110,7 +110,7 @@ fn demo_serves_three_nodes_and_survives_restart() {
     sftp(&dir, 2, SFTP_PORT + offset, &format!("put {} file\n", upload.display())).assert_ok();
     eventually("the sample history", limits::LINE, || {
         let mut list = argosy();
-        list.args(["file", "list", "--account", "acme", "--since", "2d", "--data"])
+        list.args(["file", "list", "--partner", "acme", "--since", "2d", "--data"])
             .arg(dir.join("node-3"));
         let text = process::run(list, b"").combined();
         text.contains("delivered").then_some(()).ok_or(text)
@@ -213,8 +213,33 @@ fn run_printed_commands(commands: &[&str], dir: &Path, offset: u16) -> Process {
     node_3
 }
 
+fn run_on_first_node(dir: &Path, arguments: &str) -> process::CommandOutput {
+    process::run(shell_command(dir, &format!("./argosy {arguments} --data node-1")), b"")
+}
+
+fn wait_for_health(dir: &Path, partner: &str, health: &str) {
+    eventually(&format!("{partner} is {health}"), STARTUP_TIMEOUT, || {
+        let output = run_on_first_node(dir, &format!("partner show {partner} -o json"));
+        let shown: serde_json::Value = serde_json::from_str(&output.stdout).unwrap_or_default();
+        (shown["status"]["health"] == health)
+            .then_some(())
+            .ok_or_else(|| output.combined())
+    });
+}
+
+fn test_and_delete_partners(dir: &Path) {
+    eventually("the bank has its encrypted file", STARTUP_TIMEOUT, || {
+        std::fs::metadata(dir.join("files/bank-server/in/PAY-0311.csv.pgp")).map_err(|error| error.to_string())
+    });
+    for partner in ["acme", "bank", "globex"] {
+        wait_for_health(dir, partner, "healthy");
+        run_on_first_node(dir, &format!("partner test {partner}")).assert_ok();
+        run_on_first_node(dir, &format!("partner delete {partner} --yes")).assert_ok();
+    }
+}
+
 #[test]
-#[ignore = "full: takes 20 s"]
+#[ignore = "full: takes 40 s"]
 fn printed_commands_work_and_ctrl_c_cleans_up() {
     let temp = temp_dir();
     let log = temp.path().join("demo.log");
@@ -229,7 +254,10 @@ fn printed_commands_work_and_ctrl_c_cleans_up() {
             .lines()
             .filter_map(|line| line.strip_prefix("  "))
             .collect();
-        (run_printed_commands(&commands, &dir, offset), dir)
+        wait_for_health(&dir, "globex", "failing");
+        let node_3 = run_printed_commands(&commands, &dir, offset);
+        test_and_delete_partners(&dir);
+        (node_3, dir)
     });
     let exit_status = demo.interrupt();
     let (mut node_3, dir) = outcome.unwrap_or_else(|failure| std::panic::resume_unwind(failure));

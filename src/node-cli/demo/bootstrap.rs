@@ -5,7 +5,7 @@
 use argosy_api::changes::{Changed, NewSecret};
 use argosy_api::cluster::NewJoinToken;
 use argosy_api::field;
-use argosy_api::kinds::gateway;
+use argosy_api::kinds::{gateway, host_key};
 use argosy_api::objects::Object;
 use argosy_cli::sys;
 use argosy_crypto::host_key::{HostKeyAlgorithm, KeyPair, generate_host_key};
@@ -36,6 +36,7 @@ const SAMPLES: &[(&str, &[u8])] = samples![
     "invoices/INV-1041.pdf",
     "orders/PO-7730.csv",
     "orders/PO-7731.csv",
+    "payments/PAY-0311.csv",
     "reports/stock-levels.json",
     "price-list.csv",
     "shipments.svg",
@@ -83,7 +84,7 @@ impl Demo {
             return Ok(None);
         }
         let mut objects = Vec::new();
-        for kind in [Kind::Account, Kind::Transfer, Kind::ExpectedFile] {
+        for kind in [Kind::Partner, Kind::Account, Kind::Transfer, Kind::ExpectedFile] {
             objects.extend(self.objects(1, kind)?);
         }
         Ok(Some(objects))
@@ -139,7 +140,9 @@ impl Demo {
         if self.dir.join(PASSWORD_FILE).exists() {
             return Ok(());
         }
-        sys::create_private_dir(&self.dir.join("files/suppliers"))?;
+        for folder in ["partners/acme/inbox", "partners/globex/inbox", "bank-server/in"] {
+            sys::create_private_dir(&self.dir.join("files").join(folder))?;
+        }
         let home = self.dir.join("files/demo");
         for folder in ["inbox", "outbox", "uploads"] {
             sys::create_private_dir(&home.join(folder))?;
@@ -155,14 +158,22 @@ impl Demo {
         self.write_private_file("demo-key.pub", &format!("{public} demo-key\n"))?;
         let password = sys::generate_password()?;
 
-        let host_keys = Vec::from_iter(self.objects(1, Kind::HostKey)?.into_iter().map(|key| key.name));
+        let host_keys = self.objects(1, Kind::HostKey)?;
+        let key_names = Vec::from_iter(host_keys.iter().map(|key| &key.name));
+        let fingerprints = Vec::from_iter(
+            host_keys
+                .iter()
+                .map(|key| &key.spec[field!(host_key::Output, fingerprint)]),
+        );
         let mut variables = self.initial_ports();
         // JSON strings are valid in YAML.
         variables.extend([
             ("files", json!(self.dir.join("files").to_string_lossy()).to_string()),
             ("public-key", json!(format!("{public} demo-key")).to_string()),
             ("password", json!(*password).to_string()),
-            ("host-keys", json!(host_keys).to_string()),
+            ("host-keys", json!(key_names).to_string()),
+            ("fingerprints", json!(fingerprints).to_string()),
+            ("private-key", json!(private.as_str()).to_string()),
             ("gateway-address", self.address(GATEWAY, PEER_PORT).to_string()),
         ]);
         let gateway = node_name(GATEWAY);

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use argosy_api::field;
 use argosy_api::kinds::Shown;
 use argosy_api::objects::Object as ApiObject;
 use argosy_cli::sys;
@@ -13,7 +14,7 @@ use argosy_events::{
     ArrivalRoute, DeadlineProgress, Event, EventOutcome, FileDetails, FileOperation, FileOrigin, FileVerb, Journal,
     ReasonCode, SourceAction, TransferredFile,
 };
-use argosy_model::catalog::{Account, Kind, Object, ObjectId, ObjectKey, StoragePath, Transfer, View};
+use argosy_model::catalog::{Account, Kind, Object, ObjectId, ObjectKey, Partner, StoragePath, Transfer, View};
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::ids::{Name, SessionId};
 use argosy_model::path::VirtualPath;
@@ -41,8 +42,13 @@ fn view_of(objects: &[ApiObject]) -> Result<View> {
         let key = ObjectKey::new(object.kind, &object.name);
         let changed_at = object.changed_at.ok_or("an object has no time")?;
         let spec = match object.kind {
+            Kind::Partner => Partner::default().into(),
             // The API omits their secrets.
-            Kind::Account => Account::default().into(),
+            Kind::Account => Account {
+                partner: Option::deserialize(&object.spec[field!(Account, partner)])?,
+                ..Account::default()
+            }
+            .into(),
             Kind::Transfer => Shown::<Transfer>::deserialize(&object.spec)?.resource.into(),
             kind => kind.deserialize_spec(&object.spec)?,
         };
@@ -73,7 +79,9 @@ pub fn write(node: &NodeConfig, root: &Path, objects: &[ApiObject]) -> Result {
     for days in [-1, 0] {
         let midnight = now.start_of_day(&jiff::tz::TimeZone::UTC, days);
         history.deadline("acme", midnight + HOUR * 6, midnight + HOUR * 11 / 2)?;
-        history.deadline("globex", midnight, midnight + HOUR * 2 / 3)?;
+        // Today's file is still missing, because events in the future are dropped.
+        let arrival = if days == 0 { now + HOUR } else { midnight + HOUR * 2 / 3 };
+        history.deadline("globex", midnight, arrival)?;
     }
     history.events.retain(|(time, _)| *time < now);
     history.events.sort_by_key(|(time, _)| *time);
@@ -96,7 +104,7 @@ impl History<'_> {
         let missing = DeadlineProgress {
             transfer: None,
             account: Some(account.parse()?),
-            deadline: format!("{account}-orders").parse()?,
+            deadline: account.parse()?,
             due,
             expected: 1,
             arrived: 0,
@@ -121,7 +129,7 @@ impl History<'_> {
     fn order(&mut self, time: UnixMillis, age: u32) -> Result {
         let account = if age.is_multiple_of(3) { "globex" } else { "acme" };
         let is_rejected = age % 40 == 9;
-        let has_failed = age % 40 == 4;
+        let has_failed = age % 30 == 6;
         let name = format!("PO-{}.{}", 7700 - age, if is_rejected { "exe" } else { "csv" });
         let content = format!(
             "order,article,quantity\n{}",
@@ -133,7 +141,7 @@ impl History<'_> {
         let path = |folder: &str| VirtualPath::parse(format!("{folder}/{account}/{name}").as_bytes());
         let sender_id = self.view.id_of(&ObjectKey::new(Kind::Account, &Name::parse(account)?));
         let tracking = Tracking::generate(time, account.to_owned(), sender_id);
-        let source = path("/suppliers")?;
+        let source = VirtualPath::parse(format!("/partners/{account}/inbox/{name}").as_bytes())?;
         let mut upload = FileOperation {
             verb: FileVerb::Uploaded,
             account: account.parse()?,
@@ -144,7 +152,7 @@ impl History<'_> {
             bytes: size,
             duration_us: 40_000,
             outcome: EventOutcome::Success,
-            path: VirtualPath::parse(name.as_bytes())?,
+            path: VirtualPath::parse(format!("/inbox/{name}").as_bytes())?,
             target: None,
             details: Box::new(FileDetails {
                 tracking: tracking.clone(),
@@ -180,8 +188,12 @@ impl History<'_> {
                 target: Some(path(folder)?),
                 sha256: sha256.clone(),
                 origin: Box::new(FileOrigin::new(tracking.as_ref(), &self.view)),
-                destinations: vec!["files:/erp".to_owned()],
-                ..TransferredFile::new("orders".parse()?, StoragePath::new(&storage, &source), size)
+                destinations: vec![format!("files:/erp/{account}")],
+                ..TransferredFile::new(
+                    format!("{account}-in").parse()?,
+                    StoragePath::new(&storage, &source),
+                    size,
+                )
             })
         };
         let events = if has_failed {
@@ -213,21 +225,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn invented_files_belong_to_their_account() {
+    fn invented_files_belong_to_their_account_and_partner() {
         let at = UnixMillis(1_800_000_000_123);
-        let acme = json!({"kind": "account", "name": "acme", "revision": 7, "changed_at": at, "spec": {}});
-        let acme: ApiObject = serde_json::from_value(acme).unwrap();
-        let id = ObjectId::new(&ObjectKey::new(acme.kind, &acme.name), 7, at);
+        let object = |kind: Kind, spec: serde_json::Value| -> ApiObject {
+            let object = json!({"kind": kind, "name": "acme", "revision": 7, "changed_at": at, "spec": spec});
+            serde_json::from_value(object).unwrap()
+        };
+        let objects = [
+            object(Kind::Partner, json!({})),
+            object(Kind::Account, json!({"partner": "acme"})),
+        ];
+        let id = |kind| Some(ObjectId::new(&ObjectKey::new(kind, &objects[0].name), 7, at));
         let root = tempfile::tempdir().unwrap();
         let mut history = History {
             root: root.path(),
-            view: Arc::new(view_of(&[acme]).unwrap()),
+            view: Arc::new(view_of(&objects).unwrap()),
             events: Vec::new(),
         };
         history.order(at, 1).unwrap();
         assert_eq!(history.events.len(), 4);
         for (_, event) in &history.events {
-            assert_eq!(Attribution::new(event, &history.view).account_id, Some(id), "{event:?}");
+            let attribution = Attribution::new(event, &history.view);
+            assert_eq!(attribution.account_id, id(Kind::Account), "{event:?}");
+            assert_eq!(attribution.partner_id, id(Kind::Partner), "{event:?}");
         }
     }
 }

@@ -72,30 +72,97 @@
     source: { storage: files, path: /demo/inbox, include: ["*.pdf"] }
     destinations: [{ storage: files, path: /demo/outbox, overwrite: rename }]
     after: archive
-# Two partners, for which history.rs invents a day of orders.
+# A healthy drop box. history.rs invents a day of orders for it and for the next partner.
+- kind: partner
+  name: acme
+  spec:
+    company: Acme Corp
+    contacts: [{ name: Ann Lee, email: edi@acme.example }]
 - kind: account
   name: acme
   spec:
-    description: Acme Corp, a sample partner
-    home: { storage: files, folder: /suppliers/acme, grants: [{allow: [all], deny: [links]}] }
+    partner: acme
     password: {{password}}
+    keys: [{{public-key}}]
+    home:
+      storage: files
+      folder: /partners/acme
+      grants: [{ path: /, allow: [list] }, { path: /inbox, allow: [list, write, rename] }]
+- kind: transfer
+  name: acme-in
+  spec:
+    partner: acme
+    source: { storage: files, path: /partners/acme/inbox }
+    destinations: [{ storage: files, path: /erp/acme, overwrite: rename }]
+    after: archive
+    archive: { path: /archive/acme }
+    error_folder: { path: /failed/acme }
+- kind: expected-file
+  name: acme
+  spec: { partner: acme, account: acme, folder: /inbox, include: ["PO-*.csv"], cron: "0 6 * * *" }
+# A drop box whose price list is late.
+- kind: partner
+  name: globex
+  spec:
+    company: Globex Inc
+    contacts: [{ name: Raj Patel, email: edi@globex.example }]
 - kind: account
   name: globex
   spec:
-    description: Globex Inc, a sample partner
-    home: { storage: files, folder: /suppliers/globex, grants: [{allow: [all], deny: [links]}] }
+    partner: globex
     password: {{password}}
+    keys: [{{public-key}}]
+    home:
+      storage: files
+      folder: /partners/globex
+      grants: [{ path: /, allow: [list] }, { path: /inbox, allow: [list, write, rename] }]
 - kind: transfer
-  name: orders
+  name: globex-in
   spec:
-    source: { storage: files, path: /suppliers, recursive: true }
-    destinations: [{ storage: files, path: /erp, overwrite: replace }]
+    partner: globex
+    source: { storage: files, path: /partners/globex/inbox }
+    destinations: [{ storage: files, path: /erp/globex, overwrite: rename }]
     after: archive
-    archive: { path: /archive }
-    error_folder: { path: /failed }
+    archive: { path: /archive/globex }
+    error_folder: { path: /failed/globex }
 - kind: expected-file
-  name: acme-orders
-  spec: { account: acme, include: ["*.csv"], cron: "0 6 * * *", window: 6h }
-- kind: expected-file
-  name: globex-orders
-  spec: { account: globex, include: ["*.csv"], cron: "0 0 * * *", window: 2h }
+  name: globex
+  spec: { partner: globex, account: globex, folder: /inbox, include: [price-list.csv], cron: "0 0 * * *" }
+# An encrypted push.
+- kind: partner
+  name: bank
+  spec:
+    company: Example Bank
+    contacts: [{ name: Payments desk, email: payments@bank.example }]
+    notes: In the demo, the account bank-server on node 1 acts as the bank's SFTP server.
+- kind: storage
+  name: bank
+  spec:
+    partner: bank
+    type: sftp
+    host: 127.0.0.1
+    port: {{sftp}}
+    username: bank-server
+    private_key: {{private-key}}
+    host_keys: {{fingerprints}}
+# Of a real partner's key, you would import only the public half.
+- kind: pgp-key
+  name: bank
+  spec: { partner: bank, user_id: Example Bank }
+- kind: pgp-key
+  name: bank-ours
+  spec: { partner: bank, user_id: Example Ltd }
+- kind: transfer
+  name: bank-out
+  spec:
+    partner: bank
+    source: { storage: files, path: /demo/payments }
+    steps: [{ type: pgp-encrypt, recipients: [bank], sign_with: bank-ours }]
+    destinations: [{ storage: bank, path: /in, overwrite: rename }]
+    after: archive
+- kind: account
+  name: bank-server
+  spec:
+    description: Acts as the SFTP server of the partner bank
+    home: { storage: files, folder: /bank-server, grants: [{allow: [all], deny: [links]}] }
+    keys: [{{public-key}}]
