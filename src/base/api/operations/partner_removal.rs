@@ -99,6 +99,6 @@ pub struct DeletedPartner {
     pub folders: Vec<StoragePath>,
     /// Where their files are kept.
     pub kept_in: Vec<StoragePath>,
-    /// Its folders that stayed because others use them. No new partner gets them before a purge.
+    /// Its folders that stayed, as when others use them. No new partner gets them before a purge.
     pub shared: Vec<StoragePath>,
 }

@@ -93,10 +93,27 @@ fn above_name(view: &View, location: &StoragePath, name: &Name) -> Option<Vec<St
     };
     let wanted = words(short.as_bytes());
     let depth = base_of(view, location).components().count();
-    let mut components = Vec::from_iter(location.path.components().skip(depth).map(words));
-    let position = components.iter().position(|component| component.contains(&wanted))?;
-    components.truncate(position);
-    Some(components)
+    let mut above = Vec::new();
+    for component in location.path.components().skip(depth) {
+        let found = words(component);
+        if found == wanted || (found.contains(&wanted) && !names_another(view, component, name)) {
+            return Some(above);
+        }
+        above.push(found);
+    }
+    None
+}
+
+/// Returns whether `component` is the name of a partner or account that is unrelated to `name`, as `john.smith` is to
+/// the partner `smith`.
+fn names_another(view: &View, component: &[u8], name: &Name) -> bool {
+    let Ok(text) = std::str::from_utf8(component) else {
+        return false;
+    };
+    let is_other = |kind: Kind| {
+        view.objects(kind).id(text).is_some() && view.partner_of(kind, text).is_none_or(|owner| owner.name != *name)
+    };
+    text != name.as_str() && (is_other(Kind::Partner) || is_other(Kind::Account))
 }
 
 /// Returns whether the path of `location` has `name` as a word, as `/out/to-acme` has `acme`.

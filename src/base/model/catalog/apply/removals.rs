@@ -9,7 +9,7 @@ use argosy_state_machine::Change;
 
 use super::{Touched, actor_rights};
 use crate::catalog::limits::{MAX_FORMER_FOLDERS, MAX_REMOVALS, MAX_TENANT_REMOVALS};
-use crate::catalog::partner_folders::{self, FolderUsers, PartnerFolder, StayReason, is_named_after, is_within};
+use crate::catalog::partner_folders::{self, FolderUsers, PartnerFolder, is_named_after, is_within};
 use crate::catalog::tables::removals::{FileRequest, FormerFolders, Removal, RemovalState, RemovedFolder};
 use crate::catalog::{
     AdminRole, Command, Denial, Kind, Object, ObjectKey, Partner, Rejection, Spec, StoragePath, View, Violation,
@@ -121,7 +121,10 @@ fn new_removal(
         if plan.stays.is_none() {
             let base = partner_folders::base_of(before, &folder.location);
             removal.folders.push(RemovedFolder { folder, base });
-        } else if plan.stays == Some(StayReason::Shared) && has_name_of(before, &folder.location, &removal) {
+        } else if folder.ownership.is_some()
+            && next.storages.contains_key(&folder.location.storage)
+            && has_name_of(before, &folder.location, &removal)
+        {
             removal.shared.push(folder.location);
         }
     }
@@ -248,7 +251,11 @@ fn check_successors(before: &View, next: &View, revision: u64, touched: &Touched
         let Some(put) = put else { continue };
         let is_new = put.object.id.first_revision() == revision;
         let partner = put.object.spec.partner();
-        let old = before.object(key).map(|old| partner_folders::locations(before, &old));
+        // An object that joins a partner gives it all its folders.
+        let old = before
+            .object(key)
+            .filter(|old| partner.is_none() || old.spec.partner() == partner);
+        let old = old.map(|old| partner_folders::locations(before, &old));
         let mut added = partner_folders::locations(next, &put.object);
         added.retain(|location| old.as_ref().is_none_or(|old| !old.contains(location)));
         for removal in &guarded {

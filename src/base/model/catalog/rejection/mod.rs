@@ -285,7 +285,7 @@ pub enum Violation {
     #[error("the change to {key} must wait, because the files of a deleted partner are still being moved or deleted")]
     #[hint("try again in a moment; `argosy partner deleted` shows the state")]
     PartnerFilesPending { key: ObjectKey },
-    #[error("{key} would reach {folder}, which still has the files of a deleted partner because others use it")]
+    #[error("{key} would reach {folder}, which still has the files of a deleted partner")]
     #[hint("choose another folder, or empty this one and release it with `argosy partner purge`")]
     PartnerFilesRemain { key: ObjectKey, folder: StoragePath },
     #[error("the partner's files cannot be moved back to {folder}, because {by} uses that folder now")]

@@ -84,7 +84,7 @@ pub struct Removal {
     pub state: RemovalState,
     /// The folders that only it used. None contains another.
     pub folders: Vec<RemovedFolder>,
-    /// The folders with its name that stayed, because others use them. No new partner gets them.
+    /// The folders with its name that stayed, because others use them or no job can move them. No new partner gets them.
     pub shared: Vec<StoragePath>,
     /// Its transfers with a default archive, each with the folder that holds the archive.
     pub archives: Vec<(Name, StoragePath)>,

@@ -149,6 +149,36 @@ fn shared_folder_is_withheld_from_a_new_partner_until_the_purge() {
 }
 
 #[test]
+fn folder_with_the_name_of_another_partner_or_account_stays() {
+    for mut further in [
+        change(Kind::Partner, "acme-labs", &json!({})),
+        login("acme-labs", None, "/home/acme-labs"),
+    ] {
+        further
+            .puts
+            .extend(route(Some("acme"), "/home/acme-labs/public", "/partners/acme/out").puts);
+        let (_, removal) = deleted_after(further);
+        let paths = Vec::from_iter(removal.locations().map(|location| location.path.to_string()));
+        assert_eq!(paths, ["/partners/acme"]);
+    }
+}
+
+#[test]
+fn folder_that_cannot_be_moved_is_withheld_even_from_an_account_that_joins_later() {
+    let mut storage = Fixture::new().catalog.view.storages.get("files").unwrap().spec.clone();
+    storage.read_only = true;
+    let (mut fixture, removal) = deleted_after(put("files", Spec::from(storage)));
+    finish_moving(&mut fixture, &removal);
+    for transaction in [acme(), login("new", None, "/partners/acme")] {
+        assert_eq!(fixture.apply_as_root(transaction), Outcome::Applied);
+    }
+    assert!(matches!(
+        fixture.apply_as_root(login("new", Some("acme"), "/partners/acme")),
+        Outcome::Rejected(Rejection::Invalid(Violation::PartnerFilesRemain { .. }))
+    ));
+}
+
+#[test]
 fn object_in_use_lists_its_referrers_up_to_a_limit() {
     let mut fixture = Fixture::new();
     for count in 1..=limits::MAX_LISTED_REFERRERS + 1 {
