@@ -1,6 +1,6 @@
 //! Moves or deletes a tree on any storage. A move never replaces a file, and can be repeated after an interruption.
 
-use argosy_model::path::VirtualPath;
+use argosy_model::path::{MAX_PATH_BYTES, VirtualPath};
 use argosy_node::jobs::JobError;
 use argosy_storage::names::random_bits;
 use async_trait::async_trait;
@@ -48,6 +48,17 @@ impl Sweep<'_> {
         let mut emptied = Vec::new();
         while let Some(folder) = unlisted.pop() {
             self.fence.check().await?;
+            // By renaming folders, a client can build a tree whose paths are too long to be named.
+            if to.is_none()
+                && folder.as_bytes().len() > from.as_bytes().len() + MAX_PATH_BYTES / 4
+                && self.files.storage.spec.capabilities().atomic_rename
+            {
+                let name = format!("deep-{:08x}", random_bits()?);
+                let shorter = from.join(name.as_bytes())?;
+                self.rename(&folder, &shorter).await?;
+                unlisted.push(shorter);
+                continue;
+            }
             let target = to.and_then(|to| folder.rebase(from, to));
             if let Some(target) = &target
                 && self.rename_or_create_folder(&folder, target).await?

@@ -53,3 +53,25 @@ async fn repeated_move_loses_nothing_and_deletion_follows_no_link() {
     assert!(!fixture.on_disk(".argosy-removed").exists());
     assert!(fixture.on_disk("other/file").exists());
 }
+
+#[tokio::test]
+async fn tree_with_overlong_paths_is_deleted() {
+    let fixture = Fixture::new();
+    let top = fixture.on_disk("acme");
+    let outer = fixture.on_disk("outer");
+    std::fs::create_dir_all(&top).unwrap();
+    std::fs::write(top.join("file"), "1").unwrap();
+    for _ in 0..20 {
+        std::fs::create_dir(&outer).unwrap();
+        std::fs::rename(&top, outer.join("x".repeat(250))).unwrap();
+        std::fs::rename(&outer, &top).unwrap();
+    }
+    let vfs = fixture.node(2);
+    let storage = (vfs.inner.view)().storages.get("disk").unwrap().clone();
+    let sweep = Sweep {
+        files: vfs.for_job("test", &storage),
+        fence: &Allows(true),
+    };
+    assert!(sweep.clear(&path("/alice/acme"), None).await.unwrap());
+    assert!(!top.exists());
+}
