@@ -87,11 +87,12 @@ fn directions_allow_only_what_they_describe() {
 }
 
 #[test]
-fn wizard_warns_about_files_that_the_partner_would_reach() {
+fn wizard_gives_a_partner_existing_files_only_in_a_named_folder() {
     let cluster = shared_cluster();
     let operator = Client::sign_in(&cluster, "operator");
-    let warns = |name: &str| {
+    let review = |name: &str, folder: &str| {
         let fields = [
+            ("folder", folder),
             ("name", name),
             ("via", "login"),
             ("direction", "both"),
@@ -99,16 +100,20 @@ fn wizard_warns_about_files_that_the_partner_would_reach() {
             ("login", "password"),
             ("allowed_networks", "any"),
         ];
-        let review = operator.post("/console/partners/new", &fields).assert_ok().text();
-        assert!(review.contains("name=\"confirm\""), "{review}");
-        review.contains("already has files")
+        let page = operator.post("/console/partners/new", &fields).text();
+        ["name=\"confirm\"", "already has files"].map(|text| page.contains(text))
     };
     let account = Account::new(&cluster);
     let outbox = cluster.path("files/partners").join(&account.name).join("outbox");
     std::fs::create_dir_all(&outbox).unwrap();
-    assert!(!warns(&account.name));
+    assert_eq!(review(&account.name, ""), [true, false]);
     std::fs::write(outbox.join("old"), "old").unwrap();
-    assert!(warns(&account.name) && !warns("never-existed"));
+    assert_eq!(review(&account.name, ""), [false, true]);
+    assert_eq!(
+        review(&account.name, &format!("/partners/{}", account.name)),
+        [true, true]
+    );
+    assert_eq!(review("never-existed", ""), [true, false]);
 }
 
 #[test]

@@ -212,7 +212,8 @@ impl Builder<'_> {
                 continue;
             };
             match &mut object.spec {
-                Spec::Storage(storage) => storage.partner = None,
+                // The users of a disabled partner's server would connect to it again.
+                Spec::Storage(storage) if self.partner.spec.enabled => storage.partner = None,
                 Spec::PgpKey(pgp_key) => pgp_key.partner = None,
                 Spec::Certificate(certificate) => certificate.partner = None,
                 _ => {
@@ -280,5 +281,10 @@ mod tests {
         assert_eq!(fan_out.destinations.len(), 1);
         assert_eq!(server.partner, None);
         assert_eq!(deletion.transaction.deletes.len(), 1);
+
+        let mut disabled = Object::<Partner>::clone(view.partners.get("acme").unwrap());
+        disabled.spec.enabled = false;
+        let deletion = build(&view, &AdminRole::Owner.into(), &disabled).unwrap();
+        assert!(deletion.blockers.iter().any(|key| key.name.as_str() == "pull"));
     }
 }

@@ -64,6 +64,12 @@ impl PartnerFolders {
         Self { folders }
     }
 
+    /// Keeps only `base` and the folders below it.
+    pub fn within(mut self, base: &StoragePath) -> Self {
+        self.folders.retain(|folder, _| folder.is_within(base));
+        self
+    }
+
     /// Returns whether `folder` is one of them.
     pub fn contains(&self, folder: &StoragePath) -> bool {
         self.folders.contains_key(folder)

@@ -54,6 +54,9 @@ async fn create(
         }
     }
     let mut transaction = to_transaction(call, view, &blueprint).boxed().await?;
+    if let Some(folder) = &blueprint.default_folder {
+        check_empty(call, view, &transaction, folder).boxed().await?;
+    }
     let presented_host_key = presented_host_key(call, &transaction).boxed().await?;
     let mut invitation = None;
     if blueprint.login == Some(LoginMethod::Invitation) {
@@ -212,6 +215,25 @@ async fn to_transaction(call: &Call, view: &View, blueprint: &Blueprint) -> Resu
     }
     add_puts(&mut transaction, built?);
     Ok(transaction)
+}
+
+/// Rejects a default `folder` in which the partner would get files. They may be those of an earlier one of its name.
+async fn check_empty(call: &Call, view: &View, transaction: &Transaction, folder: &StoragePath) -> Result<(), Problem> {
+    let folders = PartnerFolders::added_by(view, transaction).within(folder);
+    let occupied = folders.occupied(call).boxed().await;
+    if occupied.is_empty() {
+        return Ok(());
+    }
+    // The catalog decides whether the caller may know that.
+    plan::preview(call, &call.caller, transaction.clone()).boxed().await?;
+    let reason = Message::hinted(
+        format!("is needed, because {folder} already has files"),
+        format!(
+            "choose another folder; if the files are meant for this partner, give {} as its folder",
+            folder.path
+        ),
+    );
+    Err(Problem::invalid("folder", reason))
 }
 
 /// Returns the host key that a new SFTP server presents, if none is pinned. No credential is sent to it.

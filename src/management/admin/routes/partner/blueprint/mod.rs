@@ -48,6 +48,8 @@ pub(super) struct Blueprint {
     pub patched: Vec<(ObjectKey, Value)>,
     /// How the partner logs in, if it does.
     pub login: Option<LoginMethod>,
+    /// The partner's folder, unless an answer names it.
+    pub default_folder: Option<StoragePath>,
     /// Where our side finds and puts the files.
     pub summary: Vec<String>,
     /// What the administrator should know.
@@ -235,6 +237,7 @@ impl<'a> Builder<'a> {
             return Ok(());
         };
         let base = self.base_folder()?;
+        self.blueprint.default_folder = answers.folder.is_none().then(|| base.clone());
         let has_pgp = answers.pgp || answers.pgp_key.is_some() || answers.our_pgp_key.is_some();
         let mut steps = PgpSteps::default();
         let mut home = base.clone();
@@ -277,6 +280,7 @@ impl<'a> Builder<'a> {
         let trigger = json!({ "cron": answers.schedule });
         let mut uses_schedule = false;
         if direction != Direction::In {
+            self.check_outgoing(&outgoing)?;
             if has_pgp {
                 self.check_clear_text(&outgoing, &home)?;
             }
@@ -491,6 +495,29 @@ impl<'a> Builder<'a> {
                     "folder",
                     Message::hinted(reason, "choose another folder"),
                 ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Rejects a folder whose files go to another partner, because each would go to whichever transfer takes it first.
+    fn check_outgoing(&self, outgoing: &StoragePath) -> Result<(), Problem> {
+        for transfer in self.view.transfers.values() {
+            let spec = &transfer.spec;
+            let source = StoragePath::new(spec.source.storage.name(), &spec.source.path);
+            let is_foreign = spec.partner.as_deref().is_some_and(|other| other != self.partner);
+            if is_foreign
+                && self.is_within(outgoing, &source)
+                && (spec.source.recursive || self.is_within(&source, outgoing))
+            {
+                let answer = if self.answers.send_from.is_some() {
+                    "send_from"
+                } else {
+                    "folder"
+                };
+                let reason = format!("would send the files of another partner's transfer `{}`", transfer.name);
+                let hint = "choose another folder; to send the same files to both, give one transfer two destinations";
+                return Err(Problem::invalid(answer, Message::hinted(reason, hint)));
             }
         }
         Ok(())

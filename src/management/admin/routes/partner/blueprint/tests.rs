@@ -8,6 +8,7 @@ use crate::changes::plan::substitute;
 /// Derives the partner `name` in a cluster with two storages of the same files, a tenant and the partner `old`.
 fn derived(name: &str, answers: &Value) -> Result<Blueprint, Problem> {
     let mut view = View::default();
+    let at = |path: &str| json!({ "storage": "files", "path": path });
     let home = json!({ "storage": "files", "folder": "/partners/old" });
     for (kind, name, spec) in [
         (Kind::Storage, "files", json!({ "type": "posix", "root": "/srv" })),
@@ -28,6 +29,11 @@ fn derived(name: &str, answers: &Value) -> Result<Blueprint, Problem> {
         ),
         (Kind::Partner, "old", json!({})),
         (Kind::Account, "old", json!({ "partner": "old", "home": home })),
+        (
+            Kind::Transfer,
+            "old-out",
+            json!({ "partner": "old", "source": at("/erp/out"), "destinations": [at("/partners/old")] }),
+        ),
     ] {
         let key = ObjectKey::new(kind, &Name::parse(name).unwrap());
         substitute(&mut view, &key, Some(kind.deserialize_spec(&spec).unwrap())).unwrap();
@@ -99,6 +105,7 @@ fn errors_name_the_answer() {
     for (name, answers, field) in [
         ("a", encrypted_from("/partners/a/encrypted/outbox"), "send_from"),
         ("a", encrypted_from("alias:/A/Encrypted"), "send_from"),
+        ("a", json!({ "via": "login", "send_from": "/erp/out" }), "send_from"),
         ("old", second_route, "send_from"),
         ("OLD", json!({ "via": "login" }), "folder"),
         ("a", json!({ "via": "login", "folder": "/partners" }), "folder"),
