@@ -166,8 +166,11 @@ pub(crate) fn locations(view: &View, object: &Object<Spec>) -> Vec<StoragePath> 
 /// Returns the folders of an account or a transfer of `partner`.
 pub(crate) fn of_object(view: &View, partner: &Name, object: &Object<Spec>) -> Vec<PartnerFolder> {
     let mut found = Vec::new();
-    let mut add =
-        |location: StoragePath, ownership: Option<Ownership>| found.push(PartnerFolder { location, ownership });
+    let mut add = |location: StoragePath, ownership: Option<Ownership>| {
+        // A mount can name the default archive or the files of other deleted partners, although it never opens them.
+        let ownership = ownership.filter(|_| folders::check_not_reserved("folder", &location.path).is_ok());
+        found.push(PartnerFolder { location, ownership });
+    };
     match &object.spec {
         Spec::Account(account) => {
             if let Some(home) = &account.home {

@@ -79,6 +79,7 @@ fn only_the_partners_own_folders_go_with_it() {
         (route(None, "/partners", "/erp"), "/partners/acme"),
         (login("staff", None, "/partners"), "/partners/acme"),
         (login("second", own, "/"), "/partners/acme"),
+        (login("second", own, "/.argosy-archive"), "/partners/acme"),
         (delete(Kind::Account, "acme"), "/partners/acme"),
         (route(None, "/partners/acme/in", "/erp"), ""),
         (login("staff", None, "/partners/ACME"), ""),
