@@ -109,7 +109,7 @@ fn rollback_reverts_change_but_not_credentials() {
     on_terminal("n", "nothing was changed");
     on_terminal("", "nothing was changed");
     assert_eq!(run_json(&shared, &["account", "show", name])["spec"]["max_sessions"], 3);
-    on_terminal("y", "keeps enabled");
+    on_terminal("y", "`: enabled");
     run(
         &shared,
         &["history", "rollback", &changed, "--object", &object, "--yes", "--wait"],
@@ -121,7 +121,7 @@ fn rollback_reverts_change_but_not_credentials() {
         &["history", "rollback", &before, "--object", &object, "--yes", "--wait"],
     )
     .assert_ok();
-    assert!(result.stdout.contains("keeps enabled"), "{}", result.stdout);
+    assert!(result.stdout.contains("`: enabled"), "{}", result.stdout);
     assert!(!result.combined().contains("Dry run"), "{}", result.combined());
     let current = run_json(&shared, &["account", "show", name]);
     assert_eq!(current["spec"]["max_sessions"], Value::Null);

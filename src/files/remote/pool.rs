@@ -128,6 +128,11 @@ impl Pool {
         self.state.lock().is_working
     }
 
+    /// Allows one attempt to connect now. If that login is refused too, the pauses continue to grow.
+    pub fn end_backoff(&self) {
+        self.state.lock().failure = None;
+    }
+
     async fn reuse(&self, ping_after: Duration) -> Option<Arc<dyn Client>> {
         loop {
             let (client, since) = self.state.lock().idle.pop()?;
@@ -168,7 +173,9 @@ impl Pool {
                 state.refusals = state.refusals.saturating_add(1);
                 let delay = backoff::delay(FIRST_LOGIN_DELAY, MAX_LOGIN_DELAY, state.refusals);
                 let next = (Clock::system().now() + delay).to_rfc3339();
-                reason.detail += &format!(" (no new login is tried before {next}, unless the storage is changed)");
+                reason.detail += &format!(
+                    " (no new login is tried before {next}, unless you change the storage or run its transfer)"
+                );
                 Some((RemoteError::LoginRefused(reason.clone()), Instant::now() + delay))
             }
             Err(error) => Some((error.clone(), Instant::now() + RECONNECT_DELAY)),
@@ -400,6 +407,9 @@ pub(crate) mod tests {
             }
             assert_eq!(server.logins.load(SeqCst), logins, "after {pause} s");
         }
+        pool.end_backoff();
+        assert!(join_all((0..8).map(|_| pool.get())).await.iter().all(Result::is_err));
+        assert_eq!(server.logins.load(SeqCst), 4);
         server.refuses.store(false, SeqCst);
         let_pass(&pool, MAX_LOGIN_DELAY);
         assert!(join_all((0..8).map(|_| pool.get())).await.iter().all(Result::is_ok));

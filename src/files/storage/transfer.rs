@@ -104,6 +104,9 @@ pub trait TransferBackend: Send + Sync {
     /// Fails if the storage as a whole does not respond.
     async fn check_available(&self) -> Result<(), StorageError>;
 
+    /// Lets the next request connect at once, even if the server has refused the last login.
+    fn end_backoff(&self) {}
+
     /// Starts to read a file at `offset`. It is opened once.
     async fn read_file(&self, request: &Request, offset: u64) -> Result<ByteStream, StorageError>;
 

@@ -65,6 +65,11 @@ impl Endpoint {
         self.storage().spec.is_remote()
     }
 
+    /// Lets the next request connect at once, even if the server has refused the last login.
+    pub fn end_backoff(&self) {
+        self.0.backend.end_backoff();
+    }
+
     /// Fails if the storage as a whole does not respond.
     pub async fn check_available(&self) -> Result<(), VfsError> {
         self.0.backend.check_available().await

@@ -5,9 +5,10 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use argosy_api::files::AccountFilter;
+use argosy_api::files::{AccountFilter, Totals};
 use argosy_api::reports::{Report, ReportName};
 use argosy_audit::AuditIndex;
+use argosy_audit::tracking::Scope;
 use argosy_automation::mail::{Attachment, Mail, MailError, SendError, send_once};
 use argosy_events::Event;
 use argosy_model::catalog::{CronSchedule, JobId, Kind, Object, ObjectKey, ReportSchedule, StoragePath, View};
@@ -141,8 +142,8 @@ fn period_until(spec: &ReportSchedule, cron: &CronSchedule, now: UnixMillis) -> 
     (now - length)..now
 }
 
-/// Returns the main figures of a report, as lines of `Label: value`.
-fn figures(report: &Report) -> String {
+/// Returns the main figures of a report, as lines of `Label: value`. `cluster` has the totals of an unfiltered one.
+fn figures(report: &Report, cluster: Option<&Totals>) -> String {
     let cells = |column: &str| Vec::from_iter(report.rows.iter().filter_map(|row| row.get(column)));
     let total = |column: &str| {
         let sum: u64 = cells(column).iter().filter_map(|cell| cell.as_u64()).sum();
@@ -162,7 +163,11 @@ fn figures(report: &Report) -> String {
     let rows = report.rows.len();
     match report.report {
         ReportName::Volume => {
-            // Deliveries count for both ends, so they have no total.
+            // A delivery counts in the rows of both its ends, so the sum of all rows would be too high.
+            let deliveries = match cluster {
+                Some(sum) => format!("Delivered: {}\nStill failed: {}", sum.delivered.files, sum.failed.files),
+                None => ["delivered", "still_failed"].map(total).join("\n"),
+            };
             let totals = [
                 "received",
                 "received_bytes",
@@ -181,7 +186,7 @@ fn figures(report: &Report) -> String {
                 let [partner, received, delivered, failed] = columns.map(|column| Report::cell(row, column));
                 format!("\n{partner}: {received} received, {delivered} delivered, {failed} failed")
             });
-            format!("{}\n{}", totals.join("\n"), String::from_iter(lines))
+            format!("{}\n{deliveries}\n{}", totals.join("\n"), String::from_iter(lines))
         }
         ReportName::Deadlines => ["due", "on_time", "late", "missed"].map(total).join("\n"),
         ReportName::DormantAccounts => {
@@ -242,6 +247,11 @@ impl ReportJob {
             partner: spec.partner.as_deref().map(Name::to_string),
         };
         self.index.catch_up().await;
+        let mut cluster = None;
+        if matches!(spec.report, ReportName::Volume) && spec.account.is_none() && spec.partner.is_none() {
+            let totals = self.index.totals(Scope::Cluster, period.clone(), None).await?;
+            cluster = totals.into_values().next();
+        }
         let report = produce(
             self.index.clone(),
             ReportRequest {
@@ -257,7 +267,7 @@ impl ReportJob {
         let stem = format!("{name}-{}", due.to_timestamp().strftime("%Y%m%dT%H%M%SZ"));
         let rows = report.rows.len();
         let statements = report.statements().join("\n");
-        let figures = figures(&report);
+        let figures = figures(&report, cluster.as_ref());
         let (csv, html) = argosy_util::task::blocking(move || (report.to_csv(), report.to_html())).await?;
         let attachments = vec![
             Attachment {

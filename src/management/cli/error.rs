@@ -169,8 +169,13 @@ impl CliError {
             }
             (ProblemCode::PreconditionFailed, Some((kind, name))) if members.exists == Some(true) => {
                 message = format!("{kind} `{name}` already exists");
+                let route = if is_partner {
+                    " add a route to it with --route NAME,"
+                } else {
+                    ""
+                };
                 format!(
-                    "choose another name, or change it with `argosy {} set {name}`",
+                    "choose another name,{route} or change it with `argosy {} set {name}`",
                     command_of(kind, name)
                 )
             }

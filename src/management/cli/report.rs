@@ -8,6 +8,7 @@ use serde_json::Value;
 use crate::error::CliError;
 use crate::file::PeriodArgs;
 use crate::output::{self, Format, one_line};
+use crate::resource::read::warn_of_unknown_partners;
 use crate::{Context, Run};
 
 /// The subcommands of `argosy report` that print a report.
@@ -73,6 +74,7 @@ impl Run for ReportCommand {
 
 impl ReportArgs {
     async fn print(self, context: &Context, name: ReportName) -> Result<(), CliError> {
+        warn_of_unknown_partners(context, self.partner.as_slice()).await;
         let report = context
             .call(GetReport {
                 report: name,

@@ -142,6 +142,10 @@ impl RemoteBackend {
 
 #[async_trait]
 impl TransferBackend for RemoteBackend {
+    fn end_backoff(&self) {
+        self.server.pool.end_backoff();
+    }
+
     async fn check_available(&self) -> Result<(), StorageError> {
         self.server.run_repeatable(b"", |client, _| client.ping()).await?;
         Ok(())

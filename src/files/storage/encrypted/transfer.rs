@@ -209,6 +209,10 @@ impl TransferBackend for EncryptedBackend {
         self.inner.publish_temporary(request, name, replace).await
     }
 
+    fn end_backoff(&self) {
+        self.inner.end_backoff();
+    }
+
     async fn check_available(&self) -> Result<(), StorageError> {
         self.inner.check_available().await
     }

@@ -18,6 +18,8 @@ use crate::{AdminApi, limits};
 /// How long a response waits for the files to be moved or deleted.
 const MAX_WAIT: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The folder in which the storages keep the default archives.
+const ARCHIVE_FOLDER: &str = ".argosy-archive";
 
 fn deleted<'a>(view: &'a View, transaction: &Transaction) -> Vec<&'a Object<Partner>> {
     let keys = transaction.deletes.iter().filter(|key| key.kind == Kind::Partner);
@@ -34,6 +36,35 @@ pub fn describe(visible: &View, plan: FolderPlan) -> DeletionFolder {
             None => plan.stays.map(|reason| reason.to_string()),
         },
     }
+}
+
+/// Describes the default archives that go with `partner`. `*` stands for the folder of each day.
+pub fn archives(before: &View, after: &View, partner: &Name) -> Vec<DeletionFolder> {
+    let mut folders = Vec::new();
+    for transfer in before.transfers.values() {
+        if transfer.spec.partner.as_deref() == Some(partner)
+            && !after.contains(Kind::Transfer, &transfer.name)
+            && transfer.spec.uses_default_archive()
+            && let Some(base) = transfer.spec.default_archive_base(before)
+            && let Some(storage) = before.storages.get(&base.storage)
+            && storage.spec.partner.is_none()
+            && !storage.spec.read_only
+            && let Ok(path) = base
+                .path
+                .join(format!("{ARCHIVE_FOLDER}/*/{}", transfer.name).as_bytes())
+        {
+            folders.push(DeletionFolder {
+                folder: StoragePath::new(&base.storage, &path),
+                stays_because: None,
+            });
+        }
+    }
+    folders
+}
+
+/// Returns whether `folder` is in a default archive.
+pub fn is_archive(folder: &StoragePath) -> bool {
+    folder.path.components().any(|name| name == ARCHIVE_FOLDER.as_bytes())
 }
 
 fn list_folders(removal: &Removal) -> String {
@@ -58,8 +89,11 @@ pub fn add_warnings(plan: &mut Plan, view: &View, visible: &View, transaction: &
                     "its files are deleted, which cannot be undone".to_owned(),
                 );
             }
-            for folder in users.plan(view, partner) {
-                let DeletionFolder { folder, stays_because } = describe(visible, folder);
+            let folders = users
+                .plan(view, partner)
+                .into_iter()
+                .map(|folder| describe(visible, folder));
+            for DeletionFolder { folder, stays_because } in folders.chain(archives(view, &after, &partner.name)) {
                 let warning = match stays_because {
                     Some(reason) => format!("{folder} stays as it is, because {reason}"),
                     None => format!("the files in {folder} are {action}"),

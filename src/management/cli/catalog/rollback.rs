@@ -88,7 +88,10 @@ fn print_skipped(planned: &Planned, with_credentials: bool) -> Result<(), CliErr
     };
     let mut text = String::new();
     for SkippedFields { kind, name, fields } in planned.skipped.iter().flatten() {
-        text += &format!("{kind} `{name}` keeps {}{hint}\n", one_line(&fields.join(", ")));
+        text += &format!(
+            "Not restored in {kind} `{name}`: {}{hint}\n",
+            one_line(&fields.join(", "))
+        );
     }
     output::emit(&text)
 }

@@ -17,6 +17,7 @@ use crate::client::target::GlobalArgs;
 use crate::error::{CliError, Exit};
 use crate::event_log::EventLogCommand;
 use crate::output::{self, Format, format_time, one_line};
+use crate::resource::read::warn_of_unknown_partners;
 use crate::{Context, Run, block_on, limits};
 
 /// Subcommands of `argosy events`.
@@ -202,6 +203,7 @@ impl Run for QueryCommand {
                 oldest_first,
                 csv,
             } => {
+                warn_of_unknown_partners(context, &filter.partner).await;
                 let order = if oldest_first { Order::Oldest } else { Order::Newest };
                 search(context, filter.into_filter(until, id)?, order, limit, csv).await
             }
@@ -210,6 +212,7 @@ impl Run for QueryCommand {
                 cursor_file,
                 csv,
             } => {
+                warn_of_unknown_partners(context, &filter.partner).await;
                 let filter = filter.into_filter(None, None)?;
                 let mut cursor = Cursor::open(cursor_file)?;
                 let mut printer = Printer::new(context.format, csv)?;

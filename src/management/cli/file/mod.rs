@@ -18,6 +18,7 @@ use self::change::ChangeCommand;
 use crate::confirm::ConfirmArgs;
 use crate::error::CliError;
 use crate::output::{self, ColumnOf, Format, describe, format_time, one_line};
+use crate::resource::read::warn_of_unknown_partners;
 use crate::{Context, Run, parse};
 
 const STATES: &[&str] = &[
@@ -198,6 +199,7 @@ impl Run for FileCommand {
                 period,
                 limit,
             } => {
+                warn_of_unknown_partners(context, partner.as_slice()).await;
                 let filter = TrackingFilter {
                     partner,
                     account,
@@ -281,6 +283,7 @@ impl Run for ExpectedCommand {
             account,
             period,
         } = self;
+        warn_of_unknown_partners(context, partner.as_slice()).await;
         let list = context
             .call(ListDeadlines {
                 filter: AccountFilter { account, partner },

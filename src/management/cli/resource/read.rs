@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use argosy_api::ProblemCode;
 use argosy_api::changes::{GetRevision, RevisionPage};
 use argosy_api::objects::{GetObject, ListObjects, NamePattern, Object};
 use argosy_api::options::{Consistency, Paging, ReadOptions};
-use argosy_model::catalog::Kind;
+use argosy_model::catalog::{Kind, ObjectId};
 use argosy_model::ids::Name;
 use argosy_model::schema::for_display;
 use clap::Args;
@@ -77,6 +78,30 @@ pub async fn get(context: &Context, kind: Kind, name: &Name) -> Result<Reply<Obj
     let name = name.clone();
     let read = ReadOptions::default();
     context.call(GetObject { kind, name, read }).await
+}
+
+/// Warns of each name in a filter that no partner has. It is not an error, because a deleted partner still has records.
+pub async fn warn_of_unknown_partners(context: &Context, names: &[String]) {
+    for text in names.iter().filter(|text| ObjectId::parse(text).is_none()) {
+        let mut is_unknown = true;
+        if let Ok(name) = Name::parse(text) {
+            // A search must not wait for a quorum.
+            let read = ReadArgs { local: true }.options();
+            let found = context
+                .call(GetObject {
+                    kind: Kind::Partner,
+                    name,
+                    read,
+                })
+                .await;
+            is_unknown = found.is_err_and(|error| error.code == Some(ProblemCode::NotFound));
+        }
+        if is_unknown {
+            output::warn(format!(
+                "no current partner is named `{text}`; see `argosy partner list`"
+            ));
+        }
+    }
 }
 
 /// Fetches all objects of a kind that match `filter`.

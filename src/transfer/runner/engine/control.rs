@@ -69,6 +69,9 @@ impl TransferRun {
         match command {
             TransferCommand::Run => {
                 let now = self.node.clock.now();
+                for endpoint in config.endpoints.values() {
+                    endpoint.end_backoff();
+                }
                 self.requests.add(Request::Run);
                 self.queue.retry_now();
                 Ok(TransferReply::Started(now))

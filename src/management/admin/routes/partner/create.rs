@@ -227,7 +227,7 @@ async fn check_empty(call: &Call, view: &View, transaction: &Transaction, folder
     // The catalog decides whether the caller may know that.
     plan::preview(call, &call.caller, transaction.clone()).boxed().await?;
     let reason = Message::hinted(
-        format!("is needed, because {folder} already has files"),
+        format!("is needed, because {folder} already has files, or cannot be listed"),
         format!(
             "choose another folder; if the files are meant for this partner, give {} as its folder",
             folder.path

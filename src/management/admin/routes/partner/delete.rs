@@ -100,6 +100,7 @@ fn prepare(call: &Call, name: &Name, deletes_files: bool) -> Result<(Transaction
             .collect(),
         ..PartnerDeletion::default()
     };
+    details.folders.extend(partner_files::archives(&view, &after, name));
     details.kept.retain(|kept| {
         kept.object
             .known()
@@ -153,7 +154,10 @@ fn uncollected_files(view: &View, transaction: &Transaction, details: &PartnerDe
     {
         let key = ObjectKey::new(Kind::Transfer, &transfer.name);
         let source = StoragePath::new(&transfer.spec.source.storage, &transfer.spec.source.path);
-        let mut going = details.folders.iter().filter(|entry| entry.stays_because.is_none());
+        let mut going = details
+            .folders
+            .iter()
+            .filter(|entry| entry.stays_because.is_none() && !partner_files::is_archive(&entry.folder));
         if !transaction.deletes.contains(&key) && going.any(|entry| entry.folder.is_within(&source)) {
             clauses.push(format!(
                 "{key} will not get the partner's files that it has not taken yet"

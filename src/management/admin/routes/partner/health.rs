@@ -45,8 +45,8 @@ pub struct Facts {
     pub overdue: Option<BTreeMap<Name, DueTime>>,
     authenticator: Authenticator,
     held_files: Vec<TrackedFile>,
-    /// The reason for each account whose last attempt to log in has failed.
-    failed_logins: BTreeMap<ObjectId, String>,
+    /// The time and the reason for each account whose last attempt to log in has failed.
+    failed_logins: BTreeMap<ObjectId, (UnixMillis, String)>,
     /// The client certificates with which each account has logged in.
     presented: BTreeMap<ObjectKey, Vec<Credential>>,
 }
@@ -341,7 +341,10 @@ impl Facts {
                 "tell the partner, or set a new one",
             );
         }
-        if let Some(reason) = self.failed_logins.get(&account.id) {
+        // A later change, such as enabling the partner, may have removed the cause.
+        if let Some((time, reason)) = self.failed_logins.get(&account.id)
+            && *time > partner.changed_at
+        {
             let clause = format!("failed in its last attempt to log in: {reason}");
             return check(
                 Warning,
@@ -439,7 +442,7 @@ pub fn newest(call: &Call, types: &[EventType], limit: usize) -> Search {
     }
 }
 
-async fn failed_logins(call: &Call) -> Option<BTreeMap<ObjectId, String>> {
+async fn failed_logins(call: &Call) -> Option<BTreeMap<ObjectId, (UnixMillis, String)>> {
     let mut search = newest(call, &[EventType::LoginFailed], MAX_EXAMINED);
     search.filter.since = Some(call.node.clock.now() - FAILURE_PERIOD);
     let page = call.try_index(|index| index.search(search).boxed()).await?;
@@ -452,9 +455,10 @@ async fn failed_logins(call: &Call) -> Option<BTreeMap<ObjectId, String>> {
         if let Some(login) = record.decode()
             && let Some(id) = login.attribution.account_id
             && let Event::LoginFailed { reason, .. } = login.event
-            && accepted.get(&id.to_string()).map(|latest| latest.time) < record.time()
+            && let Some(time) = record.time()
+            && accepted.get(&id.to_string()).is_none_or(|latest| latest.time < time)
         {
-            failed.entry(id).or_insert(reason);
+            failed.entry(id).or_insert((time, reason));
         }
     }
     Some(failed)

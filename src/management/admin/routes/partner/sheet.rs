@@ -69,8 +69,10 @@ pub(super) fn of(view: &View, name: &Name, fallback_host: Option<&str>) -> Resul
     }
     writer.add(files);
     if writer.shows_host && settings.public_host.is_none() {
-        let warning =
-            format!("the sheet gives {host} as our address; if partners use another, set the public host name");
+        let warning = format!(
+            "the sheet gives {host} as our address; if partners use another, set the public host name: \
+             `argosy settings set --public-host HOST`"
+        );
         writer.sheet.warnings.push(warning);
     }
     Ok(writer.sheet)

@@ -384,12 +384,20 @@ impl Tester {
         Some(match found.unwrap_or_else(|elapsed| Err(elapsed.into())) {
             Ok(()) => Check::new(&key, Passed, Message::new(format!("the folder {folder} exists"))),
             Err(error) if error.kind() == ErrorKind::NotFound => match usage {
-                FolderUse::Source if is_remote => missing(Failed, "ask the partner for the right folder"),
+                FolderUse::Source if is_remote => {
+                    let base = match storage.spec.remote().map(|remote| remote.root.as_str()) {
+                        None | Some("") => "the login folder or URL".to_owned(),
+                        Some(root) => format!("{root} on the server"),
+                    };
+                    missing(
+                        Failed,
+                        &format!("the path starts at {base}; correct it, or the `root` of the storage"),
+                    )
+                }
                 FolderUse::Source => missing(Warning, "nothing is transferred until it does"),
                 _ if is_remote => missing(Warning, "it is created on first use; confirm it with the partner"),
                 _ => return None,
             },
-            // The node's own connections to a server pause after a failure, although a new one has just worked.
             Err(error) => {
                 let detail = format!("the folder {folder} could not be checked: {error}");
                 let result = if is_remote { Warning } else { Failed };

@@ -78,13 +78,13 @@ struct CreateArgs {
     /// Fingerprint of their SFTP server; without it, the server's key is shown for you to confirm
     #[arg(long, value_name = "FINGERPRINT")]
     host_key: Option<String>,
-    /// Their folder from which we fetch files
+    /// Their folder from which we fetch files: absolute, or relative to the login folder; always below a path in the URL
     #[arg(long, value_name = "PATH")]
     pull_from: Option<String>,
     /// Delete the files that we have fetched from their server
     #[arg(long)]
     delete_pulled: bool,
-    /// Their folder to which we send files
+    /// Their folder to which we send files, given like --pull-from
     #[arg(long, value_name = "PATH")]
     push_to: Option<String>,
     /// Reach them through this gateway

@@ -50,7 +50,7 @@ enum TransferCommand {
         /// Only list the files that would be taken; works while the transfer is paused
         #[arg(long)]
         dry_run: bool,
-        /// Wait until the run has ended, and exit with code 6 if a file has failed or is in doubt, also from an earlier run
+        /// Wait until the run has ended, and exit with code 6 if the transfer is blocked, or a file has failed or is in doubt, also from an earlier run
         #[arg(long, conflicts_with = "dry_run")]
         wait: bool,
         /// Maximum time to wait; the run continues after it
@@ -146,7 +146,12 @@ async fn await_run(
         let report = status.report.unwrap_or_default();
         if let Some(run) = report.last_run.filter(|run| run.started_at >= requested_at) {
             context.print(&status::format_run(&run), &json!(run))?;
+            report.note.iter().for_each(output::warn);
             return match report.failed + report.in_doubt {
+                0 if status.state == TransferState::Blocked => {
+                    let reason = format!("the transfer is blocked: {}", status.error.unwrap_or_default());
+                    Err(CliError::new(Exit::Partial, reason).with_hint("correct the cause, and run it again"))
+                }
                 0 if run.failed == 0 => Ok(()),
                 0 => Err(CliError::new(Exit::Partial, "not every file was delivered")
                     .with_hint(format!("run `argosy file list --transfer {name}`"))),

@@ -113,9 +113,17 @@ pub(super) fn point_at_answer(problem: Problem, answers: &Answers) -> Problem {
         return Problem::about_field(problem.code, answer, &field.reason);
     }
     if problem.members.exists == Some(true) {
-        return problem
-            .with_field(naming_answer(answers))
-            .with_hint("choose another name");
+        let is_partner = problem
+            .members
+            .object
+            .as_ref()
+            .is_some_and(|key| key.kind == Kind::Partner);
+        let hint = if is_partner {
+            "choose another name, or add a route to that partner"
+        } else {
+            "choose another name"
+        };
+        return problem.with_field(naming_answer(answers)).with_hint(hint);
     }
     if problem.code == ProblemCode::NestedHomes {
         return problem.with_field("folder").with_hint("choose another folder");

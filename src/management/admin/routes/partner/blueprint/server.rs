@@ -1,7 +1,7 @@
 //! Converts the answers about a partner's server to the spec of a storage.
 
 use argosy_api::Problem;
-use argosy_api::onboarding::Answers;
+use argosy_api::onboarding::{Answers, Direction};
 use argosy_util::error::Message;
 use argosy_util::percent;
 use http::Uri;
@@ -35,9 +35,11 @@ pub(super) fn spec(answers: &Answers) -> Result<Value, Problem> {
         return Err(malformed());
     }
     let host = authority.host().trim_matches(['[', ']']);
-    // Without a path, folders are relative to the login folder.
-    let root = decode(uri.path().trim_end_matches('/'));
+    let mut root = decode(uri.path().trim_end_matches('/'));
     let scheme = uri.scheme_str().unwrap_or_default().to_ascii_lowercase();
+    if root.is_empty() && scheme != "https" && has_absolute_folders(answers)? {
+        root.push('/');
+    }
     let mut spec = match scheme.as_str() {
         "sftp" => json!({ "type": "sftp", "host": host, "port": port, "root": root }),
         "ftpes" | "ftps" => {
@@ -73,6 +75,21 @@ pub(super) fn spec(answers: &Answers) -> Result<Value, Problem> {
         spec["tls"] = json!({ "ca_certificates": answers.server_ca });
     }
     Ok(spec)
+}
+
+/// Returns whether the folders start at the server's root instead of the login folder. A storage has only one of the two.
+fn has_absolute_folders(answers: &Answers) -> Result<bool, Problem> {
+    let is_absolute = |folder: Option<&str>| folder.is_some_and(|path| path.starts_with('/'));
+    let pull = is_absolute(answers.pull_from.as_deref());
+    let push = is_absolute(answers.push_to.as_deref());
+    if answers.direction == Some(Direction::Both) && pull != push {
+        let reason = Message::hinted(
+            "must be an absolute path, because the other folder is",
+            "start both with a slash, or neither for paths below the login folder",
+        );
+        return Err(Problem::invalid(if pull { "push_to" } else { "pull_from" }, reason));
+    }
+    Ok(pull || push)
 }
 
 fn decode(text: &str) -> String {

@@ -114,6 +114,11 @@ fn errors_name_the_answer() {
         ("a", json!({ "via": "login", "push_to": "/in" }), "push_to"),
         ("a", json!({ "via": "login", "schedule": "0 1 * * *" }), "schedule"),
         ("a", json!({ "pgp": true }), "via"),
+        (
+            "a",
+            json!({ "server_url": "sftp://b", "direction": "both", "pull_from": "out", "push_to": "/in" }),
+            "pull_from",
+        ),
         ("a", json!({ "server_url": "sftp://b" }), "direction"),
         ("a", json!({ "server_url": "sftp://b", "direction": "both" }), "push_to"),
         (
@@ -130,5 +135,19 @@ fn errors_name_the_answer() {
         let problem = derived(name, &answers).err();
         let found = problem.and_then(|problem| problem.members.field);
         assert_eq!(found.as_deref(), Some(field), "{answers}");
+    }
+}
+
+#[test]
+fn absolute_folder_starts_at_the_root_of_the_server() {
+    for (url, folder, root) in [
+        ("sftp://b", "/out", "/"),
+        ("sftp://b", "out", ""),
+        ("sftp://b/data", "/out", "/data"),
+    ] {
+        let answers = json!({ "server_url": url, "direction": "in", "pull_from": folder });
+        let created = derived("a", &answers).unwrap().created;
+        assert_eq!(created[1].1["root"], root, "{answers}");
+        assert_eq!(created[2].1["source"]["path"], "/out");
     }
 }
