@@ -15,7 +15,7 @@ fn request_id(output: &CommandOutput) -> String {
 }
 
 #[track_caller]
-fn request(administrator: &Administrator<'_>, line: &str) -> String {
+pub fn request(administrator: &Administrator<'_>, line: &str) -> String {
     request_id(&administrator.cli(&format!("{line} --reason CHG-1")))
 }
 

@@ -1,7 +1,7 @@
 //! Tests of the admin API.
 
 mod api;
-mod approval;
+pub mod approval;
 mod changes;
 pub(super) mod events;
 mod history;

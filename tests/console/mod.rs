@@ -16,6 +16,7 @@ mod approval;
 mod as2;
 mod everyday;
 mod links;
+mod partners;
 mod resources;
 mod review;
 mod tenants;

@@ -2,4 +2,5 @@
 
 mod create;
 mod delete;
+pub mod lifecycle;
 mod rotate;

@@ -10,6 +10,7 @@ pub mod browser;
 pub mod bucket;
 pub mod client;
 pub mod cluster;
+pub mod gnupg;
 pub mod http;
 pub mod ldap;
 pub mod limits;

@@ -1,52 +1,12 @@
 //! The steps of transfers, with GnuPG as the partner.
 
 use std::fs;
-use std::process::Command;
 
 use serde_json::json;
 
 use super::{Fixture, await_file, await_names, names};
+use crate::support::gnupg::GnuPg;
 use crate::support::{Cluster, concurrent_guard, shared_cluster};
-
-/// A partner who uses GnuPG in the folder `home`.
-struct Partner {
-    home: tempfile::TempDir,
-}
-
-impl Partner {
-    /// Runs a shell script in which `gpg` needs no terminal, and returns its output.
-    #[track_caller]
-    fn run(&self, script: &str) -> String {
-        let gpg = r#"gpg() { command gpg --batch --trust-model always --pinentry-mode loopback "$@"; }"#;
-        let mut command = Command::new("sh");
-        command.args(["-ec", &format!("{gpg}\n{script}")]);
-        let output = command
-            .env("GNUPGHOME", self.home.path())
-            .current_dir(&self.home)
-            .output()
-            .unwrap();
-        assert!(
-            output.status.success(),
-            "{script}: {}",
-            String::from_utf8_lossy(&output.stderr)
-        );
-        String::from_utf8(output.stdout).unwrap()
-    }
-
-    fn read(&self, name: &str) -> Vec<u8> {
-        fs::read(self.home.path().join(name)).unwrap()
-    }
-}
-
-impl Drop for Partner {
-    fn drop(&mut self) {
-        let mut command = Command::new("gpgconf");
-        let _ = command
-            .args(["--kill", "gpg-agent"])
-            .env("GNUPGHOME", self.home.path())
-            .status();
-    }
-}
 
 #[test]
 fn files_are_exchanged_with_gnupg() {
@@ -56,9 +16,7 @@ fn files_are_exchanged_with_gnupg() {
     let ours = outgoing.name.clone();
     let theirs = incoming.name.clone();
     let cli = |line: String, input: &[u8]| cluster.cli(0, &line.split(' ').collect::<Vec<_>>(), input);
-    let partner = Partner {
-        home: tempfile::tempdir().unwrap(),
-    };
+    let partner = GnuPg::create();
     cli(format!("pgp-key create {ours} --user-id argosy --valid-for 30d"), b"").assert_ok();
     let public = cli(format!("pgp-key export {ours}"), b"").stdout;
     fs::write(partner.home.path().join("argosy.asc"), public).unwrap();

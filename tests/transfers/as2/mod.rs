@@ -65,7 +65,7 @@ impl Peer {
     }
 
     /// Returns the requests with the file `name`.
-    fn requests(&mut self, name: &str) -> Vec<Value> {
+    pub fn requests(&mut self, name: &str) -> Vec<Value> {
         let all = self.call("received", json!({}));
         all.as_array()
             .unwrap()
