@@ -91,7 +91,7 @@ impl Interface for PartnerPages {
         let fields = [
             ("Address", address.as_str()),
             ("Our user name", Sshd::USER),
-            ("Transfer files", "Every day"),
+            ("Transfer files", "Every day at"),
             ("Time of day", "02:00"),
             ("Their OpenPGP key", pgp_key),
         ];
