@@ -144,7 +144,8 @@ struct Site<'a> {
 impl<'a> Site<'a> {
     fn create(cluster: &'a Cluster) -> Self {
         let mut erp = login(cluster, "erp").account;
-        erp.spec["home"]["folder"] = json!("/partners");
+        erp.spec["mounts"] =
+            json!([{"path": "/partners", "storage": "files", "folder": "/partners", "grants": [{"allow": ["all"]}]}]);
         erp.put(cluster, 0);
         let http = Service::create_as(cluster, "http", &json!({}));
         Self { cluster, http }
@@ -183,6 +184,7 @@ impl Companies {
     /// Installs the keys on the sheets, after which the test of every partner must succeed.
     fn connect(&self, interface: &mut dyn Interface) {
         let armored = "(?s)-----BEGIN .*?-----END [A-Z ]+-----";
+        await_text("cannot be used", || interface.show("bank"));
         let sheet = interface.sheet("bank");
         self.server.authorize(&extract(&sheet, r"ssh-\S+ AAAA\S+"));
         fs::write(self.gpg.home.path().join("argosy.asc"), extract(&sheet, armored)).unwrap();
@@ -192,6 +194,7 @@ impl Companies {
             let result = interface.test(name);
             assert!(result.contains("test succeeded"), "{result}");
         }
+        await_text("All is well", || interface.show("bank"));
         assert_eq!(fs::read_dir(self.server.home()).unwrap().count(), 0);
     }
 
@@ -200,9 +203,11 @@ impl Companies {
         upload(cluster, "acme", "inbox/order.csv", "7 anvils");
         assert_eq!(site.read("acme/inbox/order.csv").unwrap(), "7 anvils");
 
-        upload(cluster, "erp", "globex/outbox/reply.edi", "accepted");
-        upload(cluster, "erp", "bank/outbox/payments.csv", "pay 12");
-        run(cluster, "transfer run bank-out --wait");
+        upload(cluster, "erp", "partners/globex/outbox/reply.edi", "accepted");
+        upload(cluster, "erp", "partners/bank/outbox/payments.csv", "pay 12");
+        // The test has ended the pause after the logins that were refused before the key was installed.
+        let output = cluster.cli(0, &words("transfer run bank-out --wait"), b"").assert_ok();
+        assert!(!output.stderr.contains("blocked"), "{}", output.stderr);
         let decrypted = self.gpg.run(&format!(
             "gpg --status-file status --decrypt {}/payments.csv.pgp; grep -q GOODSIG status; grep -q DECRYPTION_OKAY status",
             self.server.home().display()

@@ -174,7 +174,7 @@ impl Pool {
                 let delay = backoff::delay(FIRST_LOGIN_DELAY, MAX_LOGIN_DELAY, state.refusals);
                 let next = (Clock::system().now() + delay).to_rfc3339();
                 reason.detail += &format!(
-                    " (no new login is tried before {next}, unless you change the storage or run its transfer)"
+                    " (no new login is tried before {next}, unless you change or test the storage, or run its transfer)"
                 );
                 Some((RemoteError::LoginRefused(reason.clone()), Instant::now() + delay))
             }

@@ -111,6 +111,11 @@ impl ProbeTarget for Probe {
         })
     }
 
+    fn forget_failure(&self) {
+        self.pool.forget_failure();
+        self.last.lock().take_if(|last| last.result.is_err());
+    }
+
     fn create_marker(&self) -> BoxFuture<'_, Result<u64, ProbeError>> {
         no_markers()
     }

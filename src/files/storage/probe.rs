@@ -85,6 +85,9 @@ pub trait ProbeTarget: Send + Sync {
         Box::pin(async {})
     }
 
+    /// Forgets a failure to connect, so that the next check or operation contacts the server.
+    fn forget_failure(&self) {}
+
     /// Returns how this node uses the storage, if it is an object store.
     fn object_store(&self) -> Option<ObjectStoreReport> {
         None

@@ -43,6 +43,28 @@ enum Question {
     /// Did the storage pass a probe that started within this time? The sender passes the age of its own failure. An
     /// older probe could predate a fault that all nodes share, and all of them would then leave the rotation.
     PassedWithin(Duration),
+    /// Does the storage pass a new probe? This ends the pause after a refused login.
+    PassesRetry,
+}
+
+/// Makes every member try a remote storage again, because it has passed a test.
+///
+/// A test of settings that are not saved says nothing about the saved ones, and has no effect.
+pub async fn retry_after_test(node: &NodeHandle, tested: &Object<Storage>) {
+    let is_saved = node
+        .view()
+        .storages
+        .get(&tested.name)
+        .is_some_and(|saved| saved.spec == tested.spec);
+    if !is_saved || !tested.spec.is_remote() || node.view().is_partner_disabled(tested.spec.partner.as_ref()) {
+        return;
+    }
+    let request = Request {
+        storage: tested.name.clone(),
+        root: tested.spec.location().to_string(),
+        question: Question::PassesRetry,
+    };
+    node.call_all(ROUTE, &request, limits::STORAGE_QUERY_TIMEOUT).await;
 }
 
 /// The results of this node's probes. Clones share them.
@@ -174,20 +196,23 @@ impl StorageProbes {
         let received_at = Instant::now();
         // The sender may have applied a new storage just before this node.
         let entry = self.wait_for_entry(request, |_| true).await?;
-        match request.question {
-            Question::HasMarker(marker) => entry.target.has_marker(marker).await.ok(),
-            Question::PassedWithin(age) => {
-                let is_recent = |entry: &Entry| {
-                    let result = entry.result.as_ref();
-                    result.is_some_and(|result| received_at.saturating_duration_since(result.started_at) <= age)
-                };
-                if !is_recent(&entry) {
-                    entry.wake.notify_one();
-                }
-                let result = self.wait_for_entry(request, is_recent).await?.result?;
-                Some(!result.state.is_failure())
+        let age = match request.question {
+            Question::HasMarker(marker) => return entry.target.has_marker(marker).await.ok(),
+            Question::PassedWithin(age) => age,
+            Question::PassesRetry => {
+                entry.target.forget_failure();
+                Duration::ZERO
             }
+        };
+        let is_recent = |entry: &Entry| {
+            let result = entry.result.as_ref();
+            result.is_some_and(|result| received_at.saturating_duration_since(result.started_at) <= age)
+        };
+        if !is_recent(&entry) {
+            entry.wake.notify_one();
         }
+        let result = self.wait_for_entry(request, is_recent).await?.result?;
+        Some(!result.state.is_failure())
     }
 
     async fn wait_for_entry(&self, request: &Request, condition: impl Fn(&Entry) -> bool) -> Option<Entry> {

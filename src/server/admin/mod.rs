@@ -54,6 +54,8 @@ pub fn start(cx: &Components) -> Arc<AdminApi> {
     let as2 = cx.as2.clone();
     let metrics = cx.node.metrics.clone();
     let supervisor = cx.supervisor.clone();
+    let node = cx.node.clone();
+    let test_storage = storage_test::tester(cx.vfs.clone(), object_stores::unsealer(&cx.node), cx.gateways.clone());
     AdminApi::new(AdminApiDeps {
         node: cx.node.clone(),
         audit: Some(AuditDeps {
@@ -63,7 +65,17 @@ pub fn start(cx: &Components) -> Arc<AdminApi> {
         handlers: Some(cx.handlers.clone()),
         scanners: cx.scanners.clone(),
         files: Some(Arc::new(account_files::VfsFiles(cx.vfs.clone(), cx.keyring.clone()))),
-        storage_tester: storage_test::tester(cx.vfs.clone(), object_stores::unsealer(&cx.node), cx.gateways.clone()),
+        storage_tester: Arc::new(move |storage, options| {
+            let node = node.clone();
+            let running = test_storage(Arc::clone(&storage), options);
+            Box::pin(async move {
+                let test = running.await;
+                if test.report.error.is_none() {
+                    argosy_vfs::storage_probe::retry_after_test(&node, &storage).await;
+                }
+                test
+            })
+        }),
         as2_tester: Arc::new(move |partner| {
             let as2 = as2.clone();
             Box::pin(async move {

@@ -64,9 +64,6 @@ pub fn tester(vfs: Vfs, unseal: Unseal, gateways: Arc<argosy_gateway::Links>) ->
                 }
             };
             let result = tokio::time::timeout(STORAGE_TEST_TIMEOUT, run).await;
-            if matches!(result, Ok(Ok(()))) && !storage.is_draft() {
-                vfs.endpoint("admin", &storage).end_backoff();
-            }
             let mut outcome = std::mem::take(&mut *test.0.lock());
             if let Err(error) = result.unwrap_or(Err(TestError::TimedOut)) {
                 if matches!(error, TestError::Connect(RemoteError::LoginRefused(_))) {

@@ -31,7 +31,9 @@ pub struct EnforcementTarget {
 ///
 /// A service also refers to groups, but its port does not depend on them. Otherwise a revoked account would be reported
 /// as still having access because a port is in use.
-pub fn affected_objects(view: &View, transaction: &Transaction) -> BTreeSet<String> {
+///
+/// A partner's server that was not there `before` is left out if we log in with a key, which the partner has yet to authorize.
+pub fn affected_objects(before: &View, view: &View, transaction: &Transaction) -> BTreeSet<String> {
     let puts = transaction.puts.iter().map(|(name, spec)| (spec.kind(), name));
     // Includes the objects that an applied file lists but does not change.
     let expected = transaction.expected.iter().map(|(key, _)| key);
@@ -42,6 +44,15 @@ pub fn affected_objects(view: &View, transaction: &Transaction) -> BTreeSet<Stri
         let mut dependencies = references.iter().filter(|key| key.kind != Kind::Group);
         if dependencies.any(|key| objects.contains(&(key.kind, &key.name))) {
             objects.insert((Kind::Service, name));
+        }
+    }
+    for (name, spec) in &transaction.puts {
+        if let Spec::Storage(storage) = spec
+            && storage.partner.is_some()
+            && storage.sftp().is_some_and(|sftp| sftp.private_key.is_some())
+            && !before.contains(Kind::Storage, name)
+        {
+            objects.remove(&(Kind::Storage, name));
         }
     }
     objects.iter().map(|(kind, name)| format!("{kind}/{name}")).collect()

@@ -271,7 +271,7 @@ pub async fn commit_and_respond(api: &Arc<AdminApi>, caller: &Caller, change: Ch
         ..Changed::default()
     };
     if let Some((wait, transaction)) = waited_for {
-        let objects = enforced::affected_objects(&view, &transaction);
+        let objects = enforced::affected_objects(&before, &view, &transaction);
         changed.enforced = enforced::wait_for_members(api, &EnforcementTarget { revision, objects }, wait).await;
     }
     Ok(changed)

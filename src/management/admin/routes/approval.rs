@@ -159,6 +159,7 @@ async fn approve(
     };
     let folders = PartnerFolders::added_by(&call.node.view(), &transaction);
     let partners = partner_files::concerned(&call.node.view(), &transaction);
+    let before = call.node.view();
     let revision = propose::commit(&call, &call.caller, decision(id, true)).await?;
     let mut changed = Changed {
         revision,
@@ -173,7 +174,7 @@ async fn approve(
         .warnings
         .extend(partner_files::wait(&call, revision, &partners).boxed().await);
     if let Some(wait) = wait {
-        let objects = enforced::affected_objects(&call.view(), &transaction);
+        let objects = enforced::affected_objects(&before, &call.view(), &transaction);
         changed.enforced = enforced::wait_for_members(&call, &EnforcementTarget { revision, objects }, wait).await;
     }
     Ok(changed)

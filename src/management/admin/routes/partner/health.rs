@@ -45,6 +45,8 @@ pub struct Facts {
     pub overdue: Option<BTreeMap<Name, DueTime>>,
     authenticator: Authenticator,
     held_files: Vec<TrackedFile>,
+    /// The reason for each storage that has failed its latest probe on some node.
+    failed_storages: BTreeMap<Name, String>,
     /// The time and the reason for each account whose last attempt to log in has failed.
     failed_logins: BTreeMap<ObjectId, (UnixMillis, String)>,
     /// The client certificates with which each account has logged in.
@@ -64,6 +66,7 @@ impl Facts {
             overdue: None,
             authenticator: call.authenticator.clone(),
             held_files: Vec::new(),
+            failed_storages: BTreeMap::new(),
             failed_logins: BTreeMap::new(),
             presented: BTreeMap::new(),
         }
@@ -73,7 +76,18 @@ impl Facts {
     pub async fn read(call: &Call) -> Self {
         let view = call.view();
         let mut this = Self::of_configuration(call, view.clone());
-        for status in transfer::statuses(call, &view, AdminRole::Viewer).await {
+        let (statuses, members) = tokio::join!(
+            transfer::statuses(call, &view, AdminRole::Viewer),
+            call.node.member_reports(crate::limits::PEER_DEADLINE),
+        );
+        for member in members {
+            for (name, storage) in member.result.map(|report| report.storages).unwrap_or_default() {
+                if storage.state.is_failure() {
+                    this.failed_storages.insert(name, storage.reason.unwrap_or_default());
+                }
+            }
+        }
+        for status in statuses {
             this.transfers.insert(status.name.clone(), status);
         }
         let overdue = call
@@ -189,6 +203,14 @@ impl Facts {
                     "test the partner to see its fingerprint",
                 );
                 checks.push(Check::new(&ObjectKey::new(Kind::Storage, name), Failed, message));
+            } else if let Some(reason) = self.failed_storages.get(name) {
+                let message = Message::hinted(
+                    format!("the server `{name}` cannot be used"),
+                    "check that the partner has set up our login, and then test the partner",
+                );
+                let mut check = Check::new(&ObjectKey::new(Kind::Storage, name), Warning, message);
+                check.steps.push(reason.clone());
+                checks.push(check);
             }
         }
         checks.extend(self.check_configuration(partner, scope));

@@ -276,7 +276,7 @@ impl Writer<'_> {
     fn add_transfer(&mut self, transfer: &Transfer, files: &mut SheetSection) {
         let view = self.view;
         let times = match &transfer.trigger.cron {
-            Some(cron) => format!(": {}", self.describe_times(cron, transfer.time_zone.as_deref())),
+            Some(cron) => format!(" · {}", self.describe_times(cron, transfer.time_zone.as_deref())),
             None => String::new(),
         };
         if self.is_their_storage(transfer.source.storage.name()) {
