@@ -44,6 +44,12 @@ fn run(cluster: &Cluster, line: &str) -> String {
     cluster.cli(0, &words(line), b"").assert_ok().stdout
 }
 
+/// Returns the configuration without its revision.
+fn export(cluster: &Cluster) -> String {
+    let text = run(cluster, "export");
+    Vec::from_iter(text.lines().filter(|line| !line.starts_with("revision:"))).join("\n")
+}
+
 struct Cli<'a>(&'a Cluster);
 
 impl Interface for Cli<'_> {
@@ -230,7 +236,7 @@ impl Companies {
 pub fn assert_lifecycle(cluster: &Cluster, interface: &mut dyn Interface) {
     let site = Site::create(cluster);
     let mut companies = Companies::start();
-    let before = run(cluster, "export");
+    let before = export(cluster);
     companies.onboard(interface);
     companies.connect(interface);
     companies.exchange_files(&site);
@@ -253,7 +259,7 @@ pub fn assert_lifecycle(cluster: &Cluster, interface: &mut dyn Interface) {
     for (name, _) in PARTNERS {
         interface.delete(name);
     }
-    assert_eq!(run(cluster, "export"), before);
+    assert_eq!(export(cluster), before);
     acme.sftp("ls").assert_failed();
 
     companies.onboard(interface);
@@ -310,12 +316,12 @@ fn partner_of_a_tenant_comes_and_goes_under_approval() {
     let [anna, _] = ["anna", "bert"].map(|name| Administrator::create(&cluster, name, "--role owner"));
     run(&cluster, "settings set --approval-kind account,transfer");
     let with_approval = |line: &str| {
-        let before = run(&cluster, "export");
+        let before = export(&cluster);
         let id = crate::admin::approval::request(&fiona, line);
-        assert_eq!(run(&cluster, "export"), before);
+        assert_eq!(export(&cluster), before);
         anna.run(&format!("change-request approve {id} --wait"));
     };
-    let before = run(&cluster, "export");
+    let before = export(&cluster);
     let create = format!("partner create finance.acme --key-file {}.pub", test_key(0).display());
     let acme = login(&cluster, "finance.acme");
 
@@ -333,7 +339,7 @@ fn partner_of_a_tenant_comes_and_goes_under_approval() {
     assert!(acme.sftp("ls inbox").assert_ok().stdout.contains("order.csv"));
 
     with_approval("partner delete finance.acme --yes");
-    assert_eq!(run(&cluster, "export"), before);
+    assert_eq!(export(&cluster), before);
     await_text("kept", || fiona.run("partner deleted"));
     assert!(!sam.run("partner deleted").contains("acme"));
     with_approval(&create);

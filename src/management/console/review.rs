@@ -388,7 +388,7 @@ pub fn enforcement<T>(reply: &Changed<T>) -> String {
 }
 
 /// Returns the name, state and reason of each node that has not applied a change.
-fn lagging<T>(reply: &Changed<T>) -> Vec<(&String, &str, &String)> {
+pub fn lagging<T>(reply: &Changed<T>) -> Vec<(&String, &str, &String)> {
     let nodes = reply.enforced.iter().filter_map(|(name, state)| match state {
         Enforcement::Enforced => None,
         Enforcement::Pending(reason) => Some((name, "pending", reason)),

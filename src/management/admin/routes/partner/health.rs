@@ -260,7 +260,8 @@ impl Facts {
         let expires_at = credential.expires_at?;
         let time = format_time(expires_at);
         let subject = match credential.owner.kind {
-            Kind::PgpKey | Kind::Certificate => credential.owner.to_string(),
+            Kind::PgpKey => format!("OpenPGP key `{}`", credential.owner.name),
+            Kind::Certificate => credential.owner.to_string(),
             _ => format!("the {} of {}", credential.kind, credential.owner),
         };
         let lifetime = credential.created_at.map_or(i64::MAX, |start| expires_at.0 - start.0);

@@ -241,7 +241,8 @@ impl Tester {
             return Vec::new();
         };
         let key = ObjectKey::new(Kind::PgpKey, name);
-        let unreadable = Message::hinted(format!("{key} cannot be read on this node"), "see `argosy status`");
+        let subject = format!("OpenPGP key `{name}`");
+        let unreadable = Message::hinted(format!("{subject} cannot be read on this node"), "see `argosy status`");
         let unreadable = vec![Check::new(&key, Failed, unreadable)];
         let mut private = None;
         if let Some(secret) = &stored.spec.private_key {
@@ -257,11 +258,11 @@ impl Tester {
             let _permit = permit;
             let parsed = Key::from_stored(&stored.spec.public_key, private.as_deref().map(Vec::as_slice)).ok()?;
             let check = |usage: KeyUse| match parsed.check_use(usage, now) {
-                Ok(()) => Check::new(&key, Passed, Message::new(format!("{key} can {}", usage.verb()))),
+                Ok(()) => Check::new(&key, Passed, Message::new(format!("{subject} can {}", usage.verb()))),
                 Err(error) => Check::new(
                     &key,
                     Failed,
-                    Message::about(format!("{key} cannot {}: it", usage.verb()), &error),
+                    Message::about(format!("{subject} cannot {}: it", usage.verb()), &error),
                 ),
             };
             Some(Vec::from_iter(uses.into_iter().map(check)))

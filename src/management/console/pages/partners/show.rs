@@ -119,11 +119,14 @@ struct PartnerPage<'a> {
 
 async fn page(ctx: &Context, name: String, test: Option<PartnerTest>) -> Result {
     let partner = ctx.object(Kind::Partner, &name).await?;
-    let status = ctx
+    let mut status = ctx
         .call(GetPartnerStatus {
             name: partner.name.clone(),
         })
         .await?;
+    if test.as_ref().is_some_and(PartnerTest::has_failed) && status.health != PartnerHealth::Disabled {
+        status.health = PartnerHealth::Failing;
+    }
     render(&PartnerPage {
         ctx,
         encoded: encode(&name),

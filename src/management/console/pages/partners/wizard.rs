@@ -296,9 +296,13 @@ async fn submit(ctx: Context) -> Result {
         review::enforcement(&reply),
         details.summary.join(" ")
     );
+    let mut problems = reply.warnings.clone();
+    for (node, _, reason) in review::lagging(&reply) {
+        problems.push(format!("on {node}: {reason}"));
+    }
     let handover = Handover {
         result,
-        problems: reply.warnings,
+        problems,
         password: reply.details.password,
         invitation: reply.details.invitation,
     };

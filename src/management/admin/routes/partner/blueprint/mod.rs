@@ -330,6 +330,11 @@ impl<'a> Builder<'a> {
                 .summary
                 .push(format!("Files from the partner arrive in {received}."));
         }
+        if has_pgp {
+            self.blueprint
+                .summary
+                .push("They travel encrypted with OpenPGP.".to_owned());
+        }
         if answers.schedule.is_some() && !uses_schedule {
             return Err(Problem::invalid(
                 "schedule",
