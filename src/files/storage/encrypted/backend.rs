@@ -399,6 +399,10 @@ impl ProbeTarget for Probe {
         self.inner.conclude(sharing)
     }
 
+    fn forget_failure(&self) {
+        self.inner.forget_failure();
+    }
+
     fn object_store(&self) -> Option<ObjectStoreReport> {
         self.inner.object_store()
     }
