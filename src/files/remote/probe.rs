@@ -111,8 +111,8 @@ impl ProbeTarget for Probe {
         })
     }
 
-    fn forget_failure(&self) {
-        self.pool.forget_failure();
+    fn end_backoff(&self) {
+        self.pool.end_backoff();
         self.last.lock().take_if(|last| last.result.is_err());
     }
 

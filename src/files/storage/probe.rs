@@ -86,7 +86,7 @@ pub trait ProbeTarget: Send + Sync {
     }
 
     /// Forgets a failure to connect, so that the next check or operation contacts the server.
-    fn forget_failure(&self) {}
+    fn end_backoff(&self) {}
 
     /// Returns how this node uses the storage, if it is an object store.
     fn object_store(&self) -> Option<ObjectStoreReport> {

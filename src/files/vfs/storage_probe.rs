@@ -200,7 +200,7 @@ impl StorageProbes {
             Question::HasMarker(marker) => return entry.target.has_marker(marker).await.ok(),
             Question::PassedWithin(age) => age,
             Question::PassesRetry => {
-                entry.target.forget_failure();
+                entry.target.end_backoff();
                 Duration::ZERO
             }
         };

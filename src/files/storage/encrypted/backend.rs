@@ -399,8 +399,8 @@ impl ProbeTarget for Probe {
         self.inner.conclude(sharing)
     }
 
-    fn forget_failure(&self) {
-        self.inner.forget_failure();
+    fn end_backoff(&self) {
+        self.inner.end_backoff();
     }
 
     fn object_store(&self) -> Option<ObjectStoreReport> {
