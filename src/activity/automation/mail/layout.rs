@@ -109,7 +109,7 @@ mod tests {
         let layout = Layout {
             organization: "<x> & Co",
             title: "<x>",
-            text: "<x> https://a.example\n\n> <x>\n> https://b.example\n\n    <x>\n\n<x>: <x>\nSize: 5\n\nhttps://c.example/'<x>\n",
+            text: "<x> https://a.example\n\n> <x>\n> https://b.example\n\n    get <x>\n\n<x>: <x>\nSize: 5\n\nhttps://c.example/'<x>\n",
             footer: "<x>",
         };
         let html = layout.to_html();

@@ -20,6 +20,7 @@ pub(super) const UNCHECKED: &[(&str, &str)] = &[
         "capabilities probe clean_leftovers clean_expired lock_name check_conditions_available is_impaired",
     ),
     ("Monitor", "observe"),
+    ("TransferBackend", "end_backoff"),
     // These concern only the caller's own mounts and staged data.
     ("Backend", "stat_mount_folders trim_partials has_resumable remove_mark"),
     (

@@ -61,7 +61,15 @@ mod tests {
     #[test]
     fn operators_write_only_what_concerns_accounts() {
         for plural in Kind::ALL.map(|kind| kind.metadata().plural) {
-            let by_operators = ["accounts", "groups", "bans", "totp-enrollments", "expected-files"].contains(&plural);
+            let by_operators = [
+                "partners",
+                "accounts",
+                "groups",
+                "bans",
+                "totp-enrollments",
+                "expected-files",
+            ]
+            .contains(&plural);
             let expected = Requirement::Role(if by_operators {
                 AdminRole::Operator
             } else {

@@ -426,12 +426,16 @@ fn headings_list_existing_flags() {
     let root = help::command_tree(Cli::command());
     let kinds = argosy_model::catalog::Kind::ALL.into_iter();
     for kind in kinds.filter(|kind| kind.metadata().is_declarative) {
-        let path = kind.command().split(' ').chain(["set"]);
-        let set = path.fold(&root, |command, name| command.find_subcommand(name).unwrap());
+        let path = kind.command().split(' ');
+        let group = path.fold(&root, |command, name| command.find_subcommand(name).unwrap());
+        let verbs = ["create", "set"]
+            .into_iter()
+            .filter_map(|verb| group.find_subcommand(verb));
+        let arguments = Vec::from_iter(verbs.flat_map(|verb| verb.get_arguments()));
         let headings = kinds::extension(kind).headings.iter();
         for flag in headings.flat_map(|(_, flags)| flags.split_whitespace()) {
             assert!(
-                set.get_arguments().any(|arg| arg.get_long() == Some(flag)),
+                arguments.iter().any(|arg| arg.get_long() == Some(flag)),
                 "{kind:?} --{flag}"
             );
         }

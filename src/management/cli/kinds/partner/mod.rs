@@ -29,7 +29,7 @@ pub enum PartnerCommand {
     /// The test runs on the node that you are connected to, and fails if one of its checks does. It writes and removes a
     /// hidden file on the partner's server, and sends the file argosy-test.txt over AS2.
     Test(test::TestArgs),
-    /// Print what the partner needs to know: addresses, names, folders, our keys and deadlines
+    /// Print what the partner needs to know: addresses, folders and our keys
     Sheet(create::SheetArgs),
     #[command(flatten)]
     Removal(delete::RemovalCommand),
