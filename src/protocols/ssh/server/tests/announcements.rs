@@ -27,15 +27,12 @@ async fn openssh_learns_every_key_whichever_was_negotiated() {
     let (fixture, keys) = start();
     for (algorithm, compression) in [("ssh-ed25519", "no"), ("rsa-sha2-256", "yes"), ("rsa-sha2-512", "no")] {
         let known_hosts = fixture.path().join(algorithm);
+        let line = |key: &PublicKey| format!("[127.0.0.1]:{} {}\n", fixture.port, key.to_openssh().unwrap());
+        std::fs::write(&known_hosts, line(&keys[0]) + &line(&keys[1])).unwrap();
         let template = fixture.client("sftp", "alice");
         // The first value of an option counts.
         let output = Command::new("sftp")
-            .args([
-                "-b",
-                "/dev/null",
-                "-oUpdateHostKeys=yes",
-                "-oStrictHostKeyChecking=accept-new",
-            ])
+            .args(["-b", "/dev/null", "-oUpdateHostKeys=yes", "-oStrictHostKeyChecking=yes"])
             .arg(format!("-oUserKnownHostsFile={}", known_hosts.display()))
             .arg(format!("-oHostKeyAlgorithms=^{algorithm}"))
             .arg(format!("-oCompression={compression}"))
