@@ -25,6 +25,7 @@ options:
 
 RETURN = """
 changes: {description: The objects that were created or updated., type: list, elements: str, returned: always}
+consequences: {description: What changes for partners and transfers., type: list, elements: dict, returned: always}
 """
 
 # As one string, the objects are hidden without hiding every name in the messages too.
@@ -53,15 +54,16 @@ def keep_passwords(objects):
 
 
 def plan(objects):
-    """Returns the planned change of each object that would change, by kind and name."""
-    changes = node.query("apply", "--file", "-", "--dry-run", stdin=json.dumps(objects))["plan"]["changes"]
+    """Returns the planned change of each object that would change, by kind and name, and the consequences."""
+    planned = node.query("apply", "--file", "-", "--dry-run", stdin=json.dumps(objects))["plan"]
 
     def is_real(change):
         # Importing the same key again changes only the time of the import.
         fields = [field["field"] for field in change.get("fields", [])]
         return change["action"] != "unchanged" and (fields != ["spec.created_at"] or change.get("secrets_changed"))
 
-    return {(change["kind"], change["name"]): change for change in changes if is_real(change)}
+    changes = {(change["kind"], change["name"]): change for change in planned["changes"] if is_real(change)}
+    return changes, planned.get("consequences", [])
 
 
 def keep_other_secrets(objects, changes):
@@ -89,14 +91,18 @@ def apply(module):
     keeps_secrets = not module.params["update_secrets"]
     if keeps_secrets:
         keep_passwords(objects)
-    changes = plan(objects)
+    changes, consequences = plan(objects)
     if keeps_secrets and keep_other_secrets(objects, changes):
-        changes = plan(objects)
+        changes, consequences = plan(objects)
     if changes and not module.check_mode:
         changed = json.dumps([item for item in objects if (item["kind"], item["name"]) in changes])
         node.argosy("apply", "--file", "-", "--wait", "--wait-timeout", ENFORCEMENT_TIMEOUT, stdin=changed)
     summary = [f"{change['action']} {kind} {name}" for (kind, name), change in changes.items()]
-    return {"changed": bool(changes), "changes": summary, "diff": {"prepared": "\n".join(summary)}}
+    for consequence in consequences:
+        if module.check_mode and consequence["breaks"]:
+            module.warn(consequence["text"])
+    diff = {"prepared": "\n".join([consequence["text"] for consequence in consequences] + summary)}
+    return {"changed": bool(changes), "changes": summary, "consequences": consequences, "diff": diff}
 
 
 if __name__ == "__main__":

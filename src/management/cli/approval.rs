@@ -151,6 +151,7 @@ fn render(review: &RequestReview) -> String {
         return text + &format!("Objects: {}\n", review.request.subject());
     };
     text += &format!("Expires: {}\n\n", format_time(review.request.expires_at));
+    text += &diff::render_consequences(&plan.consequences);
     for change in plan.changes.iter().filter(|change| change.action != Action::Unchanged) {
         text += &diff::render_change(change);
     }

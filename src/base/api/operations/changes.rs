@@ -139,6 +139,9 @@ pub struct Planned {
 /// The effects of a change.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Plan {
+    /// What changes for partners and transfers, the most serious first. Only a dry run reports it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub consequences: Vec<Consequence>,
     /// The effect on each object.
     pub changes: Vec<ObjectDiff>,
     /// The number of objects for each action.
@@ -149,12 +152,25 @@ pub struct Plan {
     pub access: AccessReview,
 }
 
+/// What a change means for partners, transfers or the people who are notified.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Consequence {
+    /// A full sentence.
+    pub text: String,
+    /// Whether something stops working or loses a protection.
+    #[serde(default)]
+    pub breaks: bool,
+    /// Whether a rollback cannot undo it.
+    #[serde(default)]
+    pub irreversible: bool,
+}
+
 /// How a change affects what users may do.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct AccessReview {
     /// The number of local accounts whose access changes.
     pub accounts: usize,
-    /// Whether anyone may do something that they could not do before.
+    /// Whether anyone may do something that they could not do before, apart from new accounts in their own folders.
     pub widens: bool,
     /// One entry for each set of users who are affected alike. Those that widen access come first.
     pub changes: Vec<AccessChange>,
@@ -163,7 +179,14 @@ pub struct AccessReview {
 impl AccessReview {
     /// Summarizes the review in a sentence.
     pub fn headline(&self) -> String {
-        let verb = if self.widens { "widens" } else { "narrows" };
+        let mut effects = self.changes.iter().flat_map(|change| &change.effects);
+        let verb = if self.widens {
+            "widens"
+        } else if effects.all(|effect| effect.initial) {
+            "sets up"
+        } else {
+            "narrows"
+        };
         match self.accounts {
             0 => format!("This change {verb} access."),
             count => format!(
@@ -207,8 +230,11 @@ impl AccessChange {
 pub struct Effect {
     /// What follows the user's name: `can now download from /inbox`.
     pub text: String,
-    /// Whether it allows something new.
+    /// Whether it allows something new, and is not `initial`.
     pub widens: bool,
+    /// Whether it describes a new account that reaches only its own folders.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub initial: bool,
 }
 
 /// The effective permissions in a folder, in words.

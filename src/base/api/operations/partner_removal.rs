@@ -47,6 +47,9 @@ pub struct PartnerDeletion {
     pub needs_approval: bool,
     /// Identifies the objects with their revisions, and the folders.
     pub digest: String,
+    /// What changes for partners and transfers. Only a dry run reports it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub consequences: Vec<crate::changes::Consequence>,
     /// The objects that go.
     pub deleted: Vec<Open<ObjectKey>>,
     /// The shared objects, which stay.

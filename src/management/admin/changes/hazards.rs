@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use argosy_model::access::Access;
 use argosy_model::catalog::{
-    Account, AfterDelivery, FtpSecurity, Grant, GrantScope, Kind, Listings, ObjectKey, Operations, ProviderSource,
-    Spec, StorageBackend, StoragePath, Transfer, View, folders,
+    Account, AfterDelivery, Grant, GrantScope, Kind, Listings, ObjectKey, Operations, ProviderSource, Spec,
+    StoragePath, Transfer, View, folders,
 };
 use argosy_util::text::enumerate;
 use futures_util::{StreamExt, stream};
@@ -28,7 +28,8 @@ pub fn of_views([before, after]: [&Arc<View>; 2], changed: &[ObjectKey]) -> Vec<
     for key in changed {
         let specific = match key.kind {
             Kind::Account => inherited(before, after, key),
-            Kind::Storage if after.is_encrypted(&key.name) && !before.is_encrypted(&key.name) => Some(vec![
+            // For an existing storage, this is among the consequences.
+            Kind::Storage if after.is_encrypted(&key.name) && !before.contains(key.kind, &key.name) => Some(vec![
 "encryption cannot be turned off again; other programs cannot read or add files, and the files are lost if the cluster and its backups are".to_owned()]),
             Kind::Storage => exposure(before, after, key),
             Kind::Tenant => Some(Vec::from_iter(closed_metrics(before, key.kind).map(str::to_owned))),
@@ -203,16 +204,10 @@ fn trusted_servers(before: &View, after: &View, key: &ObjectKey) -> Option<Vec<S
 /// Warns of a storage that starts to be reached through a gateway without encryption.
 fn exposure(before: &View, after: &View, key: &ObjectKey) -> Option<Vec<String>> {
     let is_exposed = |view: &View| {
-        view.storages
-            .get(&key.name)
-            .is_some_and(|storage| match &storage.spec.backend {
-                _ if storage.spec.remote().is_none_or(|remote| remote.gateways.is_empty()) => false,
-                StorageBackend::Ftp(ftp) => ftp.security == FtpSecurity::None,
-                StorageBackend::Webdav(http) | StorageBackend::Http(http) => {
-                    http.url.to_ascii_lowercase().starts_with("http:")
-                }
-                _ => false,
-            })
+        view.storages.get(&key.name).is_some_and(|storage| {
+            storage.spec.remote().is_some_and(|remote| !remote.gateways.is_empty())
+                && super::consequences::is_clear(&storage.spec)
+        })
     };
     let warning = "the connection is not encrypted, so the gateway can read the password and the files";
     (is_exposed(after) && !is_exposed(before)).then(|| vec![warning.to_owned()])

@@ -4,6 +4,7 @@ pub mod access;
 pub mod approval;
 pub mod build;
 mod concealed;
+pub mod consequences;
 pub mod diff;
 pub mod disabled_partners;
 pub mod enforced;

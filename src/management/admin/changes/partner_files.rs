@@ -83,11 +83,8 @@ pub fn add_warnings(plan: &mut Plan, view: &View, visible: &View, transaction: &
             let mut action = "moved aside";
             if transaction.partner_files.contains(&FileRequest::Delete(partner.id)) {
                 action = "deleted";
-                warn(
-                    plan,
-                    &partner.name,
-                    "its files are deleted, which cannot be undone".to_owned(),
-                );
+                plan.consequences
+                    .insert(0, super::consequences::deleted_files(partner.title()));
             }
             let folders = users
                 .plan(view, partner)
@@ -106,9 +103,9 @@ pub fn add_warnings(plan: &mut Plan, view: &View, visible: &View, transaction: &
         let folders = list_folders(removal);
         if !folders.is_empty() {
             let revision = removal.revision;
-            let warning = format!(
-                "the files that change {revision} moved aside from {folders} are deleted, which cannot be undone"
-            );
+            let warning = format!("the files that change {revision} moved aside from {folders} are deleted");
+            plan.consequences
+                .insert(0, super::consequences::deleted_files(removal.partner.as_str()));
             warn(plan, &removal.partner, warning);
         }
         for folder in &removal.shared {

@@ -7,13 +7,13 @@ use std::sync::Arc;
 
 use argosy_api::Problem;
 use argosy_api::changes::{Action, Changed, Plan, Planned};
-use argosy_model::catalog::{ApprovalOptions, Object, ObjectKey, Outcome, Spec, Transaction, View};
+use argosy_model::catalog::{ApprovalOptions, Kind, Object, ObjectKey, Outcome, Spec, Transaction, View};
 use argosy_model::clock::UnixMillis;
 use argosy_util::crypto::sha256;
 use futures_util::FutureExt;
 
 use super::partner_folders::PartnerFolders;
-use super::{access, hazards, propose};
+use super::{consequences, hazards, propose};
 use crate::AdminApi;
 use crate::changes::diff;
 use crate::security::authn::Caller;
@@ -136,14 +136,19 @@ pub async fn review(api: &AdminApi, caller: &Caller, transaction: Transaction) -
     let changed = plan.changes.iter().filter(|change| change.action != Action::Unchanged);
     let changed =
         Vec::from_iter(changed.filter_map(|change| Some(ObjectKey::new(*change.kind.known()?, &change.name))));
-    plan.access = access::review(api, [view.clone(), after.clone()], changed.clone()).await?;
+    let impact = consequences::review(api, [view.clone(), after.clone()], changed.clone()).await?;
+    plan.consequences = impact.consequences;
+    plan.access = impact.access;
     add_warnings(&mut plan, hazards::of_views([&view, &after], &changed));
     if caller.tenants().is_some() {
         add_warnings(&mut plan, hazards::used_by_providers(&api.node.view(), &changed));
     }
     // A tenant may not see the cluster's mail server.
     if caller.tenants().is_none() || api.node.view().mail_server().is_none() {
-        add_warnings(&mut plan, super::undeliverable::hazards(&after, &changed));
+        let mut found = super::undeliverable::hazards(&after, &changed);
+        // The loss of the last mail server is among the consequences.
+        found.retain(|(key, _)| key.kind != Kind::SmtpServer);
+        add_warnings(&mut plan, found);
     }
     super::partner_files::add_warnings(&mut plan, &api.node.view(), &view, &transaction)?;
     let encoded = serde_json::to_vec(&plan).map_err(Problem::internal)?;

@@ -3,6 +3,7 @@
 mod access;
 mod callers;
 mod certificates;
+mod consequences;
 mod events;
 mod follow;
 mod history;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use argosy_api::changes::{AccessReview, Action, FieldDiff, ObjectDiff, Planned};
+use argosy_api::changes::{AccessReview, Action, Consequence, FieldDiff, ObjectDiff, Planned};
 use argosy_model::schema::for_display;
 use argosy_util::text::visible;
 use serde_json::Value;
@@ -21,8 +21,13 @@ pub fn render_change(change: &ObjectDiff) -> String {
             rows.push((path.to_owned(), format!("{before} -> {after}")));
         }
     }
+    let state = match change.action {
+        Action::Create => "(set)",
+        Action::Delete => "(removed)",
+        _ => "(changed)",
+    };
     for secret in &change.secrets_changed {
-        rows.push((secret.clone(), "(changed)".to_owned()));
+        rows.push((secret.clone(), state.to_owned()));
     }
     let width = rows.iter().map(|(field, _)| field.chars().count()).max().unwrap_or(0);
     let verb = match change.action {
@@ -46,7 +51,21 @@ pub fn render_change(change: &ObjectDiff) -> String {
     output::sanitize(&text)
 }
 
-/// Renders the changes in a plan, followed by the number of unchanged objects.
+/// Renders one line for each consequence, and an empty line after the last. `!` marks what breaks.
+pub fn render_consequences(consequences: &[Consequence]) -> String {
+    let mut text = String::new();
+    for consequence in consequences {
+        let mark = if consequence.breaks { '!' } else { '*' };
+        let label = if consequence.irreversible { "Irreversible: " } else { "" };
+        text += &format!("{mark} {label}{}\n", visible(&consequence.text));
+    }
+    if !text.is_empty() {
+        text.push('\n');
+    }
+    text
+}
+
+/// Renders the consequences and changes in a plan, followed by the number of unchanged objects.
 pub fn render_plan(planned: &Planned) -> String {
     let changes = planned.plan.iter().flat_map(|plan| &plan.changes);
     let (unchanged, changed): (Vec<_>, Vec<_>) = changes.partition(|change| change.action == Action::Unchanged);
@@ -56,7 +75,10 @@ pub fn render_plan(planned: &Planned) -> String {
         (false, 0) => {}
         (false, unchanged) => text.push_str(&format!("{unchanged} unchanged.\n")),
     }
-    text.extend(planned.plan.iter().map(|plan| render_access(&plan.access)));
+    if let Some(plan) = &planned.plan {
+        text.insert_str(0, &render_consequences(&plan.consequences));
+        text += &render_access(&plan.access);
+    }
     text.extend(
         planned
             .needs_approval
@@ -65,7 +87,7 @@ pub fn render_plan(planned: &Planned) -> String {
     text
 }
 
-/// Renders the effect of a change on access. `+` marks what widens it.
+/// Renders the effect of a change on access. `+` marks what is gained.
 pub fn render_access(review: &AccessReview) -> String {
     if review.changes.is_empty() {
         return String::new();
@@ -73,12 +95,13 @@ pub fn render_access(review: &AccessReview) -> String {
     let mut lines = vec![String::new(), review.headline()];
     for change in &review.changes {
         lines.push(format!("  {}", change.subject()));
-        lines.extend(
-            change
-                .effects
-                .iter()
-                .map(|effect| format!("    {} {}", if effect.widens { '+' } else { '-' }, effect.text)),
-        );
+        lines.extend(change.effects.iter().map(|effect| {
+            format!(
+                "    {} {}",
+                if effect.widens || effect.initial { '+' } else { '-' },
+                effect.text
+            )
+        }));
         lines.extend(
             change
                 .folders
@@ -254,6 +277,15 @@ mod tests {
             "group `g` created\ngroup `x` deleted\n    warning: \u{FFFD}\n1 unchanged.\n"
         );
         assert_eq!(render(json!([unchanged])), "No changes.\n");
+    }
+
+    #[test]
+    fn plan_starts_with_its_consequences() {
+        let created = json!({ "kind": "account", "name": "a", "action": "create", "secrets_changed": ["password"] });
+        let plan =
+            json!({ "consequences": [{ "text": "It stops.", "breaks": true }], "changes": [created], "counts": {} });
+        let text = render_plan(&serde_json::from_value(json!({ "plan": plan })).unwrap());
+        assert_eq!(text, "! It stops.\n\naccount `a` created\n    password  (set)\n");
     }
 
     #[test]

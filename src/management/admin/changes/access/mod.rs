@@ -13,7 +13,8 @@ use argosy_model::catalog::inherit::RuleSet;
 use argosy_model::catalog::tables::shares::SharePolicy;
 use argosy_model::catalog::{
     Account, AllowList, GrantScope, Hours, IdentityProvider, Kind, Network, Object, ObjectKey, Operation, Operations,
-    Pattern, RequiredAuth, Restrictions, Rights, StaticDefault, TenantSet, USERNAME_PLACEHOLDER, View, inherit,
+    Pattern, RequiredAuth, Restrictions, Rights, StaticDefault, StoragePath, TenantSet, USERNAME_PLACEHOLDER, View,
+    folders, inherit,
 };
 use argosy_model::clock::UnixMillis;
 use argosy_model::identity::ExternalIdentity;
@@ -36,9 +37,22 @@ pub async fn review(api: &AdminApi, views: [Arc<View>; 2], changed: Vec<ObjectKe
         .map_err(|_| Problem::internal("failed to review the change"))?
 }
 
+/// The loss of a user who is disabled or deleted.
+pub(super) const NO_LOGIN: &str = "no longer be able to log in";
+
+/// Who loses something.
+pub(super) enum Affected {
+    /// The name of a local account.
+    Account(String),
+    /// Other users, in words.
+    Other(String),
+}
+
 /// A review that is being collected.
 #[derive(Default)]
-struct Findings {
+pub(super) struct Findings {
+    /// What stops working, as it follows "will", and for whom.
+    pub(super) losses: BTreeMap<String, Vec<Affected>>,
     /// The number of local accounts whose access changes.
     accounts: usize,
     /// Each change, without its users, and those whom it affects.
@@ -63,7 +77,7 @@ impl Findings {
         self.users.entry(change).or_default().push(user);
     }
 
-    fn finish(self) -> Result<AccessReview, Problem> {
+    pub(super) fn finish(self) -> Result<AccessReview, Problem> {
         if self.is_too_large() {
             let detail = "the change has too many different effects on access to be reviewed";
             return Err(Problem::new(ProblemCode::TooLarge, detail).with_hint("split it into smaller changes"));
@@ -86,7 +100,8 @@ impl Findings {
     }
 }
 
-fn compare(views: [&Arc<View>; 2], changed: &[ObjectKey]) -> Findings {
+/// Compares two views that differ only in the objects `changed`.
+pub(super) fn compare(views: [&Arc<View>; 2], changed: &[ObjectKey]) -> Findings {
     let mut review = Findings::default();
     let named = |kind| {
         BTreeSet::from_iter(
@@ -108,6 +123,15 @@ fn compare(views: [&Arc<View>; 2], changed: &[ObjectKey]) -> Findings {
     for key in changed.iter().filter(|key| key.kind != Kind::Account) {
         let mut change = Difference::default();
         change.safeguards(views, key);
+        if key.kind == Kind::ApiToken {
+            change.role(views.map(|view| {
+                let token = &view.api_tokens.get(&key.name)?.spec;
+                let administrator = &view.administrators.get(token.administrator.name())?.spec;
+                Some(administrator.rights().limited_to(&token.tenants))
+            }));
+            change.add_to(&mut review, format!("API token {}", key.name));
+            continue;
+        }
         change.add_to(&mut review, format!("{} {}", key.kind, key.name));
     }
     for name in named(Kind::Administrator) {
@@ -130,6 +154,12 @@ fn compare(views: [&Arc<View>; 2], changed: &[ObjectKey]) -> Findings {
     for name in candidates(Kind::Account) {
         accounts.insert(name);
     }
+    let transferred = Vec::from_iter(
+        views[0]
+            .transfers
+            .values()
+            .flat_map(|transfer| transfer.spec.locations()),
+    );
     for name in accounts {
         if review.is_too_large() {
             break;
@@ -137,6 +167,8 @@ fn compare(views: [&Arc<View>; 2], changed: &[ObjectKey]) -> Findings {
         let users = views.map(|view| Some(User::new(view, view.accounts.get(name)?, None)));
         let mut change = Difference {
             placeholder_for: (!edited.contains(name)).then_some(name),
+            is_account: true,
+            is_initial: matches!(&users, [None, Some(new)] if !new.reaches_others(name, &transferred)),
             ..Difference::default()
         };
         change.users(users);
@@ -328,6 +360,42 @@ impl User {
         Some([format!("{}:{}", place.storage, place.path), root])
     }
 
+    /// Returns whether the account `name` has a folder that is not only its own. Transfers use the folders `transferred`.
+    fn reaches_others(&self, name: &str, transferred: &[StoragePath]) -> bool {
+        let Ok(own) = Name::parse(name) else { return true };
+        let key = ObjectKey::new(Kind::Account, &own);
+        let view = self.access.view();
+        let account = self.access.account();
+        let partner = account.partner.as_deref().unwrap_or(&own).as_str();
+        self.access.mounts().any(|mount| {
+            let place = mount.location();
+            let is_named = mount
+                .folder
+                .components()
+                .any(|part| part == name.as_bytes() || part == partner.as_bytes());
+            let is_in_home = account
+                .home
+                .as_ref()
+                .is_some_and(|home| place.is_within(&home.location()));
+            // A home that is meant to contain others does not own the folders that are named after them.
+            let is_owner = |other: &Name| {
+                let is_parent = is_named
+                    && view
+                        .accounts
+                        .get(other)
+                        .is_some_and(|other| other.spec.allow_nested_homes);
+                *other != own && !is_parent
+            };
+            !(is_named || is_in_home)
+                || mount.folder.is_root()
+                || folders::home_within(view, mount, &key).is_some()
+                || view.accounts.with_home_containing(&place, 2).into_iter().any(is_owner)
+                || transferred
+                    .iter()
+                    .any(|folder| folder.is_within(&place) || (!is_named && place.is_within(folder)))
+        })
+    }
+
     fn is_scanned(&self, folder: &VirtualPath) -> bool {
         self.access.mount_of(folder).is_some_and(|mount| {
             mount.scanner.is_some()
@@ -350,6 +418,11 @@ fn list_text(list: &serde_json::Value) -> String {
 struct Difference<'a> {
     /// This name is replaced in locations, so that the members of a group have the same effects.
     placeholder_for: Option<&'a str>,
+    is_account: bool,
+    /// Whether the user is a new account that reaches only its own folders.
+    is_initial: bool,
+    /// What stops working, as it follows "will".
+    losses: Vec<String>,
     effects: Vec<Effect>,
     folders: Vec<FolderChange>,
 }
@@ -357,6 +430,14 @@ struct Difference<'a> {
 impl Difference<'_> {
     fn add_to(mut self, review: &mut Findings, user: String) {
         self.effects.sort_by_key(|effect| !effect.widens);
+        for loss in self.losses {
+            let affected = if self.is_account {
+                Affected::Account(user.clone())
+            } else {
+                Affected::Other(user.clone())
+            };
+            review.losses.entry(loss).or_default().push(affected);
+        }
         let change = AccessChange {
             users: Vec::new(),
             effects: self.effects,
@@ -366,7 +447,15 @@ impl Difference<'_> {
     }
 
     fn say(&mut self, text: String, widens: bool) {
-        self.effects.push(Effect { text, widens });
+        self.effects.push(Effect {
+            text,
+            widens: widens && !self.is_initial,
+            initial: self.is_initial,
+        });
+    }
+
+    fn lose(&mut self, what: &str) {
+        self.losses.push(format!("no longer be able to {what}"));
     }
 
     fn can(&mut self, is_gained: bool, what: &str) {
@@ -397,14 +486,15 @@ impl Difference<'_> {
                 .tenants
                 .as_ref()
                 .map(|tenants| format!("the tenant {}", enumerate(tenants.iter().map(Name::as_str))));
-            self.can(
-                is_gained,
-                &format!(
-                    "administer {} as {}",
-                    subject.as_deref().unwrap_or("the cluster"),
-                    rights.role.as_str()
-                ),
+            let what = format!(
+                "administer {} as {}",
+                subject.as_deref().unwrap_or("the cluster"),
+                rights.role.as_str()
             );
+            self.can(is_gained, &what);
+            if !is_gained {
+                self.lose(&what);
+            }
         }
     }
 
@@ -425,6 +515,11 @@ impl Difference<'_> {
             None => everything.to_owned(),
             Some(entries) => enumerate(Vec::from_iter(entries.iter().map(show)).iter().map(String::as_str)),
         };
+        match new {
+            _ if includes(new, old) => {}
+            Some([]) => self.lose(&format!("{verb} {everything}")),
+            _ => self.losses.push(format!("only be able to {verb} {}", describe(new))),
+        }
         if !includes(old, new) {
             self.say(format!("can now {verb} {}", describe(new)), true);
         } else if !includes(new, old) {
@@ -461,6 +556,11 @@ impl Difference<'_> {
         for (folder, patterns) in &folders {
             self.folder(users, folder, patterns);
         }
+        match enabled {
+            [None, _] => self.losses.clear(),
+            [Some(_), None] => self.losses = vec![NO_LOGIN.to_owned()],
+            [Some(_), Some(_)] => {}
+        }
     }
 
     fn expiry(&mut self, times: [Option<UnixMillis>; 2], verb: &str) {
@@ -481,6 +581,9 @@ impl Difference<'_> {
                 .chain(from.limits.difference(&to.limits))
             {
                 self.can(is_gained, what);
+                if !is_gained {
+                    self.lose(what);
+                }
             }
         }
         let [before, after] =
@@ -570,6 +673,9 @@ impl Difference<'_> {
             && is_mount_point
             && old != new
         {
+            if old.is_some() {
+                self.losses.push(format!("no longer see the present files in {folder}"));
+            }
             let place = if old.is_some_and(|[same, _]| same == *place) {
                 root
             } else {
@@ -592,6 +698,9 @@ impl Difference<'_> {
                 old.is_scanned(folder),
                 &format!("upload to {folder} without a virus scan"),
             );
+            if old.is_scanned(folder) {
+                self.losses.push("be able to upload files unscanned".to_owned());
+            }
         }
         self.permissions(folder.to_string(), usual);
         for pattern in patterns.iter().filter(|pattern| may_match(pattern, folder)) {
@@ -615,6 +724,14 @@ impl Difference<'_> {
     }
 
     fn permissions(&mut self, folder: String, [old, new]: [Operations; 2]) {
+        let lost = old.without(new);
+        match [Operation::Read, Operation::Write].map(|operation| lost.contains(operation)) {
+            [true, true] => self.lose(&format!("download from or upload to {folder}")),
+            [true, false] => self.lose(&format!("download from {folder}")),
+            [false, true] => self.lose(&format!("upload to {folder}")),
+            _ if lost != Operations::NONE => self.lose(&format!("{} in {folder}", lost.describe())),
+            _ => {}
+        }
         for (is_gained, operations) in [(true, new.without(old)), (false, old.without(new))] {
             let phrases = [(Operation::Read, "download from"), (Operation::Write, "upload to")];
             for (_, phrase) in phrases.iter().filter(|(operation, _)| operations.contains(*operation)) {

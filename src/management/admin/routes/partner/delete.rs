@@ -15,7 +15,7 @@ use argosy_util::text::plural;
 use futures_util::FutureExt;
 
 use crate::changes::propose::Change;
-use crate::changes::{partner_deletion, partner_files, plan, propose};
+use crate::changes::{consequences, partner_deletion, partner_files, plan, propose};
 use crate::limits;
 use crate::peers::{ListSessionsRequest, SESSIONS};
 use crate::request::dispatch::{Call, Route, change_route, route};
@@ -49,7 +49,16 @@ async fn delete(call: Call, request: DeletePartner) -> Result<Changed<PartnerDel
     let uncollected = uncollected_files(&call.view(), &transaction, &details);
     details.in_flight.extend(uncollected);
     if request.dry_run.dry_run {
+        let changed = Vec::from_iter(transaction.keys());
         let preview = plan::preview(&call, &call.caller, transaction).boxed().await?;
+        let views = [preview.before.clone(), preview.after];
+        details.consequences = consequences::review(&call, views, changed).await?.consequences;
+        if request.options.delete_files {
+            let partner = find(&preview.before.partners, &request.name)?;
+            details
+                .consequences
+                .insert(0, consequences::deleted_files(partner.title()));
+        }
         details.dry_run = true;
         details.needs_approval = preview.needs_approval;
         return Ok(Changed {

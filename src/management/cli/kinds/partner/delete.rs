@@ -153,7 +153,7 @@ fn render(deletion: &PartnerDeletion, deletes_files: bool) -> String {
     } else {
         "Folders that are moved aside"
     };
-    let mut text = String::new();
+    let mut text = diff::render_consequences(&deletion.consequences);
     for (heading, lines) in [
         ("Objects that are deleted", &deleted),
         ("Shared objects that stay", &kept),

@@ -1,0 +1,153 @@
+//! Who is no longer notified, and which records are no longer kept.
+
+use argosy_model::catalog::actions::{ActionSpec, SyslogTransport};
+use argosy_model::catalog::{
+    BackupSchedule, EventHandler, ExpectedFile, Kind, ReportSchedule, Settings, SmtpSecurity, SmtpServer,
+};
+use argosy_model::ids::Name;
+
+use super::{Report, Severity, Subject, words};
+
+impl Report<'_> {
+    /// Names the addresses that are only in `old`.
+    pub(super) fn unsubscribed(&mut self, old: &[String], new: &[String], what: &str) {
+        let removed = old.iter().filter(|address| !new.contains(address));
+        self.breaks(removed.cloned().map(Subject::Proper), format!("no longer get {what}"));
+    }
+
+    pub(super) fn settings(&mut self, old: &Settings) {
+        let new = self.after.settings();
+        self.unsubscribed(&old.mail.operators, &new.mail.operators, "the mail for operators");
+        for (was_sent, is_sent, what) in [
+            (old.mail.failed_files, new.mail.failed_files, "failed files"),
+            (old.mail.late_files, new.mail.late_files, "late files"),
+            (
+                old.mail.expiring_credentials,
+                new.mail.expiring_credentials,
+                "expiring credentials",
+            ),
+            (old.mail.change_requests, new.mail.change_requests, "change requests"),
+        ] {
+            if was_sent && !is_sent {
+                self.unsubscribed(&old.mail.operators, &[], &format!("mail about {what}"));
+            }
+        }
+        if old.time_zone != new.time_zone {
+            let scheduled =
+                self.transfers_where(&|transfer| transfer.trigger.cron.is_some() && transfer.time_zone.is_none());
+            self.say(
+                Severity::Notice,
+                scheduled,
+                format!("run by the time in {}", new.time_zone),
+            );
+        }
+        if let Some(limit) = new.max_inactivity
+            && old.max_inactivity.is_none_or(|old| limit.0 < old.0)
+        {
+            self.breaks(
+                words(format!("accounts that are not used for {limit}")),
+                crate::changes::access::NO_LOGIN,
+            );
+        }
+        if let Some(limit) = new.passwords.max_age
+            && old.passwords.max_age.is_none_or(|old| limit.0 < old.0)
+        {
+            self.breaks(
+                words(format!("passwords that are older than {limit}")),
+                "have to be changed",
+            );
+        }
+        if new.audit.max_age.0 < old.audit.max_age.0 {
+            let events = words(format!("events that are older than {}", new.audit.max_age));
+            self.say(Severity::Irreversible, events, "be deleted from the audit log");
+        }
+    }
+
+    pub(super) fn smtp_server(&mut self, name: &Name, old: &SmtpServer, new: Option<&SmtpServer>) {
+        if self.after.mail_server().is_none() {
+            self.breaks(
+                words("operators and partners"),
+                "no longer get notifications, invitations or reports",
+            );
+        }
+        if old.security != SmtpSecurity::None && new.is_some_and(|new| new.security == SmtpSecurity::None) {
+            self.breaks(words(format!("mail through server `{name}`")), "be sent in clear");
+        }
+    }
+
+    pub(super) fn event_handler(&mut self, name: &Name, old: &EventHandler, new: Option<&EventHandler>) {
+        if !old.enabled {
+            return;
+        }
+        let subject = self.one(Kind::EventHandler, name);
+        let new = new.filter(|new| new.enabled);
+        let kept = new.map(recipients).unwrap_or_default();
+        self.unsubscribed(recipients(old), kept, &format!("the mail of event handler `{name}`"));
+        let Some(new) = new else {
+            self.breaks_if(&subject, &[(recipients(old).is_empty(), "no longer deliver events")]);
+            return;
+        };
+        self.breaks_if(&subject, &[(is_clear(new) && !is_clear(old), "send events in clear")]);
+        if old.filter != new.filter {
+            self.say(
+                Severity::Notice,
+                subject,
+                "deliver only the events that match the new filter",
+            );
+        }
+    }
+
+    pub(super) fn expected_file(&mut self, name: &Name, old: &ExpectedFile, new: Option<&ExpectedFile>) {
+        self.breaks_if(
+            &self.one(Kind::ExpectedFile, name),
+            &[
+                (new.is_none(), "no longer be reported when late"),
+                (
+                    old.warn_before.is_some() && new.is_some_and(|new| new.warn_before.is_none()),
+                    "no longer cause an early warning",
+                ),
+            ],
+        );
+    }
+
+    pub(super) fn report_schedule(&mut self, name: &Name, old: &ReportSchedule, new: Option<&ReportSchedule>) {
+        if !old.enabled {
+            return;
+        }
+        let new = new.filter(|new| new.enabled);
+        let kept = new.map(|new| new.to.as_slice()).unwrap_or_default();
+        self.unsubscribed(&old.to, kept, &format!("report `{name}`"));
+        if old.storage.is_some() && new.is_none_or(|new| new.storage.is_none()) {
+            self.breaks(words(format!("report `{name}`")), "no longer be stored");
+        }
+    }
+
+    pub(super) fn backup_schedule(&mut self, name: &Name, old: &BackupSchedule, new: Option<&BackupSchedule>) {
+        let subject = self.one(Kind::BackupSchedule, name);
+        match new.filter(|new| new.enabled) {
+            None if old.enabled => self.breaks(subject, "no longer write backups"),
+            Some(new) if new.max_backups < old.max_backups => {
+                self.breaks(
+                    subject,
+                    format!("delete all backups but the newest {}", new.max_backups),
+                );
+            }
+            _ => {}
+        }
+    }
+}
+
+fn recipients(handler: &EventHandler) -> &[String] {
+    match &handler.action {
+        ActionSpec::Email(email) => &email.to,
+        _ => &[],
+    }
+}
+
+fn is_clear(handler: &EventHandler) -> bool {
+    match &handler.action {
+        ActionSpec::Webhook(webhook) => !webhook.is_https(),
+        ActionSpec::Syslog(syslog) => syslog.transport != SyslogTransport::Tls,
+        _ => false,
+    }
+}

@@ -1,0 +1,455 @@
+//! Which transfers stop, and which files lose a protection.
+
+use argosy_model::catalog::{
+    AfterDelivery, As2Receipt, As2Settings, Calendar, FtpSecurity, Kind, ObjectKey, Partner, PgpKey, ScanFailurePolicy,
+    Scanner, Script, Step, Storage, StorageBackend, StorageKey, StoragePath, Transfer, TransferDestination,
+    TransferMode, VaultServer,
+};
+use argosy_model::ids::Name;
+
+use super::{Report, Severity, Subject, bounded, loses, words};
+
+pub(super) const NEEDS_CERTIFICATE: &str = "need our new certificate to exchange AS2 messages";
+const STOPS: &str = "stop";
+
+/// What the steps do to the files for one destination.
+#[derive(Default)]
+struct Protection {
+    encrypts: bool,
+    signs: bool,
+    scans: bool,
+    verifies: bool,
+    decrypts: bool,
+    recipients: Vec<Name>,
+}
+
+impl Protection {
+    fn of(transfer: &Transfer, destination: &TransferDestination) -> Self {
+        let mut found = Self {
+            encrypts: transfer.batch.zip_encrypt,
+            ..Self::default()
+        };
+        for step in transfer.steps.iter().chain(&destination.steps) {
+            match step {
+                Step::PgpEncrypt(step) => {
+                    found.encrypts = true;
+                    found.signs |= step.sign_with.is_some();
+                    found
+                        .recipients
+                        .extend(step.recipients.iter().map(|key| key.name().clone()));
+                }
+                Step::PgpDecrypt(step) => {
+                    found.decrypts = true;
+                    found.verifies |= !step.signers.is_any();
+                }
+                Step::PgpSign(_) => found.signs = true,
+                Step::PgpVerify(_) => found.verifies = true,
+                Step::Scan(_) => found.scans = true,
+                Step::Zip(step) => found.encrypts |= step.encrypt,
+                Step::Unzip(_) | Step::Convert(_) | Step::Script(_) => {}
+            }
+        }
+        found
+    }
+}
+
+impl Report<'_> {
+    /// Names the matching transfers that exist before and after the change.
+    pub(super) fn transfers_where(&self, matches: &dyn Fn(&Transfer) -> bool) -> Vec<Subject> {
+        let all = self.after.transfers.values();
+        let found =
+            all.filter(|transfer| self.before.transfers.contains_key(&transfer.name) && matches(&transfer.spec));
+        found
+            .flat_map(|transfer| self.one(Kind::Transfer, &transfer.name))
+            .collect()
+    }
+
+    /// Names the transfers that use a storage, or that send to a partner over AS2.
+    pub(super) fn transfers_using(&self, key: &ObjectKey) -> Vec<Subject> {
+        self.transfers_where(&|transfer| match key.kind {
+            Kind::Partner => transfer
+                .destinations
+                .iter()
+                .any(|to| to.as2_partner.as_deref() == Some(&key.name)),
+            _ => transfer.storages().any(|storage| *storage == key.name),
+        })
+    }
+
+    /// Returns the company on whose server or in whose home a folder is.
+    fn company_at(&self, place: &StoragePath) -> Option<String> {
+        let view = self.before;
+        let homes = view.accounts.with_home_containing(place, 1);
+        let of_home = homes
+            .first()
+            .and_then(|account| view.partner_of(Kind::Account, account.as_str()));
+        let partner = view.partner_of(Kind::Storage, place.storage.as_str()).or(of_home)?;
+        Some(partner.title().to_owned())
+    }
+
+    fn recipient(&self, to: &TransferDestination) -> String {
+        match &to.as2_partner {
+            Some(partner) => self.subject(Kind::Partner, partner.as_str()).as_str().to_owned(),
+            None => self.company_at(&folder(to)).unwrap_or_else(|| folder(to).to_string()),
+        }
+    }
+
+    pub(super) fn transfer(&mut self, name: &Name, old: &Transfer, new: Option<&Transfer>) {
+        let subject = self.one(Kind::Transfer, name);
+        let stops = !old.paused && new.is_none_or(|new| new.paused);
+        self.breaks_if(&subject, &[(stops, STOPS)]);
+        let Some(new) = new else { return };
+        let has_fewer_names = !new.source.include.is_empty()
+            && (old.source.include.is_empty() || loses(&old.source.include, &new.source.include));
+        let takes_fewer = has_fewer_names
+            || loses(&new.source.exclude, &old.source.exclude)
+            || (old.source.recursive && !new.source.recursive)
+            || (new.source.regex.is_some() && new.source.regex != old.source.regex);
+        let deletes = new.after == AfterDelivery::Delete && old.after != new.after;
+        let expires_sooner = new.mode == TransferMode::Retention
+            && new.source.min_age.map(|age| age.0) < old.source.min_age.map(|age| age.0);
+        self.breaks_if(
+            &subject,
+            &[
+                (new.trigger.manual && !old.trigger.manual, "run only on request"),
+                (takes_fewer, "leave the files that the new selection does not match"),
+                (deletes, "delete source files, so that they cannot be sent again"),
+                (expires_sooner, "remove files sooner"),
+            ],
+        );
+        if source(old) != source(new) {
+            self.breaks(subject.clone(), format!("no longer take files from {}", source(old)));
+        }
+        for (index, from) in old.destinations.iter().enumerate() {
+            let same = new.destinations.iter().find(|to| to.label() == from.label());
+            let same = same.or_else(|| new.destinations.iter().find(|to| folder(to) == folder(from)));
+            // Another new destination in the same position is an edit of this one.
+            let edited = new.destinations.get(index).filter(|to| !old.destinations.contains(to));
+            let recipient = self.recipient(from);
+            if same.is_none() {
+                let remains = new.destinations.iter().any(|to| self.recipient(to) == recipient);
+                let place = if remains { from.label() } else { recipient };
+                self.breaks(subject.clone(), format!("no longer deliver to {place}"));
+            }
+            if let Some(to) = same.or(edited) {
+                self.protection(name, to, &Protection::of(old, from), &Protection::of(new, to));
+            }
+        }
+    }
+
+    fn protection(&mut self, transfer: &Name, to: &TransferDestination, old: &Protection, new: &Protection) {
+        let subject = words(format!("transfer `{transfer}`"));
+        let recipient = self.recipient(to);
+        let losses = [
+            (old.encrypts && !new.encrypts, "unencrypted"),
+            (old.signs && !new.signs, "unsigned"),
+            (old.scans && !new.scans, "unscanned"),
+            (old.decrypts && !new.decrypts, "without decrypting them"),
+            (old.verifies && !new.verifies, "whoever has signed them"),
+            (
+                new.encrypts && loses(&old.recipients, &new.recipients),
+                "encrypted for other keys",
+            ),
+        ];
+        let how = bounded(losses.iter().filter(|(is_lost, _)| *is_lost).map(|(_, how)| *how));
+        if !how.is_empty() {
+            self.breaks(subject.clone(), format!("send files to {recipient} {how}"));
+        }
+        if new.encrypts && !old.encrypts {
+            self.say(
+                Severity::Notice,
+                subject.clone(),
+                format!("send files to {recipient} encrypted"),
+            );
+        }
+        self.breaks_if(
+            &subject,
+            &[
+                (new.verifies && !old.verifies, "fail on files without a valid signature"),
+                (new.decrypts && !old.decrypts, "fail on files that are not encrypted"),
+            ],
+        );
+    }
+
+    pub(super) fn storage(&mut self, name: &Name, old: &Storage, new: Option<&Storage>) {
+        let Some(new) = new else { return };
+        let key = ObjectKey::new(Kind::Storage, name);
+        let subject = self.one(Kind::Storage, name);
+        if new.encryption.enabled && !old.encryption.enabled {
+            self.encryption(name);
+        }
+        if new.read_only && !old.read_only {
+            let writers = self.transfers_where(&|transfer| {
+                let uses = transfer.storages().filter(|storage| *storage == name).count();
+                let only_reads = transfer.source.storage == *name && transfer.after == AfterDelivery::Keep;
+                uses > usize::from(only_reads)
+            });
+            self.breaks(writers, format!("no longer be able to write to {key}"));
+        }
+        if old.location() != new.location() {
+            let predicate = format!("use the new location of {key}, to which no files are moved");
+            self.breaks(self.transfers_using(&key), predicate);
+        }
+        if let (Some(old), Some(new)) = (old.sftp(), new.sftp())
+            && new.public_key.is_some()
+            && old.public_key.is_some()
+            && old.public_key != new.public_key
+        {
+            let predicate = format!("fail until the server of {key} accepts our new key");
+            self.breaks(self.transfers_using(&key), predicate);
+        }
+        self.breaks_if(
+            &subject,
+            &[
+                (is_clear(new) && !is_clear(old), "send and receive files in clear"),
+                (old.scanner.is_some() && new.scanner.is_none(), "accept files unscanned"),
+            ],
+        );
+        self.pinned_keys(name, Some(old), Some(new));
+    }
+
+    fn encryption(&mut self, name: &Name) {
+        let predicate = "be encrypted, which cannot be turned off again: other programs cannot read or add files, \
+                         and the files are lost if the cluster and its backups are";
+        self.say(Severity::Irreversible, self.one(Kind::Storage, name), predicate);
+        // Partners reach their folders only through Argosy.
+        let is_internal = |place: StoragePath| place.storage == *name && self.company_at(&place).is_none();
+        let readers = self.transfers_where(&|transfer| is_internal(source(transfer)));
+        let writers = self.transfers_where(&|transfer| transfer.destinations.iter().map(folder).any(is_internal));
+        self.breaks(
+            readers,
+            format!("fail on files that other programs write directly to storage `{name}`"),
+        );
+        self.breaks(
+            writers,
+            format!("deliver files that other programs cannot read directly from storage `{name}`"),
+        );
+    }
+
+    pub(super) fn pinned_keys(&mut self, name: &Name, old: Option<&Storage>, new: Option<&Storage>) {
+        let Some(new) = new.and_then(Storage::sftp) else { return };
+        let known = old
+            .and_then(Storage::sftp)
+            .map(|old| old.host_keys.as_slice())
+            .unwrap_or_default();
+        if loses(known, &new.host_keys) {
+            let transfers = self.transfers_using(&ObjectKey::new(Kind::Storage, name));
+            self.breaks(
+                transfers,
+                format!("fail if {} presents a host key that is no longer pinned", new.host),
+            );
+        }
+        if loses(&new.host_keys, known) {
+            let keys = bounded(new.host_keys.iter().map(String::as_str));
+            let predicate = format!("pin {keys} for {}", new.host);
+            self.say(Severity::Notice, self.one(Kind::Storage, name), predicate);
+        }
+    }
+
+    pub(super) fn storage_key(&mut self, name: &Name, old: &StorageKey, new: Option<&StorageKey>) {
+        let files = words(format!("files and copies that are encrypted with key `{name}`"));
+        match new {
+            None => self.say(Severity::Irreversible, files, "never be readable again"),
+            Some(new) if new.is_destroyed() && !old.is_destroyed() => {
+                self.say(
+                    Severity::Irreversible,
+                    files,
+                    "be unreadable, and lost unless the key is restored within a week",
+                );
+            }
+            Some(_) => {}
+        }
+    }
+
+    pub(super) fn vault_server(&mut self, key: &ObjectKey, old: &VaultServer, new: Option<&VaultServer>) {
+        if new.is_some_and(|new| new.transit_url("decrypt") != old.transit_url("decrypt")) {
+            let predicate = format!(
+                "be unreadable unless Vault server `{}` still has the present transit key",
+                key.name
+            );
+            self.breaks(self.users_of(key), predicate);
+        }
+    }
+
+    pub(super) fn partner(&mut self, name: &Name, old: &Partner, new: Option<&Partner>) {
+        if !old.enabled {
+            return;
+        }
+        let subject = self.one(Kind::Partner, name);
+        let new = new.filter(|new| new.enabled);
+        if let Some(as2) = &old.as2 {
+            match new.and_then(|new| new.as2.as_ref()) {
+                Some(new) => self.as2(&subject, as2, new),
+                None => self.breaks(subject.clone(), "no longer be able to exchange AS2 messages"),
+            }
+        }
+        let company = subject[0].as_str();
+        let Some(new) = new else {
+            let after = self.after;
+            let paused =
+                self.transfers_where(&|transfer| !transfer.paused && after.partner_pausing(transfer) == Some(name));
+            self.breaks(paused, STOPS);
+            let waiting = self.transfers_where(&|transfer| {
+                after.partner_pausing(transfer).is_none()
+                    && transfer
+                        .destinations
+                        .iter()
+                        .any(|to| after.disabled_partner_at(to) == Some(name))
+            });
+            self.breaks(waiting, format!("no longer deliver to {company}"));
+            return;
+        };
+        let [old, new] = [old, new].map(|partner| {
+            let notified = partner.contacts.iter().filter(|contact| contact.notify);
+            Vec::from_iter(notified.map(|contact| contact.email.clone()))
+        });
+        self.unsubscribed(
+            &old,
+            &new,
+            &format!("mail about the failed and late files of {company}"),
+        );
+    }
+
+    fn as2(&mut self, partner: &[Subject], old: &As2Settings, new: &As2Settings) {
+        let is_renamed = old.local_name != new.local_name || old.partner_name != new.partner_name;
+        let loses_ours =
+            loses(&old.certificates, &new.certificates) || (old.signer().is_some() && old.signer() != new.signer());
+        let loses_theirs = loses(&old.verifying_certificates(), &new.verifying_certificates());
+        let loses_proof = old.send.receipt == As2Receipt::Signed && new.send.receipt != As2Receipt::Signed;
+        let [was_clear, is_clear] = [old, new].map(|as2| as2.url.as_deref().map(is_plain_http));
+        let was = &old.receive;
+        let is = &new.receive;
+        self.breaks_if(
+            partner,
+            &[
+                (is_renamed, "need the new AS2 names to exchange messages"),
+                (loses_ours, NEEDS_CERTIFICATE),
+                (
+                    loses_theirs,
+                    "no longer be able to sign with the certificate that is removed",
+                ),
+                (loses_proof, "no longer return signed receipts as proof of delivery"),
+                (old.url.is_some() && new.url.is_none(), "no longer be sent AS2 messages"),
+                (
+                    was_clear == Some(false) && is_clear == Some(true),
+                    "be sent AS2 messages without TLS",
+                ),
+                (
+                    old.send.encrypt && !new.send.encrypt,
+                    "be sent unencrypted AS2 messages",
+                ),
+                (old.send.sign && !new.send.sign, "be sent unsigned AS2 messages"),
+                (
+                    was.account.is_some() && is.account.is_none(),
+                    "no longer be able to send AS2 messages",
+                ),
+                (
+                    was.require_signature && !is.require_signature,
+                    "be able to send unsigned AS2 messages",
+                ),
+                (
+                    was.require_encryption && !is.require_encryption,
+                    "be able to send unencrypted AS2 messages",
+                ),
+                (
+                    is.require_signature && !was.require_signature,
+                    "have to sign AS2 messages",
+                ),
+                (
+                    is.require_encryption && !was.require_encryption,
+                    "have to encrypt AS2 messages",
+                ),
+                (
+                    is.require_login && !was.require_login,
+                    "have to log in to send AS2 messages",
+                ),
+            ],
+        );
+    }
+
+    pub(super) fn pgp_key(&mut self, key: &ObjectKey, old: &PgpKey, new: Option<&PgpKey>) {
+        let Some(new) = new else { return };
+        let name = &key.name;
+        if new.revoked && !old.revoked {
+            self.breaks(
+                self.users_of(key),
+                format!("no longer be able to encrypt or sign with the revoked key `{name}`"),
+            );
+        } else if new.fingerprint != old.fingerprint {
+            self.breaks(
+                self.users_of(key),
+                format!("work only with partners who use the new OpenPGP key `{name}`"),
+            );
+        }
+    }
+
+    pub(super) fn scanner(&mut self, key: &ObjectKey, old: &Scanner, new: Option<&Scanner>) {
+        if let Some(new) = new.filter(|new| new.on_failure != old.on_failure) {
+            let outcome = match new.on_failure {
+                ScanFailurePolicy::Accept => "accept files unscanned",
+                ScanFailurePolicy::Reject => "refuse files",
+            };
+            self.breaks(self.users_of(key), format!("{outcome} while {key} fails"));
+        }
+    }
+
+    pub(super) fn script(&mut self, key: &ObjectKey, old: &Script, new: Option<&Script>) {
+        let Some(new) = new else { return };
+        if old.source != new.source {
+            self.say(
+                Severity::Notice,
+                self.users_of(key),
+                format!("run the new version of {key}"),
+            );
+        }
+        for (is_lost, need) in [
+            (
+                loses(&old.writable_storages, &new.writable_storages),
+                "the storage that it may no longer write to",
+            ),
+            (old.secret.is_some() && new.secret.is_none(), "its secret"),
+            (new.timeout.0 < old.timeout.0, "more time than its new limit"),
+        ] {
+            if is_lost {
+                self.breaks(self.users_of(key), format!("fail if {key} needs {need}"));
+            }
+        }
+    }
+
+    pub(super) fn calendar(&mut self, key: &ObjectKey, old: &Calendar, new: Option<&Calendar>) {
+        let Some(new) = new else { return };
+        for (severity, verb, from, to) in [
+            (Severity::Breaking, "skip", old, new),
+            (Severity::Notice, "no longer skip", new, old),
+        ] {
+            let dates = bounded(
+                to.dates
+                    .iter()
+                    .filter(|date| !from.dates.contains(date))
+                    .map(String::as_str),
+            );
+            if !dates.is_empty() {
+                self.say(severity, self.users_of(key), format!("{verb} {dates}"));
+            }
+        }
+    }
+}
+
+fn source(transfer: &Transfer) -> StoragePath {
+    StoragePath::new(transfer.source.storage.name(), &transfer.source.path)
+}
+
+fn folder(destination: &TransferDestination) -> StoragePath {
+    StoragePath::new(&destination.storage_name(), &destination.path)
+}
+
+fn is_plain_http(url: &str) -> bool {
+    url.to_ascii_lowercase().starts_with("http:")
+}
+
+/// Returns whether the connection to a storage is not encrypted.
+pub fn is_clear(storage: &Storage) -> bool {
+    match &storage.backend {
+        StorageBackend::Ftp(ftp) => ftp.security == FtpSecurity::None,
+        _ => storage.location().endpoint.is_some_and(is_plain_http),
+    }
+}
