@@ -13,6 +13,14 @@ fn public_key() -> String {
     generate_host_key(HostKeyAlgorithm::Ed25519).unwrap().public
 }
 
+/// Returns the spec of a partner's new OpenPGP key.
+async fn pgp_key() -> Value {
+    let partner = TestNode::new();
+    partner.put("pgp-keys/k", json!({ "user_id": "A" })).await;
+    let view = partner.cluster.view();
+    json!({ "public_key": view.pgp_keys.get("k").unwrap().spec.public_key })
+}
+
 fn home(folder: &str) -> Value {
     json!({ "storage": "files", "folder": folder, "grants": [{ "path": "/", "allow": ["read"] }] })
 }
@@ -50,7 +58,7 @@ async fn site() -> TestNode {
         (Kind::BackupSchedule, "daily", json!({ "storage": "backups", "folder": "/daily", "passphrase": "correct horse battery staple" })),
         (Kind::Script, "check", json!({ "source": "#!/bin/sh\n" })),
         (Kind::Scanner, "av", json!({ "type": "script", "script": "check" })),
-        (Kind::PgpKey, "key", json!({ "user_id": "A" })),
+        (Kind::PgpKey, "key", pgp_key().await),
         (Kind::EventHandler, "tell", json!({ "action": { "type": "email", "smtp_server": "mail", "to": ["it@example.org"] } })),
         (Kind::Calendar, "days", json!({ "dates": ["12-25"] })),
         (Kind::Transfer, "push", json!({
@@ -111,7 +119,7 @@ async fn breaking_change_to_each_kind_has_its_consequence() {
         (Kind::IdentityProvider, "corp", off(), "Users of corp will no longer be able to log in."),
         (Kind::JoinToken, token["name"].as_str().unwrap(), Value::Null, "no longer be able to join"),
         (Kind::Partner, "acme", off(), "Acme Corp will no longer be able to log in."),
-        (Kind::PgpKey, "key", json!({ "user_id": "B" }), "Transfer `push` will work only with"),
+        (Kind::PgpKey, "key", pgp_key().await, "Transfer `push` will work only with"),
         (Kind::ReportSchedule, "monthly", Value::Null, "cfo@example.org will no longer get report"),
         (Kind::Scanner, "av", json!({ "on_failure": "accept" }), "Transfer `push` will accept files unscanned"),
         (Kind::Script, "check", json!({ "timeout": "5s" }), "Scanner `av` will fail if"),

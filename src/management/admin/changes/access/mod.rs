@@ -386,7 +386,8 @@ impl User {
                         .is_some_and(|other| other.spec.allow_nested_homes);
                 *other != own && !is_parent
             };
-            !(is_named || is_in_home)
+            let is_own = is_named || is_in_home;
+            !is_own
                 || mount.folder.is_root()
                 || folders::home_within(view, mount, &key).is_some()
                 || view.accounts.with_home_containing(&place, 2).into_iter().any(is_owner)

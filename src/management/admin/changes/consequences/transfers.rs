@@ -2,8 +2,8 @@
 
 use argosy_model::catalog::{
     AfterDelivery, As2Receipt, As2Settings, Calendar, FtpSecurity, Kind, ObjectKey, Partner, PgpKey, ScanFailurePolicy,
-    Scanner, Script, Step, Storage, StorageBackend, StorageKey, StoragePath, Transfer, TransferDestination,
-    TransferMode, VaultServer,
+    Scanner, Script, SftpStorage, Step, Storage, StorageBackend, StorageKey, StoragePath, Transfer,
+    TransferDestination, TransferMode, VaultServer,
 };
 use argosy_model::ids::Name;
 
@@ -227,19 +227,17 @@ impl Report<'_> {
 
     pub(super) fn pinned_keys(&mut self, name: &Name, old: Option<&Storage>, new: Option<&Storage>) {
         let Some(new) = new.and_then(Storage::sftp) else { return };
-        let known = old
-            .and_then(Storage::sftp)
-            .map(|old| old.host_keys.as_slice())
-            .unwrap_or_default();
-        if loses(known, &new.host_keys) {
+        let known = old.and_then(Storage::sftp).map(pins).unwrap_or_default();
+        let pinned = pins(new);
+        if loses(&known, &pinned) {
             let transfers = self.transfers_using(&ObjectKey::new(Kind::Storage, name));
             self.breaks(
                 transfers,
                 format!("fail if {} presents a host key that is no longer pinned", new.host),
             );
         }
-        if loses(&new.host_keys, known) {
-            let keys = bounded(new.host_keys.iter().map(String::as_str));
+        if loses(&pinned, &known) {
+            let keys = bounded(pinned.iter().map(String::as_str));
             let predicate = format!("pin {keys} for {}", new.host);
             self.say(Severity::Notice, self.one(Kind::Storage, name), predicate);
         }
@@ -442,6 +440,18 @@ fn folder(destination: &TransferDestination) -> StoragePath {
     StoragePath::new(&destination.storage_name(), &destination.path)
 }
 
+/// Returns the fingerprints of the pinned host keys, which can also be given as public keys.
+fn pins(storage: &SftpStorage) -> Vec<String> {
+    let fingerprint = |pin: &String| {
+        if pin.starts_with("SHA256:") {
+            pin.clone()
+        } else {
+            argosy_crypto::keys::line_fingerprint(pin)
+        }
+    };
+    storage.host_keys.iter().map(fingerprint).collect()
+}
+
 fn is_plain_http(url: &str) -> bool {
     url.to_ascii_lowercase().starts_with("http:")
 }
@@ -450,6 +460,7 @@ fn is_plain_http(url: &str) -> bool {
 pub fn is_clear(storage: &Storage) -> bool {
     match &storage.backend {
         StorageBackend::Ftp(ftp) => ftp.security == FtpSecurity::None,
+        StorageBackend::Webdav(http) | StorageBackend::Http(http) => is_plain_http(&http.url),
         _ => storage.location().endpoint.is_some_and(is_plain_http),
     }
 }
