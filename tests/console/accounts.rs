@@ -236,9 +236,9 @@ fn first_run_and_account_management() {
         console.screenshots(name);
     };
     let save_and_leave = |console: &mut Console| {
+        console.evaluate("window.isOldPage = true");
         save(console);
-        console.click_text("Done");
-        console.wait_until("document.querySelector('dialog[open]') === null");
+        console.wait_until("!window.isOldPage && document.readyState === 'complete'");
     };
 
     console.open("/console/setup");

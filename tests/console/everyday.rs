@@ -79,9 +79,10 @@ fn dispatch_with_an_arrival_mail() {
     console.click_text("Test again");
     console.wait_for_text("Sent a message");
     assert_eq!(mail.expect("recipients")["recipients"], json!(["me@example.org"]));
-    for text in ["Close", "Review and save", "Save", "Continue"] {
+    for text in ["Close", "Review and save", "Save"] {
         console.click_text(text);
     }
+    console.wait_for_text("Applied on");
     console.fill("Send to", "ops@example.org");
     console.save_form();
 
@@ -104,9 +105,10 @@ fn dispatch_with_an_arrival_mail() {
     ] {
         console.fill(label, value);
     }
-    for text in ["Review and create", "Save", "Done"] {
+    for text in ["Review and create", "Save"] {
         console.click_text(text);
     }
+    console.wait_until("!location.pathname.endsWith('/new')");
     Login::new(&cluster, &account, 0)
         .python("upload_names.py", json!({"names": ["Orders.csv"]}))
         .assert_ok();

@@ -97,6 +97,7 @@ fn drain_a_node() {
 
     cluster.nodes[1].start();
     console.click_text("Remove n3");
+    console.fill("Type n3 to confirm", "n3");
     console.click_text("Remove");
     eventually("n3 is removed", limits::START, || {
         let nodes = cluster.api(0).get("/api/v1/nodes").json();

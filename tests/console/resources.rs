@@ -22,15 +22,14 @@ pub(super) fn review_and_confirm(client: &Client, path: &str, fields: &[(&str, &
 }
 
 impl Console {
-    /// Reviews and saves the generated form, and leaves the dialog.
+    /// Reviews and saves the generated form, and waits for the next page.
     #[track_caller]
     pub(super) fn save_form(&mut self) {
         self.click_text("Review and save");
-        self.click_text("Save");
-        self.wait_for_text("Applied on");
         self.evaluate("window.isOldPage = true");
-        self.click_text("Done");
+        self.click_text("Save");
         self.wait_until("!window.isOldPage && document.readyState === 'complete'");
+        self.wait_for_text("Applied on");
     }
 }
 
@@ -220,7 +219,7 @@ fn undo_a_change() {
     console.click_text("Updated group forms-undo");
     console.wait_for_text("A mistake");
     console.click_text("Undo this change");
-    console.wait_until("document.querySelector('dialog[open] ins').innerText === 'Suppliers'");
+    console.wait_until("document.querySelector('dialog[open] ins').textContent === 'Suppliers'");
     console.click_text("Undo");
     console.wait_for_text("Applied on 3 of 3 nodes");
     assert_eq!(

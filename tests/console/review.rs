@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use super::Console;
 use super::resources::object;
+use super::{Client, Console, PASSWORD};
 use crate::support::{Cluster, concurrent_guard, eventually, limits};
 
 fn put(cluster: &Cluster, path: &str, spec: Value) {
@@ -108,6 +108,38 @@ fn dry_run_marks_every_way_to_widen_access() {
 }
 
 #[test]
+fn irreversible_step_needs_the_name_and_a_backup_and_has_no_undo() {
+    let _guard = concurrent_guard();
+    let cluster = start();
+    let client = Client::sign_in(&cluster, "owner");
+    let offers_undo = |path: &str| {
+        let revision = object(&cluster, path)["revision"].take();
+        client
+            .get(&format!("/console/changes/{revision}/undo"))
+            .assert_ok()
+            .text()
+            .contains("Undo")
+    };
+    assert!(offers_undo("accounts/bolt"));
+    cluster
+        .cli(0, &["storage", "set", "files", "--encryption-enabled", "true"], b"")
+        .assert_ok();
+    assert!(!offers_undo("storages/files"));
+
+    // The key does not exist, so the status 404 shows that the request has reached the API.
+    let destroy = |typed: &str| client.post("/console/storage-keys/old/destroy", &[("typed_name", typed)]);
+    assert!(destroy("old").text().contains("needs a backup"));
+    client
+        .post("/console/backup", &[("passphrase", PASSWORD), ("repeated", PASSWORD)])
+        .assert_ok();
+    eventually("the backup counts", limits::LINE, || {
+        let response = destroy("old");
+        (response.status == 404).then_some(()).ok_or(response.text())
+    });
+    assert!(destroy("other").text().contains("does not match"));
+}
+
+#[test]
 fn review_shows_consequences() {
     let _guard = concurrent_guard();
     let cluster = start();
@@ -137,6 +169,12 @@ fn review_shows_consequences() {
     }
     console.wait_for_text("Applied on");
     assert!(cluster.path("files/partners/acme/reports").is_dir());
+    console.click_text("Undo");
+    console.wait_for_text("Undo change");
+    console.evaluate("window.isOldPage = true");
+    console.click_text("Undo");
+    console.wait_until("!window.isOldPage");
+    assert!(object(&cluster, "accounts/acme")["spec"]["home"]["grants"][2].is_null());
     put(
         &cluster,
         "transfers/sweep",

@@ -11,6 +11,7 @@ mod open;
 mod operations;
 pub mod options;
 pub mod problem;
+pub mod review;
 #[cfg(test)]
 mod tests;
 

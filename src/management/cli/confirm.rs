@@ -2,13 +2,14 @@
 
 use std::io::{BufRead, IsTerminal, Read, Write};
 
+use argosy_api::review::{Irreversible, current_backup};
 use clap::Args;
 
 use super::error::CliError;
-use super::output;
+use super::{Context, output};
 
 /// Maximum number of bytes read at the prompt.
-const MAX_REPLY_BYTES: u64 = 100;
+const MAX_REPLY_BYTES: u64 = 1024;
 
 /// The `--yes` flag of a destructive command.
 #[derive(Debug, Args)]
@@ -26,6 +27,14 @@ impl ConfirmArgs {
         }
         prompt(question)
     }
+
+    /// Like [`confirm`](Self::confirm), for a step that cannot be undone: the user must type `name`.
+    pub fn confirm_by_name(&self, warning: &str, name: &str) -> Result<(), CliError> {
+        if self.yes || !is_interactive() {
+            return Ok(());
+        }
+        prompt_for_name(warning, name)
+    }
 }
 
 /// Returns whether a user can reply to a prompt. Redirecting the output does not skip confirmations.
@@ -36,7 +45,36 @@ pub fn is_interactive() -> bool {
 
 /// Prompts with `question`. Fails unless the reply is yes.
 pub fn prompt(question: &str) -> Result<(), CliError> {
-    let text = format!("{} [y/N] ", output::sanitize(question));
+    ask(&format!("{question} [y/N] "), &|reply| {
+        matches!(reply.to_lowercase().as_str(), "y" | "yes")
+    })
+}
+
+/// Shows `warning` about a step that cannot be undone. Fails unless the user types `name`.
+pub fn prompt_for_name(warning: &str, name: &str) -> Result<(), CliError> {
+    ask(
+        &format!("{}\nType `{name}` to confirm: ", warning.trim_end()),
+        &|reply| reply == name,
+    )
+}
+
+/// Like [`prompt_for_name`], but fails first if `step` needs a current backup and there is none.
+pub(crate) async fn prompt_irreversible(context: &Context, warning: &str, step: &Irreversible) -> Result<(), CliError> {
+    // An administrator of tenants can neither see nor make backups.
+    if step.needs_backup
+        && context.call(argosy_api::login::WhoAmI {}).await?.tenants.is_none()
+        && context.call(current_backup()).await?.events.is_empty()
+    {
+        return Err(
+            CliError::failed("this step needs a backup from the last 24 hours; nothing was changed")
+                .with_hint("run `argosy backup create`; a backup holds the configuration and keys, but no files"),
+        );
+    }
+    prompt_for_name(warning, &step.name)
+}
+
+fn ask(question: &str, accepts: &dyn Fn(&str) -> bool) -> Result<(), CliError> {
+    let text = output::sanitize(question);
     // Standard error may be redirected, and the user must see what they are confirming.
     let terminal = std::fs::File::options()
         .write(true)
@@ -46,8 +84,8 @@ pub fn prompt(question: &str) -> Result<(), CliError> {
     }
     let mut reply = String::new();
     let read = std::io::stdin().lock().take(MAX_REPLY_BYTES).read_line(&mut reply);
-    match reply.trim().to_lowercase().as_str() {
-        "y" | "yes" if read.is_ok() => Ok(()),
-        _ => Err(CliError::failed("cancelled; nothing was changed")),
+    if read.is_ok() && accepts(reply.trim()) {
+        return Ok(());
     }
+    Err(CliError::failed("cancelled; nothing was changed"))
 }

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use argosy_api::changes::{self, Action};
+use argosy_api::review::readable;
 use argosy_model::catalog::Operation;
-use argosy_model::schema::for_display;
 use argosy_util::text::visible;
 
 use crate::form::labels::{choice_label, field_label};
@@ -56,11 +56,24 @@ impl FieldDiff {
 }
 
 impl ObjectDiff {
+    /// Says in a sentence what happens to the object.
+    pub fn summary(&self) -> String {
+        let object = format!("{} {}", crate::form::labels::noun(&self.kind), self.name);
+        let names = self.fields.iter().filter_map(|field| field.path.split('.').next());
+        let labels = BTreeSet::from_iter(names.map(|name| field_label(&format!("{}.{name}", self.kind))));
+        match self.action {
+            Action::Create => format!("Creates {object}."),
+            Action::Delete => format!("Deletes {object}."),
+            _ if labels.is_empty() => format!("Changes {object}."),
+            _ => format!("Changes {object}: {}.", Vec::from_iter(labels).join(", ")),
+        }
+    }
+
     /// Reads one entry of a plan or revision.
     pub fn new(change: &changes::ObjectDiff) -> Self {
         let action = change.action;
         let mut fields = Vec::new();
-        let shown = |path: &str, value: &Value| for_display(change.kind.schema(), path, value);
+        let shown = |path: &str, value: &Value| readable(&change.kind, path, value);
         for field in &change.fields {
             let path = field.field.strip_prefix("spec.").unwrap_or(&field.field);
             let count = fields.len();

@@ -16,6 +16,7 @@ mod navigation;
 mod objects;
 mod pages;
 mod review;
+mod safeguard;
 mod serve;
 
 pub use serve::router;

@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 
 use argosy_api::Problem;
 use argosy_api::changes::{
-    AccessReview, Action, Apply, ApplyDocument, Changed, CompareRevisions, ComparisonQuery, DesiredObject, Enforcement,
-    Expected, HistoryEntry, Plan, Planned,
+    AccessReview, Action, Apply, ApplyDocument, Changed, CompareRevisions, ComparisonQuery, Consequence, DesiredObject,
+    Enforcement, Expected, HistoryEntry, Plan, Planned,
 };
 use argosy_api::options::DryRun;
 use argosy_model::catalog::ObjectKey;
@@ -22,6 +22,7 @@ use crate::api::write_options;
 use crate::diff::ObjectDiff;
 use crate::form::{form_schema, to_yaml};
 use crate::prelude::*;
+use crate::safeguard::Safeguard;
 
 /// Objects to write and delete in one transaction.
 pub struct Change {
@@ -114,20 +115,46 @@ pub struct Review {
     pub access: AccessReview,
     /// The number of changed objects.
     pub count: usize,
+    /// What changes for partners and transfers.
+    pub consequences: Vec<Consequence>,
+    /// Whether an existing object changes. The access that a new one gives is no reason for a warning.
+    pub is_edit: bool,
+    /// The requirements, if the change cannot be undone.
+    pub safeguard: Option<Safeguard>,
     yaml: String,
 }
 
 impl Review {
+    /// Describes `plan` without its objects.
+    fn of_effects(plan: &Plan) -> Self {
+        // Settings that were never saved exist with their defaults.
+        let is_edit = plan.changes.iter().any(|change| match change.action {
+            Action::Create => change.kind == Kind::Settings,
+            action => action != Action::Unchanged,
+        });
+        Self {
+            access: plan.access.clone(),
+            consequences: plan.consequences.clone(),
+            is_edit,
+            ..Self::default()
+        }
+    }
+
     /// Describes a plan whose objects are already built, as in a change request or a rollback, with every field.
     pub fn of_stored(plan: &Plan) -> Self {
         let changed = plan.changes.iter().filter(|change| change.action != Action::Unchanged);
-        let diffs = Vec::from_iter(changed.map(ObjectDiff::new));
-        Self {
-            access: plan.access.clone(),
-            count: diffs.len(),
-            diffs,
-            ..Self::default()
+        let mut review = Self::of_effects(plan);
+        for change in changed {
+            let mut diff = ObjectDiff::new(change);
+            for warning in diff.warnings.drain(..) {
+                review
+                    .warnings
+                    .insert(format!("{} `{}`: {warning}", change.kind, change.name));
+            }
+            review.diffs.push(diff);
         }
+        review.count = review.diffs.len();
+        review
     }
 
     /// Describes the dry run of an operation on one object. `change` has the texts.
@@ -144,10 +171,7 @@ impl Review {
 
     /// Describes the dry run of a form that has submitted `objects`.
     pub fn new(plan: &Plan, objects: &[DesiredObject]) -> Self {
-        let mut review = Self {
-            access: plan.access.clone(),
-            ..Self::default()
-        };
+        let mut review = Self::of_effects(plan);
         for change in plan.changes.iter().filter(|change| change.action != Action::Unchanged) {
             review.count += 1;
             let Open::Known(kind) = change.kind else {
@@ -191,7 +215,7 @@ pub fn confirmation(state: &Value) -> String {
     hex::encode(sha256(state.to_string().as_bytes()))
 }
 
-/// Reviews or saves `change`, and responds with the dialog for either.
+/// Reviews or saves `change`, and responds with the dialog or the toast.
 pub async fn respond(ctx: &Context, change: &Change) -> Result {
     match submit(ctx, change).await? {
         Step::Dialog(response) => Ok(response),
@@ -216,25 +240,33 @@ pub async fn submit(ctx: &Context, change: &Change) -> Result<Step> {
         members.for_each(|object| object.spec["tenant"] = json!(tenant));
     }
     let confirmation = confirmation(&json!(document.expected));
-    let dry_run = ctx.form.get("confirm") != confirmation;
-    let apply = Apply {
+    let apply = |dry_run| Apply {
         write: write_options(dry_run),
         dry_run: DryRun { dry_run },
         idempotency: Default::default(),
         document: document.clone(),
     };
-    let error = match ctx.call(apply).await {
-        Ok(reply) if !dry_run => return Ok(Step::Applied(reply)),
+    // Only the plan tells whether a confirmed change is irreversible.
+    let error = match ctx.call(apply(true)).await {
         Ok(reply) => {
-            let review = Review {
-                title: change.title.clone(),
-                notice: change.notice,
-                verb: change.verb,
-                confirmation,
-                needs_approval: reply.details.needs_approval,
-                ..Review::new(&reply.details.plan.unwrap_or_default(), &document.objects)
-            };
-            return render(&review).map(Step::Dialog);
+            let plan = reply.details.plan.unwrap_or_default();
+            let safeguard = Safeguard::of_plan(ctx, &plan).await?;
+            if !ctx.form.is("confirm", &confirmation) || safeguard.as_ref().is_some_and(|guard| !guard.is_met()) {
+                let review = Review {
+                    title: change.title.clone(),
+                    notice: change.notice,
+                    verb: change.verb,
+                    confirmation,
+                    needs_approval: reply.details.needs_approval,
+                    safeguard,
+                    ..Review::new(&plan, &document.objects)
+                };
+                return render(&review).map(Step::Dialog);
+            }
+            match ctx.call(apply(false)).await {
+                Ok(reply) => return Ok(Step::Applied(reply)),
+                Err(error) => error,
+            }
         }
         Err(error) => error,
     };
@@ -371,10 +403,26 @@ struct Applied<'a> {
     reply: &'a Changed<Planned>,
 }
 
-/// Responds with the dialog that reports a saved change and shows new tokens.
+/// Responds with the toast that `console.js` shows on the next page, and with a dialog if there are new secrets.
 pub fn applied(change: &Change, reply: &Changed<Planned>) -> Result {
     let done = &change.done;
     render(&Applied { done, reply })
+}
+
+/// Says in a clause for each object what a rollback does not restore.
+pub fn not_restored(planned: &Planned) -> Vec<String> {
+    let mut clauses = Vec::new();
+    for object in planned.skipped.iter().flatten() {
+        let kind = object.kind.to_string();
+        let labels = object
+            .fields
+            .iter()
+            .map(|field| crate::form::labels::field_label(&format!("{kind}.{field}")));
+        let labels = Vec::from_iter(labels).join(", ");
+        let noun = crate::form::labels::noun(&kind);
+        clauses.push(format!("not restored in {noun} `{}`: {labels}", object.name));
+    }
+    clauses
 }
 
 /// Summarizes a saved change: `Applied on 3 of 3 nodes`.

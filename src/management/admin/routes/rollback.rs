@@ -64,7 +64,8 @@ async fn rollback(call: Call, request: Rollback) -> Result<Changed<Planned>, Pro
         let view = call.view();
         if request.dry_run.dry_run {
             let planned = plan::dry_run(&call, &call.caller, transaction).await;
-            let planned = planned.map_err(|problem| add_hint(target, problem))?;
+            let mut planned = planned.map_err(|problem| add_hint(target, problem))?;
+            planned.details.skipped = Some(skipped);
             return Ok(Changed { warnings, ..planned });
         }
         let details = Planned {

@@ -109,9 +109,8 @@ impl Run for NodeCommand {
                 output::print_table(context.format, COLUMNS, &list.nodes, &list.json)
             }
             Self::Remove { node, confirm } => {
-                confirm.confirm(&format!(
-                    "Remove node `{node}` from the cluster? This cannot be undone."
-                ))?;
+                let warning = format!("Removing node `{node}` from the cluster cannot be undone.");
+                confirm.confirm_by_name(&warning, &node)?;
                 let node = context.call(RemoveNode { id: node }).await?;
                 context.print(&format!("node {} removed", node.name), &node.json)?;
                 check_resealed(&node)

@@ -7,6 +7,7 @@ use argosy_api::encryption::{
     DestroyOptions, DestroyStorageKey, EncryptionStatus, GetEncryption, MigrateStorage, MigrationOptions,
     RestoreKeyOptions, RestoreStorageKey, RotateStorageKey,
 };
+use argosy_api::review::Irreversible;
 use argosy_model::catalog::tables::migrations::{Migration, MigrationMode, MigrationPhase};
 use argosy_model::ids::Name;
 use clap::{Args, Subcommand};
@@ -205,7 +206,7 @@ impl Run for StorageKeyCommand {
                 yes,
             } => {
                 if !yes {
-                    confirm_destruction(&name)?;
+                    confirm_destruction(context, &name).await?;
                 }
                 let message = format!(
                     "storage-key `{name}` destroyed; for 7 days, `argosy storage key restore {name}` brings it back"
@@ -225,12 +226,11 @@ impl Run for StorageKeyCommand {
     }
 }
 
-fn confirm_destruction(name: &Name) -> Result<(), CliError> {
+async fn confirm_destruction(context: &Context, name: &Name) -> Result<(), CliError> {
     if !confirm::is_interactive() {
         return Err(CliError::usage("destroying a key needs confirmation")
             .with_hint("check that no copy of the storage needs it, then pass --yes"));
     }
-    confirm::prompt(&format!(
-        "Files and snapshots that use storage key {name} become unreadable. Destroy it?"
-    ))
+    let warning = format!("Files and snapshots that use storage key {name} become unreadable.");
+    confirm::prompt_irreversible(context, &warning, &Irreversible::with_backup(name)).await
 }

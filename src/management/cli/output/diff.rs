@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use argosy_api::changes::{AccessReview, Action, Consequence, FieldDiff, ObjectDiff, Planned};
-use argosy_model::schema::for_display;
+use argosy_api::review::readable;
 use argosy_util::text::visible;
 use serde_json::Value;
 
@@ -14,7 +14,7 @@ pub fn render_change(change: &ObjectDiff) -> String {
     let mut rows: Vec<(String, String)> = Vec::new();
     for FieldDiff { field, before, after } in &change.fields {
         let path = field.strip_prefix("spec.").unwrap_or(field);
-        let [before, after] = [before, after].map(|value| for_display(change.kind.schema(), path, value));
+        let [before, after] = [before, after].map(|value| readable(&change.kind, path, value));
         let count = rows.len();
         diff_value(path, &before, &after, &mut rows);
         if rows.len() == count {

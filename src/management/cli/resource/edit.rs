@@ -8,6 +8,7 @@ use argosy_api::changes::{
 };
 use argosy_api::objects::{DeleteObject, NamePattern, Object, ObjectPut, PatchObject, Preconditions, PutObject};
 use argosy_api::options::{DryRun, Idempotency, Wait, WriteOptions};
+use argosy_api::review::Irreversible;
 use argosy_model::catalog::Kind;
 use argosy_model::ids::Name;
 use clap::Args;
@@ -18,7 +19,7 @@ use crate::client::Reply;
 use crate::error::{CliError, Exit};
 use crate::output::{self, Format};
 use crate::parse::ValueError;
-use crate::{Context, limits, sys};
+use crate::{Context, confirm, limits, sys};
 
 /// Options of every command that makes a change.
 #[derive(Debug, Clone, Default, Args)]
@@ -71,6 +72,11 @@ impl ChangeArgs {
     /// Returns the revision encoded in `--request-id`, on which the earlier attempt was based.
     fn base_revision(&self) -> Option<u64> {
         u64::from_str_radix(self.request_id.as_ref()?.get(16..)?, 16).ok()
+    }
+
+    /// Returns whether to look for an irreversible step in an edit. Only that of a storage can have one.
+    fn may_prompt(&self, kind: Kind) -> bool {
+        kind == Kind::Storage && !self.dry_run && self.request_id.is_none() && confirm::is_interactive()
     }
 
     fn mode(&self) -> DryRun {
@@ -148,6 +154,15 @@ impl Target {
             preconditions: if_match(self.write.if_revision),
             patch: json!({ "spec": fields }),
         };
+        if self.write.change.may_prompt(kind) {
+            let trial = PatchObject {
+                write: WriteOptions::default(),
+                dry_run: DryRun { dry_run: true },
+                idempotency: Idempotency::default(),
+                ..operation.clone()
+            };
+            confirm_irreversible(context, &context.call(trial).await?.details).await?;
+        }
         self.print(context, kind, outcome, &context.call(operation).await?)
     }
 
@@ -200,6 +215,13 @@ impl Target {
             &format!("{} {outcome}", super::label(kind, &self.name)),
             changed,
         )
+    }
+}
+
+async fn confirm_irreversible(context: &Context, planned: &Planned) -> Result<(), CliError> {
+    match planned.plan.as_ref().and_then(Irreversible::of) {
+        Some(step) => confirm::prompt_irreversible(context, &output::diff::render_plan(planned), &step).await,
+        None => Ok(()),
     }
 }
 
@@ -281,6 +303,15 @@ async fn write_back(
         let mut operation = creation(kind, &object.name, object.spec.clone(), change)?;
         operation.idempotency = idempotency;
         operation.preconditions = if_match(newest);
+        if change.may_prompt(kind) {
+            let trial = PutObject {
+                write: WriteOptions::default(),
+                dry_run: DryRun { dry_run: true },
+                idempotency: Idempotency::default(),
+                ..operation.clone()
+            };
+            confirm_irreversible(context, &context.call(trial).await?.details).await?;
+        }
         return context.call(operation).await;
     }
     let mut document = ApplyDocument::default();

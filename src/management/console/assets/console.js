@@ -5,11 +5,32 @@ const TOAST_MILLIS = 8000;
 
 function toast(text, tone = "") {
   const element = Object.assign(document.createElement("p"), { className: `toast ${tone}`, textContent: text });
-  $("#toasts").replaceChildren(element);
+  $(".toast:not(.saved)")?.remove();
+  $("#toasts").append(element);
   setTimeout(() => element.remove(), TOAST_MILLIS);
 }
 const initialToast = $(".toast");
 setTimeout(() => initialToast?.remove(), TOAST_MILLIS);
+
+// The toast of a saved change is carried to the next page. One with warnings stays until it is dismissed.
+const SAVED_MILLIS = 30_000;
+on("argosy:updated", ".review", (review) => {
+  const saved = $("[data-saved]", review);
+  if (!saved) return;
+  sessionStorage.saved = saved.outerHTML;
+  if ($("dialog", review)) return;
+  // Without the fragment, the page is loaded even if it is the current one.
+  location.assign(saved.dataset.saved.split("#")[0]);
+});
+if (sessionStorage.saved) {
+  $("#toasts").insertAdjacentHTML("beforeend", sessionStorage.saved);
+  sessionStorage.removeItem("saved");
+  const saved = $("#toasts .saved");
+  saved.hidden = false;
+  $("[data-get]", saved)?.click();
+  setInterval(() => saved.matches(":hover, :focus-within, :has(.notice, dialog)") || saved.remove(), SAVED_MILLIS);
+}
+on("click", "[data-dismiss]", (button) => button.closest(".toast").remove());
 
 /** Calls `handler` with the closest element that matches `selector`, also in content that is added later. */
 export function on(type, selector, handler) {

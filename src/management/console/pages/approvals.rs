@@ -6,12 +6,13 @@ use argosy_api::approval::{
     Approval, ApproveChangeRequest, ChangeRequest, GetChangeRequest, ListChangeRequests, RejectChangeRequest,
     RequestFilter, RequestPage, RequestReview, RequestState,
 };
-use argosy_api::changes::AccessReview;
+use argosy_api::changes::{AccessReview, Consequence};
 
 use crate::api::{REASON_FIELD, write_options};
 use crate::diff::ObjectDiff;
 use crate::prelude::*;
 use crate::review::{self, Review};
+use crate::safeguard::Safeguard;
 
 const PAGE: &str = "/console/approvals";
 const PAGE_SIZE: usize = 50;
@@ -75,6 +76,17 @@ struct RequestView<'a> {
     diffs: Vec<ObjectDiff>,
     warnings: BTreeSet<String>,
     access: AccessReview,
+    consequences: Vec<Consequence>,
+    is_edit: bool,
+    safeguard: Option<Safeguard>,
+}
+
+/// Returns the requirements for approving a request that cannot be undone.
+async fn safeguard_of(ctx: &Context, review: &RequestReview) -> Result<Option<Safeguard>> {
+    match &review.plan {
+        Some(plan) if review.obstacle.is_none() => Safeguard::of_plan(ctx, plan).await,
+        _ => Ok(None),
+    }
 }
 
 async fn show(ctx: Context, Path(id): Path<u64>) -> Result {
@@ -84,11 +96,14 @@ async fn show(ctx: Context, Path(id): Path<u64>) -> Result {
             read: Default::default(),
         })
         .await?;
+    let safeguard = safeguard_of(&ctx, &review).await?;
     let shown = review.plan.as_ref().map(Review::of_stored);
     let Review {
         diffs,
         warnings,
         access,
+        consequences,
+        is_edit,
         ..
     } = shown.unwrap_or_default();
     render(&RequestView {
@@ -97,6 +112,9 @@ async fn show(ctx: Context, Path(id): Path<u64>) -> Result {
         diffs,
         warnings,
         access,
+        consequences,
+        is_edit,
+        safeguard,
     })
 }
 
@@ -105,6 +123,13 @@ async fn decide(ctx: Context, Path(id): Path<u64>) -> Result {
     if !ctx.form.is("decision", "approve") {
         let request = ctx.call(RejectChangeRequest { id }).await?;
         return Ok(ctx.redirect(&page, &format!("The request is {}", request.state)));
+    }
+    let read = Default::default();
+    let request = ctx.call(GetChangeRequest { id, read }).await?;
+    if safeguard_of(&ctx, &request).await?.is_some_and(|guard| !guard.is_met()) {
+        return Err(Error::invalid(
+            "this cannot be undone; type the name, and make a backup if the page asks for one",
+        ));
     }
     let approval = Approval {
         digest: Some(ctx.form.get("digest").to_owned()),

@@ -4,6 +4,7 @@ use argosy_api::cluster::{
     CreateJoinToken, DemoteNode, DrainNode, DrainOptions, DrainStatus, GetDrain, NewJoinToken, PromoteNode, RemoveNode,
     UndrainNode,
 };
+use argosy_api::review::Irreversible;
 use argosy_api::status::{ClusterState, GatewayStatus, GetStatus, NodeReport, NodeState, NodeStatus, Status};
 use argosy_model::ids::Name;
 use argosy_model::units::TimeSpan;
@@ -11,6 +12,7 @@ use futures_util::future::join_all;
 
 use crate::navigation::object_url;
 use crate::prelude::*;
+use crate::safeguard::{ConfirmationPage, Safeguard};
 
 const PAGE: &str = "/console/cluster";
 /// Maximum number of services, and of storages, on a node's card. Those that need attention come first.
@@ -173,12 +175,8 @@ impl<'a> Card<'a> {
             );
         }
         if !self.is_local {
-            let question = format!(
-                "Remove {name} permanently? It stops serving clients, and can return only as a new node. {} \
-                 All administrators, including you, and all users of the web client are signed out.",
-                quorum(voters.saturating_sub(node.member.voter.into()))
-            );
-            add("remove", "Remove", true, question);
+            // It has a page of its own for the confirmation.
+            add("remove", "Remove", true, String::new());
         }
     }
 
@@ -251,6 +249,34 @@ async fn cluster(ctx: Context) -> Result {
     })
 }
 
+async fn remove(ctx: &Context, id: String) -> Result {
+    let status = ctx.call(GetStatus {}).await?;
+    let node = status.nodes.iter().find(|node| id.eq(&node.member.id.to_string()));
+    let member = &node.ok_or_else(Error::not_found)?.member;
+    let name = &member.name;
+    let safeguard = Safeguard::check(ctx, Irreversible::new(name)).await?;
+    if safeguard.is_met() {
+        ctx.call(RemoveNode { id }).await?;
+        return Ok(ctx.redirect(
+            PAGE,
+            &format!("{name} was removed. Stop it and delete its data directory."),
+        ));
+    }
+    let voters = status.voters.saturating_sub(member.voter.into());
+    let consequence = format!(
+        "{name} stops serving clients, and can return only as a new node. Changes will then need {} of {voters} \
+         voters. All administrators, including you, and all users of the web client are signed out.",
+        voters / 2 + 1
+    );
+    render(&ConfirmationPage {
+        ctx,
+        verb: "Remove",
+        consequence,
+        back: PAGE.to_owned(),
+        safeguard,
+    })
+}
+
 async fn act(ctx: Context, Path((id, action)): Path<(u64, String)>) -> Result {
     let id = id.to_string();
     let (name, outcome) = match action.as_str() {
@@ -267,10 +293,7 @@ async fn act(ctx: Context, Path((id, action)): Path<(u64, String)>) -> Result {
         "undrain" => (ctx.call(UndrainNode { id }).await?.name, "is back in service"),
         "promote" => (ctx.call(PromoteNode { id }).await?.name, "is now a voter"),
         "demote" => (ctx.call(DemoteNode { id }).await?.name, "is now a learner"),
-        "remove" => (
-            ctx.call(RemoveNode { id }).await?.name,
-            "was removed. Stop it and delete its data directory.",
-        ),
+        "remove" => return remove(&ctx, id).await,
         _ => return Err(Error::not_found()),
     };
     Ok(ctx.redirect(PAGE, &format!("{name} {outcome}")))

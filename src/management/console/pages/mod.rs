@@ -18,6 +18,7 @@ mod reports;
 mod transfers;
 
 // Operations.
+mod backup;
 mod cluster;
 mod overview;
 mod sessions;
@@ -59,6 +60,7 @@ pub fn routes() -> Router {
         recipes::routes(),
         transfers::routes(),
         // Operations.
+        backup::routes(),
         cluster::routes(),
         overview::routes(),
         sessions::routes(),

@@ -108,10 +108,12 @@ impl Run for DeleteArgs {
         let prompts = !self.yes && confirm::is_interactive();
         if prompts {
             let planned = context.call(request.clone()).await?;
-            confirm::prompt(&format!(
-                "{}Delete partner `{name}`?",
-                render(&planned.details, self.delete_files)
-            ))?;
+            let review = render(&planned.details, self.delete_files);
+            if self.delete_files {
+                confirm::prompt_for_name(&review, name.as_str())?;
+            } else {
+                confirm::prompt(&format!("{review}Delete partner `{name}`?"))?;
+            }
             request.options.digest = Some(planned.details.digest.clone());
         }
         request.dry_run = DryRun::default();
@@ -184,7 +186,7 @@ impl Run for PurgeArgs {
         };
         if !self.yes && !self.change.dry_run && confirm::is_interactive() {
             let planned = context.call(request.clone()).await?;
-            confirm::prompt(&format!("{}Proceed?", diff::render_plan(&planned.details)))?;
+            confirm::prompt_for_name(&diff::render_plan(&planned.details), self.name.as_str())?;
         }
         request.dry_run = DryRun {
             dry_run: self.change.dry_run,

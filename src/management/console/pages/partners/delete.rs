@@ -5,11 +5,13 @@ use argosy_api::partner_removal::{
     DeletePartner, DeletedPartner, DeletionFolder, DeletionOptions, ListDeletedPartners, PartnerDeletion, PurgePartner,
     RemovalState,
 };
+use argosy_api::review::Irreversible;
 use argosy_model::ids::Name;
 
 use crate::api::write_options;
 use crate::prelude::*;
 use crate::review::{self, Change, ObjectLink, Review};
+use crate::safeguard::Safeguard;
 
 const DELETED: &str = "/console/deleted-partners";
 
@@ -119,11 +121,14 @@ async fn purge(ctx: Context) -> Result {
     };
     let planned = ctx.call(request(true)).await?.details;
     let confirmation = review::confirmation(&json!(planned.plan));
-    if ctx.form.get("confirm") == confirmation {
+    let safeguard = Safeguard::check(&ctx, Irreversible::new(&name)).await?;
+    if ctx.form.get("confirm") == confirmation && safeguard.is_met() {
         ctx.call(request(false)).await?;
         return Ok(ctx.redirect(DELETED, ""));
     }
     let mut change = Change::new(format!("Delete the kept files of {name}"), DELETED);
     change.verb = "Delete";
-    render(&Review::of_action(&change, &confirmation, planned))
+    let mut review = Review::of_action(&change, &confirmation, planned);
+    review.safeguard = Some(safeguard);
+    render(&review)
 }

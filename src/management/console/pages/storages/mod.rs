@@ -9,6 +9,7 @@ use argosy_api::encryption::{
     DestroyStorageKey, EncryptionStatus, GetEncryption, MigrateStorage, MigrationOptions, RestoreKeyOptions,
     RestoreStorageKey, RotateStorageKey,
 };
+use argosy_api::review::Irreversible;
 use argosy_api::status::{GetStatus, NodeStatus};
 use argosy_model::catalog::tables::migrations::MigrationMode;
 use argosy_model::catalog::{Account, GrantScope, Storage, StoragePath};
@@ -16,6 +17,7 @@ use argosy_model::catalog::{Account, GrantScope, Storage, StoragePath};
 use crate::navigation::{form_url, object_url};
 use crate::objects::list_local;
 use crate::prelude::*;
+use crate::safeguard::{ConfirmationPage, Safeguard};
 
 /// Maximum number of storages that a page reads.
 pub const MAX_STORAGES: usize = 1000;
@@ -172,6 +174,17 @@ async fn change_encryption(ctx: Context, Path(name): Path<String>) -> Result {
 }
 
 async fn destroy_key(ctx: Context, Path(name): Path<String>) -> Result {
+    let safeguard = Safeguard::check(&ctx, Irreversible::with_backup(&name)).await?;
+    if !safeguard.is_met() {
+        let consequence = "Files and snapshots that use this key become unreadable. After 7 days, it is erased.";
+        return render(&ConfirmationPage {
+            ctx: &ctx,
+            verb: "Destroy",
+            consequence: consequence.to_owned(),
+            back: object_url(Kind::StorageKey, &name),
+            safeguard,
+        });
+    }
     ctx.call(DestroyStorageKey {
         name: name.parse()?,
         options: Default::default(),
