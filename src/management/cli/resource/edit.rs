@@ -74,9 +74,9 @@ impl ChangeArgs {
         u64::from_str_radix(self.request_id.as_ref()?.get(16..)?, 16).ok()
     }
 
-    /// Returns whether to look for an irreversible step in an edit. Only that of a storage can have one.
-    fn may_prompt(&self, kind: Kind) -> bool {
-        kind == Kind::Storage && !self.dry_run && self.request_id.is_none() && confirm::is_interactive()
+    /// Returns whether to look for an irreversible step in an edit.
+    fn may_prompt(&self) -> bool {
+        !self.dry_run && self.request_id.is_none() && confirm::is_interactive()
     }
 
     fn mode(&self) -> DryRun {
@@ -154,7 +154,7 @@ impl Target {
             preconditions: if_match(self.write.if_revision),
             patch: json!({ "spec": fields }),
         };
-        if self.write.change.may_prompt(kind) {
+        if self.write.change.may_prompt() {
             let trial = PatchObject {
                 write: WriteOptions::default(),
                 dry_run: DryRun { dry_run: true },
@@ -303,7 +303,7 @@ async fn write_back(
         let mut operation = creation(kind, &object.name, object.spec.clone(), change)?;
         operation.idempotency = idempotency;
         operation.preconditions = if_match(newest);
-        if change.may_prompt(kind) {
+        if change.may_prompt() {
             let trial = PutObject {
                 write: WriteOptions::default(),
                 dry_run: DryRun { dry_run: true },
