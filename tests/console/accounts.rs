@@ -133,7 +133,7 @@ fn finds_why_a_login_failed() {
     });
 
     let mut console = Console::sign_in(&cluster, "auditor");
-    console.click_text("Security");
+    console.click_text("Accounts");
     console.click_text("Access check");
     console.click_text("Why did this login fail?");
     console.fill("User name", &account.name);

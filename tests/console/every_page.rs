@@ -101,8 +101,26 @@ fn every_page_escapes_names_and_is_accessible() {
         console.set_viewport(width, 860, dark);
         console.open(path);
         let mut found = console.accessibility_violations();
-        if console.evaluate("document.documentElement.scrollWidth").as_u64() > Some(width.into()) {
-            found.push(format!("wider than {width} pixels"));
+        for (selector, limit) in [
+            ("#navigation a", 8),
+            (
+                ".page-header > .actions :is(a, button):not(#more, [popover] *, dialog *)",
+                1,
+            ),
+        ] {
+            let count = console.evaluate(&format!("document.querySelectorAll('{selector}').length"));
+            if count.as_u64().unwrap() > limit {
+                found.push(format!("{count} of {selector}"));
+            }
+        }
+        for width in [1280, 390] {
+            console.set_viewport(width, 860, dark);
+            if console.evaluate("document.documentElement.scrollWidth").as_u64() > Some(width.into()) {
+                found.push(format!("wider than {width} pixels"));
+            }
+            if console.evaluate("document.querySelector('#cluster-health')?.checkVisibility() ?? null") == false {
+                found.push(format!("hides the health of the cluster at {width} pixels"));
+            }
         }
         problems.extend(found.iter().map(|problem| format!("{path}: {problem}")));
     }

@@ -60,6 +60,7 @@ fn dispatch_with_an_arrival_mail() {
     let port = mail.expect("ports")["ports"]["none"].to_string();
     let mut console = Console::sign_in(&cluster, "owner");
     for text in [
+        "Settings",
         "Event handlers",
         "New event handler",
         "Tell someone when a partner uploads",

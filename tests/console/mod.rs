@@ -23,6 +23,7 @@ mod tenants;
 
 // Signing in and search.
 mod every_page;
+mod jobs_nav;
 mod sign_in;
 
 use std::ops::{Deref, DerefMut};

@@ -133,7 +133,7 @@ fn watch_and_ban_a_session() {
     console.wait_for_text("Backup schedule often has missed");
     console.screenshots("overview");
 
-    console.click_text("Sessions");
+    console.open("/console/sessions");
     console.wait_for_text("iB/s");
     console.wait_for_text(HOSTILE);
     console.assert_accessible();

@@ -211,7 +211,7 @@ fn undo_a_change() {
     api.put(path, &json!({ "description": "Suppliers" })).assert_ok();
     api.put(path, &json!({ "description": "A mistake" })).assert_ok();
     let mut console = Console::sign_in(&cluster, "operator");
-    console.click_text("Changes");
+    console.open("/console/changes");
     console.wait_for_text("Who changed the configuration");
     console.fill("Name", "forms-undo");
     console.click_text("Filter");
@@ -240,7 +240,7 @@ fn newcomer_creates_a_storage_a_transfer_and_a_mail_handler() {
         console.screenshots(name);
     };
 
-    console.click_text("Storages");
+    console.open("/console/resources/storages");
     console.click_text("New storage");
     console.fill("Type", "sftp");
     console.fill("Host", "127.0.0.1");

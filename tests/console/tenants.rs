@@ -21,6 +21,10 @@ fn console_does_not_mention_tenants_without_any() {
     let cluster = Cluster::start(1);
     crate::support::Account::create(&cluster);
     for (text, path) in texts(&Client::sign_in(&cluster, "owner")) {
+        // The index of settings also leads to the features that are off.
+        if path == "/console/settings" || path.contains("tenant") {
+            continue;
+        }
         let found = text.lines().find(|line| line.contains("tenant"));
         assert!(found.is_none(), "{path}: {found:?}");
     }

@@ -27,6 +27,8 @@ pub struct Context {
     pub has_tenants: bool,
     /// Whether some changes need approval.
     pub has_approval: bool,
+    /// The number of changes that wait for approval, up to a limit. It is 0 for the requests of scripts.
+    pub waiting_approvals: usize,
     /// The name of the node that serves the request.
     pub node: String,
     /// Whether this node is in contact with a quorum.
@@ -52,6 +54,7 @@ impl Context {
             rights: AdminRole::Viewer.into(),
             has_tenants: false,
             has_approval: false,
+            waiting_approvals: 0,
             node: String::new(),
             quorum: true,
             query: Fields::parse(request.uri.query().unwrap_or_default()),

@@ -1,4 +1,4 @@
-//! The pages of the sidebar, with their guides and the words by which the search finds them.
+//! The place of each page, with its guide and the words by which the search finds it.
 
 use argosy_api::objects::Object;
 use argosy_model::catalog::Kind;
@@ -8,14 +8,12 @@ use crate::context::Context;
 
 /// A group of links.
 pub struct Section {
-    /// Empty for the first one.
+    /// The visible text.
     pub heading: &'static str,
-    /// Whether it is closed unless it has the current page.
-    pub is_folded: bool,
     pages: &'static [Page],
 }
 
-/// A page of the sidebar.
+/// A page that the navigation or the search leads to.
 pub struct Page {
     /// The visible text.
     pub label: &'static str,
@@ -25,6 +23,15 @@ pub struct Page {
     pub guide: &'static str,
     /// Other words for its subject, in lower case.
     pub keywords: &'static str,
+    /// Its line in the index of settings.
+    pub description: &'static str,
+}
+
+impl Page {
+    const fn about(mut self, description: &'static str) -> Self {
+        self.description = description;
+        self
+    }
 }
 
 const fn page(label: &'static str, path: &'static str, guide: &'static str, keywords: &'static str) -> Page {
@@ -33,72 +40,120 @@ const fn page(label: &'static str, path: &'static str, guide: &'static str, keyw
         path,
         guide,
         keywords,
+        description: "",
     }
 }
 
-/// The sections of the sidebar.
+/// The entries of the sidebar. The pages of an entry are its tabs.
 #[rustfmt::skip]
-pub const SECTIONS: &[Section] = &[
-    Section { heading: "", is_folded: false, pages: &[
+pub const ENTRIES: &[Section] = &[
+    Section { heading: "Overview", pages: &[
         page("Overview", "", "how-to/console", "dashboard home today"),
+    ] },
+    Section { heading: "Files", pages: &[
         page("Files", "/files", "how-to/files", "tracking resend delivered"),
         page("Expected files", "/expected", "how-to/files", "deadline sla late missing"),
-        page("Activity", "/activity", "how-to/audit", "audit log events"),
-        page("Sessions", "/sessions", "concepts/connections", "connections online disconnect"),
-        page("Reports", "/reports", "how-to/reports", "volume compliance csv"),
     ] },
-    Section { heading: "Exchange", is_folded: false, pages: &[
+    Section { heading: "Partners", pages: &[
         page("Partners", "/partners", "how-to/check-a-partner", "company customer supplier contacts as2 edi mdn receipt trading"),
+    ] },
+    Section { heading: "Transfers", pages: &[
+        page("Transfers", "/transfers", "how-to/transfers", "push pull move dispatch schedule retention job"),
+    ] },
+    Section { heading: "Accounts", pages: &[
         page("Accounts", "/accounts", "how-to/partner-drop-box", "users password quota permissions invitation"),
         page("Groups", "/resources/groups", "how-to/shared-folder", "shared folder team"),
-        page("Transfers", "/transfers", "how-to/transfers", "push pull move dispatch schedule retention job"),
-        page("Event handlers", "/handlers", "how-to/email-on-arrival", "email e-mail notification alert webhook siem syslog splunk"),
-    ] },
-    Section { heading: "System", is_folded: false, pages: &[
-        page("Cluster", "/cluster", "operations/nodes", "nodes health drain disk memory"),
-        page("Storages", "/resources/storages", "how-to/object-storage", "s3 azure gcs bucket disk nfs remote location partner servers"),
-        page("Services", "/resources/services", "concepts/connections", "sftp scp ftps https webdav port protocol branding logo"),
-        page("Gateways", "/resources/gateways", "how-to/dmz-gateway", "dmz load balancer reverse proxy firewall standby"),
-        page("Changes", "/changes", "operations/history", "history undo rollback"),
-        page("Approvals", "/approvals", "how-to/approval", "change requests four eyes second person"),
-        page("Tenants", "/resources/tenants", "how-to/tenants", "business units departments delegation"),
-        page("Settings", "/resources/settings", "operations/production-checklist", "mfa 2fa password policy organization time zone lockout"),
-    ] },
-    Section { heading: "Security", is_folded: true, pages: &[
-        page("Access check", "/access", "concepts/accounts-and-permissions", "permissions failed login why"),
         page("Directory users", "/directory", "concepts/identity-providers", "external ldap sso"),
         page("Share links", "/links", "how-to/share-links", "upload request"),
-        page("Second factors", "/resources/totp-enrollments", "how-to/mfa", "mfa 2fa totp authenticator"),
-        page("Bans", "/resources/bans", "concepts/authentication", "block ip lockout"),
-        page("Administrators", "/resources/administrators", "how-to/administrator-sign-in", "roles"),
-        page("API tokens", "/resources/api-tokens", "how-to/scripting", "rest"),
-        page("Certificates", "/resources/certificates", "how-to/acme", "tls ssl acme let's encrypt"),
-        page("Authorities", "/resources/authorities", "concepts/tls", "ca crl client certificates"),
-        page("Host keys", "/resources/host-keys", "reference/sftp", "ssh fingerprint"),
-        page("OpenPGP keys", "/resources/pgp-keys", "how-to/pgp-keys", "gpg encryption"),
-        page("Storage keys", "/resources/storage-keys", "how-to/encryption", "encryption at rest rotate"),
-        page("Join tokens", "/resources/join-tokens", "operations/nodes", "add node"),
+        page("Access check", "/access", "concepts/accounts-and-permissions", "permissions failed login why"),
     ] },
-    Section { heading: "Integrations", is_folded: true, pages: &[
-        page("Identity providers", "/resources/identity-providers", "how-to/ldap", "ldap sso openldap active directory single sign-on oidc entra okta radius nps duo"),
-        page("Mail servers", "/resources/smtp-servers", "how-to/email-on-arrival", "email e-mail smtp"),
-        page("Virus scanners", "/resources/scanners", "how-to/virus-scanning", "antivirus malware clamav icap quarantine"),
-        page("Vault servers", "/resources/vault-servers", "how-to/vault", "openbao kms transit"),
-        page("Scripts", "/resources/scripts", "how-to/run-scripts", "command hook"),
+    Section { heading: "Activity", pages: &[
+        page("Activity", "/activity", "how-to/audit", "audit log events"),
+        page("Changes", "/changes", "operations/history", "history undo rollback"),
+        page("Sessions", "/sessions", "concepts/connections", "connections online disconnect"),
+        page("Approvals", "/approvals", "how-to/approval", "change requests four eyes second person"),
     ] },
-    Section { heading: "Schedules", is_folded: true, pages: &[
-        page("Backup schedules", "/resources/backup-schedules", "operations/backup", "backups restore"),
+    Section { heading: "Reports", pages: &[
+        page("Reports", "/reports", "how-to/reports", "volume compliance csv"),
         page("Report schedules", "/resources/report-schedules", "how-to/reports", "monthly"),
-        page("Calendars", "/resources/calendars", "how-to/transfer-schedules", "holidays"),
     ] },
+    Section { heading: "Settings", pages: &[
+        page("Settings", "/settings", "reference/console", "configuration options"),
+    ] },
+];
+
+/// The groups of the index of settings.
+#[rustfmt::skip]
+pub const SETTINGS: &[Section] = &[
+    Section { heading: "System", pages: &[
+        page("Cluster", "/cluster", "operations/nodes", "nodes health drain disk memory")
+            .about("The nodes and their health"),
+        page("Storages", "/resources/storages", "how-to/object-storage", "s3 azure gcs bucket disk nfs remote location partner servers")
+            .about("Disks, buckets and the servers of partners"),
+        page("Services", "/resources/services", "concepts/connections", "sftp scp ftps https webdav port protocol branding logo")
+            .about("Protocols, ports and the web client"),
+        page("Gateways", "/resources/gateways", "how-to/dmz-gateway", "dmz load balancer reverse proxy firewall standby")
+            .about("One address for partners in the DMZ"),
+        page("Backup schedules", "/resources/backup-schedules", "operations/backup", "backups restore")
+            .about("Copies of the configuration and the keys"),
+        page("Join tokens", "/resources/join-tokens", "operations/nodes", "add node")
+            .about("One-time tokens for new nodes"),
+        page("Setup", "/setup", "how-to/console", "first run start")
+            .about("The first steps for a new cluster"),
+    ] },
+    Section { heading: "Security", pages: &[
+        page("Keys", "/keys", "concepts/tls", "expiry fingerprint")
+            .about("Certificates, authorities, and SSH, OpenPGP and storage keys"),
+        page("Second factors", "/resources/totp-enrollments", "how-to/mfa", "mfa 2fa totp authenticator")
+            .about("Who has an authenticator app"),
+        page("Bans", "/resources/bans", "concepts/authentication", "block ip lockout")
+            .about("Blocked addresses and accounts"),
+        page("Virus scanners", "/resources/scanners", "how-to/virus-scanning", "antivirus malware clamav icap quarantine")
+            .about("Check uploads before they become visible"),
+        page("Vault servers", "/resources/vault-servers", "how-to/vault", "openbao kms transit")
+            .about("Protect storage keys outside the cluster"),
+    ] },
+    Section { heading: "Administration", pages: &[
+        page("Administrators", "/resources/administrators", "how-to/administrator-sign-in", "roles")
+            .about("Who manages Argosy, and in which role"),
+        page("Tenants", "/resources/tenants", "how-to/tenants", "business units departments delegation")
+            .about("Delegate a business unit to its own administrators"),
+        page("Identity providers", "/resources/identity-providers", "how-to/ldap", "ldap sso openldap active directory single sign-on oidc entra okta radius nps duo")
+            .about("LDAP, Active Directory, RADIUS and single sign-on"),
+        page("API tokens", "/resources/api-tokens", "how-to/scripting", "rest")
+            .about("Access for your own programs"),
+    ] },
+    Section { heading: "Automation", pages: &[
+        page("Event handlers", "/handlers", "how-to/email-on-arrival", "email e-mail notification alert webhook siem syslog splunk")
+            .about("Send e-mail, webhooks or logs when something happens"),
+        page("Mail servers", "/resources/smtp-servers", "how-to/email-on-arrival", "email e-mail smtp")
+            .about("For notifications, invitations and reports"),
+        page("Scripts", "/resources/scripts", "how-to/run-scripts", "command hook")
+            .about("Your own programs for events and transfers"),
+        page("Calendars", "/resources/calendars", "how-to/transfer-schedules", "holidays")
+            .about("Holidays that schedules skip"),
+    ] },
+];
+
+/// The pages below Settings that have no line of their own in the index.
+#[rustfmt::skip]
+const UNLISTED: &[Page] = &[
+    page("Cluster settings", "/resources/settings", "operations/production-checklist", ""),
+    page("Certificates", "/resources/certificates", "how-to/acme", "tls ssl acme let's encrypt"),
+    page("Authorities", "/resources/authorities", "concepts/tls", "ca crl client certificates"),
+    page("Host keys", "/resources/host-keys", "reference/sftp", "ssh fingerprint"),
+    page("OpenPGP keys", "/resources/pgp-keys", "how-to/pgp-keys", "gpg encryption"),
+    page("Storage keys", "/resources/storage-keys", "how-to/encryption", "encryption at rest rotate"),
 ];
 
 /// The pages that read the audit log.
 const FOR_AUDITORS: [&str; 5] = ["/activity", "/files", "/reports", "/directory", "/links"];
-/// The pages of an administrator who is limited to tenants, besides those of the first two sections.
-const FOR_TENANTS: &str = "/resources/storages /changes /approvals /resources/tenants /access /links /resources/totp-enrollments /resources/pgp-keys";
-/// Paths, and the page of the sidebar to which they belong.
-const ALIASES: [(&str, &str); 10] = [
+/// The pages of an administrator who is limited to tenants, besides the overview.
+const FOR_TENANTS: &str = "/files /expected /activity /sessions /reports /partners /accounts /resources/groups /transfers /handlers /settings /keys \
+    /resources/storages /changes /approvals /resources/tenants /access /links /resources/totp-enrollments /resources/pgp-keys";
+/// Paths, and the page to which they belong.
+const ALIASES: &[(&str, &str)] = &[
+    ("/tenant-setup", "/resources/tenants"),
     ("/signing-request", "/resources/certificates"),
     ("/resources/partners", "/partners"),
     ("/deleted-partners", "/partners"),
@@ -111,7 +166,13 @@ const ALIASES: [(&str, &str); 10] = [
     ("/resources/expected-files", "/expected"),
 ];
 
-/// Returns the page of the sidebar to which the path of a URL belongs.
+/// Iterates over all pages.
+pub fn all_pages() -> impl Iterator<Item = &'static Page> {
+    let sections = ENTRIES.iter().chain(SETTINGS);
+    sections.flat_map(|section| section.pages).chain(UNLISTED)
+}
+
+/// Returns the page to which the path of a URL belongs.
 pub fn page_of(path: &str) -> Option<&'static Page> {
     let is_within =
         |path: &str, parent: &str| path == parent || !parent.is_empty() && path.starts_with(&format!("{parent}/"));
@@ -121,10 +182,7 @@ pub fn page_of(path: &str) -> Option<&'static Page> {
         .iter()
         .find(|(alias, _)| is_within(path, alias))
         .map_or(path, |(_, page)| page);
-    SECTIONS
-        .iter()
-        .flat_map(|section| section.pages)
-        .find(|page| is_within(path, page.path))
+    all_pages().find(|page| is_within(path, page.path))
 }
 
 /// Returns the URL of the generated list of `kind`, to which its forms are posted.
@@ -172,26 +230,87 @@ fn segment(name: &str) -> String {
 }
 
 impl Context {
-    /// Returns the pages of `section` that the administrator's role can use.
-    pub fn pages(&self, section: &Section) -> Vec<&'static Page> {
-        let is_for_everyone = matches!(section.heading, "" | "Exchange") || !self.is_limited();
-        let is_offered = |page: &&Page| match page.path {
-            "/approvals" => self.has_approval,
-            "/resources/tenants" => self.has_tenants,
+    /// Returns whether the administrator's role can use `page`.
+    pub fn can_open(&self, page: &Page) -> bool {
+        match page.path {
+            "" => true,
+            "/setup" => self.can_own(),
             path if FOR_AUDITORS.contains(&path) && !self.is_auditor() => false,
-            path => is_for_everyone || FOR_TENANTS.split(' ').any(|open| open == path),
+            path => !self.is_limited() || FOR_TENANTS.split(' ').any(|open| open == path),
+        }
+    }
+
+    /// Returns whether the administrator's role can use the list of `kind`.
+    pub fn can_list(&self, kind: Kind) -> bool {
+        page_of(&collection_url(kind)).is_some_and(|page| self.can_open(page))
+    }
+
+    /// Returns the URL of the page that creates an object of `kind`.
+    pub fn creation_url(&self, kind: Kind) -> String {
+        match kind {
+            Kind::Partner | Kind::Transfer => format!("{}/new", list_url(kind)),
+            Kind::EventHandler => "/console/recipes".to_owned(),
+            Kind::Tenant => "/console/tenant-setup".to_owned(),
+            Kind::Storage if self.is_limited() => format!("{}/new?type=sftp", collection_url(kind)),
+            _ => format!("{}/new", collection_url(kind)),
+        }
+    }
+
+    /// Returns the pages of `section` to link to.
+    pub fn pages(&self, section: &Section) -> Vec<&'static Page> {
+        let is_offered = |page: &&Page| match page.path {
+            "/approvals" => self.has_approval || self.is_on(page),
+            // Activity has the changes for those who can read it.
+            "/changes" => !self.is_auditor() || self.is_on(page),
+            _ => self.can_open(page),
         };
         section.pages.iter().filter(is_offered).collect()
     }
 
+    /// Returns the page that an entry of the sidebar opens.
+    pub fn first_page(&self, entry: &Section) -> Option<&'static Page> {
+        self.pages(entry).first().copied()
+    }
+
+    /// Returns the requested page and the others of its entry. The page of one object has none.
+    pub fn sibling_pages(&self) -> Vec<&'static Page> {
+        let path = match self.uri.path().trim_start_matches("/console") {
+            "/access/logins" => "/access",
+            path => path,
+        };
+        let mut entries = ENTRIES.iter().map(|entry| self.pages(entry));
+        match entries.find(|pages| pages.iter().any(|page| page.path == path)) {
+            Some(pages) if pages.len() > 1 && !self.query.has("of") => pages,
+            _ => Vec::new(),
+        }
+    }
+
+    /// Returns whether the index of settings leads to the requested page.
+    pub fn is_below_settings(&self) -> bool {
+        let mut pages = SETTINGS.iter().flat_map(|group| group.pages).chain(UNLISTED);
+        self.current_page()
+            .is_some_and(|current| pages.any(|page| page.path == current.path))
+    }
+
+    /// Returns the page to which the request belongs. The history of an object belongs to the list of its kind.
+    fn current_page(&self) -> Option<&'static Page> {
+        match Kind::parse(self.query.get("of")) {
+            Some(kind) => page_of(&collection_url(kind)),
+            None => page_of(self.uri.path()),
+        }
+    }
+
     /// Returns whether the requested page is `page` or belongs to it.
     pub fn is_on(&self, page: &Page) -> bool {
-        page_of(self.uri.path()).is_some_and(|current| current.path == page.path)
+        self.current_page().is_some_and(|current| current.path == page.path)
     }
 
     /// Returns whether the requested page belongs to `section`.
     pub fn is_in(&self, section: &Section) -> bool {
-        section.pages.iter().any(|page| self.is_on(page))
+        section
+            .pages
+            .iter()
+            .any(|page| self.is_on(page) || (page.path == "/settings" && self.is_below_settings()))
     }
 
     /// Returns the URL of the guide for the requested page.
@@ -209,7 +328,7 @@ mod tests {
         for kind in Kind::ALL {
             assert!(page_of(&collection_url(kind)).is_some(), "{kind}");
         }
-        for page in SECTIONS.iter().flat_map(|section| section.pages) {
+        for page in all_pages() {
             assert!(
                 crate::pages::docs::find(&format!("{}.md", page.guide)).is_some(),
                 "{}",

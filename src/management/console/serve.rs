@@ -25,6 +25,8 @@ const MAX_FORMS: usize = 256;
 const MAX_FORMS_PER_PARTY: usize = 8;
 /// Time limit for receiving a form.
 const FORM_DEADLINE: Duration = Duration::from_secs(30);
+/// The sidebar counts the changes that wait for approval up to this number.
+pub const MAX_COUNTED_APPROVALS: usize = 20;
 
 /// The pages at and below this path need no session.
 pub const SIGN_IN: &str = "/console/sign-in";
@@ -109,6 +111,10 @@ async fn run(ctx: &mut Context, pages: Router, forms: &SharedLimit, mut parts: P
         ctx.actor = caller.actor;
         ctx.node = caller.node;
         ctx.quorum = caller.quorum;
+        if ctx.has_approval && !ctx.is_script() {
+            let waiting = pages::approvals::pending(ctx, MAX_COUNTED_APPROVALS).await;
+            ctx.waiting_approvals = waiting.map_or(0, |requests| requests.len());
+        }
     }
     let _place = match Party::of(&ctx.actor, &ctx.rights) {
         Some(party) if !is_read && !is_public => Some(admit_form(forms, party.for_role(ctx.rights.role)).await?),

@@ -202,7 +202,32 @@ document.addEventListener("close", ({ target: dialog }) => {
 
 // The link Delete of a row's menu leads to the review.
 if (location.hash === "#delete") $("form#delete")?.requestSubmit();
-if ($(".sidebar details[open]")) $("#navigation").scrollTop = $("#navigation").scrollHeight;
+
+// The position is kept outside `main`, which some pages refresh.
+on("click", ".page-header [popovertarget]", (button) => {
+  const { bottom, right } = button.getBoundingClientRect();
+  const root = document.documentElement;
+  const sides = right < 308 ? "auto auto 8px" : `${root.clientWidth - right}px auto auto`;
+  root.style.setProperty("--menu-inset", `${bottom + 4}px ${sides}`);
+});
+on("click", ".menu :is(a, [data-copy], [data-print]):not(dialog *)", (item) => item.closest(".menu").hidePopover());
+
+// No page waits for the health of the cluster, and the pages of a tab share one answer for a while.
+const HEALTH_MILLIS = 15_000;
+async function watchHealth(badge) {
+  const show = ({ text, tone }) => Object.assign(badge, { textContent: text, className: `badge ${tone}` });
+  const known = JSON.parse(sessionStorage.health ?? "{}");
+  const age = Date.now() - known.at;
+  if (age < 2 * HEALTH_MILLIS && !badge.matches(".danger")) show(known);
+  if (!document.hidden && !(age < HEALTH_MILLIS)) {
+    const options = { headers: { "argosy-script": "true" }, signal: AbortSignal.timeout(HEALTH_MILLIS) };
+    const health = await fetch("/console/cluster/health", options).then((response) => response.json()).catch(() => null);
+    show(health ?? { text: "Unknown", tone: "warning" });
+    sessionStorage.health = JSON.stringify(health ? { ...health, at: Date.now() } : {});
+  }
+  setTimeout(watchHealth, HEALTH_MILLIS / 3, badge);
+}
+if ($("#cluster-health")) watchHealth($("#cluster-health"));
 
 on("click", ".row-menu > button", (button) => {
   const { top, bottom, right } = button.getBoundingClientRect();

@@ -22,6 +22,7 @@ const MAX_BADGES: usize = 8;
 pub fn routes() -> Router {
     Router::new()
         .route(PAGE, get(cluster))
+        .route("/console/cluster/health", get(health_badge))
         .route("/console/cluster/add", post(add))
         .route("/console/cluster/nodes/{id}/{action}", post(act))
 }
@@ -58,6 +59,19 @@ impl Health {
         };
         Self { tone, headline, detail }
     }
+}
+
+/// Returns the text and tone of the badge in the sidebar, as JSON.
+async fn health_badge(ctx: Context) -> Result {
+    let status = ctx.call(GetStatus {}).await?;
+    let text = match status.state {
+        ClusterState::Healthy => "Healthy",
+        ClusterState::Degraded => "Degraded",
+        ClusterState::NoQuorum => "No quorum",
+        ClusterState::Unknown => "Unknown",
+    };
+    let badge = json!({ "text": text, "tone": Health::new(&status).tone });
+    Ok(([("content-type", "application/json")], badge.to_string()).into_response())
 }
 
 /// Returns the CSS class for the state of a node, service or storage.

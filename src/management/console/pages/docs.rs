@@ -18,6 +18,13 @@ pub fn find(path: &str) -> Option<&'static str> {
     PAGES.iter().find(|(known, _)| *known == path).map(|(_, text)| *text)
 }
 
+/// Iterates over the path and the title of each page.
+pub fn titles() -> impl Iterator<Item = (&'static str, &'static str)> {
+    PAGES
+        .iter()
+        .filter_map(|&(path, text)| Some((path, text.lines().next()?.strip_prefix("# ")?)))
+}
+
 #[derive(Template)]
 #[template(path = "docs.html")]
 struct DocsPage<'a> {

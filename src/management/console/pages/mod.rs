@@ -27,12 +27,15 @@ mod sessions;
 pub mod approvals;
 mod changes;
 mod credentials;
+mod keys;
 mod partner_export;
 pub mod resources;
 mod rotations;
 pub mod schedule;
 mod services;
+mod settings;
 mod storages;
+mod tenant_setup;
 
 // Signing in and search.
 pub mod docs;
@@ -68,12 +71,15 @@ pub fn routes() -> Router {
         approvals::routes(),
         changes::routes(),
         credentials::routes(),
+        keys::routes(),
         partner_export::routes(),
         resources::routes(),
         rotations::routes(),
         schedule::routes(),
         services::routes(),
+        settings::routes(),
         storages::routes(),
+        tenant_setup::routes(),
         // Signing in and search.
         profile::routes(),
         docs::routes(),

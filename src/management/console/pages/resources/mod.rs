@@ -55,7 +55,7 @@ fn title(ctx: &Context) -> &'static str {
 }
 
 /// Returns what an empty list advises.
-fn first_step(kind: Kind) -> &'static str {
+pub(super) fn first_step(kind: Kind) -> &'static str {
     match kind {
         Kind::Group => {
             "Create a group to give several accounts the same folder, and then add them to it under Accounts."
@@ -129,23 +129,6 @@ impl ListPage<'_> {
         noun(self.kind.as_str())
     }
 
-    fn new_url(&self) -> String {
-        if self.kind == Kind::Partner {
-            return "/console/partners/new".to_owned();
-        }
-        url(
-            &format!("{}/new", collection_url(self.kind)),
-            &[(
-                "type",
-                if self.kind == Kind::Storage && self.ctx.is_limited() {
-                    "sftp"
-                } else {
-                    ""
-                },
-            )],
-        )
-    }
-
     /// Returns the first sentence of the description of the kind.
     fn summary(&self) -> String {
         if self.kind == Kind::Storage {
@@ -216,6 +199,9 @@ async fn list(ctx: Context, Path(plural): Path<String>) -> Result {
     let kind = parse_kind(&plural)?;
     if let Some(name) = kind.metadata().singleton {
         return edit(ctx, Path((plural, name.to_owned()))).await;
+    }
+    if super::keys::KINDS.contains(&kind) {
+        return Ok(ctx.redirect(&super::keys::tab_url(kind), ""));
     }
     let list = objects::list(kind, ctx.paging(PAGE_SIZE));
     let text = ctx.query.get("q").trim();

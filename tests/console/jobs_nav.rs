@@ -1,0 +1,59 @@
+//! Jobs that start in the index of settings.
+
+use super::*;
+use crate::support::{concurrent_guard, shared_cluster};
+
+#[test]
+fn list_of_host_keys_leads_to_the_keys_and_their_users() {
+    let cluster = shared_cluster();
+    let client = Client::sign_in(&cluster, "viewer");
+    let moved = client.get("/console/resources/host-keys");
+    let page = client.get(moved.header("location").unwrap()).assert_ok().text();
+    assert!(page.contains("href=\"/console/services/"), "{page}");
+    assert!(!page.contains(">Replace<"), "{page}");
+}
+
+#[test]
+#[ignore = "full: starts Chromium"]
+fn owner_delegates_a_business_unit_with_approval() {
+    let _guard = concurrent_guard();
+    let cluster = Cluster::start(1);
+    for name in ["anna", "bert"] {
+        create_on_socket(&cluster, name, "--role owner");
+    }
+    let mut console = Console::with_session(&cluster, 0, &Client::sign_in_as(&cluster, "anna"));
+    for text in ["Settings", "Tenants", "New tenant"] {
+        console.click_text(text);
+    }
+    console.fill("Name", "finance");
+    console.click_text("Create the tenant");
+    console.click_text("Save");
+    for (name, result) in [("fiona", "Managed by fiona"), ("frank", "Managed by fiona, frank")] {
+        console.fill("User name", name);
+        console.fill("Password", PASSWORD);
+        console.click_text("Add the administrator");
+        console.click_text("Save");
+        console.wait_for_text(result);
+    }
+    console.assert_accessible();
+    console.screenshots("tenant-setup");
+    console.click_text("Turn on approval");
+    console.click_text("Save");
+    console.wait_for_text("Approval is on");
+
+    let mut fiona = Console::with_session(&cluster, 0, &Client::sign_in_as(&cluster, "fiona"));
+    fiona.click_text("New partner");
+    fiona.fill("Name", "finance.acme");
+    fiona.click_text("Generated password");
+    fiona.click_text("Review");
+    fiona.fill("Reason", "a new supplier");
+    fiona.press("Enter", 13);
+    fiona.wait_for_text("Waiting for approval");
+
+    let mut frank = Console::with_session(&cluster, 0, &Client::sign_in_as(&cluster, "frank"));
+    frank.wait_for_text("1 waiting");
+    frank.click_text("fiona asks for approval");
+    frank.click_text("Approve and apply");
+    frank.wait_for_text("Applied on");
+    cluster.api(0).get("/api/v1/accounts/finance.acme").assert_ok();
+}
