@@ -302,9 +302,9 @@ struct InUse<'a> {
     ext = "html"
 )]
 pub struct ObjectLink {
-    kind: String,
-    href: String,
-    name: Name,
+    pub kind: String,
+    pub href: String,
+    pub name: Name,
 }
 
 impl ObjectLink {
