@@ -49,7 +49,7 @@ fn find_who_downloaded_a_file() {
     console.click_text("Activity");
     console.fill("File or folder", &format!("prices-{}", sender.name));
     console.click_text("Search");
-    console.wait_for_text("Clear");
+    console.wait_for_text("File: prices-");
     console.screenshots("activity");
     console.click_text("Downloads");
     console.wait_for_text("No events match");
@@ -129,7 +129,12 @@ fn hostile_names_are_inert_in_pages_and_exports() {
         .get("/console/activity?path=onerror&type=file-uploaded")
         .assert_ok()
         .text();
-    let link = page
+    let id = page.split("data-event=\"").nth(1).unwrap().split('"').next().unwrap();
+    let details = client
+        .get(&format!("/console/activity/event?id={id}"))
+        .assert_ok()
+        .text();
+    let link = details
         .split('"')
         .find(|part| part.starts_with("/console/files/"))
         .unwrap();
@@ -139,14 +144,21 @@ fn hostile_names_are_inert_in_pages_and_exports() {
         .assert_ok()
         .text();
     assert!(invalid.contains("is not the name of an event"), "{invalid}");
-    for page in [page, timeline, invalid] {
+    for page in [page, details, timeline, invalid] {
         assert!(
             page.contains("img src=x onerror") && !page.contains("<img src=x"),
             "{page}"
         );
     }
     let viewer = Client::sign_in(&cluster, "viewer");
-    for page in ["activity", "activity/export", "activity/live", "files", "files/x"] {
+    assert_eq!(viewer.get("/console/activity").status, 303);
+    for page in [
+        "activity/event?id=x",
+        "activity/export",
+        "activity/live",
+        "files",
+        "files/x",
+    ] {
         assert_eq!(viewer.get(&format!("/console/{page}")).status, 403, "{page}");
     }
 }
@@ -160,9 +172,12 @@ fn searches_do_not_fill_the_list() {
         page.matches(text).count()
     };
     eventually("a full page of searches", TIMEOUT, || {
-        let searches = (0..10).map(|_| count("?type=audit-read", "data-event=")).max();
+        let searches = (0..10)
+            .map(|_| count("?type=audit-read&routine=1", "data-event="))
+            .max();
         (searches == Some(50)).then_some(()).ok_or(format!("{searches:?}"))
     });
+    assert!(auditor.get("/console/activity?routine=1").text().len() < 100_000);
     assert!(count("", "data-event=") > 0);
     assert_eq!(count("", "read the audit log"), 0);
 }

@@ -54,11 +54,16 @@ pub(super) fn crawl(client: &Client) -> Vec<String> {
     // Addresses that differ only in numbers or in the values of filters lead to the same kind of page.
     let variable = Regex::new(r"([?&]tab=[^&]*)|=[^&]*|[0-9]+").unwrap();
     let mut queue = VecDeque::from(["/console", "/console/setup"].map(|path| (path.to_owned(), String::new())));
-    let mut seen = BTreeSet::new();
+    let mut seen = BTreeSet::<String>::new();
     let mut pages = Vec::new();
     let mut broken = Vec::new();
     while let Some((path, source)) = queue.pop_front() {
-        if !seen.insert(variable.replace_all(&path, "$1").into_owned()) {
+        // Filters combine freely, so one visit for each filter of a page is enough.
+        let shape = variable.replace_all(&path, "$1").into_owned();
+        let (page, query) = shape.split_once('?').unwrap_or((shape.as_str(), ""));
+        let known = seen.len();
+        seen.extend(query.split('&').map(|filter| format!("{page}?{filter}")));
+        if seen.len() == known {
             continue;
         }
         let response = client.get(&path);

@@ -11,7 +11,7 @@ use crate::support::{Account, Login, concurrent_guard, eventually};
 const TIMEOUT: Duration = Duration::from_secs(90);
 
 #[track_caller]
-fn await_text(cluster: &Cluster, node: usize, path: &str, text: &str) {
+pub(super) fn await_text(cluster: &Cluster, node: usize, path: &str, text: &str) {
     eventually(&format!("{path} has {text}"), TIMEOUT, || {
         let found = cluster.api(node).get(&format!("/api/v1/{path}")).text();
         found.contains(text).then_some(()).ok_or(found)
@@ -19,7 +19,7 @@ fn await_text(cluster: &Cluster, node: usize, path: &str, text: &str) {
 }
 
 /// Returns a time zone in which it is now between `hour` and the next.
-fn zone_at(hour: i64) -> String {
+pub(super) fn zone_at(hour: i64) -> String {
     let offset = (hour - Clock::system().now().0 / 3_600_000 + 12).rem_euclid(24) - 12;
     format!("Etc/GMT{:+}", -offset)
 }
@@ -101,9 +101,11 @@ fn each_question_takes_two_clicks() {
     console.screenshots("today");
     console.click_text("Arrived today");
     console.wait_for_text("unrelated.csv");
-    console.click_text(&acme.name);
+    console.click_text("More filters");
+    console.fill("Account", &acme.name);
+    console.click_text("Apply");
     console.wait_until("location.search.includes('account=')");
-    console.wait_for_text(&format!("files:/{}/erp/today.csv", other.name));
+    console.wait_for_text(&format!("{} → {}", acme.name, other.name));
     assert_eq!(
         console.evaluate("[...document.querySelectorAll('.file-name a')].map((one) => one.innerText)"),
         json!(["blocked.csv", "today.csv"])
@@ -123,6 +125,8 @@ fn each_question_takes_two_clicks() {
     console.open("/console");
     console.fill("File name or tracking ID", "YESTERDAY");
     console.evaluate("document.activeElement.form.requestSubmit()");
+    console.wait_for_text("Name: YESTERDAY");
+    console.click_text("yesterday.csv");
     console.click_text("Resend");
     console.wait_until("document.querySelector('dialog[open]')");
     console.click_text("Resend");

@@ -6,6 +6,7 @@ mod accounts;
 // Activity.
 mod activity;
 mod files;
+mod jobs_lists;
 mod transfers;
 
 // Operations.

@@ -214,7 +214,7 @@ fn undo_a_change() {
     console.open("/console/changes");
     console.wait_for_text("Who changed the configuration");
     console.fill("Name", "forms-undo");
-    console.click_text("Filter");
+    console.click_text("Search");
     console.wait_until("location.search.includes('forms-undo')");
     console.click_text("Updated group forms-undo");
     console.wait_for_text("A mistake");

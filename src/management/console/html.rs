@@ -72,7 +72,7 @@ impl ValueExt for Value {
 
 /// Turns an identifier such as `smtp-servers` or `max_sessions` into a label.
 pub fn label(identifier: impl Display) -> String {
-    const SPELLINGS: &str = "ACME API AS2 ASCII CA CEF CRL CRLs CSR CSV DN DSA EAB ECDSA EPSV FTP FTPS GCS HSTS HTML HTTP HTTPS ICAP ID IDs IP JSON \
+    const SPELLINGS: &str = "ACME API AS2 ASCII CA CEF CRL CRLs CSR CSV DN DSA EAB ECDSA EPSV ERP FTP FTPS GCS HSTS HTML HTTP HTTPS ICAP ID IDs IP JSON \
         KMS LDAP MACs MFA MySQL NAS OAuth OIDC OpenLDAP PKCS12 POSIX PostgreSQL RADIUS RSA S3 SAN SCP SFTP SFTPPlus SMTP SQLite SSH STARTTLS TCP \
         TLS TOTP UDP URL WebDAV XML ZIP";
     let identifier = identifier.to_string();
@@ -104,6 +104,27 @@ pub fn prose(message: impl Display) -> String {
 /// Like [`prose`], for places without markup.
 pub fn sentence(message: impl Display) -> String {
     capitalize(prose(message).replace('`', ""))
+}
+
+/// Returns the start of an error message as a sentence: its first line, without any XML or JSON that a server sent.
+pub fn cause(message: impl Display) -> String {
+    const MAX_CHARS: usize = 240;
+    let message = prose(message);
+    let mut is_quoted = false;
+    let mut start = String::new();
+    for (count, character) in message.chars().enumerate() {
+        is_quoted ^= character == '`';
+        let is_dump = !is_quoted && matches!(character, '{' | '<') && start.ends_with(' ');
+        if is_dump || character == '\n' {
+            break;
+        }
+        if count == MAX_CHARS {
+            start.push('…');
+            break;
+        }
+        start.push(character);
+    }
+    capitalize(start.trim_end_matches([' ', ':', '\r']))
 }
 
 /// Formats a number of bytes: `1.5 MiB`. Text that is not a number is kept.
@@ -156,6 +177,8 @@ mod tests {
             (value.text("a.0.b"), "x, 2"),
             (value.text("a.1.b.c"), ""),
             (label("smtp-servers"), "SMTP servers"),
+            (cause("cannot write `a <b>`: <?xml?>"), "Cannot write `a <b>`"),
+            (cause("access denied\r\nServer: x"), "Access denied"),
             (size(1023), "1023\u{a0}B"),
             (size(1536), "1.5\u{a0}KiB"),
             (time("2030-01-02T03:04:05.678+01:00"), "2030-01-02 02:04:05 UTC"),

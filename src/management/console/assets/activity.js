@@ -1,4 +1,13 @@
-// The live tail of the Activity page. The server sends each event as HTML.
+// The details and the live tail of the Activity page. The server sends both as HTML.
+
+import { send } from "./requests.js";
+
+document.addEventListener("toggle", ({ target: row }) => {
+  if (!row.matches(".event[open]") || row.lastElementChild.hasChildNodes()) return;
+  row.dataset.into = row.lastElementChild.id;
+  send(row, { id: row.dataset.event }, "/console/activity/event");
+}, true);
+if (new URLSearchParams(location.search).get("id")) document.querySelector(".event")?.toggleAttribute("open", true);
 
 const MAX_ROWS = 500;
 const list = document.querySelector("[data-stream]");

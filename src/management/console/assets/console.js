@@ -235,18 +235,30 @@ on("click", ".row-menu > button", (button) => {
   button.nextElementSibling.style.inset = bottom < innerHeight - 200 ? `${bottom}px ${side} auto auto` : `auto ${side} ${innerHeight - top}px auto`;
 });
 
-function showTimes() {
+function showTimes(event) {
   const isLocal = localStorage.timeZone !== "UTC";
   const timeZone = isLocal ? undefined : "UTC";
   // Swedish dates have the order of ISO 8601.
   const date = new Intl.DateTimeFormat("sv", { dateStyle: "short", timeStyle: "medium", timeZone });
   const zone = new Intl.DateTimeFormat("en", { timeZoneName: "short", timeZone });
   for (const box of document.querySelectorAll("[data-local-time]")) box.checked = isLocal;
+  const dayOf = (time) => date.format(time).slice(0, 10);
+  const today = dayOf(new Date());
+  const month = new Intl.DateTimeFormat("en", { month: "short", timeZone });
   for (const element of document.querySelectorAll("time[datetime*=T]")) {
     const time = new Date(element.dateTime);
-    if (!isNaN(time)) element[element.title ? "title" : "textContent"] = `${date.format(time)} ${zone.formatToParts(time).at(-1).value}`;
+    if (isNaN(time)) continue;
+    const full = date.format(time);
+    element.title = `${full} ${zone.formatToParts(time).at(-1).value}`;
+    if (element.matches("[data-relative]")) continue;
+    const days = (Date.parse(dayOf(time)) - Date.parse(today)) / 86_400_000;
+    const year = full.startsWith(today.slice(0, 4)) ? "" : ` ${full.slice(0, 4)}`;
+    const day = ["Yesterday", "Today", "Tomorrow"][days + 1] ?? `${Number(full.slice(8, 10))} ${month.format(time)}${year}`;
+    // Paper is read on another day.
+    element.textContent = event?.type === "beforeprint" ? element.title : `${day} ${full.slice(11, 16)}${isLocal ? "" : " UTC"}`;
   }
 }
+for (const type of ["beforeprint", "afterprint"]) addEventListener(type, showTimes);
 on("change", "[data-local-time]", (box) => {
   localStorage.timeZone = box.checked ? "" : "UTC";
   showTimes();

@@ -4,19 +4,22 @@ use argosy_api::Operation;
 use argosy_api::audit::{EventFilter, EventOrder, EventPage, FollowEvents, Order, SearchEvents};
 use argosy_api::options::Resume;
 use argosy_events::prose::{self, Audience};
-use argosy_events::{EVENT_NAMES, Event, EventType, FileVerb, Outcome, RecordedEvent, csv, summary};
+use argosy_events::{EVENT_NAMES, Event, EventType, FileVerb, Outcome, ReasonCode, RecordedEvent, csv, summary};
 use argosy_util::text::sanitize;
 use axum::body::Body;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http::header;
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use serde::Deserialize;
 
-use crate::html::{label, sentence, text};
+use crate::filters::Chip;
+use crate::html::{cause, label, sentence, text};
 use crate::prelude::*;
 
 /// Number of events on a page.
 const PAGE_SIZE: usize = 50;
+/// Maximum number of searches that fill a page whose events are mostly hidden or folded.
+const MAX_SEARCHES: usize = 8;
 /// Number of events that an export holds in memory.
 const EXPORT_PAGE_SIZE: usize = 1000;
 /// Lengths at which a word is searched for as part of a file name. The index and the size of a glob set the bounds.
@@ -24,15 +27,15 @@ const NAME_PART_BYTES: std::ops::RangeInclusive<usize> = 3..=254;
 /// Maximum number of events that the live view renders from one batch; the newest are kept.
 const MAX_LIVE_BATCH: usize = 500;
 
-/// The filters that are always shown.
-const MAIN_FILTERS: [&str; 6] = ["path", "partner", "account", "type", "since", "routine"];
-/// The parameter, label and placeholder of the filters that are folded away.
-const MORE_FILTERS: [(&str, &str, &str); 12] = [
-    ("until", "Until", "2027-01-31 or 1h"),
+/// The fields of the query that have a control of their own.
+const MAIN_FILTERS: [&str; 9] = [
+    "path", "partner", "account", "transfer", "type", "since", "until", "routine", "of",
+];
+/// The parameter, label and placeholder of the other filters.
+const MORE_FILTERS: [(&str, &str, &str); 10] = [
     ("outcome", "Outcome", "denied,error"),
     ("severity", "Lowest severity", "warning"),
     ("address", "Address or network", "10.0.0.0/8"),
-    ("transfer", "Transfer", ""),
     ("actor", "Administrator", ""),
     ("provider", "Identity provider", ""),
     ("node", "Node", ""),
@@ -50,6 +53,8 @@ const ROUTINE: &[EventType] = &[
     EventType::SessionEnded,
     EventType::TransferCompleted,
     EventType::StorageListed,
+    EventType::FileFound,
+    EventType::PasswordRehashed,
     EventType::NodeStarted,
     EventType::NodeStopped,
     EventType::ServiceOpened,
@@ -59,10 +64,28 @@ const ROUTINE: &[EventType] = &[
     EventType::PeerUp,
 ];
 /// The filters that ask for routine events too.
-const SPECIFIC_FILTERS: [&str; 6] = ["routine", "outcome", "severity", "session", "sha256", "tracking_id"];
+const SPECIFIC_FILTERS: [&str; 10] = [
+    "routine",
+    "type",
+    "actor",
+    "id",
+    "address",
+    "outcome",
+    "severity",
+    "session",
+    "sha256",
+    "tracking_id",
+];
 /// The label, `type` and `outcome` of each quick filter.
-const QUICK_FILTERS: [(&str, &[EventType], &str); 8] = [
-    ("All", &[], ""),
+const QUICK_FILTERS: [(&str, &[EventType], &str); 6] = [
+    ("Highlights", &[], ""),
+    ("Problems", &[], "denied,error,aborted"),
+    ("Logins", &[EventType::LoginAccepted, EventType::AdminLogin], ""),
+    (
+        "Failed logins",
+        &[EventType::LoginFailed, EventType::AdminLoginFailed],
+        "",
+    ),
     (
         "Uploads",
         &[
@@ -79,34 +102,20 @@ const QUICK_FILTERS: [(&str, &[EventType], &str); 8] = [
         ],
         "",
     ),
-    ("Logins", &[EventType::LoginAccepted, EventType::AdminLogin], ""),
-    (
-        "Failed logins",
-        &[EventType::LoginFailed, EventType::AdminLoginFailed],
-        "",
-    ),
-    (
-        "Deliveries",
-        &[
-            EventType::TransferDelivered,
-            EventType::TransferRetrying,
-            EventType::TransferFailed,
-            EventType::TransferInDoubt,
-        ],
-        "",
-    ),
-    (
-        "Configuration",
-        &[EventType::CatalogChanged, EventType::ChangeRejected],
-        "",
-    ),
-    ("Problems", &[], "denied,error,aborted"),
+];
+/// The reasons for which a connection ends before its login without having been denied, as when a browser does not trust
+/// the certificate.
+const ROUTINE_DISCONNECTS: [ReasonCode; 3] = [
+    ReasonCode::HandshakeFailed,
+    ReasonCode::LoginAbandoned,
+    ReasonCode::Timeout,
 ];
 
 /// Returns the routes.
 pub fn routes() -> Router {
     Router::new()
         .route("/console/activity", get(search))
+        .route("/console/activity/event", get(event_details))
         .route("/console/activity/live", get(follow))
         .route("/console/activity/export", get(export))
 }
@@ -119,13 +128,53 @@ pub struct EventRow<'a> {
     pub event: argosy_events::Fields<'a>,
     /// All fields, including those that depend on the type of the event.
     pub record: &'a Value,
+    /// The times of the equal events that are folded into this one, the newest first.
+    repeats: Vec<String>,
 }
 
 impl<'a> EventRow<'a> {
     /// Reads one of the [`records`] of a search.
     pub fn new(record: &'a Value) -> Self {
         let event = Deserialize::deserialize(record).unwrap_or_default();
-        Self { event, record }
+        Self {
+            event,
+            record,
+            repeats: Vec::new(),
+        }
+    }
+
+    fn is_noise(&self) -> bool {
+        self.event.event == EventType::ConnectionRejected.name()
+            && ROUTINE_DISCONNECTS
+                .iter()
+                .any(|code| self.event.reason_code == code.as_str())
+    }
+
+    /// Returns whether the two rows would differ only in their time.
+    fn is_like(&self, other: &Self) -> bool {
+        self.event.event == other.event.event
+            && self.event.tracking_id == other.event.tracking_id
+            && self.event.account == other.event.account
+            && self.event.node == other.event.node
+            && self.address() == other.address()
+            && self.title() == other.title()
+            && self.details() == other.details()
+    }
+
+    /// Returns the search that lists the folded events.
+    fn repeats_url(&self) -> Option<String> {
+        let since = self.repeats.last()?;
+        let newest: Timestamp = self.event.time.parse().ok()?;
+        let until = format!("{:.3}", newest.checked_add(SignedDuration::from_millis(1)).ok()?);
+        let address = self.address();
+        let query = [
+            ("routine", "1"),
+            ("type", &*self.event.event),
+            ("address", address.as_str()),
+            ("since", since.as_str()),
+            ("until", until.as_str()),
+        ];
+        Some(url("/console/activity", &query))
     }
 
     /// Returns whether the outcome is `success`.
@@ -220,7 +269,7 @@ impl<'a> EventRow<'a> {
             field("detail"),
             sentence(changes),
             after("attempt", field("attempts")),
-            sentence(field("reason")),
+            sentence(cause(field("reason"))),
         ];
         parts.retain(|part| !part.is_empty());
         parts.join(" · ")
@@ -253,6 +302,83 @@ impl<'a> EventRow<'a> {
     fn timeline(&self) -> Option<String> {
         self.event.tracking_id.as_ref().map(super::files::href)
     }
+}
+
+/// Returns whether the query asks for nothing that routine events answer.
+fn hides_routine(query: &Fields) -> bool {
+    !SPECIFIC_FILTERS.iter().any(|name| query.has(name))
+}
+
+/// Returns the rows for `records`. Unless the query asks for everything, consecutive repeats are one row.
+fn fold<'a>(records: &'a [Value], query: &Fields) -> Vec<EventRow<'a>> {
+    let mut rows: Vec<EventRow<'a>> = Vec::new();
+    for row in records.iter().map(EventRow::new) {
+        if row.is_noise() && hides_routine(query) {
+            continue;
+        }
+        match rows.last_mut() {
+            Some(last) if !query.has("routine") && last.is_like(&row) => last.repeats.push(row.event.time.into_owned()),
+            _ => rows.push(row),
+        }
+    }
+    rows
+}
+
+/// Returns the chips that Activity shares with the lists of changes and sessions. A viewer gets only those two.
+pub fn views(ctx: &Context) -> Vec<Chip> {
+    let page = |label: &str, path: &str, query: &[(&str, &str)]| Chip {
+        label: label.to_owned(),
+        url: url(path, query),
+        is_current: ctx.uri.path() == path,
+    };
+    let events = |label: &str, query: &[(&str, &str)]| {
+        if ctx.uri.path() == "/console/activity" {
+            ctx.chip(label, query)
+        } else {
+            page(label, "/console/activity", query)
+        }
+    };
+    let mut chips = Vec::new();
+    if ctx.is_auditor() {
+        for (label, types, outcomes) in QUICK_FILTERS {
+            let types = EventType::join(types);
+            chips.push(events(
+                label,
+                &[("type", types.as_str()), ("outcome", outcomes), ("routine", "")],
+            ));
+        }
+        chips.push(events("Everything", &[("type", ""), ("outcome", ""), ("routine", "1")]));
+    }
+    let kind = ctx.query.get("of");
+    let name = ctx.subject_name();
+    chips.push(page("Changes", "/console/changes", &[("kind", kind), ("name", name)]));
+    if ctx.subject_kind() != Some(Kind::Transfer) {
+        chips.push(page("Sessions", "/console/sessions", &[(kind, name)]));
+    }
+    chips
+}
+
+/// Returns the chips that remove a filter from the list of changes.
+pub fn change_filters(ctx: &Context) -> Vec<Chip> {
+    ctx.active_filters(&[("name", "Name"), ("kind", "Kind"), ("actor", "Changed by")])
+}
+
+/// Returns the chips that remove a filter from the list of sessions.
+pub fn session_filters(ctx: &Context) -> Vec<Chip> {
+    ctx.active_filters(&[
+        ("account", "Account"),
+        ("partner", "Partner"),
+        ("service", "Service"),
+        ("node", "Node"),
+    ])
+}
+
+/// Returns the names of the fields under "More filters", separated by spaces.
+fn dialog_fields() -> String {
+    format!(
+        "partner account transfer type {}",
+        MORE_FILTERS.map(|filter| filter.0).join(" ")
+    )
 }
 
 /// Returns the fields of the page's query that are filters.
@@ -300,9 +426,9 @@ fn event_filter(query: &Fields) -> EventFilter {
 /// Returns [`event_filter`] for the list of events. Every search records an `audit-read`, which would soon fill that list.
 fn list_filter(query: &Fields) -> EventFilter {
     let mut filter = event_filter(query);
-    if filter.types.is_empty() && filter.actor.is_empty() && filter.id.is_none() {
+    if filter.types.is_empty() && filter.actor.is_empty() && filter.id.is_none() && !query.has("routine") {
         filter.exclude_type.push(EventType::AuditRead.name().to_owned());
-        if !SPECIFIC_FILTERS.iter().any(|name| query.has(name)) {
+        if hides_routine(query) {
             filter
                 .exclude_type
                 .extend(ROUTINE.iter().map(|routine| routine.name().to_owned()));
@@ -341,7 +467,7 @@ struct SearchPage<'a> {
 
 impl SearchPage<'_> {
     fn rows(&self) -> Vec<EventRow<'_>> {
-        self.records.iter().map(EventRow::new).collect()
+        fold(&self.records, &self.ctx.query)
     }
 
     /// Returns the URL of `page` with the current filters, apart from those that `changes` replace.
@@ -371,22 +497,6 @@ impl SearchPage<'_> {
         self.link("/live", &[("since", &format!("{:.3}", self.started)), ("until", "")])
     }
 
-    /// Returns the label and URL of each quick filter, and whether it is the current one.
-    fn tabs(&self) -> Vec<(&'static str, String, bool)> {
-        let query = &self.ctx.query;
-        let tabs = QUICK_FILTERS.map(|(label, types, outcomes)| {
-            let types = EventType::join(types);
-            let changes = [
-                ("type", types.as_str()),
-                ("outcome", outcomes),
-                ("live", query.get("live")),
-            ];
-            let is_current = query.get("type") == types && query.get("outcome") == outcomes;
-            (label, self.link("", &changes), is_current)
-        });
-        tabs.into()
-    }
-
     /// Returns the label of the query's `type`, if that is not a single event.
     fn other_type(&self) -> Option<&str> {
         let current =
@@ -399,30 +509,76 @@ impl SearchPage<'_> {
         )
     }
 
-    fn is_filtered(&self) -> bool {
-        !filters(self.ctx).is_empty()
-    }
-
-    fn has_more_filters(&self) -> bool {
-        let is_quick = self.tabs().iter().any(|tab| tab.2);
-        let mut names = MORE_FILTERS.iter().map(|filter| filter.0);
-        names.any(|name| self.ctx.query.has(name) && !(is_quick && name == "outcome"))
+    /// Returns the chips that remove a filter, apart from the filters of the current view.
+    fn active(&self) -> Vec<Chip> {
+        let mut names = vec![
+            ("path", "File"),
+            ("partner", "Partner"),
+            ("account", "Account"),
+            ("transfer", "Transfer"),
+            ("type", "Event"),
+        ];
+        names.extend(MORE_FILTERS.map(|(name, label, _)| (name, label)));
+        if views(self.ctx).iter().any(|view| view.is_current) {
+            names.retain(|(name, _)| !["type", "outcome"].contains(name));
+        }
+        self.ctx.active_filters(&names)
     }
 }
 
 async fn search(ctx: Context) -> Result {
+    if !ctx.is_auditor() {
+        return Ok(ctx.redirect("/console/changes", ""));
+    }
     let started = Timestamp::now();
-    let (found, error) = match find(&ctx, list_filter(&ctx.query), Order::Newest, ctx.paging(PAGE_SIZE)).await {
+    let (mut found, error) = match find(&ctx, list_filter(&ctx.query), Order::Newest, ctx.paging(PAGE_SIZE)).await {
         Ok(found) => (found, None),
         Err(error) if error.code == Some(ProblemCode::Malformed) => (EventPage::default(), Some(error)),
         Err(error) => return Err(error),
     };
+    let mut all = records(&found)?;
+    for _ in 1..MAX_SEARCHES {
+        // A short page means that the search has ended or has reached its own limit.
+        if found.next.is_none() || found.events.len() < PAGE_SIZE || fold(&all, &ctx.query).len() >= PAGE_SIZE / 2 {
+            break;
+        }
+        let page = Paging {
+            limit: Some(PAGE_SIZE),
+            after: found.next.take(),
+        };
+        let older = find(&ctx, list_filter(&ctx.query), Order::Newest, page).await?;
+        all.extend(records(&older)?);
+        found.events = older.events;
+        found.next = older.next;
+        found.damaged.extend(older.damaged);
+        found.expired_until = found.expired_until.or(older.expired_until);
+    }
     render(&SearchPage {
         ctx: &ctx,
-        records: records(&found)?,
+        records: all,
         found,
         error,
         started,
+    })
+}
+
+#[derive(Template)]
+#[template(path = "activity/details.html")]
+struct EventDetails<'a> {
+    row: EventRow<'a>,
+}
+
+/// Renders the fields of the event `id`, when its row is opened.
+async fn event_details(ctx: Context) -> Result {
+    let id = ctx.query.optional("id").ok_or_else(Error::not_found)?;
+    let filter = EventFilter {
+        id: Some(id),
+        ..EventFilter::default()
+    };
+    let found = find(&ctx, filter, Order::Newest, first(1)).await?;
+    let record = records(&found)?.pop().ok_or_else(Error::not_found)?;
+    render(&EventDetails {
+        row: EventRow::new(&record),
     })
 }
 
@@ -435,11 +591,12 @@ async fn follow(ctx: Context) -> Result {
     let response = ctx.send(&FollowEvents { filter, resume }.to_request()).await?;
     // Within the process, a frame always consists of whole events.
     let frames = response.into_body().into_data_stream();
-    let frames = frames.map_ok(|frame| render_frame(&String::from_utf8_lossy(&frame)));
+    let query = ctx.query.clone();
+    let frames = frames.map_ok(move |frame| render_frame(&String::from_utf8_lossy(&frame), &query));
     Ok(([(header::CONTENT_TYPE, "text/event-stream")], Body::from_stream(frames)).into_response())
 }
 
-fn render_frame(frame: &str) -> String {
+fn render_frame(frame: &str, query: &Fields) -> String {
     let messages: Vec<_> = frame.split_inclusive("\n\n").collect();
     let render = |message: &&str| {
         let record = if message.starts_with("event: record\n") {
@@ -451,7 +608,7 @@ fn render_frame(frame: &str) -> String {
             return (*message).to_owned();
         };
         let event = serde_json::from_str::<Value>(data).ok();
-        let html = event.and_then(|event| EventRow::new(&event).render().ok());
+        let html = fold(event.as_slice(), query).first().and_then(|row| row.render().ok());
         // As a JSON string, the HTML is a single line.
         format!("{head}\ndata: {}\n\n", json!(html.unwrap_or_default()))
     };
@@ -491,4 +648,19 @@ async fn export_page(ctx: &Context, after: Option<String>) -> Result<(String, Op
     let events = records.iter().filter_map(Value::as_object);
     let rows = events.map(|event| sanitize(&csv::row(event.clone())) + "\r\n");
     Ok((rows.collect(), page.next))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hides_handshakes_and_folds_repeats_but_keeps_denials() {
+        let records = ["network-not-allowed", "handshake-failed", "network-not-allowed"]
+            .map(|code| json!({ "event": "connection-rejected", "reason_code": code, "reason": code }));
+        for (query, expected) in [("", vec![1]), ("routine=1", vec![0, 0, 0])] {
+            let rows = fold(&records, &Fields::parse(query));
+            assert_eq!(Vec::from_iter(rows.iter().map(|row| row.repeats.len())), expected);
+        }
+    }
 }

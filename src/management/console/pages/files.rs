@@ -1,16 +1,25 @@
 //! The list of files, the page of one file, and the due times of expected files.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use argosy_api::audit::{EventFilter, Order};
 use argosy_api::decode_field;
 use argosy_api::files::{
-    AccountFilter, DueTime, DueTimes, GetFile, ListDeadlines, ListFiles, Period, ResendFiles, ResendSelection, Resends,
-    TrackedFile, TrackedFiles, TrackingFilter, TrackingState,
+    AccountFilter, Delivery, DueTime, DueTimes, GetFile, ListDeadlines, ListFiles, LocationRole, Period, ResendFiles,
+    ResendSelection, Resends, TrackedFile, TrackedFiles, TrackingFilter, TrackingState,
 };
+use argosy_api::transfers::{GetTransferStatus, TransferStatus};
 use argosy_events::prose::{Audience, headline};
 use argosy_events::{ArrivalRoute, FileDetails};
+use argosy_model::catalog::{Transfer, TransferDestination};
+use argosy_model::ids::Name;
 use argosy_util::text::{plural, visible};
 
 use super::activity::{EventRow, find, records};
+use super::file_queue;
+use crate::filters::Chip;
+use crate::html::{self, cause};
+use crate::places::Places;
 use crate::prelude::*;
 
 /// Files per page, and so per selection.
@@ -18,6 +27,22 @@ const PAGE_SIZE: usize = 50;
 
 /// Maximum number of events in a timeline, and of due times on a page.
 const MAX_ROWS: usize = 200;
+
+/// The label and `state` of each chip of Files.
+const STATES: [(&str, &str); 4] = [
+    ("All", ""),
+    ("Failed", "failed,in-doubt,rejected"),
+    ("Waiting", "waiting"),
+    ("Delivered", "delivered,collected"),
+];
+
+/// The label and `state` of each chip of the expected files.
+const DUE_STATES: [(&str, &str); 4] = [
+    ("All", ""),
+    ("Late or missed", "late,missed"),
+    ("Expected", "expected"),
+    ("On time", "on-time"),
+];
 
 /// Returns the routes.
 pub fn routes() -> Router {
@@ -45,13 +70,128 @@ pub fn period(query: &Fields) -> Period {
     }
 }
 
-/// Returns whether to offer sending a file again.
-pub fn can_resend(ctx: &Context, file: &TrackedFile) -> bool {
-    ctx.can_operate()
-        && file
-            .deliveries
+/// Why a file cannot be sent again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+enum Obstacle {
+    #[error("its transfer no longer exists")]
+    NoTransfer,
+    #[error("its transfer delivers only whole batches")]
+    Batch,
+    #[error("no copy of the original remains")]
+    NoCopy,
+    #[error("it is still waiting for its delivery")]
+    Waiting,
+}
+
+/// Decides which files can be sent again.
+struct Resending {
+    /// The transfers that can send no file again.
+    transfers: BTreeMap<Name, Obstacle>,
+}
+
+impl Resending {
+    async fn load(ctx: &Context, files: &[TrackedFile]) -> Self {
+        let mut names = BTreeSet::new();
+        for file in files {
+            names.extend(file.deliveries.iter().map(|delivery| delivery.transfer.clone()));
+        }
+        let mut transfers = BTreeMap::new();
+        for name in names {
+            let found = ctx.read::<Transfer>(name.as_str()).await;
+            let obstacle = match found {
+                Ok(transfer) => {
+                    let has_marker = transfer
+                        .spec
+                        .destinations
+                        .iter()
+                        .any(TransferDestination::has_batch_marker);
+                    (has_marker || transfer.spec.batch.zip.is_some()).then_some(Obstacle::Batch)
+                }
+                Err(error) => (error.status == StatusCode::NOT_FOUND).then_some(Obstacle::NoTransfer),
+            };
+            transfers.extend(obstacle.map(|obstacle| (name, obstacle)));
+        }
+        Self { transfers }
+    }
+
+    fn has_transfer(&self, delivery: &Delivery) -> bool {
+        self.transfers.get(&delivery.transfer) != Some(&Obstacle::NoTransfer)
+    }
+
+    fn obstacle(&self, file: &TrackedFile, delivery: &Delivery) -> Option<Obstacle> {
+        if let Some(obstacle) = self.transfers.get(&delivery.transfer) {
+            return Some(*obstacle);
+        }
+        // After a failed attempt, a request starts the next one at once.
+        if delivery.state == TrackingState::Waiting && delivery.reason.is_none() {
+            return Some(Obstacle::Waiting);
+        }
+        let has_copy = file
+            .copies
             .iter()
-            .any(|delivery| delivery.state != TrackingState::Waiting)
+            .any(|copy| copy.role != LocationRole::Delivered || copy.location == delivery.source.location);
+        (!has_copy).then_some(Obstacle::NoCopy)
+    }
+
+    fn is_possible(&self, file: &TrackedFile) -> bool {
+        file.deliveries
+            .iter()
+            .any(|delivery| self.obstacle(file, delivery).is_none())
+    }
+
+    /// Returns why no destination can get the file again, if it has any.
+    fn refusal(&self, file: &TrackedFile) -> Option<Obstacle> {
+        if self.is_possible(file) {
+            return None;
+        }
+        self.obstacle(file, file.deliveries.first()?)
+    }
+}
+
+/// Names the destination of a delivery.
+fn destination(places: &Places, delivery: &Delivery) -> String {
+    places.location(&delivery.destination)
+}
+
+/// Names the destinations of `deliveries`, each once.
+fn destinations<'a>(places: &Places, deliveries: impl Iterator<Item = &'a Delivery>) -> String {
+    html::text(BTreeSet::from_iter(
+        deliveries.map(|delivery| destination(places, delivery)),
+    ))
+}
+
+/// Says from where to where a file goes: `Acme → ERP`.
+fn route(places: &Places, file: &TrackedFile) -> String {
+    let origin = match (&file.sender, file.deliveries.first()) {
+        (Some(sender), _) => places.account(sender),
+        (None, Some(delivery)) => places.location(&delivery.source.location.to_string()),
+        (None, None) => places.label(&html::text(&file.storage), "/"),
+    };
+    if file.deliveries.is_empty() {
+        return format!("From {origin}");
+    }
+    format!("{origin} → {}", destinations(places, file.deliveries.iter()))
+}
+
+/// Returns the size of a file and its latest copies, one on each line.
+fn tooltip(file: &TrackedFile) -> String {
+    let mut lines = vec![html::size(file.size)];
+    lines.extend(file.copies.iter().take(3).map(|copy| visible(&copy.location)));
+    lines.join("\n")
+}
+
+/// Returns the chips that remove a filter. The state is among them unless it is one of `states`.
+fn active_chips(ctx: &Context, states: &[(&str, &str)]) -> Vec<Chip> {
+    let mut filters = vec![
+        ("name", "Name"),
+        ("partner", "Partner"),
+        ("account", "Account"),
+        ("transfer", "Transfer"),
+    ];
+    if !states.iter().any(|(_, state)| ctx.query.is("state", state)) {
+        filters.push(("state", "State"));
+    }
+    ctx.active_filters(&filters)
 }
 
 #[derive(Template)]
@@ -59,9 +199,39 @@ pub fn can_resend(ctx: &Context, file: &TrackedFile) -> bool {
 struct ListPage<'a> {
     ctx: &'a Context,
     page: Result<TrackedFiles>,
+    places: Places,
+    resending: Resending,
+    /// The queue of the transfer by which the list is filtered.
+    queue_url: Option<String>,
+    /// The number of files that this transfer has failed to deliver.
+    held: u64,
+}
+
+impl ListPage<'_> {
+    fn states(&self) -> Vec<Chip> {
+        self.ctx.chips("state", &STATES)
+    }
+
+    fn active(&self) -> Vec<Chip> {
+        active_chips(self.ctx, &STATES)
+    }
+
+    fn has_selection(&self) -> bool {
+        let mut files = self.page.iter().flat_map(|page| &page.files);
+        self.ctx.can_operate() && files.any(|file| self.resending.is_possible(file))
+    }
+}
+
+/// Returns the status of the transfer in the query, if that exists.
+async fn transfer_status(ctx: &Context) -> Option<TransferStatus> {
+    let name: Name = ctx.query.trimmed("transfer")?.parse().ok()?;
+    ctx.call(GetTransferStatus { name }).await.ok()
 }
 
 async fn list(ctx: Context) -> Result {
+    if ctx.query.has("queue") {
+        return file_queue::show(&ctx).await;
+    }
     let query = &ctx.query;
     let states = ctx.query.get("state").split_terminator(',');
     let filter = TrackingFilter {
@@ -79,7 +249,22 @@ async fn list(ctx: Context) -> Result {
         })
         .await,
     )?;
-    render(&ListPage { ctx: &ctx, page })
+    let files = page.as_ref().map(|page| page.files.as_slice()).unwrap_or_default();
+    let resending = Resending::load(&ctx, files).await;
+    let places = Places::load(&ctx).await;
+    let status = transfer_status(&ctx).await;
+    let queue_url = status
+        .as_ref()
+        .map(|status| file_queue::href(status.name.as_str(), file_queue::UNFINISHED));
+    let report = status.and_then(|status| status.report).unwrap_or_default();
+    render(&ListPage {
+        ctx: &ctx,
+        page,
+        places,
+        resending,
+        queue_url,
+        held: report.failed + report.retrying + report.in_doubt,
+    })
 }
 
 /// Separates the errors that a page shows below its filters from those that replace the page.
@@ -97,6 +282,26 @@ struct FilePage<'a> {
     file: TrackedFile,
     rows: Vec<EventRow<'a>>,
     is_partial: bool,
+    places: Places,
+    resending: Resending,
+}
+
+impl FilePage<'_> {
+    /// Says what went wrong, for a file that has a `reason`.
+    fn verdict(&self) -> String {
+        let state = self.file.state;
+        let affected = self.file.deliveries.iter().filter(|delivery| delivery.state == state);
+        let to = destinations(&self.places, affected);
+        match state {
+            TrackingState::Rejected => "The upload was refused.".to_owned(),
+            _ if to.is_empty() => String::new(),
+            TrackingState::Failed => format!("This file did not reach {to}."),
+            TrackingState::InDoubt => format!("It is unknown whether this file reached {to}."),
+            TrackingState::Waiting => format!("This file has not reached {to} yet."),
+            TrackingState::Skipped => format!("This file was not sent to {to}."),
+            _ => String::new(),
+        }
+    }
 }
 
 async fn show(ctx: Context, Path(id): Path<String>) -> Result {
@@ -112,6 +317,8 @@ async fn show(ctx: Context, Path(id): Path<String>) -> Result {
         }
         file => file?,
     };
+    let places = Places::load(&ctx).await;
+    let resending = Resending::load(&ctx, std::slice::from_ref(&file)).await;
     let records = records(&events)?;
     let rows = records
         .iter()
@@ -123,6 +330,8 @@ async fn show(ctx: Context, Path(id): Path<String>) -> Result {
         file,
         rows,
         is_partial: events.next.is_some(),
+        places,
+        resending,
     })
 }
 
@@ -168,6 +377,8 @@ async fn resend(ctx: Context) -> Result {
 struct ExpectedPage<'a> {
     ctx: &'a Context,
     found: Result<DueTimes>,
+    states: Vec<Chip>,
+    active: Vec<Chip>,
 }
 
 async fn expected(ctx: Context) -> Result {
@@ -196,5 +407,10 @@ async fn expected(ctx: Context) -> Result {
         );
         deadlines.truncate(MAX_ROWS);
     }
-    render(&ExpectedPage { ctx: &ctx, found })
+    render(&ExpectedPage {
+        ctx: &ctx,
+        found,
+        states: ctx.chips("state", &DUE_STATES),
+        active: active_chips(&ctx, &DUE_STATES),
+    })
 }

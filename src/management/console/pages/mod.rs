@@ -11,6 +11,7 @@ mod setup;
 
 // Activity.
 mod activity;
+mod file_queue;
 mod files;
 mod handlers;
 mod recipes;
