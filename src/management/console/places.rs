@@ -98,9 +98,9 @@ impl Places {
         }
     }
 
-    /// Like [`label`](Self::label), for `STORAGE:PATH`.
+    /// Like [`label`](Self::label), for `STORAGE:PATH`. An AS2 destination is `PARTNER` or `PARTNER/NAME`.
     pub fn location(&self, location: &str) -> String {
-        let (storage, path) = location.split_once(':').unwrap_or((location, ""));
+        let (storage, path) = location.split_once([':', '/']).unwrap_or((location, ""));
         self.label(storage, path)
     }
 }

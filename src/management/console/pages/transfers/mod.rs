@@ -155,7 +155,10 @@ struct PlanCard {
 }
 
 async fn act(ctx: Context, Path((name, action)): Path<(String, String)>) -> Result {
-    let location = href(&name);
+    let location = match ctx.form.optional("queue") {
+        Some(state) => super::file_queue::href(&name, &state),
+        None => href(&name),
+    };
     let subject = visible(&name);
     let name = name.parse()?;
     let outcome = match action.as_str() {
