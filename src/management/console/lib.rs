@@ -20,6 +20,7 @@ mod places;
 mod review;
 mod safeguard;
 mod serve;
+mod tabs;
 
 pub use serve::router;
 
