@@ -13,6 +13,7 @@ mod screen_reader;
 mod second_factor;
 mod sent;
 mod shares;
+mod unfinished;
 pub(super) mod visual;
 
 use std::path::Path;

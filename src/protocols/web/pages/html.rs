@@ -23,7 +23,7 @@ pub fn display_name(name: impl AsRef<[u8]>) -> String {
 
 /// The data that `base.html` needs. Every page has it in a field named `layout`.
 pub(super) struct Layout<'a> {
-    /// The service's `brand_name`, if it has one.
+    /// The service's `brand_name`, or else the organization.
     pub(super) brand_name: Option<String>,
     /// The URL of the service's logo, if it has one.
     pub(super) logo: Option<String>,
@@ -36,8 +36,13 @@ pub(super) struct Layout<'a> {
 impl<'a> Layout<'a> {
     pub(super) fn new(connection: &Connection, account: Option<&'a Name>) -> Self {
         let http = connection.http_settings();
+        let brand_name = if http.brand_name.is_empty() {
+            connection.service.node.view().settings().organization
+        } else {
+            Some(http.brand_name.clone())
+        };
         Self {
-            brand_name: (!http.brand_name.is_empty()).then(|| display_name(&http.brand_name)),
+            brand_name: brand_name.as_ref().map(display_name),
             logo: branding::logo_url(&http),
             theme: branding::theme_url(&http),
             account,

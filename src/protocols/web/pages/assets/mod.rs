@@ -14,6 +14,7 @@ const PREFIX: &str = "/assets/";
 /// Name and content of each asset.
 const FILES: &[(&str, &str)] = &[
     ("app.js", include_str!("app.js")),
+    ("checkpoints.js", include_str!("checkpoints.js")),
     ("dialogs.js", include_str!("dialogs.js")),
     ("files.js", include_str!("files.js")),
     ("menu.js", include_str!("menu.js")),
@@ -22,6 +23,7 @@ const FILES: &[(&str, &str)] = &[
     ("rows.js", include_str!("rows.js")),
     ("server.js", include_str!("server.js")),
     ("shares.js", include_str!("shares.js")),
+    ("unfinished.js", include_str!("unfinished.js")),
     ("uploads.js", include_str!("uploads.js")),
     ("style.css", include_str!("style.css")),
     ("icon.svg", include_str!("icon.svg")),

@@ -2,6 +2,7 @@
 //
 // Large files use resumable uploads (tus), which continue on another node if one fails. Small files use a single PUT.
 
+import { Checkpoint } from './checkpoints.js';
 import { API, ACCOUNT_HEADER, ApiError, TREE, request, pathToBase64, encodeName, dirname, stat, basename, parseProblem, decodePath } from './server.js';
 
 const MAX_CONCURRENT_UPLOADS = 3;
@@ -17,10 +18,10 @@ const MAX_BACKOFF_SECONDS = 30;
 const STALL_TIMEOUT_MS = 30_000;
 /** How long to wait for the response after the body is sent. The storage may still have a lot to write. */
 const RESPONSE_TIMEOUT_MS = 180_000;
-const TUS_HEADER = { 'Tus-Resumable': '1.0.0' };
+export const TUS_HEADER = { 'Tus-Resumable': '1.0.0' };
 
 /** Returns whether a failure is temporary, such as a lost connection or an unavailable node. */
-const isRetryable = (error) => [0, 423, 429].includes(error.status) || error.status >= 500 && error.status !== 507;
+export const isRetryable = (error) => [0, 423, 429].includes(error.status) || error.status >= 500 && error.status !== 507;
 
 /** What the user can do after a failure, by its code. Such uploads are not repeated automatically. */
 const ADVICE = new Map([
@@ -61,11 +62,13 @@ export class Queue extends EventTarget {
   #lastPrompt = Promise.resolve();
   /** Called when a job's target already exists. Resolves to `{ choice, applyToAll }`. */
   onConflict = async () => ({ choice: 'skip', applyToAll: false });
+  /** Called with the URL of an earlier upload when a job continues it. */
+  onContinue = () => {};
 
   /** Queues uploads. `relativePath` is relative to `folder`, and `file` is null for an empty folder. */
   add(folder, entries) {
     if (!this.isBusy) {
-      this.jobs = [];
+      this.clear();
       this.#defaultChoice = null;
       this.#folders.clear();
     }
@@ -75,6 +78,12 @@ export class Queue extends EventTarget {
     }
     this.#emitChange();
     this.#startJobs();
+  }
+
+  /** Drops the jobs of an idle queue. A failed upload continues if its file is chosen again. */
+  clear() {
+    for (const job of this.jobs) job.checkpoint?.release();
+    this.jobs = [];
   }
 
   get isBusy() {
@@ -99,6 +108,7 @@ export class Queue extends EventTarget {
 
   /** Queues a failed job again. */
   retry(job) {
+    if (!this.jobs.includes(job)) return;
     Object.assign(job, { state: 'queued', attempts: 0, message: '' });
     this.#startJobs();
   }
@@ -110,6 +120,7 @@ export class Queue extends EventTarget {
     job.message = 'Canceled';
     job.controller?.abort();
     if (job.url) terminate(job.url);
+    job.checkpoint?.remove();
     if (state !== 'running') this.#emitChange();
     this.#onJobEnd();
   }
@@ -133,6 +144,7 @@ export class Queue extends EventTarget {
       this.#running += 1;
       job.state = 'running';
       this.#run(job).finally(() => {
+        if (!job.url || job.state === 'skipped') job.checkpoint?.remove();
         this.#running -= 1;
         this.#onJobEnd();
         this.#startJobs();
@@ -290,12 +302,14 @@ export class Queue extends EventTarget {
 
   async #uploadResumable(job) {
     const { signal } = job.controller;
+    if (!job.url && !job.checkpoint) await this.#findEarlierUpload(job, signal);
     if (job.url) await this.#fetchOffset(job, signal);
     if (!job.url) await this.#createUpload(job, signal);
     while (job.sent < job.bytes) {
       const offset = job.sent;
       const headers = { ...TUS_HEADER, 'Upload-Offset': offset, 'Content-Type': 'application/offset+octet-stream' };
       const chunk = job.file.slice(offset, offset + CHUNK_BYTES);
+      await job.checkpoint?.extend(offset + chunk.size, signal);
       try {
         const getHeader = await send('PATCH', job.url, headers, chunk, signal, (sent) => this.#onProgress(job, offset + sent));
         job.sent = Number(getHeader('Upload-Offset') ?? offset + chunk.size);
@@ -309,7 +323,20 @@ export class Queue extends EventTarget {
     job.url = null;
   }
 
+  async #findEarlierUpload(job, signal) {
+    job.checkpoint = await Checkpoint.find(job, signal, () => {
+      job.message = 'Comparing with the unfinished upload…';
+      this.#emitChange();
+    }).finally(() => {
+      if (job.state === 'running') job.message = '';
+    });
+    if (!job.checkpoint) return;
+    job.url = job.checkpoint.url;
+    this.onContinue(job.url);
+  }
+
   async #createUpload(job, signal) {
+    job.checkpoint?.remove();
     const metadata = [`path ${pathToBase64(job.target)}`, `filename ${pathToBase64(basename(job.target))}`];
     if (job.overwrite) metadata.push('overwrite');
     const headers = { ...TUS_HEADER, 'Upload-Length': job.bytes, 'Upload-Metadata': metadata.join(',') };
@@ -318,6 +345,7 @@ export class Queue extends EventTarget {
     const url = new URL(response.headers.get('Location'), location.href);
     job.url = url.pathname + url.search;
     job.sent = 0;
+    job.checkpoint = await Checkpoint.open(job.url, job);
   }
 
   /** Updates `job.sent` with the server's offset. */
@@ -325,6 +353,11 @@ export class Queue extends EventTarget {
     try {
       const response = await request('HEAD', job.url, { headers: TUS_HEADER, signal });
       job.sent = Number(response.headers.get('Upload-Offset'));
+      // A browser that crashes can lose its last checkpoint. The server then has bytes that were not compared.
+      if (job.checkpoint && job.sent > job.checkpoint.bytes) {
+        terminate(job.url);
+        Object.assign(job, { url: null, sent: 0 });
+      }
     } catch (error) {
       if (![404, 409, 410].includes(error.status)) throw error;
       // 409: the upload is complete, but another file now has its name. Without `overwrite`, it cannot be published.
@@ -361,13 +394,14 @@ async function contentMatches({ file, target, controller }) {
   }
 }
 
-/** Deletes a resumable upload. Retries while the server is still writing the last chunk or cannot be reached. */
-async function terminate(url) {
+/** Deletes a resumable upload, and returns whether it is gone. Retries while the server is still writing the last chunk or cannot be reached. */
+export async function terminate(url) {
   for (let attempt = 0; attempt < MAX_TERMINATE_ATTEMPTS; attempt += 1) {
     const response = await fetch(url, { method: 'DELETE', headers: { ...ACCOUNT_HEADER, ...TUS_HEADER } }).catch(() => null);
-    if (response && !isRetryable(response)) return;
+    if (response && !isRetryable(response)) return response.ok || response.status === 404;
     await new Promise((resolve) => setTimeout(resolve, 1000));
   }
+  return false;
 }
 
 /** Returns an unused path in the same folder as `target`, such as `a (2).txt`. */

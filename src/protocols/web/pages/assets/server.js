@@ -78,6 +78,11 @@ export function pathToBase64(path) {
   return btoa(bytes);
 }
 
+/** The inverse of `pathToBase64`. */
+export function base64ToPath(text) {
+  return atob(text).replace(/[^\w/.~-]/g, (char) => `%${char.charCodeAt(0).toString(16).toUpperCase().padStart(2, '0')}`);
+}
+
 /** Returns the subfolders of `path` in name order. Only the first 30,000 entries are examined. */
 export async function listFolders(path) {
   const folders = [];

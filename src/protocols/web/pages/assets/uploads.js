@@ -3,6 +3,7 @@
 import { element, nameElement, showDialog, notify, displayName } from './dialogs.js';
 import { Queue } from './queue.js';
 import { ACCOUNT, decodePath, formatSize } from './server.js';
+import * as unfinished from './unfinished.js';
 
 const MAX_ROWS = 200;
 const ANNOUNCE_INTERVAL_MS = 10_000;
@@ -25,6 +26,8 @@ export const isBusy = () => queue.isBusy;
 export function init(getDropFolder, onDone) {
   onFinished = onDone;
   queue.onConflict = promptConflict;
+  queue.onContinue = unfinished.remove;
+  unfinished.init((folder) => openPicker(folder, false));
   queue.addEventListener('change', scheduleRender);
   queue.addEventListener('idle', finish);
   queue.addEventListener('unauthorized', promptSignIn);
@@ -190,7 +193,7 @@ function createPanel() {
 function removePanel() {
   panel.root.remove();
   panel = null;
-  queue.jobs = [];
+  queue.clear();
 }
 
 function closePanel() {
