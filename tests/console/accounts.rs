@@ -21,7 +21,7 @@ fn onboards_a_partner() {
     let key_file = test_key(0).with_extension("pub");
     let rfc_4716 = ssh_keygen(&["-e", "-f", key_file.to_str().unwrap()]).combined();
     let mut console = Console::sign_in(&cluster, "operator");
-    console.click_text("Accounts");
+    console.click_text("Partners");
     console.click_text("New partner");
     console.fill("Name", &partner.name);
     console.fill("Company", "Acme Ltd");
@@ -142,6 +142,10 @@ fn finds_why_a_login_failed() {
     console.wait_for_text("Add the address to the allowed networks");
     console.wait_for_text("The login is refused");
     console.assert_accessible();
+
+    console.open(&format!("/console/accounts/{}", account.name));
+    console.click_text("Logins");
+    console.wait_for_text("Add the address to the allowed networks");
 }
 
 #[test]
@@ -207,6 +211,8 @@ fn pages_escape_text_and_follow_the_role() {
         format!("accounts?q={name}"),
         format!("accounts?in=description&q={hostile}"),
         format!("accounts/{name}"),
+        format!("accounts/{name}/credentials"),
+        format!("access/logins?account={hostile}&of=account"),
         format!("access?account={name}&operation=read&path={hostile}"),
         format!("access?account={hostile}"),
         format!("access/logins?account={hostile}&address={hostile}"),
@@ -273,6 +279,8 @@ fn first_run_and_account_management() {
     assert!(login.clone().with_password().succeeds() && !login.succeeds());
 
     console.open("/console/accounts/acme");
+    review(&mut console, "account-summary");
+    console.click_text("Credentials");
     console.click_text("Add a key");
     console.pick_files("[type=file]", &[&test_key(0).with_extension("pub")]);
     console.wait_until("document.querySelector('#key').value !== ''");

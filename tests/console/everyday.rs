@@ -151,6 +151,7 @@ fn dispatch_with_an_arrival_mail() {
     cluster.api(0).post(&format!("{factor}/enroll"), &json!({})).assert_ok();
     console.open(&format!("/console/accounts/{}", account.name));
     console.wait_until("document.querySelector('.facts > dd:nth-child(2) time')");
+    console.click_text("Credentials");
     console.click_text("Reset");
     console.wait_for_text("request is genuine");
     console.click_text("Reset");

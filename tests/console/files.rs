@@ -139,7 +139,9 @@ fn each_question_takes_two_clicks() {
     });
 
     console.open(&format!("/console/accounts/{}", acme.name));
-    for text in ["today.csv", "Takes its files", "On time", "Second factor"] {
+    for text in ["Takes its files", "On time"] {
         console.wait_for_text(text);
     }
+    console.click(".tabs a[href^='/console/files']");
+    console.wait_for_text("today.csv");
 }

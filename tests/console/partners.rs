@@ -53,7 +53,7 @@ impl PartnerPages {
 
     fn open_menu(&mut self, name: &str) {
         self.open(name);
-        self.console.click_text("More");
+        self.console.click("#more");
     }
 
     /// Completes the wizard. Its review must contain `reviewed`.
@@ -132,8 +132,10 @@ impl Interface for PartnerPages {
     }
 
     fn history(&mut self, name: &str) -> String {
-        self.open_menu(name);
-        self.follow("Its files");
+        self.open(name);
+        self.console.click(".tabs a[href^='/console/files']");
+        self.console
+            .wait_until("location.pathname === '/console/files' && document.readyState === 'complete'");
         self.audit("files");
         self.text("main")
     }
@@ -175,6 +177,7 @@ fn three_partners_come_and_go_in_the_console() {
     pages.follow("Edit");
     pages.audit("edit");
     pages.console.open("/console/partners");
+    pages.console.click("#more");
     pages.follow("Deleted partners");
     pages.audit("deleted");
     pages.console.open("/console/rotations/pgp-keys/bank-ours");

@@ -134,6 +134,8 @@ pub struct SignedOut {
 pub struct LoginProviders {
     /// The providers, ordered by name.
     pub providers: Vec<LoginProvider>,
+    /// The organization of the settings, which the sign-in page names.
+    pub organization: Option<String>,
 }
 
 /// A provider of single sign-on.

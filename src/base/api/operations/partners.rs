@@ -1,6 +1,8 @@
 //! The state of partners, and their test.
 
-use argosy_model::catalog::ObjectKey;
+use std::collections::BTreeMap;
+
+use argosy_model::catalog::{ObjectKey, StoragePath};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_util::error::Message;
@@ -133,6 +135,8 @@ pub struct FileRoute {
     pub shared: bool,
     /// The source, the steps and the destination, for display. A transfer has one list for each destination.
     pub paths: Vec<Vec<String>>,
+    /// The folder of each source and destination in `paths`.
+    pub folders: BTreeMap<String, StoragePath>,
     /// The state of the transfer.
     pub state: Option<TransferState>,
 }

@@ -76,6 +76,8 @@ async fn routes_have_only_the_partners_part_of_shared_transfers() {
     populate(&node).await;
     add_transfers(&node).await;
     let status = get(&node, "partners/acme/status").await;
+    let folder = &status["routes"][1]["folders"]["files:/erp"];
+    assert_eq!(folder, &json!({"storage": "files", "path": "/erp"}));
     let paths = Vec::from_iter(status["routes"].as_array().unwrap().iter().map(|route| &route["paths"]));
     let expected = json!([
         [["acme", "login", "files:/partners/acme"]],

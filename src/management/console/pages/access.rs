@@ -25,6 +25,11 @@ pub fn routes() -> Router {
         .route("/console/access/logins", get(logins))
 }
 
+/// Returns whether the page is shown as a tab of an account.
+fn is_account_tab(ctx: &Context) -> bool {
+    ctx.query.is("of", "account") && ctx.query.trimmed("account").is_some()
+}
+
 fn operation_label(operation: Operation) -> &'static str {
     match operation {
         Operation::Read => "Download a file",

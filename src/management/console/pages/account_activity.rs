@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use argosy_api::accounts::GetLastLogin;
-use argosy_api::files::{AccountFilter, DueTime, ListDeadlines, ListFiles, Period, TrackedFile, TrackingFilter};
+use argosy_api::files::{AccountFilter, DueTime, ListDeadlines, Period};
 use argosy_api::reports::{AtRevision, GetReport, ReportName};
 use argosy_api::transfers::{ListTransferStatus, TransferStatus};
 use argosy_api::usage::{ListQuotas, QuotaFilter, QuotaUsage};
@@ -13,21 +13,19 @@ use argosy_model::catalog::{Account, EventHandler, Group, Mount, StoragePath, To
 use crate::objects::list_local;
 use crate::prelude::*;
 
-/// Number of files and of due times that are shown.
+/// Number of due times that are shown.
 const RECENT: usize = 8;
 
 /// Maximum number of transfers and of handlers that are examined.
 const MAX_OBJECTS: usize = 1000;
 
-/// The files, transfers and notifications of an account.
+/// The due times, transfers and notifications of an account.
 #[derive(Default)]
 pub struct AccountActivity {
     pub has_second_factor: bool,
     pub last_login: Option<argosy_model::clock::UnixMillis>,
     /// The mounts that it has through a group, with the name of that group.
     pub inherited: Vec<(String, Mount)>,
-    /// `None` if the role may not see them, or if they cannot be read.
-    pub files: Option<Vec<TrackedFile>>,
     pub deadlines: Vec<DueTime>,
     /// Each transfer, and how it concerns the account.
     pub transfers: Vec<(TransferStatus, &'static str)>,
@@ -70,15 +68,6 @@ impl AccountActivity {
             partner: None,
         };
         if ctx.is_auditor() {
-            let list = ListFiles {
-                filter: TrackingFilter {
-                    account: name.clone(),
-                    ..TrackingFilter::default()
-                },
-                period: Period::default(),
-                page: first(RECENT),
-            };
-            this.files = ctx.call(list).await.ok().map(|page| page.files);
             let report = ctx
                 .call(GetReport {
                     report: ReportName::Credentials,

@@ -27,6 +27,7 @@ pub fn routes() -> Router {
     Router::new()
         .route("/console/accounts", get(list).post(change_selected))
         .route("/console/accounts/{name}", get(show).post(change_one))
+        .route("/console/accounts/{name}/credentials", get(show_credentials))
 }
 
 /// Returns the URL of an account's page.
@@ -240,7 +241,31 @@ async fn show(ctx: Context, Path(name): Path<String>) -> Result {
     })
 }
 
+#[derive(Template)]
+#[template(path = "accounts/credentials.html")]
+struct CredentialsPage<'a> {
+    ctx: &'a Context,
+    name: String,
+    /// The URL of the account's summary, which takes the forms.
+    href: String,
+    account: &'a Typed<Account>,
+    has_second_factor: bool,
+}
+
+async fn show_credentials(ctx: Context, Path(name): Path<String>) -> Result {
+    let account = ctx.read::<Account>(&name).await?;
+    let has_second_factor = super::account_activity::second_factor(&ctx, &name).await.is_ok();
+    render(&CredentialsPage {
+        ctx: &ctx,
+        href: account_url(&name),
+        name,
+        account: &account,
+        has_second_factor,
+    })
+}
+
 async fn change_one(ctx: Context, Path(name): Path<String>) -> Result {
+    let credentials_url = format!("{}/credentials", account_url(&name));
     let action = match ctx.form.get("action") {
         "invite" => {
             let handover = Handover {
@@ -251,7 +276,7 @@ async fn change_one(ctx: Context, Path(name): Path<String>) -> Result {
         }
         "reset-second-factor" => {
             let factor = super::account_activity::second_factor(&ctx, &name).await?;
-            let mut change = Change::new(format!("Reset the second factor of {name}"), account_url(&name));
+            let mut change = Change::new(format!("Reset the second factor of {name}"), credentials_url);
             change.notice = "The password alone is then enough to log in or enroll another app. Make sure that the request is genuine.";
             change.delete(Kind::Totp, factor.name.as_str(), factor.revision);
             change.verb = "Reset";
@@ -262,7 +287,8 @@ async fn change_one(ctx: Context, Path(name): Path<String>) -> Result {
     };
     let done = match action {
         Action::Delete => "/console/accounts".to_owned(),
-        _ => account_url(&name),
+        Action::Enable(_) | Action::JoinGroup(_) => account_url(&name),
+        Action::AddKey(_) | Action::RemoveKey(_) | Action::SetPassword(_) => credentials_url,
     };
     let mut change = Change::new(action.title(&name), done);
     let revision = ctx

@@ -1,7 +1,7 @@
 //! Signing in by password, single sign-on or one-time link, and signing out.
 
 use argosy_api::Operation;
-use argosy_api::login::{BeginSignOn, ListLoginProviders, Login, LoginCredentials, LoginProvider, Logout, SignOn};
+use argosy_api::login::{BeginSignOn, ListLoginProviders, Login, LoginCredentials, LoginProviders, Logout, SignOn};
 use argosy_util::crypto::{random, sha256};
 
 use crate::cookie;
@@ -36,7 +36,7 @@ enum Step {
 struct SignInPage<'a> {
     ctx: &'a Context,
     step: Step,
-    providers: Vec<LoginProvider>,
+    options: LoginProviders,
     needs_code: bool,
     error: &'a str,
 }
@@ -46,7 +46,7 @@ async fn form(ctx: &Context, step: Step, error: &str) -> Result {
         ctx,
         needs_code: matches!(step, Step::Grant(_)) || ctx.form.has("code"),
         step,
-        providers: ctx.call(ListLoginProviders {}).await?.providers,
+        options: ctx.call(ListLoginProviders {}).await?,
         error,
     })
 }
@@ -80,13 +80,14 @@ async fn log_in(ctx: &Context, mut credentials: LoginCredentials, step: Step, ne
     };
     let message = match (error.code, &step) {
         (Some(ProblemCode::CodeRequired), _) => {
-            let providers = Vec::new();
+            let mut options = ctx.call(ListLoginProviders {}).await?;
+            options.providers.clear();
             let needs_code = true;
             let error = "";
             return render(&SignInPage {
                 ctx,
                 step,
-                providers,
+                options,
                 needs_code,
                 error,
             });

@@ -109,7 +109,11 @@ async fn list_providers(call: Call<Origin>, _: ListLoginProviders) -> Result<Log
             });
         }
     }
-    Ok(LoginProviders { providers })
+    let organization = call.node.view().settings().organization;
+    Ok(LoginProviders {
+        providers,
+        organization,
+    })
 }
 
 async fn begin(call: Call<Origin>, BeginSignOn { sign_on }: BeginSignOn) -> Result<Response, Problem> {

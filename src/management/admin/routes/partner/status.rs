@@ -1,6 +1,6 @@
 //! The health of all partners, and the state of one. Both work without a quorum.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use argosy_api::Problem;
 use argosy_api::files::{DueTime, TrackedFile, TrackingFilter, TrackingState};
@@ -161,6 +161,10 @@ fn file_routes(facts: &Facts, partner: &Object<Partner>, scope: &Scope) -> Vec<F
                 .iter()
                 .map(|folder| vec![partner.title().to_owned(), way.to_owned(), folder.to_string()]),
         ),
+        folders: folders
+            .iter()
+            .map(|folder| (folder.to_string(), folder.clone()))
+            .collect(),
         state: None,
     };
     let mut routes = Vec::new();
@@ -190,12 +194,23 @@ fn file_routes(facts: &Facts, partner: &Object<Partner>, scope: &Scope) -> Vec<F
             object: ObjectKey::new(Kind::Transfer, name).into(),
             shared: !scope.owns(Kind::Transfer, name),
             paths: paths(&transfer.spec, destinations),
+            folders: route_folders(&transfer.spec, destinations),
             state: facts.transfers.get(name).map(|status| status.state),
         }));
     }
     routes.retain(|route| !route.paths.is_empty());
     routes.sort_by_key(|route| route.shared);
     routes
+}
+
+fn route_folders(transfer: &Transfer, destinations: &[TransferDestination]) -> BTreeMap<String, StoragePath> {
+    let source = StoragePath::new(&transfer.source.storage, &transfer.source.path);
+    let mut folders = BTreeMap::from([(source.to_string(), source)]);
+    for destination in destinations {
+        let folder = StoragePath::new(&destination.storage_name(), &destination.path);
+        folders.insert(destination.label(), folder);
+    }
+    folders
 }
 
 fn paths(transfer: &Transfer, destinations: &[TransferDestination]) -> Vec<Vec<String>> {

@@ -2,14 +2,15 @@
 
 use argosy_api::partner_removal::ListDeletedPartners;
 use argosy_api::partners::{
-    Check, CheckResult, GetPartnerStatus, ListPartnerHealth, PartnerHealth, PartnerStatus, PartnerSummary, PartnerTest,
-    PartnerTestOptions, TestPartner,
+    Check, CheckResult, FileRoute, GetPartnerStatus, ListPartnerHealth, PartnerHealth, PartnerStatus, PartnerSummary,
+    PartnerTest, PartnerTestOptions, TestPartner,
 };
 use argosy_api::{decode_field, field};
 use argosy_model::catalog::{As2Settings, Contact, ObjectKey, Partner};
 
 use crate::html::label;
 use crate::navigation::{form_url, object_url};
+use crate::places::Places;
 use crate::prelude::*;
 
 const PAGE_SIZE: usize = 50;
@@ -115,6 +116,21 @@ struct PartnerPage<'a> {
     sends_as2: bool,
     status: PartnerStatus,
     test: Option<PartnerTest>,
+    places: Places,
+}
+
+impl PartnerPage<'_> {
+    /// Returns the short name of a source, step or destination.
+    fn stage_name(&self, route: &FileRoute, stage: &str) -> String {
+        let is_transfer = route.object.known().is_some_and(|key| key.kind == Kind::Transfer);
+        match route.folders.get(stage) {
+            Some(folder) if is_transfer => self.places.label(folder.storage.as_str(), &folder.path.to_string()),
+            // The name of the place would repeat that of the partner.
+            Some(folder) => folder.path.to_string(),
+            None if is_transfer => stage.trim_start_matches("pgp-").to_owned(),
+            None => stage.to_owned(),
+        }
+    }
 }
 
 async fn page(ctx: &Context, name: String, test: Option<PartnerTest>) -> Result {
@@ -127,6 +143,7 @@ async fn page(ctx: &Context, name: String, test: Option<PartnerTest>) -> Result 
     if test.as_ref().is_some_and(PartnerTest::has_failed) && status.health != PartnerHealth::Disabled {
         status.health = PartnerHealth::Failing;
     }
+    let places = Places::load(ctx).await;
     render(&PartnerPage {
         ctx,
         encoded: encode(&name),
@@ -140,6 +157,7 @@ async fn page(ctx: &Context, name: String, test: Option<PartnerTest>) -> Result 
         sends_as2: partner.spec[field!(Partner, as2)][field!(As2Settings, url)].is_string(),
         status,
         test,
+        places,
     })
 }
 
