@@ -10,6 +10,7 @@ mod jobs_lists;
 mod transfers;
 
 // Operations.
+mod jobs_charts;
 mod operations;
 
 // Resources.

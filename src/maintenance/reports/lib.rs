@@ -6,10 +6,11 @@ mod notifications;
 mod reminders;
 mod report;
 mod schedule;
+mod summary;
 #[cfg(test)]
 mod tests;
 
 pub use notifications::NotificationJob;
 pub use reminders::Reminders;
 pub use report::{ReportRequest, produce};
-pub use schedule::{FileWriter, ReportJob};
+pub use schedule::{FileWriter, ReportJob, mail_report};

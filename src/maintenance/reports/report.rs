@@ -15,17 +15,18 @@ use argosy_events::summary::{self, plain};
 use argosy_events::{ChangeStep, Event, EventType, Record};
 use argosy_model::access::{Access, Reach};
 use argosy_model::catalog::{
-    Account, Grant, GrantScope, Kind, Object, ObjectId, Operation, TenantSet, USERNAME_PLACEHOLDER, View,
+    Account, Grant, GrantScope, Kind, Object, ObjectId, Operation, TenantIds, TenantSet, USERNAME_PLACEHOLDER, View,
 };
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::units::TimeSpan;
 use argosy_util::task::blocking;
 use futures_util::future::BoxFuture;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use crate::credentials::{self, Credential};
 use crate::deadlines;
+use crate::summary::Summary;
 
 /// Maximum size of the rows of a report as JSON, in bytes.
 const MAX_REPORT_BYTES: usize = 16 << 20;
@@ -64,7 +65,15 @@ struct Builder {
     partner: Option<PartnerFilter>,
     index: Arc<AuditIndex>,
     report: Report,
+    summary: Summary,
     bytes: usize,
+}
+
+/// The files of a partner, account or storage.
+struct Volume {
+    name: String,
+    kind: &'static str,
+    sum: Totals,
 }
 
 /// Produces a report from this node's copy of the audit log.
@@ -91,6 +100,8 @@ pub fn produce(index: Arc<AuditIndex>, request: ReportRequest) -> BoxFuture<'sta
                     .iter()
                     .map(|account| format!("Only the account {account}.")),
             ),
+            totals: Vec::new(),
+            chart: Default::default(),
             columns: Vec::new(),
             rows: Vec::new(),
         };
@@ -99,11 +110,13 @@ pub fn produce(index: Arc<AuditIndex>, request: ReportRequest) -> BoxFuture<'sta
             .notes
             .extend(partner.map(|partner| format!("Only the partner {partner}.")));
         let partner = partner.map(|partner| PartnerFilter::new(partner, &view));
+        let summary = Summary::new(name, &request.period, &view.settings().time_zone, request.now);
         let mut builder = Builder {
             request,
             partner,
             index,
             report,
+            summary,
             bytes: 0,
         };
         let mut presented = Vec::new();
@@ -131,6 +144,7 @@ pub fn produce(index: Arc<AuditIndex>, request: ReportRequest) -> BoxFuture<'sta
                     .gaps
                     .push("the report is too long, and was cut off; choose one account or a shorter period".to_owned());
             }
+            builder.summary.write_to(&mut builder.report);
             builder.report
         };
         Ok(blocking(finish).await.map_err(IndexError::from)?)
@@ -162,12 +176,11 @@ impl Builder {
     /// Adds a row, which is an array with a value for each column.
     fn push(&mut self, row: Value) {
         self.bytes += row.to_string().len() + self.report.columns.iter().map(|name| name.len() + 3).sum::<usize>();
-        if let Value::Array(cells) = row
-            && self.bytes <= MAX_REPORT_BYTES
-        {
-            self.report
-                .rows
-                .push(self.report.columns.iter().cloned().zip(cells).collect());
+        let Value::Array(cells) = row else { return };
+        let row: Map<String, Value> = self.report.columns.iter().cloned().zip(cells).collect();
+        self.summary.add_row(&row);
+        if self.bytes <= MAX_REPORT_BYTES {
+            self.report.rows.push(row);
         }
     }
 
@@ -236,20 +249,50 @@ impl Builder {
             "Files from no partner count for their account, or for the storage on which a transfer found them. Delivered \
              files count for both ends. Failures include files that were delivered later.",
         );
-        let tenants = self
-            .request
-            .tenants
-            .as_ref()
-            .map(|names| self.request.view.tenant_ids(names));
-        let index = self.index.clone();
-        let period = self.request.period.clone();
+        let volumes = self.volumes(self.request.period.clone()).await?;
+        for Volume { name, kind, sum } in volumes {
+            self.push_volume(&name, kind, &sum);
+        }
+        let intervals = self.summary.intervals.clone();
+        for interval in intervals {
+            let start = interval.start;
+            let volumes = self.volumes(interval.clone()).await?;
+            let mut sums = Vec::from_iter(volumes.into_iter().map(|volume| volume.sum));
+            let received: u64 = sums.iter().map(|sum| sum.arrived.files).sum();
+            // A delivery counts for both its ends, so the sum over all partners would be too high.
+            if self.partner.is_none() && self.request.filter.account.is_none() {
+                let cluster = self.index.totals(Scope::Cluster, interval, self.tenant_ids()).await?;
+                sums = cluster.into_values().collect();
+            }
+            let delivered: u64 = sums.iter().map(|sum| sum.delivered.files).sum();
+            let failed: u64 = sums.iter().map(|sum| sum.failed.files).sum();
+            self.summary.add("delivered", delivered);
+            self.summary.add("still_failed", failed);
+            self.summary.plot(start, &[received, delivered, failed]);
+        }
+        Ok(())
+    }
+
+    fn tenant_ids(&self) -> Option<TenantIds> {
+        let names = self.request.tenants.as_ref()?;
+        Some(self.request.view.tenant_ids(names))
+    }
+
+    async fn volumes(&self, period: Range<UnixMillis>) -> Result<Vec<Volume>, SearchError> {
+        let tenants = self.tenant_ids();
+        let index = &self.index;
+        let mut volumes = Vec::new();
         if self.request.filter.account.is_some() {
             for (name, sum) in index.totals(Scope::Account, period, tenants).await? {
                 if self.request.filter.accepts(&name) && self.accepts_partner_of(Kind::Account, &name) {
-                    self.push_volume(&name, "account", &sum);
+                    volumes.push(Volume {
+                        name,
+                        kind: "account",
+                        sum,
+                    });
                 }
             }
-            return Ok(());
+            return Ok(volumes);
         }
         for (subject, sum) in index.totals(Scope::Partner, period.clone(), tenants.clone()).await? {
             if let Some((name, id)) = subject.split_once('/')
@@ -257,21 +300,25 @@ impl Builder {
                 && self.partner.as_ref().is_none_or(|wanted| wanted.matches(id, name))
             {
                 let exists = self.request.view.objects(Kind::Partner).id(name) == Some(id);
-                self.push_volume(name, if exists { "partner" } else { "former partner" }, &sum);
+                volumes.push(Volume {
+                    name: name.to_owned(),
+                    kind: if exists { "partner" } else { "former partner" },
+                    sum,
+                });
             }
         }
         if self.partner.is_some() {
-            return Ok(());
+            return Ok(volumes);
         }
         for (scope, kind) in [(Scope::Account, "account"), (Scope::Storage, "storage")] {
             for (name, sum) in index
                 .totals_without_partners(scope, period.clone(), tenants.clone())
                 .await?
             {
-                self.push_volume(&name, kind, &sum);
+                volumes.push(Volume { name, kind, sum });
             }
         }
-        Ok(())
+        Ok(volumes)
     }
 
     fn push_volume(&mut self, name: &str, kind: &str, sum: &Totals) {
@@ -313,15 +360,18 @@ impl Builder {
         let mut states = BTreeMap::<_, Vec<_>>::new();
         self.report.gaps.extend(found.gaps);
         deadlines::retain(&mut found.deadlines, filter, view);
+        let outcomes = [DeadlineState::OnTime, DeadlineState::Late, DeadlineState::Missed];
         for due in found.deadlines {
+            self.summary
+                .plot(due.due, &outcomes.map(|state| u64::from(state == due.state)));
             states
                 .entry((due.partner, due.partner_id, due.deadline, due.account, due.transfer))
                 .or_default()
                 .push(due.state);
         }
         for ((partner, _, deadline, account, transfer), states) in states {
-            let [on_time, late, missed] = [DeadlineState::OnTime, DeadlineState::Late, DeadlineState::Missed]
-                .map(|wanted| states.iter().filter(|state| **state == wanted).count());
+            let [on_time, late, missed] =
+                outcomes.map(|wanted| states.iter().filter(|state| **state == wanted).count());
             self.push(json!([
                 partner,
                 deadline,
@@ -359,7 +409,7 @@ impl Builder {
                 self.add_change(record);
             }
             search.after = page.next;
-            if search.after.is_none() || self.bytes > MAX_REPORT_BYTES {
+            if search.after.is_none() {
                 break;
             }
         }

@@ -1,14 +1,12 @@
 //! The job of a `report-schedule`.
 
-use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use argosy_api::files::{AccountFilter, Totals};
+use argosy_api::files::AccountFilter;
 use argosy_api::reports::{Report, ReportName};
 use argosy_audit::AuditIndex;
-use argosy_audit::tracking::Scope;
 use argosy_automation::mail::{Attachment, Mail, MailError, SendError, send_once};
 use argosy_events::Event;
 use argosy_model::catalog::{CronSchedule, JobId, Kind, Object, ObjectKey, ReportSchedule, StoragePath, View};
@@ -18,7 +16,7 @@ use argosy_node::NodeHandle;
 use argosy_node::jobs::{Job, JobError, Lease, Runs};
 use argosy_util::backoff;
 use argosy_util::crypto::short_hash;
-use argosy_util::text::{format_size, plural};
+use argosy_util::text::plural;
 use futures_util::future::BoxFuture;
 
 use crate::report::{ReportRequest, produce};
@@ -142,65 +140,67 @@ fn period_until(spec: &ReportSchedule, cron: &CronSchedule, now: UnixMillis) -> 
     (now - length)..now
 }
 
-/// Returns the main figures of a report, as lines of `Label: value`. `cluster` has the totals of an unfiltered one.
-fn figures(report: &Report, cluster: Option<&Totals>) -> String {
-    let cells = |column: &str| Vec::from_iter(report.rows.iter().filter_map(|row| row.get(column)));
-    let total = |column: &str| {
-        let sum: u64 = cells(column).iter().filter_map(|cell| cell.as_u64()).sum();
-        let text = if column.ends_with("_bytes") {
-            format_size(sum)
-        } else {
-            sum.to_string()
-        };
-        format!("{}: {text}", Report::heading(column))
-    };
-    let distinct = |column: &str| BTreeSet::from_iter(cells(column).into_iter().filter_map(|cell| cell.as_str())).len();
-    let expired_by = |time: UnixMillis| {
-        let times = cells("expires_at").into_iter();
-        let times = times.filter_map(|cell| UnixMillis::from_rfc3339(cell.as_str()?).ok());
-        times.filter(|expiry| *expiry <= time).count()
-    };
-    let rows = report.rows.len();
-    match report.report {
-        ReportName::Volume => {
-            // A delivery counts in the rows of both its ends, so the sum of all rows would be too high.
-            let deliveries = match cluster {
-                Some(sum) => format!("Delivered: {}\nStill failed: {}", sum.delivered.files, sum.failed.files),
-                None => ["delivered", "still_failed"].map(total).join("\n"),
-            };
-            let totals = [
-                "received",
-                "received_bytes",
-                "downloaded",
-                "downloaded_bytes",
-                "rejected",
-            ]
-            .map(total);
-            let mut largest = Vec::from_iter(&report.rows);
-            largest.sort_by_key(|row| {
-                let count = |column: &str| row.get(column).and_then(|cell| cell.as_u64()).unwrap_or(0);
-                std::cmp::Reverse((count("still_failed"), count("received") + count("delivered")))
-            });
-            let lines = largest.into_iter().take(MAX_PARTNERS_IN_BODY).map(|row| {
-                let columns = ["partner", "received", "delivered", "still_failed"];
-                let [partner, received, delivered, failed] = columns.map(|column| Report::cell(row, column));
-                format!("\n{partner}: {received} received, {delivered} delivered, {failed} failed")
-            });
-            format!("{}\n{deliveries}\n{}", totals.join("\n"), String::from_iter(lines))
-        }
-        ReportName::Deadlines => ["due", "on_time", "late", "missed"].map(total).join("\n"),
-        ReportName::DormantAccounts => {
-            let enabled = cells("enabled").into_iter().filter(|cell| cell.as_bool() == Some(true));
-            format!("Dormant accounts: {rows}\nStill enabled: {}", enabled.count())
-        }
-        ReportName::Access => format!("Accounts: {}\nStorages: {}", distinct("account"), distinct("storage")),
-        ReportName::Credentials => {
-            let expired = expired_by(report.created_at);
-            let soon = expired_by(report.created_at + MONTH) - expired;
-            format!("Credentials: {rows}\nExpire within 30 days: {soon}\nExpired: {expired}")
-        }
-        ReportName::Changes => format!("Changes: {rows}\nAdministrators: {}", distinct("administrator")),
+/// Returns the main figures of a report, as lines of `Label: value`.
+fn figures(report: &Report) -> String {
+    let totals = report
+        .totals
+        .iter()
+        .map(|total| format!("{}: {}", Report::heading(&total.name), total.text()));
+    let totals = Vec::from_iter(totals).join("\n");
+    if report.report != ReportName::Volume {
+        return totals;
     }
+    let mut largest = Vec::from_iter(&report.rows);
+    largest.sort_by_key(|row| {
+        let count = |column: &str| row.get(column).and_then(|cell| cell.as_u64()).unwrap_or(0);
+        std::cmp::Reverse((count("still_failed"), count("received") + count("delivered")))
+    });
+    let lines = largest.into_iter().take(MAX_PARTNERS_IN_BODY).map(|row| {
+        let columns = ["partner", "received", "delivered", "still_failed"];
+        let [partner, received, delivered, failed] = columns.map(|column| Report::cell(row, column));
+        format!("\n{partner}: {received} received, {delivered} delivered, {failed} failed")
+    });
+    format!("{totals}\n{}", String::from_iter(lines))
+}
+
+/// Returns a mail without recipients. `stem` is the name of its attachments, without the extension.
+async fn compose(report: Report, stem: &str) -> Result<Mail, JobError> {
+    let subject = format!("Report: {}", report.report.title());
+    let body = format!(
+        "{}\n\nThe report has {}, and is attached as CSV and as a page for printing.\n\n{}\n",
+        figures(&report),
+        plural(report.rows.len() as u64, "row"),
+        report.statements().join("\n")
+    );
+    let (csv, html) = argosy_util::task::blocking(move || (report.to_csv(), report.to_html())).await?;
+    let attachments = vec![
+        Attachment {
+            name: format!("{stem}.csv"),
+            media_type: "text/csv; charset=utf-8",
+            text: csv,
+        },
+        Attachment {
+            name: format!("{stem}.html"),
+            media_type: "text/html; charset=utf-8",
+            text: html,
+        },
+    ];
+    Ok(Mail {
+        subject,
+        body,
+        attachments,
+        ..Mail::default()
+    })
+}
+
+/// Makes one attempt to send a report by e-mail.
+pub fn mail_report(node: NodeHandle, report: Report, to: Vec<String>) -> BoxFuture<'static, Result<(), JobError>> {
+    Box::pin(async move {
+        let stem = format!("argosy-{}", report.report);
+        let mail = compose(report, &stem).await?;
+        send_once(node, Mail { to, ..mail }).await?;
+        Ok(())
+    })
 }
 
 impl ReportJob {
@@ -247,11 +247,6 @@ impl ReportJob {
             partner: spec.partner.as_deref().map(Name::to_string),
         };
         self.index.catch_up().await;
-        let mut cluster = None;
-        if matches!(spec.report, ReportName::Volume) && spec.account.is_none() && spec.partner.is_none() {
-            let totals = self.index.totals(Scope::Cluster, period.clone(), None).await?;
-            cluster = totals.into_values().next();
-        }
         let report = produce(
             self.index.clone(),
             ReportRequest {
@@ -266,23 +261,9 @@ impl ReportJob {
         .await?;
         let stem = format!("{name}-{}", due.to_timestamp().strftime("%Y%m%dT%H%M%SZ"));
         let rows = report.rows.len();
-        let statements = report.statements().join("\n");
-        let figures = figures(&report, cluster.as_ref());
-        let (csv, html) = argosy_util::task::blocking(move || (report.to_csv(), report.to_html())).await?;
-        let attachments = vec![
-            Attachment {
-                name: format!("{stem}.csv"),
-                media_type: "text/csv; charset=utf-8",
-                text: csv,
-            },
-            Attachment {
-                name: format!("{stem}.html"),
-                media_type: "text/html; charset=utf-8",
-                text: html,
-            },
-        ];
+        let mail = compose(report, &stem).await?;
         if let Some(storage) = &spec.storage {
-            for file in &attachments {
+            for file in &mail.attachments {
                 let location = StoragePath::new(storage.name(), &spec.folder.join(file.name.as_bytes())?);
                 (self.write_file)(format!("{}/{name}", self.kind()), location, file.text.clone()).await?;
             }
@@ -295,13 +276,7 @@ impl ReportJob {
                     short_hash(format!("{}/{stem}", self.node.status().cluster).as_bytes())
                 ),
                 to: spec.to.clone(),
-                subject: format!("Report: {}", spec.report.title()),
-                body: format!(
-                    "{figures}\n\nThe report has {}, and is attached as CSV and as a page for printing.\n\n{statements}\n",
-                    plural(rows as u64, "row")
-                ),
-                attachments,
-                ..Mail::default()
+                ..mail
             };
             match send_once(self.node.clone(), mail).await {
                 // Another attempt would repeat the message for the other recipients.

@@ -159,6 +159,21 @@ async fn volume_counts_the_files_of_each_partner_within_the_period() {
 }
 
 #[tokio::test]
+async fn totals_and_chart_follow_the_period_and_the_filter() {
+    let fixture = Fixture::new();
+    fixture.upload("alice", "old", hours_ago(48));
+    fixture.upload("alice", "a", hours_ago(12));
+    fixture.upload("bob", "b", hours_ago(12));
+    for (account, expected) in [(None, 2), (Some("bob"), 1)] {
+        let report = fixture.report(ReportName::Volume, account).await;
+        assert_eq!(report.totals[0].value, expected);
+        assert_eq!(report.chart.points.len(), 24);
+        assert_eq!(report.chart.points[12].label, "20:00");
+        assert_eq!(report.chart.points[12].values, [expected, 0, 0]);
+    }
+}
+
+#[tokio::test]
 async fn accounts_count_for_their_partner_and_not_for_its_successor() {
     let fixture = Fixture::new();
     fixture.put(Kind::Partner, "acme", json!({})).await;

@@ -19,6 +19,61 @@ operations! {
     GetReport: GET "/api/v1/reports/{report}", Auditor + Tenants {
         Path report: ReportName, Query period: Period, Query filter: AccountFilter, Query at: AtRevision,
     } -> Report;
+    /// Produce a report and send it by e-mail once, as a schedule would.
+    MailReport: POST "/api/v1/reports/{report}/mail", Owner {
+        Path report: ReportName, Query period: Period, Query filter: AccountFilter, Query at: AtRevision,
+        Body recipients: ReportRecipients,
+    } -> ReportRecipients;
+}
+
+/// Who receives a report.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct ReportRecipients {
+    /// The e-mail addresses.
+    #[schemars(length(min = 1, max = 50), inner(email, length(max = 254)))]
+    pub to: Vec<String>,
+}
+
+/// One of the main figures of a report.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct ReportTotal {
+    /// What is counted. The name of a size ends in `_bytes`.
+    pub name: String,
+    /// The number.
+    pub value: u64,
+}
+
+impl ReportTotal {
+    /// Formats the value for display.
+    pub fn text(&self) -> String {
+        if self.name.ends_with("_bytes") {
+            format_size(self.value)
+        } else {
+            self.value.to_string()
+        }
+    }
+}
+
+/// The counts of a report over time or by category.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct ReportChart {
+    /// What is counted.
+    pub title: String,
+    /// Whether the points are consecutive hours, days, months or years in the time zone of the settings.
+    pub over_time: bool,
+    /// The names of the values of each point.
+    pub series: Vec<String>,
+    /// The oldest time or the largest category comes first.
+    pub points: Vec<ChartPoint>,
+}
+
+/// One bar of a chart.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct ChartPoint {
+    /// The time or the category, for display.
+    pub label: String,
+    /// A value for each series.
+    pub values: Vec<u64>,
 }
 
 const STYLE: &str = "@page{size:landscape;margin:15mm}body{font:10pt/1.4 system-ui,sans-serif;margin:1em}\
@@ -53,6 +108,12 @@ pub struct Report {
     pub gaps: Vec<String>,
     /// How to read it.
     pub notes: Vec<String>,
+    /// The main figures, which include any rows that were cut off.
+    #[serde(default)]
+    pub totals: Vec<ReportTotal>,
+    /// The chart, which includes those rows too.
+    #[serde(default)]
+    pub chart: ReportChart,
     /// The names of the columns, in order.
     pub columns: Vec<String>,
     /// The values of each row, by column.

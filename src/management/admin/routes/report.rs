@@ -1,12 +1,12 @@
-//! `GET /api/v1/reports/NAME`.
+//! Produces and mails reports.
 
 use std::sync::Arc;
 
-use argosy_api::Problem;
-use argosy_api::reports::{GetReport, Report, ReportName};
+use argosy_api::reports::{GetReport, MailReport, Report, ReportName, ReportRecipients};
+use argosy_api::{Problem, ProblemCode};
 use argosy_model::catalog::View;
 use argosy_model::units::TimeSpan;
-use argosy_reports::{ReportRequest, produce};
+use argosy_reports::{ReportRequest, mail_report, produce};
 
 use super::events::{record, search_failed};
 use super::file::parse_period;
@@ -14,7 +14,27 @@ use crate::changes::history;
 use crate::request::dispatch::{Call, Route, route, run_to_completion};
 
 pub(super) fn routes() -> Vec<Route> {
-    vec![route(|call, request| run_to_completion(report(call, request)))]
+    vec![
+        route(|call, request| run_to_completion(report(call, request))),
+        route(|call, request| run_to_completion(mail(call, request))),
+    ]
+}
+
+async fn mail(call: Call, request: MailReport) -> Result<ReportRecipients, Problem> {
+    call.confirm_role().await?;
+    let node = call.node.clone();
+    let wanted = GetReport {
+        report: request.report,
+        period: request.period,
+        filter: request.filter,
+        at: request.at,
+    };
+    let produced = report(call, wanted).await?;
+    let sent = mail_report(node, produced, request.recipients.to.clone()).await;
+    sent.map_err(|error| {
+        Problem::new(ProblemCode::Invalid, error.to_string()).with_hint("check the addresses and the mail server")
+    })?;
+    Ok(request.recipients)
 }
 
 async fn report(

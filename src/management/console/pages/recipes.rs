@@ -66,7 +66,7 @@ impl RecipesPage<'_> {
         if self.ctx.is_limited() {
             return !recipe.events.is_empty() && !self.needs_mail_server(recipe);
         }
-        // The operators of the cluster are told without a handler.
+        // The operators of the cluster are notified without a handler.
         !recipe.events.contains(&EventType::TransferFailed)
     }
 

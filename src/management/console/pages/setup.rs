@@ -88,7 +88,7 @@ async fn set_operators(ctx: Context) -> Result {
     addresses.retain(|address| !address.is_empty());
     spec[field!(Settings, mail)][field!(MailSettings, operators)] = json!(addresses);
     spec[field!(Settings, organization)] = json!(ctx.form.trimmed("organization"));
-    let mut change = Change::new("Set who is told", HERE);
+    let mut change = Change::new("Set up notifications", HERE);
     let revision = ctx.form.get("revision").parse().unwrap_or_default();
     change.put(Kind::Settings, SETTINGS_NAME, spec, revision);
     let response = review::respond(&ctx, &change).await;

@@ -1,16 +1,19 @@
-//! The overview: today's files, what needs attention, the health of the cluster, and charts.
+//! The overview: the trend, today's files, what needs attention, and the health of the cluster.
 
 mod chart;
 
 use std::collections::BTreeMap;
 
 use argosy_api::files::{AccountFilter, DeadlineState, DueTime, GetFileCounts, ListDeadlines, Period, Totals};
+use argosy_api::objects::GetObject;
+use argosy_api::options::Consistency;
 use argosy_api::status::{GetStatus, NodeState, NodeStatus, Severity};
 use argosy_api::usage::GetTraffic;
+use argosy_model::catalog::ObjectKey;
 use argosy_model::clock::UnixMillis;
 use jiff::tz::TimeZone;
 
-use self::chart::{Chart, RANGES, Range};
+use self::chart::{RANGES, Range, Trend};
 use super::cluster::Health;
 use crate::objects::list_local;
 use crate::prelude::*;
@@ -36,10 +39,12 @@ struct OverviewPage<'a> {
     nodes: &'a [NodeStatus],
     /// Whether the cluster has nothing that moves files yet.
     is_empty: bool,
-    attention: Vec<Attention>,
+    groups: Vec<Group>,
     /// The number of further items that need attention.
     omitted: usize,
-    charts: [Chart; 3],
+    /// The charts that have something to show.
+    trends: Vec<Trend>,
+    zone: String,
     range: &'static Range,
     /// `None` while the audit log cannot be read.
     today: Option<Totals>,
@@ -49,8 +54,16 @@ struct OverviewPage<'a> {
     gaps: Vec<String>,
 }
 
+/// What needs attention for one partner, or for none.
+struct Group {
+    partner: Option<String>,
+    items: Vec<Attention>,
+}
+
 /// Something that an administrator should look at.
 struct Attention {
+    /// The object that it is about.
+    subject: Option<ObjectKey>,
     severity: Severity,
     since: Option<UnixMillis>,
     affects: Vec<String>,
@@ -61,6 +74,7 @@ struct Attention {
 impl Attention {
     fn warning(message: String, href: String) -> Self {
         Self {
+            subject: None,
             severity: Severity::Warning,
             since: None,
             affects: Vec::new(),
@@ -93,6 +107,7 @@ async fn overview(ctx: Context) -> Result {
     let findings = status.findings.iter().map(|finding| {
         let subject = finding.subject.as_deref().unwrap_or_default();
         Attention {
+            subject: object_of(subject),
             severity: finding.severity,
             since: finding.since,
             affects: finding.affects.clone(),
@@ -142,7 +157,9 @@ async fn overview(ctx: Context) -> Result {
     let mut gaps = counts
         .as_ref()
         .map_or_else(|error| vec![error.to_string()], |counts| counts.gaps.clone());
-    let charts = match &counts {
+    let zone_name = counts.as_ref().map_or("UTC", |counts| counts.time_zone.as_str());
+    let zone = TimeZone::get(zone_name).unwrap_or(TimeZone::UTC);
+    let trends = match &counts {
         Ok(counts) if range.name != "hour" || ctx.is_limited() => chart::of_files(
             if range.name == "month" {
                 &counts.days
@@ -150,7 +167,7 @@ async fn overview(ctx: Context) -> Result {
                 &counts.hours
             },
             range,
-            &TimeZone::get(&counts.time_zone).unwrap_or(TimeZone::UTC),
+            &zone,
         ),
         _ => {
             let traffic = if ctx.is_limited() {
@@ -165,7 +182,7 @@ async fn overview(ctx: Context) -> Result {
                     .map(|node| format!("the charts lack the traffic of {node}")),
             );
             range = &RANGES[2];
-            chart::all(&traffic.minutes, sessions)
+            chart::all(&traffic.minutes, sessions, &zone)
         }
     };
     let mut health = Health::new(&status);
@@ -181,13 +198,15 @@ async fn overview(ctx: Context) -> Result {
             detail: format!("The nodes are working. {}", health.detail),
         };
     }
+    let groups = by_partner(&ctx, attention).await;
     render(&OverviewPage {
         ctx: &ctx,
         health,
         is_empty,
-        attention,
+        groups,
         omitted,
-        charts,
+        trends: trends.into_iter().filter(|trend| trend.chart.total() > 0).collect(),
+        zone: zone_name.to_owned(),
         range,
         today,
         late,
@@ -202,16 +221,69 @@ async fn has_any(ctx: &Context, kind: Kind) -> Result<bool> {
     Ok(!ctx.call(list_local(kind, first(1))).await?.objects.is_empty())
 }
 
-/// Returns the page for the subject of a finding.
-fn link(subject: &str) -> String {
+/// Groups the items. The group of the first, most severe item comes first.
+async fn by_partner(ctx: &Context, items: Vec<Attention>) -> Vec<Group> {
+    let mut groups: Vec<Group> = Vec::new();
+    for item in items {
+        let mut partner = partner_of(ctx, item.subject.clone()).await;
+        if partner.is_none()
+            && let [account] = item.affects.as_slice()
+        {
+            partner = partner_of(ctx, object_of(&format!("account/{account}"))).await;
+        }
+        match groups.iter_mut().find(|group| group.partner == partner) {
+            Some(group) => group.items.push(item),
+            None => groups.push(Group {
+                partner,
+                items: vec![item],
+            }),
+        }
+    }
+    groups
+}
+
+/// Returns the partner of an object. It does not wait for a leader.
+async fn partner_of(ctx: &Context, key: Option<ObjectKey>) -> Option<String> {
+    let ObjectKey { kind, name } = key?;
+    if kind == Kind::Partner {
+        return Some(name.to_string());
+    }
+    if !kind.metadata().allows_partner {
+        return None;
+    }
+    let mut request = GetObject {
+        kind,
+        name,
+        read: Default::default(),
+    };
+    request.read.consistency = Consistency::Local;
+    let object = ctx.call(request).await.ok()?;
+    crate::navigation::partner_of(&object).map(str::to_owned)
+}
+
+fn object_of(subject: &str) -> Option<ObjectKey> {
+    let (kind, name) = split_subject(subject);
+    Some(ObjectKey {
+        kind: Kind::parse(kind)?,
+        name: name.parse().ok()?,
+    })
+}
+
+/// Returns the kind and the name in the subject of a finding.
+fn split_subject(subject: &str) -> (&str, &str) {
     let (kind, name) = subject.split_once('/').unwrap_or_default();
-    let (kind, name) = match (kind, name.split_once('/')) {
+    match (kind, name.split_once('/')) {
         ("job", Some(("backup", name))) => ("backup-schedule", name),
         ("job", Some(("migration", name))) => ("storage", name),
         ("job", Some(("notifications", name))) => ("settings", name),
         ("job", Some(job)) => job,
         _ => (kind, name),
-    };
+    }
+}
+
+/// Returns the page for the subject of a finding.
+fn link(subject: &str) -> String {
+    let (kind, name) = split_subject(subject);
     match Kind::parse(kind) {
         Some(Kind::ExpectedFile) => "/console/expected?since=7d".to_owned(),
         None if kind == "report" => url("/console/reports", &[("tab", name)]),
@@ -239,7 +311,11 @@ fn storage_warnings(nodes: &[NodeStatus]) -> Vec<Attention> {
     }
     let warnings = affected.into_iter().map(|((name, state), nodes)| {
         let message = format!("Storage {name} is {} on {}", state.replace('-', " "), nodes.join(", "));
-        Attention::warning(message, link(&format!("storage/{name}")))
+        let subject = format!("storage/{name}");
+        Attention {
+            subject: object_of(&subject),
+            ..Attention::warning(message, link(&subject))
+        }
     });
     warnings.collect()
 }
