@@ -70,6 +70,7 @@ const OTHER_ROUTES: &[(&str, &str, &str)] = &[
     ("POST", "/api/v1/partners/{name}/test", "operator"),
     ("GET", "/api/v1/deadlines", "viewer"),
     ("GET", "/api/v1/reports/{report}", "auditor"),
+    ("POST", "/api/v1/reports/{report}/mail", "owner"),
     ("GET", "/api/v1/events", "auditor"),
     ("GET", "/api/v1/events/follow", "auditor"),
     ("POST", "/api/v1/identity-providers/{name}/test", "owner"),

@@ -87,8 +87,7 @@ impl Summary {
         let zone = TimeZone::get(zone).unwrap_or(TimeZone::UTC);
         let mut start = period.start;
         while start < period.end {
-            let second = UnixMillis(start.0 - start.0 % 1000);
-            let end = match cron.as_ref().and_then(|cron| cron.after(second)) {
+            let end = match cron.as_ref().and_then(|cron| cron.after(start)) {
                 Some(next) if self.intervals.len() + 1 < MAX_INTERVALS => next.min(period.end),
                 _ => period.end,
             };

@@ -89,7 +89,7 @@ pub(super) fn record<T>(call: &Call, operation: &'static str, result: &Result<T,
     let pairs = query_pairs(&call.head).unwrap_or_default();
     let pairs: Vec<_> = pairs.iter().map(|(name, value)| format!("{name}={value}")).collect();
     let subject = if matches!(operation, "file" | "report") {
-        call.head.uri.path().rsplit('/').next()
+        call.head.uri.path().trim_end_matches("/mail").rsplit('/').next()
     } else {
         None
     };

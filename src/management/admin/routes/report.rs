@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use argosy_api::reports::{GetReport, MailReport, Report, ReportName, ReportRecipients};
 use argosy_api::{Problem, ProblemCode};
+use argosy_events::Event;
 use argosy_model::catalog::View;
 use argosy_model::units::TimeSpan;
 use argosy_reports::{ReportRequest, mail_report, produce};
@@ -23,6 +24,7 @@ pub(super) fn routes() -> Vec<Route> {
 async fn mail(call: Call, request: MailReport) -> Result<ReportRecipients, Problem> {
     call.confirm_role().await?;
     let node = call.node.clone();
+    let caller = call.caller.clone();
     let wanted = GetReport {
         report: request.report,
         period: request.period,
@@ -30,10 +32,16 @@ async fn mail(call: Call, request: MailReport) -> Result<ReportRecipients, Probl
         at: request.at,
     };
     let produced = report(call, wanted).await?;
-    let sent = mail_report(node, produced, request.recipients.to.clone()).await;
-    sent.map_err(|error| {
+    let sent = mail_report(node.clone(), produced, request.recipients.to.clone()).await;
+    let sent = sent.map_err(|error| {
         Problem::new(ProblemCode::Invalid, error.to_string()).with_hint("check the addresses and the mail server")
-    })?;
+    });
+    node.journal.record(Event::AuditRead {
+        request: caller.audit(&sent),
+        operation: "mail-report",
+        query: format!("{}&to={}", request.report, request.recipients.to.join(",")),
+    });
+    sent?;
     Ok(request.recipients)
 }
 

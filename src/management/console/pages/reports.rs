@@ -3,10 +3,13 @@
 use argosy_api::files::AccountFilter;
 use argosy_api::reports::{AtRevision, GetReport, MailReport, Report, ReportName, ReportRecipients};
 use argosy_model::clock::UnixMillis;
+use argosy_model::units::TimeSpan;
 use http::header;
+use jiff::tz::TimeZone;
 
 use super::files::{keep_form, period};
 use crate::chart::{Chart, Series, Unit};
+use crate::filters::Chip;
 use crate::prelude::*;
 use crate::review::{self, Change};
 
@@ -30,6 +33,7 @@ struct ReportPage<'a> {
     name: ReportName,
     report: Result<Report>,
     mail_url: String,
+    periods: Vec<Chip>,
     /// `None` if there is nothing to draw.
     chart: Option<Chart>,
     rows: Vec<Vec<Cell>>,
@@ -44,6 +48,17 @@ struct MailPage<'a> {
     has_mail_server: bool,
     /// The schedules of this report.
     schedules: Vec<Object>,
+}
+
+impl ReportPage<'_> {
+    /// Returns the filters that no preset shows.
+    fn other_filters(&self) -> Vec<Chip> {
+        let mut filters = vec![("partner", "Partner"), ("account", "Account"), ("revision", "Revision")];
+        if !self.periods.iter().any(|chip| chip.is_current) {
+            filters.extend([("since", "From"), ("until", "To")]);
+        }
+        self.ctx.active_filters(&filters)
+    }
 }
 
 struct Cell {
@@ -97,6 +112,47 @@ fn chart(report: &Report) -> Option<Chart> {
         points: report.chart.points.clone(),
     };
     (chart.total() > 0).then_some(chart)
+}
+
+/// Returns the preset periods of a report. The first is its default.
+async fn periods(ctx: &Context, name: ReportName) -> Result<Vec<Chip>> {
+    // An administrator of tenants may be unable to read the settings.
+    let settings = ctx.objects(Kind::Settings, 1).await.unwrap_or_default();
+    let zone = settings
+        .first()
+        .and_then(|settings| settings.spec["time_zone"].as_str());
+    let zone = TimeZone::get(zone.unwrap_or("UTC")).unwrap_or(TimeZone::UTC);
+    let now = jiff::Timestamp::now().to_zoned_datetime(zone);
+    let today = UnixMillis::from_rfc3339(&now.strftime("%FT00:00:00Z").to_string()).map_err(Error::internal)?;
+    // Presets are dates, so that the date pickers keep them.
+    let ago = |days| {
+        (today - TimeSpan::days(days).0)
+            .to_timestamp()
+            .strftime("%F")
+            .to_string()
+    };
+    if name == ReportName::DormantAccounts {
+        return Ok(ctx.chips(
+            "since",
+            &[
+                ("90 days", ""),
+                ("180 days", ago(180).as_str()),
+                ("A year", ago(365).as_str()),
+            ],
+        ));
+    }
+    let this_month = now.strftime("%Y-%m-01").to_string();
+    let first_day = UnixMillis::from_rfc3339(&format!("{this_month}T00:00:00Z")).map_err(Error::internal)?;
+    let day_before = (first_day - TimeSpan::days(1).0).to_timestamp();
+    let last_month = day_before.strftime("%Y-%m-01").to_string();
+    let last_day = day_before.strftime("%F").to_string();
+    let chip = |label: &str, since: &str, until: &str| ctx.chip(label, &[("since", since), ("until", until)]);
+    Ok(vec![
+        chip("30 days", "", ""),
+        chip("7 days", &ago(6), ""),
+        chip("This month", &this_month, ""),
+        chip("Last month", &last_month, &last_day),
+    ])
 }
 
 /// Returns `path` with the query of this request, which selects the report.
@@ -200,7 +256,9 @@ async fn show(ctx: Context) -> Result {
         "csv" => ("text/csv; charset=utf-8", report?.to_csv()),
         "html" => ("application/octet-stream", report?.to_html()),
         _ => {
+            let periods = periods(&ctx, name).await?;
             return render(&ReportPage {
+                periods,
                 ctx: &ctx,
                 name,
                 mail_url: with_query(&ctx, "/console/reports/mail"),
