@@ -114,7 +114,7 @@ fn dispatch_with_an_arrival_mail() {
         .python("upload_names.py", json!({"names": ["Orders.csv"]}))
         .assert_ok();
     assert_eq!(mail.expect("recipients")["recipients"], json!(["ops@example.org"]));
-    console.wait_for_text("Delivered today\n1");
+    console.wait_for_text("1 delivered today");
     assert!(cluster.path("files/erp/Orders.csv").exists());
 
     // Editing keeps what the form does not show.
@@ -122,6 +122,7 @@ fn dispatch_with_an_arrival_mail() {
         .cli(0, &["transfer", "set", "dispatch", "--parallel", "7"], b"")
         .assert_ok();
     let mut expected = object(&cluster, "transfers/dispatch")["spec"].take();
+    console.click("#more");
     console.click_text("Edit");
     for (label, value) in [
         ("When", "On a schedule"),

@@ -7,6 +7,7 @@ mod accounts;
 mod activity;
 mod files;
 mod jobs_lists;
+mod jobs_transfer;
 mod transfers;
 
 // Operations.

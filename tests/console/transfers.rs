@@ -93,11 +93,11 @@ fn set_up_a_push_with_an_email_on_failure() {
     console.wait_for_text("The test succeeded");
     console.click_text("Also write and remove");
     console.click_text("Test again");
-    console.wait_for_text("Wrote inbox/.argosy-test-");
+    console.wait_until("document.querySelector('main details')?.textContent.includes('Wrote inbox/.argosy-test-')");
     console.click_text("Start the transfer");
 
     await_file(&partner.home().join("inbox/1.pdf"), b"1.pdf");
-    console.wait_for_text("Delivered today\n1");
+    console.wait_for_text("1 delivered today");
     assert_eq!(mail.drain().len(), 0);
 
     drop(partner);
@@ -107,8 +107,10 @@ fn set_up_a_push_with_an_email_on_failure() {
     assert_eq!(message["headers"]["subject"], "Transfer invoices is blocked");
     assert!(message["body"].as_str().unwrap().contains("Reason: "), "{message}");
     console.wait_for_text("Blocked");
+    console.wait_until("document.querySelector('.route > :last-child .failing') !== null");
     console.assert_accessible();
     console.screenshots("transfer");
+    console.click("#more");
     console.click_text("Dry run");
     console.wait_for_text("Nothing was changed");
     let action = json!({ "type": "email", "smtp_server": "mail", "to": ["ops@example.org"] });
@@ -176,7 +178,7 @@ fn failed_files_and_dead_letters_are_retried_or_given_up() {
     await_page(&viewer, "/console/transfers", page);
     await_page(&owner, &format!("{page}?state=failed"), "onerror");
     await_page(&owner, &format!("{page}?state=failed"), "/in/b");
-    let html = await_page(&viewer, page, "Failed");
+    let html = await_page(&viewer, page, "2 failed");
     assert!(!html.contains("onerror") && !html.contains("Run now"), "{html}");
     assert!(act("transfers/new/dry-run", &[]).contains("Held as failed or in doubt: 2"));
     let hostile = json!(format!("{}/{HOSTILE}", folder("in"))).to_string();

@@ -1,5 +1,6 @@
 //! Operations on transfers beyond those of every kind. Paths are relative to the roots of their storages.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use argosy_model::clock::UnixMillis;
@@ -350,6 +351,12 @@ pub struct TransferReport {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(skip)]
     pub error: Option<String>,
+    /// Why the source cannot be listed at the moment.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source_error: Option<String>,
+    /// The destinations that are unavailable at the moment, such as `bank:/in`, each with the reason.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub destination_errors: BTreeMap<String, String>,
     /// Says so if the last scan found no source folder and counted it as empty.
     pub note: Option<String>,
     /// The number of files that are ready and not yet delivered, including the active ones.

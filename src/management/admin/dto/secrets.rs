@@ -104,7 +104,8 @@ fn seal_items(
 }
 
 /// Returns the position in `stored` of the item that `items[index]` continues, if that is unambiguous: it is unchanged,
-/// or the only one of its type. A secret is thus never attached to another item.
+/// the only one of its type, or changed only in a nested list with secrets, whose items are matched in turn.
+/// A secret is thus never attached to another item.
 fn stored_index(schema: &Value, items: &[Value], index: usize, stored: &[Value]) -> Option<usize> {
     if stored.is_empty() {
         return None;
@@ -124,7 +125,21 @@ fn stored_index(schema: &Value, items: &[Value], index: usize, stored: &[Value])
             None
         }
     };
-    find(&is_equal).or_else(|| find(&has_same_type))
+    let nested: Vec<_> = properties(schema)
+        .filter(|(_, field)| field.get("items").is_some_and(has_any))
+        .map(|(name, _)| name)
+        .collect();
+    let outline = |item: &Value| {
+        let mut item = without_secrets(schema, item);
+        if let Some(fields) = item.as_object_mut() {
+            fields.retain(|name, _| !nested.contains(&name));
+        }
+        item
+    };
+    let has_same_outline = |other: &Value| outline(other) == outline(&items[index]);
+    find(&is_equal)
+        .or_else(|| find(&has_same_type))
+        .or_else(|| find(&has_same_outline))
 }
 
 /// Returns the JSON pointer of a secret of `old` that `new` has a field for, but does not mention.

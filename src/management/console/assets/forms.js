@@ -41,6 +41,7 @@ on("click", "[data-folder]", (button) => {
   const path = picked[1].value.replace(/[^/]*\{.*/, "");
   send(button, { storage: picked[0].value, path }, "/console/folders");
 });
+on("argosy:updated", "#plan", () => byId("page-menu").hidePopover());
 on("argosy:updated", "#picker", (dialog) => dialog.open || dialog.showModal());
 on("click", "[data-pick]", ({ dataset, value }) => {
   const [storage, folder] = picked;

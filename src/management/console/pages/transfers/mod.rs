@@ -1,12 +1,14 @@
 //! The pages that show and control transfers.
 
+mod route;
+mod steps;
 mod wizard;
 
 use argosy_api::options::DryRun;
 use argosy_api::transfers::{
     FileFilter, FilePage, FileSelection, FileState, ForgetFiles, GetTransferStatus, ListTransferFiles,
     ListTransferStatus, PauseTransfer, ResumeTransfer, RetryFiles, Run, RunTransfer, SkipFiles, TransferPlan,
-    TransferReport, TransferStatus,
+    TransferReport, TransferState, TransferStatus,
 };
 use argosy_model::catalog::Transfer;
 use argosy_model::ids::Name;
@@ -14,18 +16,11 @@ use argosy_model::path::VirtualPath;
 use argosy_util::text::{plural, visible};
 
 use crate::objects;
+use crate::places::Places;
 use crate::prelude::*;
 
 /// Number of transfers or files on a page.
 const PAGE_SIZE: usize = 50;
-/// The `state` and label of each list of files.
-const FILE_TABS: [(&str, &str); 5] = [
-    ("", "Unfinished"),
-    ("failed", "Failed"),
-    ("in-doubt", "In doubt"),
-    ("skipped", "Skipped"),
-    ("kept", "Delivered and kept"),
-];
 
 /// Returns the routes.
 pub fn routes() -> Router {
@@ -33,6 +28,7 @@ pub fn routes() -> Router {
         .route("/console/transfers", get(list))
         .route("/console/transfers/new", get(wizard::show).post(wizard::submit))
         .route("/console/transfers/{name}/edit", get(wizard::show).post(wizard::submit))
+        .route("/console/transfers/{name}/steps", get(steps::show).post(steps::submit))
         .route("/console/transfers/{name}", get(show))
         .route("/console/transfers/{name}/", get(show))
         .route("/console/transfers/{name}/{action}", post(act))
@@ -61,10 +57,15 @@ struct ListPage<'a> {
     ctx: &'a Context,
     transfers: Vec<Typed<Transfer>>,
     statuses: Vec<TransferStatus>,
+    places: Places,
     next: Option<String>,
 }
 
 impl ListPage<'_> {
+    fn headline(&self, transfer: &Typed<Transfer>) -> String {
+        route::headline(&self.places, &transfer.spec)
+    }
+
     /// Returns the status of `transfer`, unless it has just been deleted.
     fn status(&self, transfer: &Object) -> Option<&TransferStatus> {
         self.statuses.iter().find(|status| status.name == transfer.name)
@@ -76,6 +77,7 @@ async fn list(ctx: Context) -> Result {
     render(&ListPage {
         ctx: &ctx,
         statuses: ctx.call(ListTransferStatus {}).await?.transfers,
+        places: Places::load(&ctx).await,
         transfers: Typed::all(page.objects)?,
         next: page.next,
     })
@@ -91,30 +93,50 @@ struct TransferPage<'a> {
     status: TransferStatus,
     /// The report in `status`, or an empty one.
     report: TransferReport,
+    route: route::Route,
     /// A page of the recorded files, if they can be listed.
     files: Option<Result<FilePage>>,
 }
 
 impl TransferPage<'_> {
-    /// Formats a count of the report. It is empty while no node reports.
-    fn count(&self, count: &u64) -> String {
-        self.status
-            .report
-            .as_ref()
-            .map_or_else(String::new, |_| count.to_string())
+    fn can_edit(&self) -> bool {
+        self.ctx.can_change(Kind::Transfer, &self.transfer.object.spec)
+    }
+
+    /// Returns the number of files in the source that are neither being copied nor held.
+    fn waiting(&self) -> u64 {
+        let report = &self.report;
+        report.waiting
+            + report
+                .pending
+                .saturating_sub(report.retrying + report.active.len() as u64)
+    }
+
+    fn afterwards(&self) -> String {
+        route::afterwards(&self.transfer.spec)
+    }
+
+    /// Returns the path of a file within the source folder.
+    fn relative(&self, path: &VirtualPath) -> String {
+        let folder = self.transfer.spec.source.path.to_string();
+        let prefix = format!("{}/", folder.trim_end_matches('/'));
+        let path = path.to_string();
+        path.strip_prefix(&prefix).unwrap_or(&path).to_owned()
+    }
+
+    /// Returns whether files need attention, or the query asks for those in a state.
+    fn shows_files(&self) -> bool {
+        let report = &self.report;
+        self.ctx.is_auditor() && (self.ctx.query.has("state") || report.failed + report.retrying + report.in_doubt > 0)
     }
 
     fn trigger(&self) -> String {
         let trigger = &self.transfer.spec.trigger;
         match &trigger.cron {
             Some(cron) => {
-                let zone = self
-                    .transfer
-                    .spec
-                    .time_zone
-                    .as_deref()
-                    .unwrap_or("time zone of the settings");
-                format!("{} ({zone})", super::schedule::describe(cron))
+                let schedule = super::schedule::describe(cron);
+                let zone = self.transfer.spec.time_zone.as_ref().map(|zone| format!(" ({zone})"));
+                format!("{schedule}{}", zone.unwrap_or_default())
             }
             None if trigger.manual => "Only on request".to_owned(),
             None => format!("As files arrive, and with a scan every {}", trigger.interval),
@@ -131,11 +153,14 @@ async fn show(ctx: Context, Path(name): Path<String>) -> Result {
     if ctx.is_auditor() && ctx.quorum && status.report.is_some() {
         files = Some(list_files(&ctx, name.clone()).await);
     }
+    let report = status.report.clone().unwrap_or_default();
+    let route = route::Route::load(&ctx, &transfer.spec, &report).await;
     render(&TransferPage {
         ctx: &ctx,
         base: format!("/console/transfers/{}", encode(name)),
         transfer,
-        report: status.report.clone().unwrap_or_default(),
+        report,
+        route,
         status,
         files,
     })

@@ -383,9 +383,17 @@ impl Queue {
             None if files.queued() > 0 => files.hold_reason(config).map(str::to_owned),
             None => None,
         };
+        let reason = |dependency: Dependency| files.outages.get(&dependency).map(|outage| outage.reason.clone());
+        let destination_errors = config
+            .routes
+            .iter()
+            .filter_map(|route| Some((route.spec.label(), reason(Dependency::Destination(route.key.clone()))?)))
+            .collect();
         TransferReport {
             busy: !files.active.is_empty(),
             error,
+            source_error: reason(Dependency::Scan),
+            destination_errors,
             pending: files.overflow + files.queued() + (shown().count() + files.retries.len()) as u64,
             retrying: files.retries.len() as u64,
             failed: files.failed,
