@@ -282,7 +282,7 @@ fn first_run_and_account_management() {
     review(&mut console, "account-summary");
     console.click_text("Credentials");
     console.click_text("Add a key");
-    console.pick_files("[type=file]", &[&test_key(0).with_extension("pub")]);
+    console.pick_files("[data-choose]", &[&test_key(0).with_extension("pub")]);
     console.wait_until("document.querySelector('#key').value !== ''");
     console.click_text("Review");
     save_and_leave(&mut console);

@@ -18,6 +18,7 @@ mod operations;
 mod approval;
 mod as2;
 mod everyday;
+mod jobs_forms;
 mod links;
 mod partners;
 mod resources;

@@ -68,16 +68,6 @@ on("change", "[data-select-all]", (all) => {
   for (const box of all.closest("table").querySelectorAll("tbody [type=checkbox]")) box.checked = all.checked;
 });
 
-on("change", "[data-read-into]", async (input) => {
-  const [file] = input.files;
-  if (!file) return;
-  const bytes = new Uint8Array(await file.arrayBuffer());
-  // A binary certificate starts with the tag of a sequence and a long length. The API takes it in base64.
-  const isBinary = bytes[0] === 0x30 && bytes[1] >= 0x80;
-  const toBase64 = () => btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join(""));
-  $(input.dataset.readInto).value = isBinary ? toBase64() : await file.text();
-});
-
 // Runs in the capture phase, so that requests.js does not see a submission that has not been confirmed.
 let isConfirmed = false;
 document.addEventListener("submit", (event) => {

@@ -1,6 +1,7 @@
 // The controls of forms: tabs, conditional parts, the folder picker, permission presets and schedules.
 
 import { $, on } from "./console.js";
+import "./drop_zone.js";
 import { send } from "./requests.js";
 
 const all = (selector, root = document) => [...root.querySelectorAll(selector)];

@@ -15,6 +15,8 @@ pub const PREFIX: &str = "/console/assets/";
 const FILES: &[(&str, &str)] = &[
     ("requests.js", include_str!("requests.js")),
     ("console.js", include_str!("console.js")),
+    ("drop_zone.js", include_str!("drop_zone.js")),
+    ("key_files.js", include_str!("key_files.js")),
     ("forms.js", include_str!("forms.js")),
     ("activity.js", include_str!("activity.js")),
     ("console.css", include_str!("console.css")),

@@ -71,7 +71,10 @@ fn custom_label(path: &str) -> Option<&'static str> {
 
 /// Returns the label of the field at the dotted `path`.
 pub fn field_label(path: &str) -> String {
-    let name = path.rsplit('.').next().unwrap_or_default();
+    let name = path
+        .rsplit('.')
+        .find(|part| part.parse::<usize>().is_err())
+        .unwrap_or(path);
     custom_label(path).map_or_else(|| default_label(name), str::to_owned)
 }
 
@@ -140,14 +143,16 @@ fn without_commands(sentence: &str) -> String {
     sentence
 }
 
+/// Returns the dotted path of the field that `code` names. A single word could also be the name of an object.
+fn field_path(code: &str) -> Option<String> {
+    let parts = code.strip_prefix("spec.").unwrap_or(code).split(['.', '[', ']']);
+    let path = Vec::from_iter(parts.filter(|part| !part.bytes().all(|byte| byte.is_ascii_digit()))).join(".");
+    let is_field = code.contains(['_', '.', '[']) && LABELS.contains_key(&path);
+    (is_field || custom_label(code).is_some()).then_some(path)
+}
+
 /// Replaces the names of fields and choices, between backticks, with their labels in quotation marks.
-fn quote_labels(text: &str) -> String {
-    let is_field = |code: &str| {
-        code.chars()
-            .all(|character| character.is_ascii_lowercase() || "_.".contains(character))
-            && !code.ends_with('.')
-            && (code.contains('_') && code != "authorized_keys" || custom_label(code).is_some())
-    };
+pub fn quote_labels(text: &str) -> String {
     let parts = text.split('`').enumerate().map(|(index, part)| match index % 2 {
         0 => part.to_owned(),
         _ if matches!(
@@ -157,8 +162,10 @@ fn quote_labels(text: &str) -> String {
         {
             format!("“{}”", choice_label(part))
         }
-        _ if is_field(part) => format!("“{}”", field_label(part)),
-        _ => format!("`{part}`"),
+        _ => match field_path(part) {
+            Some(path) => format!("“{}”", field_label(&path)),
+            None => format!("`{part}`"),
+        },
     });
     parts.collect()
 }
@@ -204,6 +211,10 @@ mod tests {
         ] {
             assert_eq!(hint(description, label), expected);
         }
+        assert_eq!(
+            quote_labels("`spec.mounts[0].grants` of `my_bank`"),
+            "“Permissions” of `my_bank`"
+        );
         assert_eq!(field_label("account.mounts.0.grants"), "Permissions");
     }
 }

@@ -62,7 +62,7 @@ fn main_fields(kind: Kind, spec: &Value) -> &'static str {
              groups group_mappings group_mappings.external group_mappings.groups group_mappings.admin_role enabled"
         }
         (Kind::Certificate, _) => {
-            "acme acme.names acme.contacts acme.agree_to_terms self_signed self_signed.names chain private_key"
+            "acme acme.names acme.contacts acme.agree_to_terms self_signed self_signed.names pkcs12 pkcs12_password"
         }
         (Kind::Authority, "tls-client") => "type certificates crls crl_url",
         (Kind::Authority, _) => "type keys",
@@ -71,7 +71,7 @@ fn main_fields(kind: Kind, spec: &Value) -> &'static str {
         (Kind::ApiToken, _) => "administrator expires_at",
         (Kind::Gateway, _) => "address service_address passive_address client_networks weights enabled",
         (Kind::Tenant, _) => "description folders folders.storage folders.path",
-        (Kind::HostKey, _) => "algorithm",
+        (Kind::HostKey, _) => "algorithm private_key",
         (Kind::PgpKey, _) => "user_id algorithm valid_for public_key private_key passphrase",
         (Kind::BackupSchedule, _) => "storage folder passphrase interval max_backups enabled",
         (Kind::Calendar, _) => "dates",
@@ -80,6 +80,52 @@ fn main_fields(kind: Kind, spec: &Value) -> &'static str {
         (Kind::Ban, _) => "network account reason until",
         _ => "",
     }
+}
+
+/// Returns the main fields that are under "More options" until they are set, so that a form starts with about five.
+fn folded_fields(kind: Kind, spec: &Value) -> &'static str {
+    match (kind, spec["type"].as_str().unwrap_or_default()) {
+        (Kind::Storage, "" | "posix") => "",
+        (Kind::Storage, "sftp") => "private_key root host_keys",
+        (Kind::Storage, _) => "port prefix scanner encryption",
+        (Kind::Service, _) => "enabled gateways publish_unencrypted address public_port banner",
+        (Kind::IdentityProvider, _) => "enabled display_name",
+        (Kind::EventHandler, _) => "enabled action.to_account action.port",
+        (Kind::SmtpServer, _) => "from_name oauth_token_url oauth_client_id oauth_client_secret",
+        (Kind::Certificate, _) => "partner",
+        _ => "",
+    }
+}
+
+/// Sets `keyword` on the field at the dotted `path`, in every alternative that has it.
+fn mark(schema: &mut Value, path: &str, keyword: &str) {
+    for variant in schema
+        .get_mut("anyOf")
+        .and_then(Value::as_array_mut)
+        .into_iter()
+        .flatten()
+    {
+        mark(variant, path, keyword);
+    }
+    let (name, rest) = path.split_once('.').unwrap_or((path, ""));
+    match schema.pointer_mut(&format!("/properties/{name}")) {
+        Some(field) if rest.is_empty() => field[keyword] = true.into(),
+        Some(field) => mark(field, rest, keyword),
+        None => {}
+    }
+}
+
+/// Returns what the drop zone of a field takes, if the field or its entries are keys or certificates.
+fn dropped_files(kind: Kind, name: &str, field: &Value) -> Option<&'static str> {
+    Some(match (kind, name) {
+        _ if field["x-certificates"] == true => "certificate",
+        (_, "ca_certificates") | (Kind::Authority, "certificates") => "certificate",
+        (Kind::Authority, "crls") => "crl",
+        (Kind::Authority, "keys") | (Kind::Account, "key") | (Kind::HostKey, "certificate") => "ssh-key",
+        (_, "private_key" | "client_key") => "private-key",
+        (_, "service_account_key" | "oauth_service_account_key") => "json-key",
+        _ => return None,
+    })
 }
 
 /// Returns the label and the fields of each tab, which can be one level deep. Main fields that are in none go to the first, and all others to "Advanced".
@@ -155,6 +201,7 @@ pub fn initial_spec(kind: Kind) -> Value {
         Kind::Transfer => json!({ "destinations": [{}] }),
         Kind::EventHandler => json!({ "filter": { "events": [""] }, "action": { "type": "email" } }),
         Kind::Service => json!({ "host_keys": [""] }),
+        Kind::Authority => json!({ "keys": [""], "certificates": [""] }),
         Kind::Tenant => json!({ "folders": [{}] }),
         _ => json!({}),
     }
@@ -177,6 +224,19 @@ pub fn schema(kind: Kind, input: &Value, spec: &Value) -> Value {
                 field["x-unused"] = true.into();
             }
         });
+    }
+    for path in folded_fields(kind, spec).split_whitespace() {
+        mark(&mut schema, path, "x-folded");
+    }
+    if kind == Kind::Authority {
+        let unused = if spec["type"] == "tls-client" {
+            ["keys", "revoked_serials", "revoked_ids", "revoked_keys"]
+        } else {
+            ["certificates", "crls", "crl_url", "allow_stale_crl"]
+        };
+        for name in unused {
+            mark(&mut schema, name, "x-unused");
+        }
     }
     if kind == Kind::Service {
         for name in argosy_model::schema::fields_of_other_types(kind.schema(), spec["type"].as_str().unwrap_or("sftp"))
@@ -202,6 +262,7 @@ fn annotate(kind: Kind, schema: &mut Value, path: &str, main: &[&str], defaults:
         }
     }
     let required = json!({ "required": schema["required"] });
+    let can_encrypt = schema["properties"]["encrypt"].is_object();
     let fields = schema.get_mut("properties").and_then(Value::as_object_mut);
     for (name, field) in fields.into_iter().flatten().filter(|(_, field)| field.is_object()) {
         let path = format!("{path}.{name}");
@@ -220,7 +281,22 @@ fn annotate(kind: Kind, schema: &mut Value, path: &str, main: &[&str], defaults:
         if let Some(named_kind) = field.get("x-names").cloned() {
             field["items"]["x-ref"] = named_kind;
         }
+        match dropped_files(kind, name, field) {
+            Some(accepts) if field["type"] == "array" => field["items"]["x-drop"] = accepts.into(),
+            Some(accepts) => field["x-drop"] = accepts.into(),
+            None => {}
+        }
         match (kind, name.as_str()) {
+            (Kind::Transfer, "encrypt" | "zip_encrypt") => field["x-redraws"] = true.into(),
+            (Kind::Transfer, "password") if can_encrypt => {
+                field["x-label"] = "Password for each ZIP file".into();
+                field["x-needs"] = "encrypt".into();
+            }
+            (Kind::Transfer, "password") => field["x-label"] = "Password to open the archive".into(),
+            (Kind::Transfer, "zip_password") => {
+                field["x-label"] = "Batch archive password".into();
+                field["x-needs"] = "zip_encrypt".into();
+            }
             (Kind::Account, "folder") if path == ".home.folder" => {
                 field["description"] = "If empty, `/` followed by the name of the account.".into()
             }
@@ -268,7 +344,8 @@ mod tests {
                 }
             }
             let main = types.iter().map(|name| main_fields(kind, &json!({ "type": name })));
-            let lists = main.chain(tabs(kind).iter().map(|(_, fields)| *fields));
+            let folded = types.iter().map(|name| folded_fields(kind, &json!({ "type": name })));
+            let lists = main.chain(folded).chain(tabs(kind).iter().map(|(_, fields)| *fields));
             for entry in BTreeSet::from_iter(lists.flat_map(str::split_whitespace)) {
                 assert!(has_field(kind, entry), "{kind}: {entry}");
             }

@@ -1,8 +1,10 @@
 //! Forms that are generated from the schemas of the admin API.
 
 pub mod draft;
+pub mod drop_zone;
 pub mod labels;
 pub mod layout;
+pub mod sources;
 pub mod widgets;
 
 use argosy_api::kinds::input_schema;
@@ -13,6 +15,13 @@ use crate::prelude::*;
 /// Returns the schema of the form for `spec`. See [`layout::schema`].
 pub fn form_schema(kind: Kind, spec: &Value) -> Value {
     layout::schema(kind, input_schema(kind), spec)
+}
+
+/// Like [`form_schema`], with the field that asks how to obtain a key. [`sources::resolve`] removes it from a spec.
+pub fn edit_schema(kind: Kind, spec: &Value) -> Value {
+    let mut schema = form_schema(kind, spec);
+    sources::adapt(kind, &mut schema, spec);
+    schema
 }
 
 /// Returns `spec` without secrets, computed fields and default values.

@@ -4,7 +4,8 @@ use argosy_model::catalog::Operation;
 use argosy_model::schema::{is_allow_list, properties, variant};
 
 use super::draft::{self, Control, alternative_name, alternatives, has_switch, plain_text, shown_text};
-use super::labels::{choice_label, default_label, event_groups, hint, noun};
+use super::drop_zone::{self, DropZone};
+use super::labels::{choice_label, default_label, event_groups, field_label, hint, noun, quote_labels};
 use super::layout;
 use crate::html::{ValueExt, capitalize};
 use crate::prelude::*;
@@ -69,6 +70,10 @@ pub struct Widget<'a> {
     is_entry: bool,
     /// Whether a change selects other controls.
     redraws: bool,
+    /// Whether it is a main field under "More options", which stays on the first tab.
+    is_folded: bool,
+    /// The files that it takes, if it is a drop zone.
+    accepts: Option<String>,
 }
 
 struct Choice {
@@ -80,6 +85,27 @@ struct Choice {
 }
 
 impl Widget<'_> {
+    /// Removes the control that chooses the type of the object, which a form asks for first.
+    pub fn take_type(&mut self) -> Option<Self> {
+        match self
+            .children
+            .iter()
+            .position(|child| child.is_among("type action.type"))
+        {
+            Some(index) => Some(self.children.remove(index)),
+            None => self.children.iter_mut().find_map(Self::take_type),
+        }
+    }
+
+    fn drop_zone(&self) -> Option<DropZone> {
+        let accepts = self.accepts.as_deref()?;
+        let mut zone = drop_zone::field(&self.label, &self.path, accepts, &self.help.replace('`', ""));
+        zone.error = crate::html::sentence(&self.error);
+        zone.is_secret = self.control == Control::Secret;
+        zone.is_stored = zone.is_secret && !self.placeholder.is_empty();
+        Some(zone.with_text(&self.text))
+    }
+
     /// Returns what one entry of a list is called.
     fn entry_noun(&self) -> String {
         let plural = noun(&self.label);
@@ -164,7 +190,10 @@ impl<'a> Builder<'a> {
         }
         add(
             "Advanced",
-            root.advanced.drain(..).chain(root.sections.drain(..)).collect(),
+            root.advanced
+                .extract_if(.., |child| !child.is_folded)
+                .chain(root.sections.drain(..))
+                .collect(),
         );
         tabs.insert(0, Tab { label, content: root });
         tabs
@@ -194,6 +223,8 @@ impl<'a> Builder<'a> {
             is_set: false,
             is_entry: false,
             redraws: false,
+            is_folded: false,
+            accepts: None,
         }
     }
 
@@ -203,7 +234,9 @@ impl<'a> Builder<'a> {
         widget.is_required = schema.flag("x-required");
         widget.switch = has_switch(schema).then_some(!value.is_null());
         widget.any = is_allow_list(schema).then_some(!value.is_array());
-        let is_blank = [Value::Null, json!(""), json!([]), json!({})].contains(value);
+        widget.accepts = schema["x-drop"].as_str().map(str::to_owned);
+        widget.is_folded = schema.flag("x-folded") && !widget.is_required;
+        let is_blank = [Value::Null, json!(""), json!([]), json!([""]), json!({})].contains(value);
         widget.is_set = !is_blank && *value != schema["default"] && (*value != false || !schema["default"].is_null());
         match widget.control {
             _ if widget.switch == Some(false) || widget.any == Some(true) => {}
@@ -218,9 +251,9 @@ impl<'a> Builder<'a> {
             let subject = match error.field().as_str() {
                 "spec" => "The form".to_owned(),
                 field if field == path => widget.label.clone(),
-                field => format!("`{}`", field.strip_prefix("spec.").unwrap_or(field)),
+                field => field_label(&field.replacen("spec", self.kind.as_str(), 1)),
             };
-            widget.error = capitalize(crate::html::prose(error.with_subject(&subject)));
+            widget.error = capitalize(quote_labels(&crate::html::prose(error.with_subject(&subject))));
         }
 
         // The entries of a list have no defaults of their own.
@@ -232,7 +265,7 @@ impl<'a> Builder<'a> {
     }
 
     fn add_fields(&mut self, group: &mut Widget<'a>, schema: &Value, value: &Value) {
-        let is_shown = |field: &Value| !field.flag("x-hidden") && field["const"].is_null();
+        let is_shown = |field: &Value| !field.flag("x-hidden") && !field.flag("x-omitted") && field["const"].is_null();
         let mut fields: Vec<_> = properties(schema).filter(|(_, field)| is_shown(field)).collect();
         let rank = |field: &Value| field["x-rank"].as_u64();
         let has_main_fields = fields.iter().any(|(_, field)| rank(field).is_some());
@@ -249,9 +282,9 @@ impl<'a> Builder<'a> {
                 && (name == "folder" || schema["properties"]["folder"].is_null());
             widget.storage_input =
                 (is_folder && schema["properties"]["storage"].is_object()).then(|| format!("{}.storage", group.path));
-            widget.redraws = widget.path == "spec.type";
+            widget.redraws = widget.path == "spec.type" || field.flag("x-redraws");
             widget.is_multiline |= name == "key" && widget.picker.is_none();
-            if widget.control == Control::Secret {
+            if widget.control == Control::Secret && !field.flag("x-import") {
                 let is_stored = value[format!("{name}_set")] == true || (self.exists && widget.is_required);
                 widget.is_set |= is_stored;
                 widget.placeholder = if is_stored {
@@ -265,12 +298,14 @@ impl<'a> Builder<'a> {
             widget
                 .choices
                 .retain(|choice| choice.value != "tenant" || self.ctx.has_tenants);
+            let is_off = field["x-needs"].as_str().is_some_and(|switch| !value.flag(switch));
             let place = match widget.control {
                 _ if is_about_tenants && !self.ctx.chooses_tenant() && widget.error.is_empty() => continue,
                 _ if !self.ctx.has_tenants && widget.help.contains("tenant") && !widget.is_set => continue,
                 _ if is_about_tenants => &mut group.children,
                 // A value that is set stays visible, so that it can be removed.
-                _ if field.flag("x-unused") && !widget.is_set => continue,
+                _ if (is_off || field.flag("x-unused")) && !widget.is_set => continue,
+                _ if widget.is_folded => &mut group.advanced,
                 _ if !has_main_fields || widget.is_required || rank(field).is_some() => &mut group.children,
                 Control::Group if widget.switch.is_none() => &mut group.sections,
                 _ => &mut group.advanced,
@@ -388,6 +423,11 @@ fn describe_input(widget: &mut Widget<'_>, schema: &Value, value: &Value) {
         .iter()
         .map(|name| choice(name, describe(name), selected.contains(name)));
     widget.choices = choices.collect();
+    for choice in &mut widget.choices {
+        if let Some(label) = constants["x-enum-labels"][&choice.value].as_str() {
+            choice.label = label.to_owned();
+        }
+    }
     if schema.flag("x-bitmask") {
         widget
             .choices

@@ -9,6 +9,7 @@ use argosy_model::units::TimeSpan;
 
 use super::credentials::{is_dry_run, respond};
 use crate::api::write_options;
+use crate::form::drop_zone::CertificateFiles;
 use crate::navigation::object_url;
 use crate::prelude::*;
 use crate::review::{self, Change};
@@ -83,7 +84,7 @@ async fn show(ctx: Context, Path((plural, name)): Path<(String, String)>) -> Res
 }
 
 /// Reads the fields of the chosen source. The form also submits those that it hides.
-fn new_key(form: &Fields) -> Result<NewKey> {
+fn new_key(kind: Kind, form: &Fields) -> Result<NewKey> {
     let mut key = NewKey::default();
     if form.is("source", "generate") {
         let names = form.get("names").split([',', ' ']).filter(|name| !name.is_empty());
@@ -93,11 +94,13 @@ fn new_key(form: &Fields) -> Result<NewKey> {
         key.names = names.map(str::to_owned).collect();
         key.valid_for = valid_for.transpose().map_err(Error::invalid)?;
     } else if form.has("source") {
-        if form.is("source", "pkcs12") {
-            key.pkcs12 = form.trimmed("pkcs12");
+        if kind == Kind::Certificate {
+            let files = CertificateFiles::split(form.get("files"));
+            key.chain = files.chain;
+            key.private_key = files.private_key;
+            key.pkcs12 = files.pkcs12;
         } else {
-            key.private_key = form.optional("private_key");
-            key.chain = form.optional("chain");
+            key.private_key = form.optional("files");
         }
         if key == NewKey::default() {
             return Err(Error::invalid("choose the file to import"));
@@ -153,7 +156,7 @@ async fn take_step(ctx: Context, Path((plural, name)): Path<(String, String)>) -
         options: RotationOptions {
             step,
             switch_at,
-            key: new_key(&ctx.form)?,
+            key: new_key(kind, &ctx.form)?,
         },
     };
     match ctx.call(operation).await {
@@ -162,8 +165,9 @@ async fn take_step(ctx: Context, Path((plural, name)): Path<(String, String)>) -
             error,
             &[
                 ("switch_at", "switch_at"),
-                ("key.private_key", "private_key"),
-                ("key.chain", "chain"),
+                ("key.private_key", "files"),
+                ("key.chain", "files"),
+                ("key.pkcs12", "files"),
             ],
         ),
     }

@@ -20,10 +20,11 @@ use argosy_model::schema::{properties, variant};
 
 use super::storages;
 use crate::form::draft::{self, Submission};
+use crate::form::drop_zone::{StoredKey, summarize};
 use crate::form::labels::{choice_label, field_label, noun};
 use crate::form::layout;
-use crate::form::widgets::{Builder, Tab};
-use crate::form::{form_schema, to_yaml};
+use crate::form::widgets::{Builder, Tab, Widget};
+use crate::form::{edit_schema, sources, to_yaml};
 use crate::html::{ValueExt, label};
 use crate::navigation::{collection_url, form_url, list_url, object_url, page_of};
 use crate::objects;
@@ -41,6 +42,7 @@ const MAX_FORM_VALUES: usize = 20_000;
 /// Returns the routes.
 pub fn routes() -> Router {
     Router::new()
+        .route("/console/key-summary", post(key_summary))
         .route("/console/options/{plural}", get(options))
         .route("/console/resources/{plural}", get(list).post(submit))
         .route("/console/resources/{plural}/{name}/run", post(runs::run))
@@ -97,6 +99,15 @@ fn parse_kind(plural: &str) -> Result<Kind> {
 )]
 struct Options {
     objects: Vec<Object>,
+}
+
+/// Describes the public keys and certificates that a drop zone has read.
+async fn key_summary(ctx: Context) -> Result {
+    let html: String = summarize(ctx.form.get("text"))
+        .iter()
+        .map(ToString::to_string)
+        .collect();
+    Ok(axum::response::Html(html).into_response())
 }
 
 /// Suggests names for a picker. The query has one field, under the name of the picker.
@@ -267,6 +278,7 @@ struct Form<'a> {
     ctx: &'a Context,
     action: &'a str,
     state: &'a FormState,
+    type_selector: Option<Widget<'a>>,
     tabs: Vec<Tab<'a>>,
     /// The index of the tab that is shown.
     current: usize,
@@ -329,7 +341,8 @@ impl FormState {
             ctx,
             error,
         };
-        let tabs = builder.build(&form_schema(self.kind, &self.draft), &self.draft);
+        let mut tabs = builder.build(&edit_schema(self.kind, &self.draft), &self.draft);
+        let type_selector = tabs.first_mut().and_then(|tab| tab.content.take_type());
         let chosen = || {
             tabs.iter()
                 .position(|tab| ctx.form.is("tab", tab.label) || (self.exists() && ctx.query.is("tab", tab.label)))
@@ -349,6 +362,7 @@ impl FormState {
             ctx,
             action: &action,
             state: self,
+            type_selector,
             tabs,
             current,
             name_error,
@@ -359,7 +373,7 @@ impl FormState {
 }
 
 fn unedited_draft(kind: Kind, spec: &Value) -> Value {
-    Submission::default().apply(&form_schema(kind, spec), spec)
+    Submission::default().apply(&edit_schema(kind, spec), spec)
 }
 
 /// Returns the field `back` if it names a page of the console.
@@ -387,6 +401,9 @@ struct FormPage<'a> {
     form_url: String,
     /// The label and text of each field that the cluster computes.
     facts: Vec<(String, String)>,
+    key: Option<StoredKey>,
+    /// The pending signing request of a certificate, or an empty string.
+    signing_request: String,
     /// The status of the object, if it is a gateway.
     gateway: Option<GatewayStatus>,
     /// The status of the object, if it is a schedule.
@@ -480,7 +497,7 @@ async fn show(ctx: &Context, kind: Kind, object: Option<&Object>) -> Result {
         None => (ctx.query.get("name").to_owned(), initial_spec(ctx, kind).await?),
         Some(object) => (object.name.to_string(), object.spec.clone()),
     };
-    let schema = form_schema(kind, &spec);
+    let schema = edit_schema(kind, &spec);
     let linked = match object {
         None => linked_fields(kind, &ctx.query),
         Some(_) => Fields::default(),
@@ -505,7 +522,18 @@ async fn show(ctx: &Context, kind: Kind, object: Option<&Object>) -> Result {
         list if list.at("0").is_object() => (label(name), serde_yaml_ng::to_string(list).unwrap_or_default()),
         _ => (field_label(name), cell(&spec, name)),
     };
+    // These have a card or a drop zone.
+    let shown = [
+        "csr",
+        "public_key",
+        "fingerprint",
+        "subject",
+        "certificate_summaries",
+        "crl_summaries",
+    ];
+    let has_key = kind.is_rotatable() || matches!(kind, Kind::Authority | Kind::Storage);
     let facts = computed
+        .filter(|(name, _)| !has_key || !shown.contains(&name.as_str()))
         .map(fact)
         .filter(|(_, text)| !text.is_empty() && kind != Kind::Account)
         .collect();
@@ -529,6 +557,8 @@ async fn show(ctx: &Context, kind: Kind, object: Option<&Object>) -> Result {
         object_url: object_url(kind, &state.name),
         form_url: form_url(kind, &state.name),
         facts,
+        key: StoredKey::of(kind, &spec),
+        signing_request: spec.text("csr"),
     })
 }
 
@@ -554,7 +584,7 @@ async fn submit(ctx: Context, Path(plural): Path<String>) -> Result {
         return Err(Error::new(StatusCode::PAYLOAD_TOO_LARGE, detail));
     }
     let submission: Submission = ctx.form.0.iter().chain(&ctx.query.0).cloned().collect();
-    let schema = form_schema(kind, &shown);
+    let schema = edit_schema(kind, &shown);
     let mut state = FormState {
         kind,
         name: ctx.form.get("name").trim().to_owned(),
@@ -578,7 +608,7 @@ async fn submit(ctx: Context, Path(plural): Path<String>) -> Result {
             save(&ctx, &state, spec).await
         };
         match response {
-            Err(rejection) if rejection.status.is_client_error() => error = Some(rejection),
+            Err(rejection) if rejection.status.is_client_error() => error = Some(sources::locate(kind, rejection)),
             response => return response,
         }
     }
@@ -589,6 +619,7 @@ async fn submit(ctx: Context, Path(plural): Path<String>) -> Result {
 /// Reviews or saves the object together with its uses.
 async fn save(ctx: &Context, state: &FormState, spec: Value) -> Result {
     let kind = state.kind;
+    let spec = sources::resolve(kind, spec)?;
     let name = &state.name;
     let title = format!(
         "{} {} {name}",
