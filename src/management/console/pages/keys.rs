@@ -127,7 +127,7 @@ impl Row {
         row.describe(key);
         row.add_states(&key.spec);
         if key.kind != Kind::StorageKey && ctx.can_change(key.kind, &key.spec) {
-            row.replace_url = Some(replace_url(key));
+            row.replace_url = Some(replace_url(key, &row));
         }
         row
     }
@@ -202,23 +202,21 @@ impl Row {
     }
 }
 
-/// Returns the page of the rotation for a key of ours that partners can pin, and otherwise that of the key.
-fn replace_url(key: &Object) -> String {
+/// Returns the page of the rotation for a key of ours that partners pin, and otherwise that of the key.
+fn replace_url(key: &Object, row: &Row) -> String {
     let is_rotatable = match key.kind {
-        Kind::Certificate => {
-            key.spec.flag(field!(certificate::Output, issued)) && !key.spec[field!(Certificate, acme)].is_object()
-        }
+        Kind::Certificate => key.spec[field!(Certificate, self_signed)].is_object(),
         Kind::PgpKey => key.spec.flag("private_key_set"),
         kind => kind.is_rotatable(),
     };
-    if is_rotatable {
+    if is_rotatable || row.is_rotating {
         format!(
             "/console/rotations/{}/{}",
             key.kind.metadata().plural,
             encode(key.name.as_str())
         )
     } else {
-        object_url(key.kind, key.name.as_str())
+        format!("{}#replace", row.link)
     }
 }
 
