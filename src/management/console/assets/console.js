@@ -219,6 +219,9 @@ async function watchHealth(badge) {
 }
 if ($("#cluster-health")) watchHealth($("#cluster-health"));
 
+// The button Replace in the list of keys leads to the form for the new key.
+if (location.hash === "#replace") addEventListener("load", () => $("#replace-key")?.click());
+
 on("click", ".row-menu > button", (button) => {
   const { top, bottom, right } = button.getBoundingClientRect();
   const side = `${document.documentElement.clientWidth - Math.max(right, 200)}px`;
