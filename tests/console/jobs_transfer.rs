@@ -38,8 +38,11 @@ fn add_openpgp_to_a_transfer() {
         console.click_text(text);
     }
     console.wait_for_text("Partner’s public key");
-    console.pick_files("main [type=file]", &[&bank.home.path().join("bank.asc")]);
-    console.wait_until("document.getElementById('public_key').value !== ''");
+    console.find("button", "Choose file");
+    console.pick_files("[data-found]", &[&bank.home.path().join("bank.asc")]);
+    console.wait_until(
+        "document.getElementById('public_key').value !== '' && !document.querySelector('[aria-busy=true]')",
+    );
     console.assert_accessible();
     console.screenshots("add-openpgp");
     console.click_text("Review and save");
