@@ -37,7 +37,7 @@ impl<'a> Layout<'a> {
     pub(super) fn new(connection: &Connection, account: Option<&'a Name>) -> Self {
         let http = connection.http_settings();
         let brand_name = if http.brand_name.is_empty() {
-            connection.service.node.view().settings().organization
+            (connection.service.node.views)().settings().organization
         } else {
             Some(http.brand_name.clone())
         };
