@@ -154,6 +154,35 @@ async fn breaking_change_to_each_kind_has_its_consequence() {
 }
 
 #[tokio::test]
+async fn edit_that_exposes_or_removes_more_says_so() {
+    let node = site().await;
+    node.put("pgp-keys/other", pgp_key().await).await;
+    let at = |path: &str| json!({ "storage": "files", "path": path });
+    let source = json!({ "storage": "files", "path": "/old/tmp", "min_age": "30d", "include": ["*.tmp"] });
+    node.put(
+        "transfers/clean",
+        json!({ "mode": "retention", "after": "delete", "source": source }),
+    )
+    .await;
+    #[rustfmt::skip]
+    let rows = [
+        (Kind::Transfer, "push", json!({ "destinations": [at("/acme/out"), at("/x")] }), "start to deliver to files:/x."),
+        (Kind::Transfer, "push", json!({ "destinations": [at("/acme/out"), at("/x")], "steps": [] }), "files:/x unencrypted"),
+        (Kind::Transfer, "push", json!({ "steps": [{ "type": "pgp-encrypt", "recipients": ["key", "other"] }] }), "decrypted with other"),
+        (Kind::Transfer, "clean", json!({ "source": { "path": "/old" } }), "remove further files from files:/old "),
+        (Kind::Transfer, "clean", json!({ "source": { "include": [] } }), "remove further files"),
+        (Kind::Settings, "cluster", json!({ "audit": { "max_size": "1GiB" } }), "deleted from the audit log"),
+    ];
+    for (kind, name, fields, expected) in rows {
+        let found = dry_run(&node, kind, name, &fields).await.unwrap().consequences;
+        assert!(
+            found.iter().any(|one| one.text.contains(expected)),
+            "{fields}: {found:?}"
+        );
+    }
+}
+
+#[tokio::test]
 async fn destroying_a_storage_key_is_irreversible() {
     let node = TestNode::new();
     let key = ObjectKey::new(Kind::StorageKey, &Name::parse("a").unwrap());

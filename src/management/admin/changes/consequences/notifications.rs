@@ -61,6 +61,10 @@ impl Report<'_> {
             let events = words(format!("events that are older than {}", new.audit.max_age));
             self.say(Severity::Irreversible, events, "be deleted from the audit log");
         }
+        if new.audit.max_size < old.audit.max_size {
+            let events = words(format!("the oldest events beyond {}", new.audit.max_size));
+            self.say(Severity::Irreversible, events, "be deleted from the audit log");
+        }
     }
 
     pub(super) fn smtp_server(&mut self, name: &Name, old: &SmtpServer, new: Option<&SmtpServer>) {

@@ -3,7 +3,7 @@
 use argosy_model::catalog::{
     AfterDelivery, As2Receipt, As2Settings, Calendar, FtpSecurity, Kind, ObjectKey, Partner, PgpKey, ScanFailurePolicy,
     Scanner, Script, SftpStorage, Step, Storage, StorageBackend, StorageKey, StoragePath, Transfer,
-    TransferDestination, TransferMode, VaultServer,
+    TransferDestination, TransferMode, TransferSource, VaultServer,
 };
 use argosy_model::ids::Name;
 
@@ -98,12 +98,7 @@ impl Report<'_> {
         let stops = !old.paused && new.is_none_or(|new| new.paused);
         self.breaks_if(&subject, &[(stops, STOPS)]);
         let Some(new) = new else { return };
-        let has_fewer_names = !new.source.include.is_empty()
-            && (old.source.include.is_empty() || loses(&old.source.include, &new.source.include));
-        let takes_fewer = has_fewer_names
-            || loses(&new.source.exclude, &old.source.exclude)
-            || (old.source.recursive && !new.source.recursive)
-            || (new.source.regex.is_some() && new.source.regex != old.source.regex);
+        let takes_fewer = narrows(&old.source, &new.source);
         let deletes = new.after == AfterDelivery::Delete && old.after != new.after;
         let expires_sooner = new.mode == TransferMode::Retention
             && new.source.min_age.map(|age| age.0) < old.source.min_age.map(|age| age.0);
@@ -119,6 +114,12 @@ impl Report<'_> {
         if source(old) != source(new) {
             self.breaks(subject.clone(), format!("no longer take files from {}", source(old)));
         }
+        let reaches_further = old.mode != new.mode || source(old) != source(new) || narrows(&new.source, &old.source);
+        if new.mode == TransferMode::Retention && reaches_further {
+            let predicate = format!("remove further files from {} without delivering them", source(new));
+            self.breaks(subject.clone(), predicate);
+        }
+        self.added_destinations(name, old, new);
         for (index, from) in old.destinations.iter().enumerate() {
             let same = new.destinations.iter().find(|to| to.label() == from.label());
             let same = same.or_else(|| new.destinations.iter().find(|to| folder(to) == folder(from)));
@@ -132,6 +133,22 @@ impl Report<'_> {
             }
             if let Some(to) = same.or(edited) {
                 self.protection(name, to, &Protection::of(old, from), &Protection::of(new, to));
+            }
+        }
+    }
+
+    fn added_destinations(&mut self, name: &Name, old: &Transfer, new: &Transfer) {
+        let was_encrypted = old.destinations.iter().any(|to| Protection::of(old, to).encrypts);
+        for to in &new.destinations {
+            if old.destinations.iter().any(|from| from.label() == to.label()) {
+                continue;
+            }
+            let subject = self.one(Kind::Transfer, name);
+            let predicate = format!("start to deliver to {}", to.label());
+            if was_encrypted && !Protection::of(new, to).encrypts {
+                self.breaks(subject, format!("{predicate} unencrypted"));
+            } else {
+                self.say(Severity::Notice, subject, predicate);
             }
         }
     }
@@ -153,6 +170,12 @@ impl Report<'_> {
         let how = bounded(losses.iter().filter(|(is_lost, _)| *is_lost).map(|(_, how)| *how));
         if !how.is_empty() {
             self.breaks(subject.clone(), format!("send files to {recipient} {how}"));
+        }
+        let added = new.recipients.iter().filter(|key| !old.recipients.contains(key));
+        let added = bounded(added.map(Name::as_str));
+        if old.encrypts && !added.is_empty() {
+            let predicate = format!("send files to {recipient} that can be decrypted with {added}");
+            self.say(Severity::Notice, subject.clone(), predicate);
         }
         if new.encrypts && !old.encrypts {
             self.say(
@@ -372,6 +395,8 @@ impl Report<'_> {
                 self.users_of(key),
                 format!("no longer be able to encrypt or sign with the revoked key `{name}`"),
             );
+        } else if old.revoked && !new.revoked && new.fingerprint == old.fingerprint {
+            self.breaks(words(format!("OpenPGP key `{name}`")), "no longer be revoked");
         } else if new.fingerprint != old.fingerprint {
             self.breaks(
                 self.users_of(key),
@@ -430,6 +455,15 @@ impl Report<'_> {
             }
         }
     }
+}
+
+/// Returns whether `new` may leave a file that `old` selects by its name or depth.
+fn narrows(old: &TransferSource, new: &TransferSource) -> bool {
+    let has_fewer_names = !new.include.is_empty() && (old.include.is_empty() || loses(&old.include, &new.include));
+    has_fewer_names
+        || loses(&new.exclude, &old.exclude)
+        || (old.recursive && !new.recursive)
+        || (new.regex.is_some() && new.regex != old.regex)
 }
 
 fn source(transfer: &Transfer) -> StoragePath {
