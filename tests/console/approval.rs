@@ -37,7 +37,6 @@ fn request_on_one_node_is_approved_on_another() {
 
     let mut bert = Console::with_session(&cluster, 1, &Client::sign_in_as(&cluster, "bert"));
     bert.click_text("anna asks for approval");
-    bert.click_text("Details");
     for text in [HOSTILE, "Permissions", "/partners/acme"] {
         bert.wait_for_text(text);
     }

@@ -1,8 +1,11 @@
 //! The typed confirmation and the backup that an irreversible step requires.
 
 use argosy_api::changes::Plan;
+use argosy_api::field;
 use argosy_api::review::{Irreversible, current_backup};
+use argosy_model::catalog::StorageKey;
 
+use crate::html::ValueExt;
 use crate::prelude::*;
 
 /// The part of a form that states the requirements, and how far the submitted form meets them.
@@ -35,6 +38,18 @@ impl Safeguard {
             Some(step) => Self::check(ctx, step).await.map(Some),
             None => Ok(None),
         }
+    }
+
+    /// Like [`check`](Self::check), for destroying a storage key. Only a backup that contains the key counts.
+    pub async fn of_storage_key(ctx: &Context, name: &str) -> Result<Self> {
+        let mut safeguard = Self::check(ctx, Irreversible::with_backup(name)).await?;
+        match ctx.object(Kind::StorageKey, name).await {
+            Ok(key) => safeguard.lacks_backup |= !key.spec.flag(field!(StorageKey, backed_up)),
+            // The step itself reports this.
+            Err(error) if error.status == StatusCode::NOT_FOUND => {}
+            Err(error) => return Err(error),
+        }
+        Ok(safeguard)
     }
 
     /// Returns whether the step may be taken.

@@ -9,7 +9,6 @@ use argosy_api::encryption::{
     DestroyStorageKey, EncryptionStatus, GetEncryption, MigrateStorage, MigrationOptions, RestoreKeyOptions,
     RestoreStorageKey, RotateStorageKey,
 };
-use argosy_api::review::Irreversible;
 use argosy_api::status::{GetStatus, NodeStatus};
 use argosy_model::catalog::tables::migrations::MigrationMode;
 use argosy_model::catalog::{Account, GrantScope, Storage, StoragePath};
@@ -174,7 +173,7 @@ async fn change_encryption(ctx: Context, Path(name): Path<String>) -> Result {
 }
 
 async fn destroy_key(ctx: Context, Path(name): Path<String>) -> Result {
-    let safeguard = Safeguard::check(&ctx, Irreversible::with_backup(&name)).await?;
+    let safeguard = Safeguard::of_storage_key(&ctx, &name).await?;
     if !safeguard.is_met() {
         let consequence = "Files and snapshots that use this key become unreadable. After 7 days, it is erased.";
         return render(&ConfirmationPage {
