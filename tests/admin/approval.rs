@@ -144,7 +144,7 @@ fn one_person_cannot_get_around_approval() {
     let grandchild = token(&puppet.run("administrator token create grandchild --administrator grandchild"));
     let second = token(&anna.run("administrator token create second --administrator anna"));
     let as_bert = token(&anna.run("administrator token create as-bert --administrator bert"));
-    anna.run("settings set --approval-kind account");
+    anna.run("settings set --approval-kind account,report-schedule");
 
     let id = request(&anna, "account set acme --description x");
     for (approver, expected) in [
@@ -180,6 +180,7 @@ fn one_person_cannot_get_around_approval() {
     anna.api
         .get("/api/v1/export?with_credentials=true")
         .assert_problem(&[403]);
+    anna.assert_refused("report access --mail-to eve@example.org", "reports need approval");
     anna.assert_refused(
         "account delete acme --emergency-override --reason x",
         "only on the local socket",

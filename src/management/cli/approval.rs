@@ -10,7 +10,7 @@ use argosy_api::options::{ReadOptions, Wait, WriteOptions};
 use clap::Subcommand;
 use serde_json::json;
 
-use crate::confirm::ConfirmArgs;
+use crate::confirm::{ConfirmArgs, prompt_for_plan};
 use crate::error::CliError;
 use crate::output::{self, ColumnOf, Format, diff, format_time, one_line};
 use crate::resource::edit;
@@ -101,8 +101,9 @@ impl Run for ChangeRequestCommand {
                 confirm,
             } => {
                 let review = review(id).await?;
-                if review.obstacle.is_none() && review.plan.is_some() {
-                    confirm.confirm(&format!("{}\nApprove this change?", render(&review)))?;
+                if review.obstacle.is_none() && review.plan.is_some() && confirm.prompts() {
+                    let question = format!("{}\nApprove this change?", render(&review));
+                    prompt_for_plan(context, &question, review.plan.as_ref()).await?;
                 }
                 let write = WriteOptions {
                     wait: wait.then_some(Wait::Enforced),

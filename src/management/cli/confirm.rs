@@ -2,6 +2,7 @@
 
 use std::io::{BufRead, IsTerminal, Read, Write};
 
+use argosy_api::changes::Plan;
 use argosy_api::review::{Irreversible, current_backup};
 use clap::Args;
 
@@ -20,9 +21,14 @@ pub struct ConfirmArgs {
 }
 
 impl ConfirmArgs {
+    /// Returns whether there is a terminal, and `--yes` was not given.
+    pub fn prompts(&self) -> bool {
+        !self.yes && is_interactive()
+    }
+
     /// Prompts with `question`, unless `--yes` was given or there is no terminal. Fails if the user declines.
     pub fn confirm(&self, question: &str) -> Result<(), CliError> {
-        if self.yes || !is_interactive() {
+        if !self.prompts() {
             return Ok(());
         }
         prompt(question)
@@ -30,7 +36,7 @@ impl ConfirmArgs {
 
     /// Like [`confirm`](Self::confirm), for a step that cannot be undone: the user must type `name`.
     pub fn confirm_by_name(&self, warning: &str, name: &str) -> Result<(), CliError> {
-        if self.yes || !is_interactive() {
+        if !self.prompts() {
             return Ok(());
         }
         prompt_for_name(warning, name)
@@ -71,6 +77,14 @@ pub(crate) async fn prompt_irreversible(context: &Context, warning: &str, step: 
         );
     }
     prompt_for_name(warning, &step.name)
+}
+
+/// Prompts with `question`, for a name if `plan` cannot be undone and otherwise for a yes.
+pub(crate) async fn prompt_for_plan(context: &Context, question: &str, plan: Option<&Plan>) -> Result<(), CliError> {
+    match plan.and_then(Irreversible::of) {
+        Some(step) => prompt_irreversible(context, question, &step).await,
+        None => prompt(question),
+    }
 }
 
 fn ask(question: &str, accepts: &dyn Fn(&str) -> bool) -> Result<(), CliError> {

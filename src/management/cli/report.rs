@@ -1,7 +1,7 @@
-//! `argosy report ...`: prints reports.
+//! `argosy report ...`: prints and mails reports.
 
 use argosy_api::files::AccountFilter;
-use argosy_api::reports::{AtRevision, GetReport, Report, ReportName};
+use argosy_api::reports::{AtRevision, GetReport, MailReport, Report, ReportName, ReportRecipients};
 use clap::{Args, Subcommand};
 use serde_json::Value;
 
@@ -56,6 +56,9 @@ pub struct ReportArgs {
     /// Print a page for a browser or a printer
     #[arg(long, conflicts_with = "csv")]
     html: bool,
+    /// Mail the report to these addresses instead of printing it (comma-separated)
+    #[arg(long, value_name = "ADDRESS", value_delimiter = ',', conflicts_with_all = ["csv", "html"])]
+    mail_to: Vec<String>,
 }
 
 impl Run for ReportCommand {
@@ -72,22 +75,37 @@ impl Run for ReportCommand {
     }
 }
 
+async fn mail(context: &Context, wanted: GetReport, to: Vec<String>) -> Result<(), CliError> {
+    let message = format!("report `{}` mailed to {}", wanted.report, to.join(", "));
+    let operation = MailReport {
+        report: wanted.report,
+        period: wanted.period,
+        filter: wanted.filter,
+        at: wanted.at,
+        recipients: ReportRecipients { to },
+    };
+    let reply = context.call(operation).await?;
+    context.print(&message, &reply.json)
+}
+
 impl ReportArgs {
     async fn print(self, context: &Context, name: ReportName) -> Result<(), CliError> {
         warn_of_unknown_partners(context, self.partner.as_slice()).await;
-        let report = context
-            .call(GetReport {
-                report: name,
-                period: self.period.into(),
-                filter: AccountFilter {
-                    account: self.account,
-                    partner: self.partner,
-                },
-                at: AtRevision {
-                    revision: self.revision,
-                },
-            })
-            .await?;
+        let wanted = GetReport {
+            report: name,
+            period: self.period.into(),
+            filter: AccountFilter {
+                account: self.account,
+                partner: self.partner,
+            },
+            at: AtRevision {
+                revision: self.revision,
+            },
+        };
+        if !self.mail_to.is_empty() {
+            return mail(context, wanted, self.mail_to).await;
+        }
+        let report = context.call(wanted).await?;
         match context.format {
             _ if self.csv => output::emit(&report.to_csv()),
             _ if self.html => output::emit(&report.to_html()),

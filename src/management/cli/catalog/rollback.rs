@@ -61,7 +61,8 @@ impl Run for RollbackArgs {
             }
             let planned = context.call(rollback.clone()).await?;
             planned.warnings.iter().for_each(output::warn);
-            confirm::prompt(&format!("{}Proceed?", diff::render_plan(&planned.details)))?;
+            let question = format!("{}Proceed?", diff::render_plan(&planned.details));
+            confirm::prompt_for_plan(context, &question, planned.details.plan.as_ref()).await?;
         }
         rollback.dry_run = DryRun::default();
         rollback.write = self.change.options();

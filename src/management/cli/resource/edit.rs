@@ -189,6 +189,30 @@ impl Target {
         })
     }
 
+    /// Shows the consequences of deleting the object, and prompts. A dry run needs no confirmation.
+    pub async fn confirm_deletion(&self, context: &Context, kind: Kind) -> Result<(), CliError> {
+        if self.write.change.dry_run {
+            return Ok(());
+        }
+        let mut plan = None;
+        if self.write.change.may_prompt() {
+            let trial = DeleteObject {
+                kind,
+                name: self.name.clone(),
+                write: WriteOptions::default(),
+                dry_run: DryRun { dry_run: true },
+                idempotency: Idempotency::default(),
+                preconditions: if_match(self.write.if_revision),
+            };
+            plan = context.call(trial).await?.value.details.plan;
+        }
+        let mut question = format!("Delete {}?", super::label(kind, &self.name));
+        if let Some(plan) = &plan {
+            question.insert_str(0, &output::diff::render_consequences(&plan.consequences));
+        }
+        confirm::prompt_for_plan(context, &question, plan.as_ref()).await
+    }
+
     /// Deletes the object, then prints its label and `outcome`.
     pub async fn delete(&self, context: &Context, kind: Kind, outcome: &str) -> Result<(), CliError> {
         let operation = DeleteObject {

@@ -275,7 +275,7 @@ impl Run for ResourceCommand {
         let is_dry_run = matches!(matches.try_get_one("dry_run"), Ok(Some(true)));
         if let Some(action) = verbs.last().and_then(|verb| destructive_action(verb))
             && !is_dry_run
-            && !(verbs == ["delete"] && has_own_delete(self.place.kind))
+            && verbs != ["delete"]
         {
             let label = label(self.place.kind, &extract_args::<NameArg>(matches)?.name);
             extract_args::<ConfirmArgs>(matches)?.confirm(&match verbs[..] {
@@ -357,7 +357,13 @@ impl ResourceCommand {
                 let NamesArg { names } = extract_args(matches)?;
                 set_enabled(context, kind, &names, &extract_args(matches)?, verb == "enable").await
             }
-            "delete" if !has_own_delete(kind) => target()?.delete(context, kind, "deleted").await,
+            "delete" if !has_own_delete(kind) => {
+                let target = target()?;
+                if extract_args::<ConfirmArgs>(matches)?.prompts() {
+                    target.confirm_deletion(context, kind).await?;
+                }
+                target.delete(context, kind, "deleted").await
+            }
             _ => (extension.verbs.run)(context, &self.matches).await,
         }
     }
