@@ -29,7 +29,7 @@ fn metrics_need_a_token_or_a_network_once_there_is_a_tenant() {
     stranger.get("/metrics").assert_ok();
     let tenant = json!({"folders": [{"storage": "files", "path": "/finance"}]});
     let created = owner.api.put("/api/v1/tenants/finance", &tenant).assert_ok().text();
-    assert!(created.contains("metrics_networks"), "{created}");
+    assert!(created.contains("metrics networks"), "{created}");
     let fiona = Administrator::create(&cluster, "fiona", "--role operator --tenant finance");
     stranger.get("/metrics").assert_problem(&[401]);
     fiona.api.get("/metrics").assert_problem(&[403]);

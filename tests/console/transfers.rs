@@ -175,15 +175,17 @@ fn failed_files_and_dead_letters_are_retried_or_given_up() {
     };
 
     let page = "/console/transfers/new/";
+    let queue = "/console/files?transfer=new&of=transfer&queue";
     await_page(&viewer, "/console/transfers", page);
-    await_page(&owner, &format!("{page}?state=failed"), "onerror");
-    await_page(&owner, &format!("{page}?state=failed"), "/in/b");
+    await_page(&owner, &format!("{queue}=failed"), "onerror");
+    await_page(&owner, &format!("{queue}=failed"), "/in/b");
+    await_page(&owner, page, "onerror");
     let html = await_page(&viewer, page, "2 failed");
     assert!(!html.contains("onerror") && !html.contains("Run now"), "{html}");
     assert!(act("transfers/new/dry-run", &[]).contains("Held as failed or in doubt: 2"));
     let hostile = json!(format!("{}/{HOSTILE}", folder("in"))).to_string();
     act("transfers/new/skip", &[("path", &hostile)]);
-    await_page(&owner, &format!("{page}?state=skipped"), "onerror");
+    await_page(&owner, &format!("{queue}=skipped"), "onerror");
     fs::remove_file(account.home.join("out/b")).unwrap();
     act("transfers/new/retry", &[("all", "1")]);
     await_file(&account.home.join("out/b"), b"in");

@@ -153,6 +153,7 @@ const FOR_TENANTS: &str = "/files /expected /activity /sessions /reports /partne
     /resources/storages /changes /approvals /resources/tenants /access /links /resources/totp-enrollments /resources/pgp-keys";
 /// Paths, and the page to which they belong.
 const ALIASES: &[(&str, &str)] = &[
+    ("/backup", "/resources/backup-schedules"),
     ("/tenant-setup", "/resources/tenants"),
     ("/signing-request", "/resources/certificates"),
     ("/resources/partners", "/partners"),

@@ -1,6 +1,10 @@
 //! Short names for the folders from and to which files go.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use argosy_model::catalog::{Rights, Transfer, TransferDestination};
+use tokio::sync::Mutex;
 
 use crate::html::{self, ValueExt};
 use crate::navigation::partner_of;
@@ -9,6 +13,8 @@ use crate::prelude::*;
 
 /// Maximum number of objects of each kind that are read. The folders of others are named after their path.
 const MAX_OBJECTS: usize = 500;
+/// Maximum number of entries in the [`PlaceCache`].
+const MAX_CACHED: usize = 16;
 
 /// A home folder, or the root of a partner's storage.
 struct Place {
@@ -24,20 +30,57 @@ pub struct Places {
     owned: Vec<Place>,
     /// The company of each account that belongs to a partner.
     companies: BTreeMap<String, String>,
+    disabled_partners: BTreeSet<String>,
+    /// The storages of those partners.
+    disabled_storages: BTreeSet<String>,
 }
 
-/// Reads objects from this node's state. A failure only makes labels less specific.
-async fn read(ctx: &Context, kind: Kind) -> Vec<Object> {
-    let page = ctx.call(list_local(kind, first(MAX_OBJECTS))).await;
-    page.map(|page| page.objects).unwrap_or_default()
+struct CacheEntry {
+    revision: u64,
+    rights: Rights,
+    places: Arc<Places>,
+}
+
+/// The places that were read last, the newest first. Every request has it as an extension.
+#[derive(Clone, Default)]
+pub struct PlaceCache(Arc<Mutex<VecDeque<CacheEntry>>>);
+
+impl PlaceCache {
+    async fn load(&self, ctx: &Context) -> Result<Arc<Places>> {
+        let revision = ctx.call(list_local(Kind::Partner, first(1))).await?.revision;
+        for entry in self.0.lock().await.iter() {
+            if entry.revision == revision && entry.rights == ctx.rights {
+                return Ok(entry.places.clone());
+            }
+        }
+        let partners = read(ctx, Kind::Partner).await?;
+        let accounts = read(ctx, Kind::Account).await?;
+        let storages = read(ctx, Kind::Storage).await?;
+        let places = Arc::new(Places::new(&partners, &accounts, &storages));
+        let mut entries = self.0.lock().await;
+        entries.push_front(CacheEntry {
+            revision,
+            rights: ctx.rights.clone(),
+            places: places.clone(),
+        });
+        entries.truncate(MAX_CACHED);
+        Ok(places)
+    }
+}
+
+/// Reads objects from this node's state.
+async fn read(ctx: &Context, kind: Kind) -> Result<Vec<Object>> {
+    Ok(ctx.call(list_local(kind, first(MAX_OBJECTS))).await?.objects)
 }
 
 impl Places {
-    /// Reads the partners, accounts and storages.
-    pub async fn load(ctx: &Context) -> Self {
-        let partners = read(ctx, Kind::Partner).await;
-        let accounts = read(ctx, Kind::Account).await;
-        let storages = read(ctx, Kind::Storage).await;
+    /// Reads the partners, accounts and storages, once for each revision. A failure only makes labels less specific.
+    pub async fn load(ctx: &Context) -> Arc<Self> {
+        let cache = ctx.extensions.get::<PlaceCache>().cloned().unwrap_or_default();
+        cache.load(ctx).await.unwrap_or_default()
+    }
+
+    fn new(partners: &[Object], accounts: &[Object], storages: &[Object]) -> Self {
         let company_of = |object: &Object| {
             let name = partner_of(object)?;
             let partner = partners.iter().find(|partner| partner.name.as_str() == name);
@@ -49,7 +92,12 @@ impl Places {
             })
         };
         let mut places = Self::default();
-        for account in &accounts {
+        for partner in partners {
+            if partner.spec["enabled"].as_bool() == Some(false) {
+                places.disabled_partners.insert(partner.name.to_string());
+            }
+        }
+        for account in accounts {
             if let Some(company) = company_of(account) {
                 places.companies.insert(account.name.to_string(), company);
             }
@@ -60,7 +108,10 @@ impl Places {
                 label,
             );
         }
-        for storage in &storages {
+        for storage in storages {
+            if partner_of(storage).is_some_and(|name| places.disabled_partners.contains(name)) {
+                places.disabled_storages.insert(storage.name.to_string());
+            }
             if let Some(company) = company_of(storage) {
                 places.add(storage.name.as_str(), "/", company);
             }
@@ -74,6 +125,21 @@ impl Places {
             folder: folder.trim_end_matches('/').to_owned(),
             label,
         });
+    }
+
+    /// Returns whether a disabled partner keeps `transfer` from delivering to `destination`.
+    pub fn is_disabled(&self, transfer: &Transfer, destination: &TransferDestination) -> bool {
+        let partners = [transfer.partner.as_deref(), destination.as2_partner.as_deref()];
+        let folders = transfer.archive.iter().chain(&transfer.error_folder);
+        let mut storages = folders
+            .filter_map(|folder| folder.storage.as_deref())
+            .chain([transfer.source.storage.name()])
+            .chain(destination.storage.as_deref());
+        storages.any(|name| self.disabled_storages.contains(name.as_str()))
+            || partners
+                .into_iter()
+                .flatten()
+                .any(|name| self.disabled_partners.contains(name.as_str()))
     }
 
     /// Returns the company of an account, or else its name.
@@ -107,7 +173,28 @@ impl Places {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicU64, Ordering};
+
+    use futures_util::FutureExt;
+
     use super::*;
+
+    #[test]
+    fn reads_again_only_for_another_revision_or_other_rights() {
+        static REVISION: AtomicU64 = AtomicU64::new(1);
+        let api = Router::new()
+            .fallback(async || json!({ "revision": REVISION.load(Ordering::SeqCst), "objects": [] }).to_string());
+        let mut ctx = Context::new(api, &http::Request::new(()).into_parts().0);
+        ctx.extensions.insert(PlaceCache::default());
+        let load = |ctx: &Context| Places::load(ctx).now_or_never().unwrap();
+        let earlier = load(&ctx);
+        assert!(Arc::ptr_eq(&earlier, &load(&ctx)));
+        REVISION.store(2, Ordering::SeqCst);
+        let later = load(&ctx);
+        assert!(!Arc::ptr_eq(&earlier, &later));
+        ctx.rights.tenants = Some(Default::default());
+        assert!(!Arc::ptr_eq(&later, &load(&ctx)));
+    }
 
     #[test]
     fn names_a_folder_after_its_closest_owner() {

@@ -117,7 +117,7 @@ pub struct Review {
     pub count: usize,
     /// What changes for partners and transfers.
     pub consequences: Vec<Consequence>,
-    /// Whether an existing object changes. The access that a new one gives is no reason for a warning.
+    /// Whether an existing object changes, so that there is an earlier state to show.
     pub is_edit: bool,
     /// The requirements, if the change cannot be undone.
     pub safeguard: Option<Safeguard>,

@@ -12,6 +12,7 @@ use http::request::Parts;
 use http::{HeaderValue, Method, header};
 use tower::ServiceExt;
 
+use crate::places::PlaceCache;
 use crate::prelude::*;
 use crate::{assets, cookie, pages};
 
@@ -53,8 +54,12 @@ const SECURITY_HEADERS: [(&str, &str); 6] = [
 pub fn router(api: Router) -> Router {
     let pages = pages::routes().fallback(async || Error::not_found());
     let forms = Arc::new(SharedLimit::new(MAX_FORMS, MAX_FORMS_PER_PARTY));
+    let places = PlaceCache::default();
     // A fallback adds no path parameters to the request's extensions, which the API's router would take for its own.
-    Router::new().fallback(move |request: Request| dispatch(api.clone(), pages.clone(), forms.clone(), request))
+    Router::new().fallback(move |mut request: Request| {
+        request.extensions_mut().insert(places.clone());
+        dispatch(api.clone(), pages.clone(), forms.clone(), request)
+    })
 }
 
 async fn dispatch(api: Router, pages: Router, forms: Arc<SharedLimit>, request: Request) -> Response {

@@ -88,7 +88,7 @@ pub(super) fn warnings(before: Option<&Spec>, after: &Spec) -> Vec<&'static str>
         warnings.push("a denial is removed, so other grants may now allow what it denied");
     }
     if lacks_grants(after) && !before.is_some_and(lacks_grants) {
-        warnings.push("the home has no grants, so nothing is allowed in it; add some to `home.grants`");
+        warnings.push("the home folder has no permissions, so nothing is allowed in it until you add some");
     }
     warnings
 }

@@ -31,7 +31,7 @@ pub fn side_effect<'a>(view: &'a View, transfer: &Transfer) -> Option<(&'a Name,
         .iter()
         .find_map(|to| view.disabled_partner_at(to))?;
     let effect = if transfer.source.strict_order || transfer.has_batches() {
-        "has `strict_order` or batches, so it stops for all destinations at the first file for this partner; give the \
+        "has a strict order or batches, so it stops for all destinations at the first file for this partner; give the \
          partner a transfer of its own"
     } else {
         "keeps retrying such a file if it fails at another destination, and does not report it as failed; watch for \

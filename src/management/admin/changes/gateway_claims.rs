@@ -4,7 +4,7 @@ use argosy_model::catalog::{Account, AllowList, Gateway, Kind, Network, Object, 
 
 use super::hazards::Hazard;
 
-const ADVICE: &str = "an owner can prevent that by leaving it out of the gateway's `client_networks`";
+const ADVICE: &str = "an owner can prevent that by leaving it out of the gateway's client networks";
 
 /// A service on one of its gateways.
 #[derive(Clone, Copy)]

@@ -121,7 +121,7 @@ pub fn used_by_providers(view: &View, changed: &[ObjectKey]) -> Vec<Hazard> {
 pub fn closed_metrics(before: &View, kind: Kind) -> Option<&'static str> {
     let is_first = kind == Kind::Tenant && before.tenants.is_empty();
     (is_first && before.settings().metrics_networks.allows_every_address()).then_some(
-        "with tenants, `/metrics` needs the API token of a viewer of the whole cluster, unless `metrics_networks` is set to the network of your monitoring",
+        "with tenants, `/metrics` needs the API token of a viewer of the whole cluster, unless the metrics networks of the settings include your monitoring",
     )
 }
 

@@ -103,10 +103,13 @@ const QUICK_FILTERS: [(&str, &[EventType], &str); 6] = [
         "",
     ),
 ];
-/// The reasons for which a connection ends before its login without having been denied.
-const ROUTINE_DISCONNECTS: [ReasonCode; 2] = [ReasonCode::LoginAbandoned, ReasonCode::Timeout];
-/// The `service` of the events of the admin port.
-const ADMIN_SERVICE: &str = "admin";
+/// The reasons for which a connection ends before its login, as when a browser does not trust the certificate. The filter
+/// "Problems" has these events.
+const ROUTINE_DISCONNECTS: [ReasonCode; 3] = [
+    ReasonCode::HandshakeFailed,
+    ReasonCode::LoginAbandoned,
+    ReasonCode::Timeout,
+];
 
 /// Returns the routes.
 pub fn routes() -> Router {
@@ -142,10 +145,7 @@ impl<'a> EventRow<'a> {
 
     fn is_noise(&self) -> bool {
         let has_code = |code: ReasonCode| self.event.reason_code == code.as_str();
-        // On another service, a failed handshake may be a refused client certificate.
-        let is_browser = has_code(ReasonCode::HandshakeFailed) && self.event.service.as_deref() == Some(ADMIN_SERVICE);
-        self.event.event == EventType::ConnectionRejected.name()
-            && (is_browser || ROUTINE_DISCONNECTS.into_iter().any(has_code))
+        self.event.event == EventType::ConnectionRejected.name() && ROUTINE_DISCONNECTS.into_iter().any(has_code)
     }
 
     /// Returns whether the two rows would differ only in their time.
@@ -655,9 +655,13 @@ mod tests {
     #[test]
     fn hides_handshakes_and_folds_repeats_but_keeps_denials() {
         let records = ["network-not-allowed", "handshake-failed", "network-not-allowed"].map(
-            |code| json!({ "event": "connection-rejected", "service": "admin", "reason_code": code, "reason": code }),
+            |code| json!({ "event": "connection-rejected", "service": "https", "reason_code": code, "reason": code }),
         );
-        for (query, expected) in [("", vec![1]), ("routine=1", vec![0, 0, 0])] {
+        for (query, expected) in [
+            ("", vec![1]),
+            ("routine=1", vec![0, 0, 0]),
+            ("outcome=denied,error", vec![0, 0, 0]),
+        ] {
             let rows = fold(&records, &Fields::parse(query));
             assert_eq!(Vec::from_iter(rows.iter().map(|row| row.repeats.len())), expected);
         }

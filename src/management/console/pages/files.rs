@@ -1,6 +1,7 @@
 //! The list of files, the page of one file, and the due times of expected files.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use argosy_api::audit::{EventFilter, Order};
 use argosy_api::decode_field;
@@ -77,6 +78,10 @@ enum Obstacle {
     NoTransfer,
     #[error("its transfer delivers only whole batches")]
     Batch,
+    #[error("its transfer no longer has that destination")]
+    NoDestination,
+    #[error("the partner is disabled")]
+    PartnerDisabled,
     #[error("no copy of the original remains")]
     NoCopy,
     #[error("it is still waiting for its delivery")]
@@ -85,12 +90,13 @@ enum Obstacle {
 
 /// Decides which files can be sent again.
 struct Resending {
-    /// The transfers that can send no file again.
-    transfers: BTreeMap<Name, Obstacle>,
+    /// The transfers of the files, with `None` for a deleted one. Those that could not be read are missing.
+    transfers: BTreeMap<Name, Option<Typed<Transfer>>>,
+    places: Arc<Places>,
 }
 
 impl Resending {
-    async fn load(ctx: &Context, files: &[TrackedFile]) -> Self {
+    async fn load(ctx: &Context, files: &[TrackedFile], places: Arc<Places>) -> Self {
         let mut names = BTreeSet::new();
         for file in files {
             names.extend(file.deliveries.iter().map(|delivery| delivery.transfer.clone()));
@@ -98,29 +104,46 @@ impl Resending {
         let mut transfers = BTreeMap::new();
         for name in names {
             let found = ctx.read::<Transfer>(name.as_str()).await;
-            let obstacle = match found {
-                Ok(transfer) => {
-                    let has_marker = transfer
-                        .spec
-                        .destinations
-                        .iter()
-                        .any(TransferDestination::has_batch_marker);
-                    (has_marker || transfer.spec.batch.zip.is_some()).then_some(Obstacle::Batch)
-                }
-                Err(error) => (error.status == StatusCode::NOT_FOUND).then_some(Obstacle::NoTransfer),
-            };
-            transfers.extend(obstacle.map(|obstacle| (name, obstacle)));
+            if found
+                .as_ref()
+                .err()
+                .is_none_or(|error| error.status == StatusCode::NOT_FOUND)
+            {
+                transfers.insert(name, found.ok());
+            }
         }
-        Self { transfers }
+        Self { transfers, places }
     }
 
     fn has_transfer(&self, delivery: &Delivery) -> bool {
-        self.transfers.get(&delivery.transfer) != Some(&Obstacle::NoTransfer)
+        self.route_obstacle(delivery) != Some(Obstacle::NoTransfer)
+    }
+
+    /// Returns why the destination of `delivery` can get no file again.
+    fn route_obstacle(&self, delivery: &Delivery) -> Option<Obstacle> {
+        let Some(found) = self.transfers.get(&delivery.transfer)? else {
+            return Some(Obstacle::NoTransfer);
+        };
+        let transfer = &found.spec.resource;
+        if transfer.batch.zip.is_some() || transfer.destinations.iter().any(TransferDestination::has_batch_marker) {
+            return Some(Obstacle::Batch);
+        }
+        match transfer
+            .destinations
+            .iter()
+            .find(|to| to.label() == delivery.destination)
+        {
+            Some(to) => self
+                .places
+                .is_disabled(transfer, to)
+                .then_some(Obstacle::PartnerDisabled),
+            None => Some(Obstacle::NoDestination),
+        }
     }
 
     fn obstacle(&self, file: &TrackedFile, delivery: &Delivery) -> Option<Obstacle> {
-        if let Some(obstacle) = self.transfers.get(&delivery.transfer) {
-            return Some(*obstacle);
+        if let Some(obstacle) = self.route_obstacle(delivery) {
+            return Some(obstacle);
         }
         // After a failed attempt, a request starts the next one at once.
         if delivery.state == TrackingState::Waiting && delivery.reason.is_none() {
@@ -133,15 +156,19 @@ impl Resending {
         (!has_copy).then_some(Obstacle::NoCopy)
     }
 
+    /// Returns whether a request for all destinations can work. One disabled partner fails it.
     fn is_possible(&self, file: &TrackedFile) -> bool {
-        file.deliveries
-            .iter()
-            .any(|delivery| self.obstacle(file, delivery).is_none())
+        let obstacles = Vec::from_iter(file.deliveries.iter().map(|delivery| self.obstacle(file, delivery)));
+        obstacles.contains(&None) && !obstacles.contains(&Some(Obstacle::PartnerDisabled))
     }
 
     /// Returns why no destination can get the file again, if it has any.
     fn refusal(&self, file: &TrackedFile) -> Option<Obstacle> {
-        if self.is_possible(file) {
+        if file
+            .deliveries
+            .iter()
+            .any(|delivery| self.obstacle(file, delivery).is_none())
+        {
             return None;
         }
         self.obstacle(file, file.deliveries.first()?)
@@ -199,7 +226,7 @@ fn active_chips(ctx: &Context, states: &[(&str, &str)]) -> Vec<Chip> {
 struct ListPage<'a> {
     ctx: &'a Context,
     page: Result<TrackedFiles>,
-    places: Places,
+    places: Arc<Places>,
     resending: Resending,
     /// The queue of the transfer by which the list is filtered.
     queue_url: Option<String>,
@@ -250,8 +277,8 @@ async fn list(ctx: Context) -> Result {
         .await,
     )?;
     let files = page.as_ref().map(|page| page.files.as_slice()).unwrap_or_default();
-    let resending = Resending::load(&ctx, files).await;
     let places = Places::load(&ctx).await;
+    let resending = Resending::load(&ctx, files, places.clone()).await;
     let status = transfer_status(&ctx).await;
     let queue_url = status
         .as_ref()
@@ -282,7 +309,7 @@ struct FilePage<'a> {
     file: TrackedFile,
     rows: Vec<EventRow<'a>>,
     is_partial: bool,
-    places: Places,
+    places: Arc<Places>,
     resending: Resending,
 }
 
@@ -318,7 +345,7 @@ async fn show(ctx: Context, Path(id): Path<String>) -> Result {
         file => file?,
     };
     let places = Places::load(&ctx).await;
-    let resending = Resending::load(&ctx, std::slice::from_ref(&file)).await;
+    let resending = Resending::load(&ctx, std::slice::from_ref(&file), places.clone()).await;
     let records = records(&events)?;
     let rows = records
         .iter()

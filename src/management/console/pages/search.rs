@@ -142,7 +142,7 @@ fn destinations(ctx: &Context, text: &str) -> Vec<Match> {
 const ACTIONS: &[(Kind, &str, &str, &str)] = &[
     (Kind::JoinToken, "Add a node", "/console/cluster", "new join"),
     (Kind::JoinToken, "Drain or remove a node", "/console/cluster", "maintenance promote demote delete"),
-    (Kind::BackupSchedule, "Back up the cluster", "/console/resources/backup-schedules", "backup now"),
+    (Kind::BackupSchedule, "Back up the cluster", "/console/backup", "backup now download"),
     (Kind::PgpKey, "Rotate or replace a key", keys::PAGE, "renew certificate host openpgp pgp pfx"),
     (Kind::Certificate, "Request a certificate", "/console/signing-request", "csr signing buy"),
     (Kind::Tenant, "Delegate a business unit", "/console/tenant-setup", "tenant department with approval"),

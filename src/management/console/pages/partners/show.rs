@@ -1,5 +1,7 @@
 //! The list of partners, and the page of one with its test.
 
+use std::sync::Arc;
+
 use argosy_api::partner_removal::ListDeletedPartners;
 use argosy_api::partners::{
     Check, CheckResult, FileRoute, GetPartnerStatus, ListPartnerHealth, PartnerHealth, PartnerStatus, PartnerSummary,
@@ -116,7 +118,7 @@ struct PartnerPage<'a> {
     sends_as2: bool,
     status: PartnerStatus,
     test: Option<PartnerTest>,
-    places: Places,
+    places: Arc<Places>,
 }
 
 impl PartnerPage<'_> {

@@ -4,6 +4,8 @@ mod route;
 mod steps;
 mod wizard;
 
+use std::sync::Arc;
+
 use argosy_api::options::DryRun;
 use argosy_api::transfers::{
     FileFilter, FilePage, FileSelection, FileState, ForgetFiles, GetTransferStatus, ListTransferFiles,
@@ -57,7 +59,7 @@ struct ListPage<'a> {
     ctx: &'a Context,
     transfers: Vec<Typed<Transfer>>,
     statuses: Vec<TransferStatus>,
-    places: Places,
+    places: Arc<Places>,
     next: Option<String>,
 }
 
@@ -116,18 +118,14 @@ impl TransferPage<'_> {
         route::afterwards(&self.transfer.spec)
     }
 
-    /// Returns the path of a file within the source folder.
     fn relative(&self, path: &VirtualPath) -> String {
-        let folder = self.transfer.spec.source.path.to_string();
-        let prefix = format!("{}/", folder.trim_end_matches('/'));
-        let path = path.to_string();
-        path.strip_prefix(&prefix).unwrap_or(&path).to_owned()
+        super::file_queue::relative(&self.transfer, path)
     }
 
-    /// Returns whether files need attention, or the query asks for those in a state.
+    /// Returns whether files need attention.
     fn shows_files(&self) -> bool {
         let report = &self.report;
-        self.ctx.is_auditor() && (self.ctx.query.has("state") || report.failed + report.retrying + report.in_doubt > 0)
+        self.ctx.is_auditor() && report.failed + report.retrying + report.in_doubt > 0
     }
 
     fn trigger(&self) -> String {
@@ -167,8 +165,7 @@ async fn show(ctx: Context, Path(name): Path<String>) -> Result {
 }
 
 async fn list_files(ctx: &Context, name: Name) -> Result<FilePage> {
-    let state = ctx.query.choice("state")?;
-    let filter = FileFilter { state };
+    let filter = FileFilter { state: None };
     let page = ctx.paging(PAGE_SIZE);
     ctx.call(ListTransferFiles { name, filter, page }).await
 }
