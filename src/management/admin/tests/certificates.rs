@@ -9,7 +9,7 @@ use serde_json::json;
 use super::*;
 
 /// Returns a spec that imports a new certificate and its private key.
-fn import_spec(node: &TestNode) -> Value {
+pub(super) fn import_spec(node: &TestNode) -> Value {
     let key = issue::generate("ecdsa-p256").unwrap();
     let subject = CertificateSubject {
         names: vec!["files.example.org".to_owned()],

@@ -99,6 +99,9 @@ async fn dry_run(node: &TestNode, kind: Kind, name: &str, fields: &Value) -> Res
 async fn breaking_change_to_each_kind_has_its_consequence() {
     let node = site().await;
     let token = node.request("POST", "/api/v1/join-tokens", &[], "").await.body;
+    let host_key = generate_host_key(HostKeyAlgorithm::Ed25519).unwrap();
+    let mut bought = super::certificates::import_spec(&node);
+    bought["self_signed"] = Value::Null;
     let off = || json!({ "enabled": false });
     let encrypt = || json!({ "encryption": { "enabled": true } });
     #[rustfmt::skip]
@@ -110,12 +113,12 @@ async fn breaking_change_to_each_kind_has_its_consequence() {
         (Kind::BackupSchedule, "daily", off(), "no longer write backups"),
         (Kind::Ban, "new", json!({ "account": "acme" }), "Acme Corp will be refused"),
         (Kind::Calendar, "days", json!({ "dates": ["12-24", "12-25"] }), "Transfer `push` will skip 12-24."),
-        (Kind::Certificate, "web", json!({ "self_signed": { "names": ["b.example"] } }), "service `web` as a.example"),
+        (Kind::Certificate, "web", bought, "service `web` as a.example"),
         (Kind::EventHandler, "tell", off(), "it@example.org will no longer get"),
         (Kind::ExpectedFile, "orders", Value::Null, "no longer be reported when late"),
         (Kind::Gateway, "dmz", off(), "service `sftp` through gateway `dmz`"),
         (Kind::Group, "senders", json!({ "grants": [] }), "Acme Corp will no longer be able to upload to /in."),
-        (Kind::HostKey, "live", json!({ "algorithm": "ecdsa-nistp256" }), "pinned its host key SHA256:"),
+        (Kind::HostKey, "live", json!({ "private_key": host_key.private.as_str() }), "pinned its host key SHA256:"),
         (Kind::IdentityProvider, "corp", off(), "Users of corp will no longer be able to log in."),
         (Kind::JoinToken, token["name"].as_str().unwrap(), Value::Null, "no longer be able to join"),
         (Kind::Partner, "acme", off(), "Acme Corp will no longer be able to log in."),
