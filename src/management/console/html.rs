@@ -119,7 +119,11 @@ pub fn cause(message: impl Display) -> String {
             break;
         }
         if count == MAX_CHARS {
-            start.push('…');
+            // The first clause reads better than advice that breaks off.
+            match start.find("; ") {
+                Some(end) => start.truncate(end),
+                None => start.push('…'),
+            }
             break;
         }
         start.push(character);
@@ -179,6 +183,10 @@ mod tests {
             (label("smtp-servers"), "SMTP servers"),
             (cause("cannot write `a <b>`: <?xml?>"), "Cannot write `a <b>`"),
             (cause("access denied\r\nServer: x"), "Access denied"),
+            (
+                cause(format!("access denied; {}", "advice ".repeat(40))),
+                "Access denied",
+            ),
             (size(1023), "1023\u{a0}B"),
             (size(1536), "1.5\u{a0}KiB"),
             (time("2030-01-02T03:04:05.678+01:00"), "2030-01-02 02:04:05 UTC"),

@@ -350,7 +350,8 @@ pub fn views(ctx: &Context) -> Vec<Chip> {
     let kind = ctx.query.get("of");
     let name = ctx.subject_name();
     chips.push(page("Changes", "/console/changes", &[("kind", kind), ("name", name)]));
-    if ctx.subject_kind() != Some(Kind::Transfer) {
+    // Outside the history of an object, the sessions have a tab.
+    if matches!(ctx.subject_kind(), Some(Kind::Account | Kind::Partner)) {
         chips.push(page("Sessions", "/console/sessions", &[(kind, name)]));
     }
     chips

@@ -62,6 +62,8 @@ impl ReportPage<'_> {
 }
 
 struct Cell {
+    /// The heading of the column, which a narrow screen shows beside the value.
+    heading: String,
     text: String,
     class: &'static str,
     time: Option<UnixMillis>,
@@ -82,7 +84,12 @@ impl Cell {
             None => "",
         };
         let time = value.as_str().and_then(|text| UnixMillis::from_rfc3339(text).ok());
-        Self { text, class, time }
+        Self {
+            heading: Report::heading(column),
+            text,
+            class,
+            time,
+        }
     }
 }
 
