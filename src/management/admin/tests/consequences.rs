@@ -174,6 +174,7 @@ async fn edit_that_exposes_or_removes_more_says_so() {
         (Kind::Transfer, "push", json!({ "steps": [{ "type": "pgp-encrypt", "recipients": ["key", "other"] }] }), "decrypted with other"),
         (Kind::Transfer, "clean", json!({ "source": { "path": "/old" } }), "remove further files from files:/old "),
         (Kind::Transfer, "clean", json!({ "source": { "include": [] } }), "remove further files"),
+        (Kind::Transfer, "purge", json!({ "mode": "retention", "after": "delete", "source": { "storage": "files", "path": "/stale", "min_age": "30d" } }), "remove files from files:/stale "),
         (Kind::Settings, "cluster", json!({ "audit": { "max_size": "1GiB" } }), "deleted from the audit log"),
     ];
     for (kind, name, fields, expected) in rows {

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use argosy_api::Open;
 use argosy_api::encryption::{
     DestroyOptions, DestroyStorageKey, EncryptionStatus, GetEncryption, MigrateStorage, MigrationOptions,
     RestoreKeyOptions, RestoreStorageKey, RotateStorageKey,
 };
 use argosy_api::review::Irreversible;
+use argosy_api::{Open, field};
 use argosy_model::catalog::tables::migrations::{Migration, MigrationMode, MigrationPhase};
+use argosy_model::catalog::{Kind, StorageKey};
 use argosy_model::ids::Name;
 use clap::{Args, Subcommand};
 
@@ -230,6 +231,11 @@ async fn confirm_destruction(context: &Context, name: &Name) -> Result<(), CliEr
     if !confirm::is_interactive() {
         return Err(CliError::usage("destroying a key needs confirmation")
             .with_hint("check that no copy of the storage needs it, then pass --yes"));
+    }
+    let key = crate::resource::read::get(context, Kind::StorageKey, name).await?;
+    if key.spec[field!(StorageKey, backed_up)] != true {
+        return Err(CliError::failed("no backup contains this key; nothing was changed")
+            .with_hint("run `argosy backup create`"));
     }
     let warning = format!("Files and snapshots that use storage key {name} become unreadable.");
     confirm::prompt_irreversible(context, &warning, &Irreversible::with_backup(name)).await

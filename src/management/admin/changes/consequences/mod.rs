@@ -156,6 +156,7 @@ impl Report<'_> {
             None if key.kind == Kind::Settings => Spec::Settings(self.before.settings()),
             None => {
                 self.ban(None, typed(new));
+                self.added_transfer(name, typed(new));
                 self.pinned_keys(name, None, typed(new));
                 return;
             }

@@ -137,6 +137,13 @@ impl Report<'_> {
         }
     }
 
+    pub(super) fn added_transfer(&mut self, name: &Name, new: Option<&Transfer>) {
+        if let Some(new) = new.filter(|new| new.mode == TransferMode::Retention) {
+            let predicate = format!("remove files from {} without delivering them", source(new));
+            self.breaks(self.one(Kind::Transfer, name), predicate);
+        }
+    }
+
     fn added_destinations(&mut self, name: &Name, old: &Transfer, new: &Transfer) {
         let was_encrypted = old.destinations.iter().any(|to| Protection::of(old, to).encrypts);
         for to in &new.destinations {
@@ -337,6 +344,13 @@ impl Report<'_> {
         let loses_theirs = loses(&old.verifying_certificates(), &new.verifying_certificates());
         let loses_proof = old.send.receipt == As2Receipt::Signed && new.send.receipt != As2Receipt::Signed;
         let [was_clear, is_clear] = [old, new].map(|as2| as2.url.as_deref().map(is_plain_http));
+        if old.url.is_some() && new.url.is_some() && old.url != new.url {
+            self.say(
+                Severity::Notice,
+                partner.iter().cloned(),
+                "be sent AS2 messages at another URL",
+            );
+        }
         let was = &old.receive;
         let is = &new.receive;
         self.breaks_if(
