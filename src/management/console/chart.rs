@@ -42,7 +42,7 @@ pub struct Series {
     pub class: &'static str,
 }
 
-/// Stacked columns over time, or a horizontal bar for each category.
+/// Columns over time with the series side by side, or a horizontal bar for each category.
 #[derive(Template)]
 #[template(path = "chart.html")]
 pub struct Chart {
@@ -68,6 +68,8 @@ struct Bar {
 
 struct Segment {
     class: &'static str,
+    left: String,
+    width: String,
     top: String,
     height: String,
 }
@@ -77,19 +79,17 @@ fn percent(value: f64) -> String {
 }
 
 impl Chart {
-    fn sums(&self) -> impl Iterator<Item = u64> {
-        self.points
-            .iter()
-            .map(|point| point.values.iter().copied().fold(0, u64::saturating_add))
+    fn values(&self) -> impl Iterator<Item = u64> {
+        self.points.iter().flat_map(|point| point.values.iter().copied())
     }
 
     /// Returns the sum of all values.
     pub fn total(&self) -> u64 {
-        self.sums().fold(0, u64::saturating_add)
+        self.values().fold(0, u64::saturating_add)
     }
 
     fn peak(&self) -> u64 {
-        self.sums().max().unwrap_or_default().max(1)
+        self.values().max().unwrap_or_default().max(1)
     }
 
     fn value_ticks(&self) -> Vec<Tick> {
@@ -116,26 +116,28 @@ impl Chart {
         let step = self.unit.step(self.peak());
         let axis_end = self.peak().div_ceil(step) as f64 * step as f64;
         let width = 100.0 / self.points.len() as f64;
+        let column = width * 0.8 / self.series.len() as f64;
         let mut bars = Vec::new();
         for (index, point) in self.points.iter().enumerate() {
             let mut text = point.label.clone();
-            let mut top = 100.0;
+            let left = width * (index as f64 + 0.1);
             let mut segments = Vec::new();
-            for (series, value) in self.series.iter().zip(&point.values) {
+            for (position, (series, value)) in self.series.iter().zip(&point.values).enumerate() {
                 text.push_str(&format!("\n{}: {}", series.label, self.unit.format(*value)));
                 if *value > 0 {
                     let height = (100.0 * *value as f64 / axis_end).max(MIN_LENGTH);
-                    top -= height;
                     segments.push(Segment {
                         class: series.class,
-                        top: percent(top),
+                        left: percent(left + column * position as f64),
+                        width: percent(column),
+                        top: percent(100.0 - height),
                         height: percent(height),
                     });
                 }
             }
             bars.push(Bar {
                 text,
-                left: percent(width * (index as f64 + 0.1)),
+                left: percent(left),
                 width: percent(width * 0.8),
                 segments,
             });

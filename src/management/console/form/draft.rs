@@ -9,8 +9,8 @@ use argosy_model::catalog::{ANY, Grant};
 use argosy_model::schema::{is_allow_list, member, properties, tag, variant};
 use serde_json::{Map, Value, json};
 
-/// The longest list of choices that is shown as checkboxes.
-const MAX_CHECKBOXES: usize = 16;
+/// The longest list of choices that is shown as checkboxes. The list of all kinds must fit.
+const MAX_CHECKBOXES: usize = 32;
 
 /// The way in which a value is edited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

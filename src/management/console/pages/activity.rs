@@ -154,6 +154,7 @@ impl<'a> EventRow<'a> {
             && self.event.tracking_id == other.event.tracking_id
             && self.event.account == other.event.account
             && self.event.node == other.event.node
+            && self.record["changes"] == other.record["changes"]
             && self.address() == other.address()
             && self.title() == other.title()
             && self.details() == other.details()
@@ -250,7 +251,8 @@ impl<'a> EventRow<'a> {
         let target = Some(field("target_storage"))
             .filter(|storage| !storage.is_empty())
             .map(|storage| format!("{storage}:{}", field("target")));
-        let changes = summary::changed_objects(self.record)
+        // The changed fields appear when the row is opened.
+        let changes = summary::changed_objects(&json!({ "objects": self.record["objects"] }))
             .replace("put ", "saved ")
             .replace("delete ", "deleted ");
         let protocol = if self.event.account.is_some() {

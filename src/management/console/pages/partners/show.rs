@@ -145,6 +145,12 @@ async fn page(ctx: &Context, name: String, test: Option<PartnerTest>) -> Result 
     if test.as_ref().is_some_and(PartnerTest::has_failed) && status.health != PartnerHealth::Disabled {
         status.health = PartnerHealth::Failing;
     }
+    if let Some(activity) = &mut status.activity {
+        let failed = &activity.failed_files;
+        activity
+            .files_today
+            .retain(|file| failed.iter().all(|other| other.id != file.id));
+    }
     let places = Places::load(ctx).await;
     render(&PartnerPage {
         ctx,
