@@ -10,7 +10,7 @@ use crate::support::cluster::Cluster;
 use crate::support::tls::{TestCa, TlsClient};
 use crate::support::{eventually, limits};
 
-const PORT: u16 = 8443;
+const PORT: u16 = 9990;
 
 #[test]
 #[ignore = "full: starts Chromium"]
@@ -19,7 +19,7 @@ fn newcomer_replaces_a_certificate_from_a_pfx_file() {
     cluster.create_storage("files", "relaxed");
     let spec = json!({ "self_signed": { "names": ["ftp.example.org"] } });
     cluster.api(0).put("/api/v1/certificates/shop", &spec).assert_ok();
-    let service = json!({ "type": "https", "port": PORT, "tls": { "certificates": ["shop"] } });
+    let service = json!({ "type": "ftps-implicit", "port": PORT, "tls": { "certificates": ["shop"] } });
     cluster.api(0).put("/api/v1/services/portal", &service).assert_ok();
     let assert_presented = |is_second: bool| {
         let stored = object(&cluster, "certificates/shop")["spec"].take();
@@ -44,9 +44,11 @@ fn newcomer_replaces_a_certificate_from_a_pfx_file() {
     };
 
     let mut console = Console::sign_in(&cluster, "owner");
-    for text in ["Settings", "Keys", "shop", "Replace"] {
+    for text in ["Settings", "Keys", "shop"] {
         console.click_text(text);
     }
+    console.wait_for_text("Download");
+    console.click_text("Replace");
     choose(&mut console, &[invoice.as_path()]);
     console.wait_for_text("invoice.pdf is not a key or certificate");
     console.assert_accessible();

@@ -92,7 +92,10 @@ fn drain_a_node() {
         console.open(&format!("/console/{page}"));
         console.wait_for_text(text);
     }
-    assert_eq!(console.evaluate("document.querySelectorAll('main button').length"), 0);
+    assert_eq!(
+        console.evaluate("document.querySelectorAll('main button:not(#more)').length"),
+        0
+    );
     console.screenshots("cluster-no-quorum");
 
     cluster.nodes[1].start();

@@ -176,7 +176,10 @@ fn viewer_reads_every_kind_and_changes_none() {
     let cluster = shared_cluster();
     let client = Client::sign_in(&cluster, "viewer");
     for kind in Kind::ALL {
-        let page = client.get(&format!("/console/resources/{}", kind.metadata().plural));
+        let mut page = client.get(&format!("/console/resources/{}", kind.metadata().plural));
+        if page.status == 303 {
+            page = client.get(page.header("location").unwrap());
+        }
         let page = page.assert_ok().text();
         assert!(
             !page.contains("/new\">New") && !page.contains("Review and save"),
@@ -259,6 +262,7 @@ fn newcomer_creates_a_storage_a_transfer_and_a_mail_handler() {
     for text in ["Cancel", "Review and save", "Save"] {
         console.click_text(text);
     }
+    console.click_text("Show and copy");
     console.wait_for_text("ssh-ed25519 ");
     console.assert_accessible();
     assert_eq!(object(&cluster, "storages/acme")["spec"]["password_set"], true);

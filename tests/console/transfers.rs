@@ -57,9 +57,9 @@ fn set_up_a_push_with_an_email_on_failure() {
     let mut console = Console::sign_in(&cluster, "owner");
     console.open("/console/setup");
     console.fill("Operators", "ops@example.org");
-    for text in ["Set operators", "Save"] {
-        console.click_text(text);
-    }
+    console.click_text("Set operators");
+    console.wait_for_text("Set up notifications");
+    console.click_text("Save");
     eventually("the operators are saved", TIMEOUT, || {
         let settings = cluster.api(0).get("/api/v1/settings/cluster").text();
         settings.contains("ops@example.org").then_some(()).ok_or(settings)

@@ -168,7 +168,8 @@ pub(crate) fn of_object(view: &View, partner: &Name, object: &Object<Spec>) -> V
     let mut found = Vec::new();
     let mut add = |location: StoragePath, ownership: Option<Ownership>| {
         // A mount can name the default archive or the files of other deleted partners, although it never opens them.
-        let ownership = ownership.filter(|_| folders::check_not_reserved("folder", &location.path).is_ok());
+        let is_reserved = folders::check_not_reserved("folder", &location.path).is_err();
+        let ownership = if is_reserved { None } else { ownership };
         found.push(PartnerFolder { location, ownership });
     };
     match &object.spec {

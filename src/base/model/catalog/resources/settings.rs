@@ -68,7 +68,7 @@ pub struct Settings {
     /// Who must use a second factor.
     #[schemars(title = "Second factor", extend("x-flag-prefix" = "mfa"))]
     pub mfa: MfaSettings,
-    /// Who is told, and through which server.
+    /// Who is notified, and through which server.
     #[schemars(title = "Mail")]
     pub mail: MailSettings,
     /// Thresholds for automatic bans after failed logins.
@@ -97,7 +97,7 @@ pub struct ApprovalSettings {
 #[derive(Debug, Clone, SmartDefault, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct MailSettings {
-    /// The addresses of the people who are told when something needs attention.
+    /// The addresses of the people who are notified when something needs attention.
     #[schemars(length(max = 20), inner(email, length(max = 254)), extend("uniqueItems" = true, "x-flag" = "operator"))]
     pub operators: Vec<String>,
     /// Tell the operators about files that have failed, are in doubt or cannot move.
@@ -112,7 +112,7 @@ pub struct MailSettings {
     #[default(true)]
     #[schemars(extend("x-flag" = "notify-expiring-credentials"))]
     pub expiring_credentials: bool,
-    /// Tell the operators about changes that wait for approval. They are always told of an emergency override.
+    /// Tell the operators about changes that wait for approval. They are always notified of an emergency override.
     #[default(true)]
     #[schemars(extend("x-flag" = "notify-change-requests"))]
     pub change_requests: bool,
