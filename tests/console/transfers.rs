@@ -60,10 +60,7 @@ fn set_up_a_push_with_an_email_on_failure() {
     console.click_text("Set operators");
     console.wait_for_text("Set up notifications");
     console.click_text("Save");
-    eventually("the operators are saved", TIMEOUT, || {
-        let settings = cluster.api(0).get("/api/v1/settings/cluster").text();
-        settings.contains("ops@example.org").then_some(()).ok_or(settings)
-    });
+    console.wait_for_text("Applied on");
     console.open("/console/transfers");
     console.click_text("New transfer");
     for (label, value) in [

@@ -228,22 +228,11 @@ impl Run<'_> {
         let node = &self.job.node;
         for response in node.member_reports(CALL_TIMEOUT).await {
             let enforced = response.result.as_ref().ok().map(|report| report.revision);
-            if enforced < Some(self.removal.revision) && !self.is_stale(enforced) {
+            if enforced < Some(self.removal.revision) {
                 return Some(response.member.name.to_string());
             }
         }
         None
-    }
-
-    /// Returns whether `max_staleness` has stopped a member that has missed the deletion, and is at revision `enforced`.
-    fn is_stale(&self, enforced: Option<u64>) -> bool {
-        let node = &self.job.node;
-        node.view().settings.values().any(|settings| {
-            // The member does not know of a limit that was set later.
-            let is_known = settings.revision <= enforced.unwrap_or(self.removal.revision - 1);
-            let limit = settings.spec.max_staleness;
-            is_known && limit.is_some_and(|max| node.clock.now() > self.removal.deleted_at + max.0 + MEMBER_TIMEOUT)
-        })
     }
 
     /// Does the work below `base`, and returns whether files are kept there afterwards.

@@ -288,7 +288,7 @@ mod tests {
             ("add a partner", "/partners/new"),
             ("add node", "/cluster"),
             ("rotate", "/keys"),
-            ("back up", "/resources/backup-schedules"),
+            ("back up", "/backup"),
             ("public_host", "/resources/settings?tab=General"),
             ("staleness", "/resources/settings?tab=Advanced"),
         ] {
