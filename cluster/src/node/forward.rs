@@ -169,15 +169,21 @@ impl<M: StateMachine> Node<M> {
         }
     }
 
-    /// Like [`check_leader_quorum`](Self::check_leader_quorum), but waits for heartbeats that are still in transit, as
-    /// they are after an election.
+    /// Like [`check_leader_quorum`](Self::check_leader_quorum), but waits for heartbeats that are still in transit, and
+    /// after an election for the followers' disks.
     pub(super) async fn confirm_leader_quorum(&self) -> Result<(), NoLeaderError> {
         let started = Instant::now();
+        let mut disk_time = Duration::ZERO;
         loop {
             let result = self.check_leader_quorum();
-            if !matches!(result, Err(NoLeaderError::Unconfirmed))
-                || started.elapsed() >= self.core.longest_round_trip(self.core.status().voters) * 2
-            {
+            if !matches!(result, Err(NoLeaderError::Unconfirmed)) {
+                return result;
+            }
+            if !self.core.has_committed_in_term() {
+                disk_time = limits::NEW_LEADER_TIMEOUT;
+            }
+            let transit_time = self.core.longest_round_trip(self.core.status().voters) * 2;
+            if started.elapsed() >= transit_time + disk_time {
                 return result;
             }
             tokio::time::sleep(limits::LEADER_POLL_INTERVAL).await;

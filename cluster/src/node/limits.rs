@@ -14,6 +14,8 @@ pub const MAX_FORWARDS_IN_FLIGHT: usize = 2;
 pub const PING_TIMEOUT: Duration = Duration::from_millis(300);
 /// Delay between attempts to find the leader.
 pub const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Maximum time that a request waits for a majority to respond to a new leader, which they do only after an fsync.
+pub const NEW_LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for a key request or key offer.
 pub const KEYS_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum time spent fetching a missing data key before unsealing fails.

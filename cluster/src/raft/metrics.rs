@@ -25,6 +25,15 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
         }
     }
 
+    /// Returns whether an entry of the current term is committed. It is not until a majority has stored the first entry of
+    /// a new leader.
+    pub fn has_committed_in_term(&self) -> bool {
+        let receiver = self.inner.raft.metrics();
+        let raft = receiver.borrow_watched();
+        raft.cluster_committed
+            .is_some_and(|committed| committed.leader_id.term == raft.current_term)
+    }
+
     /// Returns the term and index of the last entry in the log.
     pub fn last_log(&self) -> (u64, u64) {
         let receiver = self.inner.raft.data_metrics();

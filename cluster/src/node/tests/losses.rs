@@ -15,14 +15,17 @@ async fn writes_continue_after_leader_crash_and_it_catches_up() {
         let survivor = cluster.follower_index();
         cluster.machines[leader].kill();
         let started = Instant::now();
-        put(cluster.machines[survivor].node(), "a", "2").await;
+        let node = cluster.machines[survivor].node();
+        let result = node
+            .propose(new_request_id(), Put("a".into(), "2".into()), TIMEOUT)
+            .await;
         let elapsed = started.elapsed();
-        if elapsed < Duration::from_secs(3) {
+        if result.is_ok() && elapsed < Duration::from_secs(3) {
             break (leader, survivor);
         }
         // One fast attempt is enough, since a busy machine can delay any of them.
         attempts += 1;
-        assert!(attempts < 5, "{elapsed:?}");
+        assert!(attempts < 5, "{result:?} after {elapsed:?}");
         cluster.machines[leader].start().await;
         cluster
             .wait_until("all nodes see a quorum", |status| status.quorum)

@@ -330,9 +330,16 @@ fn new_request_id() -> RequestId {
     RequestId(crate::identity::random().unwrap())
 }
 
+/// Writes a value. Retries a rejection, because a busy machine can delay heartbeats until the quorum seems to be lost.
 async fn put(node: &Cluster<Map>, key: &str, value: &str) -> Committed<Option<String>> {
-    let committed = node
-        .propose(new_request_id(), Put(key.into(), value.into()), TIMEOUT)
-        .await;
-    committed.unwrap_or_else(|error| panic!("{error}: {:#?}", node.status()))
+    let started = Instant::now();
+    loop {
+        let command = Put(key.into(), value.into());
+        match node.propose(new_request_id(), command, TIMEOUT).await {
+            Ok(committed) => return committed,
+            Err(crate::ProposeError::Unavailable { .. }) if started.elapsed() < TIMEOUT => {}
+            Err(error) => panic!("{error}: {:?}", node.status()),
+        }
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
 }
