@@ -155,10 +155,10 @@ fn one_person_cannot_get_around_approval() {
     ] {
         approver.assert_refused(&format!("change-request approve {id}"), expected);
     }
-    anna.assert_refused(
-        &format!("change-request approve {}", request(&puppet, "account delete acme")),
-        "credential",
-    );
+    let by_puppet = request(&puppet, "account delete acme");
+    for approver in [&anna, &as_bert] {
+        approver.assert_refused(&format!("change-request approve {by_puppet}"), "credential");
+    }
     for line in [
         "settings set --approval-kind none",
         "administrator create another --role owner",

@@ -125,6 +125,7 @@ const OTHER_ROUTES: &[(&str, &str, &str)] = &[
     ("GET", "/api/v1/change-requests/{id}", "viewer"),
     ("POST", "/api/v1/change-requests/{id}/approve", "operator"),
     ("POST", "/api/v1/change-requests/{id}/reject", "operator"),
+    ("GET", "/api/v1/issued-passwords", "owner"),
     ("POST", "/api/v1/partners/{name}/onboarding", "operator"),
     ("GET", "/api/v1/partners/{name}/sheet", "viewer"),
     ("GET", "/api/v1/accounts/{name}/endpoints", "viewer"),

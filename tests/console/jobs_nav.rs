@@ -3,6 +3,8 @@
 use super::*;
 use crate::support::{concurrent_guard, shared_cluster};
 
+const ISSUED_PASSWORD: &str = "a phrase for the first day";
+
 #[test]
 fn list_of_host_keys_leads_to_the_keys_and_their_users() {
     let cluster = shared_cluster();
@@ -30,13 +32,32 @@ fn owner_delegates_a_business_unit_with_approval() {
     console.click_text("Save");
     for (name, result) in [("fiona", "Managed by fiona"), ("frank", "Managed by fiona, frank")] {
         console.fill("User name", name);
-        console.fill("Password", PASSWORD);
+        console.fill("Password", ISSUED_PASSWORD);
         console.click_text("Add the administrator");
         console.click_text("Save");
         console.wait_for_text(result);
     }
+    console.wait_for_text("Waiting for fiona, frank");
+    console.wait_for_text("You can turn it on after step 3");
     console.assert_accessible();
     console.screenshots("tenant-setup");
+    let line = ["settings", "set", "--approval-kind", "account", "--dry-run"];
+    let review = cluster.cli(0, &line, b"").assert_ok().combined();
+    assert!(review.contains("the password of fiona and frank"), "{review}");
+    for name in ["fiona", "frank"] {
+        let login = json!({ "username": name, "password": ISSUED_PASSWORD });
+        let anonymous = cluster.api(0).with_token(None);
+        let session = anonymous.post("/api/v1/login", &login).assert_ok().json();
+        let api = cluster.api(0).with_token(session["token"].as_str());
+        let change_to = |new: &str| {
+            let passwords = json!({ "password": ISSUED_PASSWORD, "new_password": new });
+            api.post("/api/v1/whoami/password", &passwords)
+        };
+        change_to(ISSUED_PASSWORD).assert_problem(&[422]);
+        change_to(PASSWORD).assert_ok();
+    }
+    console.click_text("Check again");
+    console.wait_for_text("No password change is pending");
     console.click_text("Turn on approval");
     console.click_text("Save");
     console.wait_for_text("Approval is on");

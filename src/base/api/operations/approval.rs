@@ -34,6 +34,17 @@ operations! {
     } -> Changed;
     /// Reject a change request, or withdraw your own.
     RejectChangeRequest: POST "/api/v1/change-requests/{id}/reject", Operator + Tenants { Path id: u64 } -> ChangeRequest;
+    /// List the operators and owners whose password another administrator may know.
+    ///
+    /// To approve each other's requests, they must change it before approval is turned on.
+    ListIssuedPasswords: GET "/api/v1/issued-passwords", Owner { Query read: ReadOptions } -> IssuedPasswords;
+}
+
+/// The enabled operators and owners whose password another administrator may know.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct IssuedPasswords {
+    /// The first 1,000 names.
+    pub administrators: Vec<String>,
 }
 
 /// Selects change requests.

@@ -180,6 +180,14 @@ pub fn trusted_approvers(before: &View, after: &View) -> Option<String> {
             warning += &format!(", and on none of them controlling `{}` at {servers}", provider.name);
         }
     }
+    let issued = super::approval::issued_passwords(after);
+    if !issued.is_empty() {
+        let names = super::consequences::bounded(issued.iter().map(String::as_str));
+        warning += &format!(
+            "; another administrator may know the password of {names}: those who got theirs from the same person \
+             cannot approve each other's requests unless they change it while approval is off"
+        );
+    }
     Some(warning)
 }
 

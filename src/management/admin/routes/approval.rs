@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use argosy_api::approval::{
-    self as api, ApproveChangeRequest, GetChangeRequest, ListChangeRequests, RejectChangeRequest, RequestPage,
-    RequestReview, RequestState,
+    self as api, ApproveChangeRequest, GetChangeRequest, IssuedPasswords, ListChangeRequests, ListIssuedPasswords,
+    RejectChangeRequest, RequestPage, RequestReview, RequestState,
 };
 use argosy_api::changes::Changed;
 use argosy_api::options::{Consistency, ReadOptions};
@@ -14,7 +14,7 @@ use argosy_model::catalog::{ApprovalOptions, Decision, Kind, ObjectKey, Outcome,
 use argosy_node::local_user;
 use futures_util::FutureExt;
 
-use crate::changes::approval::describe;
+use crate::changes::approval::{describe, issued_passwords};
 use crate::changes::enforced::{self, EnforcementTarget};
 use crate::changes::partner_folders::PartnerFolders;
 use crate::changes::{partner_files, plan, propose};
@@ -24,7 +24,19 @@ use crate::security::authn::Caller;
 use crate::{limits, problem};
 
 pub(super) fn routes() -> Vec<Route> {
-    vec![route(list), route(show), route(approve), route(reject)]
+    vec![
+        route(list),
+        route(show),
+        route(approve),
+        route(reject),
+        route(list_issued_passwords),
+    ]
+}
+
+async fn list_issued_passwords(call: Call, request: ListIssuedPasswords) -> Result<IssuedPasswords, Problem> {
+    let view = read_view(&call, &request.read).await?;
+    let administrators = issued_passwords(&view);
+    Ok(IssuedPasswords { administrators })
 }
 
 async fn list(

@@ -1,5 +1,6 @@
-//! Delegates a business unit: its tenant, then its administrators, and then approval.
+//! Delegates a business unit: its tenant, then its administrators and their passwords, and then approval.
 
+use argosy_api::approval::ListIssuedPasswords;
 use argosy_api::field;
 use argosy_model::catalog::{Administrator, Settings};
 
@@ -32,6 +33,8 @@ struct SetupPage<'a> {
     storages: Vec<String>,
     administrators: Vec<String>,
     owners: Vec<String>,
+    /// The administrators of the tenant whose password another administrator may know.
+    issued: Vec<String>,
 }
 
 async fn show(ctx: Context) -> Result {
@@ -44,12 +47,18 @@ async fn show(ctx: Context) -> Result {
     }
     let storages = super::storages::own(&ctx).await?;
     let all = ctx.objects(Kind::Administrator, MAX_ADMINISTRATORS).await?;
+    let issued = ctx
+        .call(ListIssuedPasswords {
+            read: Default::default(),
+        })
+        .await?;
     let mut page = SetupPage {
         ctx: &ctx,
         tenant,
         storages: storages.iter().map(|storage| storage.name.to_string()).collect(),
         administrators: Vec::new(),
         owners: Vec::new(),
+        issued: issued.administrators,
     };
     for person in all
         .iter()
@@ -65,6 +74,7 @@ async fn show(ctx: Context) -> Result {
             page.owners.push(person.name.to_string());
         }
     }
+    page.issued.retain(|name| page.administrators.contains(name));
     render(&page)
 }
 

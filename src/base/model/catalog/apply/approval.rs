@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use argosy_state_machine::Change;
+use argosy_util::text::enumerate;
 
 use super::{Author, Catalog, Prepared, Touched, actor_rights, authorize, prepare};
 use crate::catalog::limits::{
@@ -19,6 +20,8 @@ use crate::ids::Name;
 
 /// Maximum number of owners among whom two independent ones are sought.
 const MAX_COMPARED_OWNERS: usize = 500;
+/// Maximum number of owners that a rejection names.
+const MAX_NAMED_OWNERS: usize = 10;
 
 impl Catalog {
     /// Stores `command`, which would lead to `next`, as a change request.
@@ -211,29 +214,45 @@ pub(super) fn check_approvers(
     before: &View,
     prepared: &Prepared,
     person: Option<&Person>,
-    at: UnixMillis,
+    command: &Command,
 ) -> Result<(), Rejection> {
     if before.approval_settings().is_some() || prepared.next.approval_settings().is_none() {
         return Ok(());
     }
     // The same change may create the owners.
     let mut next = prepared.next.clone();
-    record_issuers(before, &mut next, &prepared.touched, person);
+    record_issuers(before, &mut next, &prepared.touched, person, command);
     let has_external_owners = next
         .identity_providers
         .values()
         .flat_map(|provider| provider.spec.role_mappings())
         .any(|mapping| mapping.admin_role == Some(AdminRole::Owner));
-    let owners = Vec::from_iter(local_owners(&next, at).into_iter().take(MAX_COMPARED_OWNERS));
+    let owners = Vec::from_iter(local_owners(&next, command.at).into_iter().take(MAX_COMPARED_OWNERS));
     let has_approver = |owner: &Person| owners.iter().any(|other| other.is_independent_of(owner));
     if has_external_owners || owners.iter().any(has_approver) {
         return Ok(());
     }
-    Err(Violation::NoApprover.into())
+    Err(missing_approver(&next).into())
 }
 
-/// Returns who is behind each password and token that has the rights of an owner at the time `at`.
-fn local_owners(view: &View, at: UnixMillis) -> BTreeSet<Person> {
+/// Explains why no two owners are independent. It names those for whom a new password would help.
+fn missing_approver(view: &View) -> Violation {
+    let owners = Vec::from_iter(owners_with_password(view).into_iter().take(MAX_COMPARED_OWNERS));
+    let names: Vec<&str> = owners
+        .iter()
+        .filter(|owner| owner.has_issued_credential() && owners.iter().any(|other| !other.is_related_to(owner)))
+        .filter_map(|owner| owner.administrator.as_ref().map(Name::as_str))
+        .take(MAX_NAMED_OWNERS)
+        .collect();
+    if names.is_empty() {
+        return Violation::NoApprover;
+    }
+    Violation::IssuedPasswords {
+        owners: enumerate(names),
+    }
+}
+
+fn owners_with_password(view: &View) -> BTreeSet<Person> {
     let mut owners = BTreeSet::new();
     for administrator in view.administrators.values() {
         let spec = &administrator.spec;
@@ -241,6 +260,12 @@ fn local_owners(view: &View, at: UnixMillis) -> BTreeSet<Person> {
             owners.insert(Person::administrator(view, &administrator.name));
         }
     }
+    owners
+}
+
+/// Returns who is behind each password and token that has the rights of an owner at the time `at`.
+fn local_owners(view: &View, at: UnixMillis) -> BTreeSet<Person> {
+    let mut owners = owners_with_password(view);
     for token in view.api_tokens.values() {
         let actor = Actor::Administrator {
             name: token.spec.administrator.name().clone(),
@@ -254,12 +279,23 @@ fn local_owners(view: &View, at: UnixMillis) -> BTreeSet<Person> {
     owners
 }
 
+/// Returns whether `person` has signed in with the password of `name`, and `command` only replaces that password.
+fn is_change_by_holder(view: &View, name: &Name, person: Option<&Person>, command: &Command) -> bool {
+    let Actor::Session(session) = &command.actor else {
+        return false;
+    };
+    // In an approved change, the session is the approver's and `person` is the requester.
+    person.is_some_and(|person| person.administrator.as_ref() == Some(name))
+        && session.changes_own_password(view, &command.transaction)
+}
+
 /// Records who has issued the credentials of administrators among `touched`, and returns the changed rows.
 pub(super) fn record_issuers(
     before: &View,
     next: &mut View,
     touched: &Touched,
     person: Option<&Person>,
+    command: &Command,
 ) -> Vec<Change> {
     let mut changes = Vec::new();
     let has_approval = before.approval_settings().is_some();
@@ -275,7 +311,19 @@ pub(super) fn record_issuers(
                 false
             }
             (Some(Spec::Administrator(old)), Some(Spec::Administrator(new))) => {
-                new.password.is_some() && old.password != new.password
+                if new.password.is_none() || old.password == new.password {
+                    false
+                } else if is_change_by_holder(before, &key.name, person, command) {
+                    // Under approval this proves nothing, because an issuer may have signed in to make the change.
+                    if !has_approval {
+                        changed_row = next.change_requests.reclassify(key, Issuance::Known, Issuance::SetUp);
+                    }
+                    false
+                } else {
+                    // A rollback or an export can restore a password that the holder had replaced.
+                    changed_row = next.change_requests.reclassify(key, Issuance::SetUp, Issuance::Known);
+                    true
+                }
             }
             (Some(Spec::ApiToken(old)), Some(Spec::ApiToken(new))) => {
                 old.secret_hash != new.secret_hash || old.administrator != new.administrator
@@ -283,18 +331,17 @@ pub(super) fn record_issuers(
             (Some(Spec::IdentityProvider(old)), Some(Spec::IdentityProvider(new))) => {
                 // Approving a role does not vouch for a server that one person has chosen earlier.
                 if has_approval && new.grants_roles_beyond(&old) {
-                    changed_row = Some(next.change_requests.reissue(key));
+                    changed_row = next.change_requests.reclassify(key, Issuance::SetUp, Issuance::Known);
                 }
                 old.source.servers() != new.source.servers()
             }
             (old, Some(_)) => old.is_none(),
         };
-        let issuance = if !has_approval {
-            Issuance::BeforeApproval
-        } else if key.kind == Kind::IdentityProvider {
-            Issuance::Reviewed
-        } else {
-            Issuance::UnderApproval
+        let issuance = match put.as_ref().map(|put| &put.object.spec) {
+            Some(Spec::IdentityProvider(_)) if has_approval => Issuance::Reviewed,
+            Some(Spec::IdentityProvider(_)) => Issuance::SetUp,
+            Some(Spec::Administrator(new)) if !has_approval && new.password.is_none() => Issuance::SetUp,
+            _ => Issuance::Known,
         };
         if is_issued && let Some(person) = person {
             changed_row = Some(next.change_requests.add_issuer(key, person, issuance));

@@ -230,7 +230,7 @@ impl Catalog {
             person: approval::issuer(&self.view, command),
             justification,
         };
-        approval::check_approvers(&self.view, &prepared, author.person.as_ref(), command.at)?;
+        approval::check_approvers(&self.view, &prepared, author.person.as_ref(), command)?;
         Ok((Outcome::Applied, self.commit(revision, command, &author, prepared)))
     }
 
@@ -246,6 +246,7 @@ impl Catalog {
             &mut next,
             &touched,
             author.person.as_ref(),
+            command,
         ));
         let before = std::mem::replace(&mut self.view, next);
         for (key, _) in touched.iter().filter(|(_, put)| put.is_none()) {

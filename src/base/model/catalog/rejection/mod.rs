@@ -176,7 +176,7 @@ pub enum Denial {
         "you cannot approve a request of {requester}, because one of you has issued the other's credential, or one \
          person has issued both"
     )]
-    #[hint("ask another administrator")]
+    #[hint("ask another administrator; a new password does not help while approval is on")]
     RelatedApprover { requester: String },
     #[error("only nodes may report account usage")]
     UsageReportByNonNode,
@@ -442,6 +442,9 @@ pub enum Violation {
     #[error("approval cannot be turned on, because no owner could approve the request of another")]
     #[hint("first give two owners a password or token on a node, or map a group of an identity provider to that role")]
     NoApprover,
+    #[error("approval cannot be turned on, because another administrator may know the password of {owners}")]
+    #[hint("first have them change it, in their profile in the console or with `argosy login --change-password`")]
+    IssuedPasswords { owners: String },
     #[error("change request {id} is {state}, so nothing was changed")]
     #[hint("`argosy change-request show {id}` has the details")]
     ChangeRequestClosed { id: u64, state: RequestState },

@@ -238,6 +238,7 @@ impl Violation {
             | Self::TooManyChangeRequests
             | Self::UnknownChangeRequest { id: _ }
             | Self::NoApprover
+            | Self::IssuedPasswords { owners: _ }
             | Self::ChangeRequestClosed { id: _, state: _ }
             | Self::NoKeptFiles
             | Self::TooManyRemovals { max: _ }

@@ -35,8 +35,7 @@ impl ChangeRequests {
     pub(crate) fn add_issuer(&mut self, key: &ObjectKey, person: &Person, issuance: Issuance) -> Change {
         let mut issuers = self.issuers_of(key);
         for (alias, inherited) in &person.issuers.0 {
-            let is_reviewed = issuance == Issuance::Reviewed;
-            issuers.add(alias, if is_reviewed { issuance } else { *inherited });
+            issuers.add(alias, issuance.min(*inherited));
         }
         for alias in &person.aliases {
             issuers.add(alias, issuance);
@@ -44,15 +43,17 @@ impl ChangeRequests {
         self.issuers.put(Issuers::key(key), issuers)
     }
 
-    /// Treats those who set up `key` before approval was turned on as if they had issued it now.
-    pub(crate) fn reissue(&mut self, key: &ObjectKey) -> Change {
+    /// Moves the issuers of `key` from one level of trust to another. Returns the row if it has changed.
+    pub(crate) fn reclassify(&mut self, key: &ObjectKey, from: Issuance, to: Issuance) -> Option<Change> {
         let mut issuers = self.issuers_of(key);
+        let mut is_changed = false;
         for issuance in issuers.0.values_mut() {
-            if *issuance == Issuance::BeforeApproval {
-                *issuance = Issuance::UnderApproval;
+            if *issuance == from {
+                *issuance = to;
+                is_changed = true;
             }
         }
-        self.issuers.put(Issuers::key(key), issuers)
+        is_changed.then(|| self.issuers.put(Issuers::key(key), issuers))
     }
 
     /// Forgets the issuers of an object that has been deleted.
@@ -72,10 +73,11 @@ impl ChangeRequests {
 pub(crate) enum Issuance {
     /// The server of a provider was chosen in a change that needed approval.
     Reviewed,
-    /// No change needed approval yet.
-    BeforeApproval,
-    /// Changes needed approval, but no review could show who else gets the credential.
-    UnderApproval,
+    /// Before approval was turned on, the issuer chose the server of a provider, created an administrator without a
+    /// password, or set a password that its holder then replaced.
+    SetUp,
+    /// The issuer may be able to sign in with it.
+    Known,
 }
 
 /// The aliases of the people who may know a credential, because they or an administrator of their making issued it.
@@ -212,20 +214,32 @@ impl Person {
         !self.aliases.is_disjoint(&other.aliases)
     }
 
-    /// Returns whether neither has issued the other's credential, and nobody has issued both.
+    /// Returns whether another administrator may know the credential.
+    pub fn has_issued_credential(&self) -> bool {
+        self.issuers.0.iter().any(|(alias, issuance)| {
+            *issuance == Issuance::Known && alias != SOCKET_USER && !self.aliases.contains(alias)
+        })
+    }
+
+    /// Returns whether both may be the same person, or one has issued the other's credential.
+    pub(crate) fn is_related_to(&self, other: &Self) -> bool {
+        // A user who maintains the servers of her own provider has not thereby issued her colleagues' credentials.
+        let are_colleagues = self.provider.is_some() && self.provider == other.provider;
+        let has_issued = !are_colleagues && (self.issuers.includes(other) || other.issuers.includes(self));
+        self.may_be(other) || has_issued
+    }
+
+    /// Returns whether neither has issued the other's credential, and no issuer of both may still know one of them.
     ///
-    /// The first owner has issued all credentials, so a common issuer counts only since approval is needed.
+    /// The user of the local socket does not count as a common issuer, because that user can override approval.
     pub fn is_independent_of(&self, other: &Self) -> bool {
         let own = &self.issuers.0;
         let theirs = &other.issuers.0;
         let is_common = |(alias, issuance): (&String, &Issuance)| {
-            let counts = |also: &Issuance| [*also, *issuance].contains(&Issuance::UnderApproval);
+            let counts = |also: &Issuance| [*also, *issuance].contains(&Issuance::Known);
             alias != SOCKET_USER && theirs.get(alias).is_some_and(counts)
         };
-        // A user who maintains the servers of her own provider has not thereby issued her colleagues' credentials.
-        let are_colleagues = self.provider.is_some() && self.provider == other.provider;
-        let has_issued = !are_colleagues && (self.issuers.includes(other) || other.issuers.includes(self));
-        !self.may_be(other) && !has_issued && !own.iter().any(is_common)
+        !self.is_related_to(other) && !own.iter().any(is_common)
     }
 }
 

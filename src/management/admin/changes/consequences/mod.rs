@@ -115,7 +115,7 @@ fn words(text: impl Into<String>) -> [Subject; 1] {
     [Subject::Words(text.into())]
 }
 
-fn bounded<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
+pub(super) fn bounded<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
     let names = Vec::from_iter(names);
     let more = format!("{} more", names.len().saturating_sub(MAX_NAMED));
     let mut shown: Vec<&str> = names.iter().copied().take(MAX_NAMED).collect();

@@ -92,6 +92,13 @@ async fn change_password(Call { api, caller, .. }: Call, request: ChangeOwnPassw
         let rule = format!("must not exceed {MAX_PASSWORD_BYTES} bytes");
         return Err(Problem::invalid("new_password", rule));
     }
+    // Approval relies on the issuer of the old password not knowing the new one.
+    if *new == *old {
+        return Err(Problem::invalid(
+            "new_password",
+            "must differ from the current password",
+        ));
+    }
     if let Some(violation) = password_policy::administrator_violation(&new, name.as_str()) {
         return Err(Problem::invalid("new_password", violation));
     }

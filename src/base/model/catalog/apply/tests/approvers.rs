@@ -20,9 +20,21 @@ fn external(provider: &str, user: &str, subject: &str) -> Actor {
         groups: vec!["staff".to_owned()],
         ..ExternalIdentity::new(name(provider), name(user), UnixMillis(0))
     };
+    session(AdminUser::External(Box::new(identity)))
+}
+
+fn signed_in(fixture: &Fixture, user: &str) -> Actor {
+    let revision = fixture.catalog.view.revision_of(&key(Kind::Administrator, user));
+    session(AdminUser::Local {
+        name: name(user),
+        revision: revision.unwrap(),
+    })
+}
+
+fn session(user: AdminUser) -> Actor {
     Actor::Session(Box::new(AdminSession {
         id: [0; 16],
-        user: AdminUser::External(Box::new(identity)),
+        user,
         totp: None,
         started_at: UnixMillis(0),
         expires_at: UnixMillis(1000),
@@ -170,6 +182,118 @@ fn turning_approval_on_needs_an_approver_and_revokes_join_tokens() {
         assert_eq!(fixture.apply_as_root(change), Outcome::Applied);
     }
     assert!(fixture.catalog.view.join_tokens.is_empty());
+}
+
+/// A step in the setup of the owners fiona and frank.
+#[derive(Debug, Clone, Copy)]
+enum SetupStep {
+    /// Anna sets both passwords.
+    Issue,
+    /// Both sign in and change their password.
+    Replace,
+    /// Only fiona does.
+    ReplaceOne,
+    /// Both passwords are changed with the tokens.
+    ReplaceWithTokens,
+    /// The passwords that anna has set are restored on a node.
+    Restore,
+    /// Both sign in and create a token.
+    CreateTokens,
+    TurnOn,
+    TurnOff,
+}
+
+fn set_password(user: &str, hash: &str) -> Transaction {
+    let mut administrator = Administrator::new(AdminRole::Owner);
+    administrator.password = Some(PasswordHash(hash.to_owned()));
+    put(user, administrator.into())
+}
+
+fn perform(fixture: &mut Fixture, step: SetupStep) {
+    for user in ["fiona", "frank"] {
+        let replace = set_password(user, &fixture.revision.to_string());
+        let (actor, change) = match step {
+            SetupStep::ReplaceOne | SetupStep::TurnOn | SetupStep::TurnOff if user == "frank" => continue,
+            SetupStep::Issue => (local("anna"), set_password(user, "issued")),
+            SetupStep::Replace | SetupStep::ReplaceOne => (signed_in(fixture, user), replace),
+            SetupStep::ReplaceWithTokens => (local(user), replace),
+            SetupStep::Restore => (root(), set_password(user, "issued")),
+            SetupStep::CreateTokens => {
+                let mut change = new_owner(user);
+                change.puts.retain(|(_, spec)| spec.kind() == Kind::ApiToken);
+                (signed_in(fixture, user), change)
+            }
+            SetupStep::TurnOn => (local("anna"), turn_on()),
+            SetupStep::TurnOff => (root(), put("cluster", Settings::default().into())),
+        };
+        assert_eq!(fixture.apply_as(actor, change), Outcome::Applied, "{step:?}");
+    }
+}
+
+#[test]
+fn no_approval_while_one_person_may_know_both_credentials() {
+    use SetupStep::{CreateTokens, Issue, Replace, ReplaceOne, ReplaceWithTokens, Restore, TurnOff, TurnOn};
+    let password: fn(&Fixture, &str) -> Actor = signed_in;
+    let token: fn(&Fixture, &str) -> Actor = |_, user| local(user);
+    for (steps, credential, is_approved) in [
+        (vec![Issue, TurnOn], password, false),
+        (vec![Issue, TurnOn, Replace], password, false),
+        (vec![Issue, ReplaceOne, TurnOn], password, false),
+        (vec![Issue, Replace, Issue, TurnOn], password, false),
+        (vec![Issue, Replace, TurnOn, Restore], password, false),
+        (vec![Issue, CreateTokens, ReplaceWithTokens, TurnOn], password, false),
+        (vec![Issue, CreateTokens, Replace, TurnOn], token, false),
+        (vec![Issue, CreateTokens, Replace, TurnOn], password, true),
+        (vec![Issue, Replace, CreateTokens, TurnOn], token, true),
+        (vec![Issue, Replace, TurnOn, Replace], password, true),
+        (vec![Issue, TurnOn, TurnOff, Replace, TurnOn], password, true),
+    ] {
+        let mut fixture = with_owners();
+        for step in &steps {
+            perform(&mut fixture, *step);
+        }
+        let fiona = credential(&fixture, "fiona");
+        let frank = credential(&fixture, "frank");
+        let id = request(&mut fixture, fiona.clone(), new_owner("carl"));
+        assert_eq!(fixture.apply_as(local("anna"), decision(id, true)), related_to(&fiona));
+        let expected = if is_approved {
+            Outcome::Applied
+        } else {
+            related_to(&fiona)
+        };
+        assert_eq!(fixture.apply_as(frank, decision(id, true)), expected, "{steps:?}");
+        fixture.check_restored();
+    }
+}
+
+#[test]
+fn turning_approval_on_names_the_owners_who_must_change_their_password() {
+    let mut fixture = Fixture::new();
+    assert_eq!(fixture.apply_as_root(new_owner("anna")), Outcome::Applied);
+    for (step, owners) in [(SetupStep::Issue, "fiona and frank"), (SetupStep::ReplaceOne, "frank")] {
+        perform(&mut fixture, step);
+        let owners = owners.to_owned();
+        let expected = Outcome::Rejected(Violation::IssuedPasswords { owners }.into());
+        assert_eq!(fixture.apply_as_root(turn_on()), expected);
+    }
+    let earlier = signed_in(&fixture, "frank");
+    perform(&mut fixture, SetupStep::Replace);
+    let ended = Outcome::Rejected(Denial::AdministratorChanged.into());
+    assert_eq!(fixture.apply_as(earlier, turn_on()), ended);
+    perform(&mut fixture, SetupStep::TurnOn);
+}
+
+#[test]
+fn issued_password_does_not_relate_the_users_of_a_provider() {
+    let mut fixture = with_owners();
+    perform(&mut fixture, SetupStep::Issue);
+    let fiona = signed_in(&fixture, "fiona");
+    let change = put("sso", provider("https://sso.example", Some(AdminRole::Owner)));
+    assert_eq!(fixture.apply_as(fiona, change), Outcome::Applied);
+    perform(&mut fixture, SetupStep::TurnOn);
+    let id = request(&mut fixture, external("sso", "dora", "1"), new_owner("carl"));
+    let outcome = fixture.apply_as(external("sso", "erin", "2"), decision(id, true));
+    assert_eq!(outcome, Outcome::Applied);
 }
 
 /// Returns the transaction that replaces top-level `fields` of an object.
