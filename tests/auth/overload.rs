@@ -91,7 +91,7 @@ fn simultaneous_logins_from_one_address_all_succeed() {
 }
 
 #[test]
-fn rejected_client_is_told_why() {
+fn rejected_client_gets_the_reason() {
     let shared = shared_cluster();
     let account = Account::create(&shared);
     let messages = [

@@ -6,6 +6,7 @@ use argosy_admin::dto;
 use argosy_api::field;
 use argosy_model::catalog::{Account as AccountSpec, Contact, Kind, Partner};
 use argosy_model::ids::{Name, skeleton};
+use argosy_util::error::Message;
 use serde_json::{Value, json};
 
 use super::model::{Account, Effect, printable};
@@ -41,7 +42,7 @@ impl Partners {
     ///
     /// # Errors
     /// Says why the account cannot belong to that partner.
-    pub fn add(&mut self, account: &mut Account, account_spec: &mut Value) -> Result<(), String> {
+    pub fn add(&mut self, account: &mut Account, account_spec: &mut Value) -> Result<(), Message> {
         let details = std::mem::take(&mut account.partner);
         if details.name.is_empty() {
             if details != PartnerDetails::default() {
@@ -50,7 +51,8 @@ impl Partners {
             }
             return Ok(());
         }
-        let name = Name::parse(&details.name).map_err(|error| format!("its partner is invalid: {error}"))?;
+        let name =
+            Name::parse(&details.name).map_err(|error| Message::new(format!("its partner is invalid: {error}")))?;
         let tenant = account_spec[field!(AccountSpec, tenant)].clone();
         let mut new = json!({});
         if !tenant.is_null() {
@@ -58,10 +60,12 @@ impl Partners {
         }
         let (known, spec) = self.0.entry(skeleton(name.as_str())).or_insert((name.clone(), new));
         if *known != name {
-            return Err(format!("the name of its partner looks like `{known}`"));
+            return Err(Message::new(format!("the name of its partner looks like `{known}`")));
         }
         if spec[field!(Partner, tenant)] != tenant {
-            return Err(format!("an earlier account of partner `{name}` has another tenant"));
+            return Err(Message::new(format!(
+                "an earlier account of partner `{name}` has another tenant"
+            )));
         }
         account_spec[field!(AccountSpec, partner)] = json!(name);
         for (field, text) in [

@@ -99,7 +99,7 @@ pub fn convert(mut import: Import, source: &str, options: &Options) -> Converted
                 .err()
                 .map(|problem| problem.detail),
         };
-        let problem = problem.or_else(|| partners.add(&mut account, &mut spec).err());
+        let problem = problem.or_else(|| partners.add(&mut account, &mut spec).err().map(|error| error.detail));
         match problem {
             Some(problem) => account.report(Effect::Skipped, "account", format!("{problem}; create it by hand")),
             None => {

@@ -107,7 +107,7 @@ impl<R: Records<D::Handle>, S: Source, D: Destinations> Protocol<'_, R, S, D> {
     }
 
     /// Gives a file new attempts at an operator's request. Outputs that are in doubt are sent again only if the file is
-    /// held for that reason, because otherwise the operator has not been told of the risk.
+    /// held for that reason, because otherwise the operator has not been warned of the risk.
     pub async fn retry(&self, mut record: Record<D::Handle>) -> Result<Outcome, Fenced> {
         record.release();
         self.save(&mut record).await?;

@@ -1,4 +1,4 @@
-//! The HTML form of all mail for people. It is derived from the text, so the two always say the same.
+//! The HTML form of all mail for people. It is derived from the text, so both have the same content.
 //!
 //! Blank lines separate the blocks of the text. A block is a quotation if its lines start with `> `, a command if they are
 //! indented, a table if it has several lines that are all `Label: value`, and otherwise a paragraph. Only a URL that has a

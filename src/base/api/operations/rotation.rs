@@ -128,7 +128,7 @@ pub struct RotationStatus {
     pub switch_at: Option<UnixMillis>,
     /// The old key, from the switch until it is retired.
     pub previous: Option<PublicKey>,
-    /// Who must be told.
+    /// Who must be notified.
     pub users: KeyUsers,
     /// The text to send them, during a rotation.
     pub announcement: Option<String>,

@@ -385,7 +385,7 @@ impl<'a> FolderUsers<'a> {
             } else if folder.ownership.is_none() {
                 Some(StayReason::NotOwned)
             } else {
-                // Whoever shares an entire folder of the partner also shares those within it.
+                // Sharing an entire folder of the partner also shares those within it.
                 let outer = plans.iter().find(|outer| {
                     outer.used_by.is_some()
                         && location.is_within(&outer.folder.location)

@@ -40,7 +40,7 @@ impl Runs {
 
     /// Records an attempt, which answers the requests that were made before [`read`](Self::read).
     pub async fn finish(mut self, lease: &Lease, at: UnixMillis, error: Option<String>) -> Result<(), LeaseError> {
-        // Whoever sees that the request was served must also see its error.
+        // A reader that sees that the request was served must also see its error.
         lease.report(error).await?;
         self.last = Some(at);
         self.served = self.requested;

@@ -1,4 +1,4 @@
-//! Decides who is told about an event or a credential, and in which words.
+//! Decides who is notified of an event or a credential, and in which words.
 
 use argosy_events::partners::PartnerRole;
 use argosy_events::prose::{self, format_time};
@@ -13,7 +13,7 @@ use argosy_util::text::{capitalize, excerpt};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// The events that someone is told about.
+/// The events that cause a notification.
 pub(super) const EVENTS: &[EventType] = &[
     EventType::TransferFailed,
     EventType::TransferInDoubt,
@@ -35,7 +35,7 @@ pub(super) enum Topic {
     Expiring = 2,
 }
 
-/// People who are told the same.
+/// People who get the same notifications.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Audience {
@@ -123,7 +123,7 @@ impl Item {
     }
 }
 
-/// Something that an audience is to be told.
+/// A notification for an audience.
 #[derive(Debug, Clone)]
 pub(super) struct Notice {
     pub audience: Audience,
@@ -140,7 +140,7 @@ pub(crate) struct Expiring {
 }
 
 impl Expiring {
-    /// Describes a credential of `owner`. The partner of that is told only if there is a sentence for it.
+    /// Describes a credential of `owner`. Its partner is notified only if there is a sentence for it.
     pub(crate) fn new(view: &View, owner: &ObjectKey, key: &str, sentence: &str, for_partner: Option<String>) -> Self {
         let notice = |audience: Audience, sentence: &str| Notice {
             audience,
@@ -200,7 +200,7 @@ pub(super) async fn of_record(view: &View, tracker: &dyn Tracker, record: &Recor
         topic,
         item: for_operators(&recorded, &fields),
     }];
-    for audience in partners_to_tell(&recorded.attribution) {
+    for audience in partners_to_notify(&recorded.attribution) {
         if audience.addresses(view, topic).is_empty() {
             continue;
         }
@@ -238,8 +238,8 @@ fn for_operators(RecordedEvent { event, attribution }: &RecordedEvent, fields: &
 }
 
 /// Returns the partner that an event belongs to, the sender of its file, and its recipient. One of several recipients is
-/// not told, because it may have the file.
-pub(super) fn partners_to_tell(attribution: &Attribution) -> Vec<Audience> {
+/// not notified, because it may have the file.
+pub(super) fn partners_to_notify(attribution: &Attribution) -> Vec<Audience> {
     let mut partners = attribution.partners();
     let recipients = partners
         .iter()

@@ -16,8 +16,8 @@ use super::notice::{Audience, Expiring, Item, Notice, Topic};
 
 /// The start of the keys of digests in the state of the job.
 const DIGEST_PREFIX: &str = "digest/";
-/// The start of the keys that say that an audience has been told about a credential.
-const TOLD_PREFIX: &str = "told/";
+/// The start of the keys that record that an audience has been notified of a credential.
+const NOTIFIED_PREFIX: &str = "notified/";
 
 /// How long the first notice waits for others.
 const GATHER_TIME: Duration = Duration::from_secs(2);
@@ -41,7 +41,7 @@ const MAX_ERROR_CHARS: usize = 400;
 /// Maximum number of mails that are sent at once. Microsoft 365 allows three connections.
 const MAX_CONCURRENT: usize = 3;
 
-/// What one address is still to be told about one topic.
+/// The pending notifications for one address and topic.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Digest {
     audience: Audience,
@@ -118,7 +118,7 @@ impl Digest {
 #[derive(Default)]
 pub(super) struct Outbox {
     digests: BTreeMap<String, Digest>,
-    told: BTreeSet<String>,
+    notified: BTreeSet<String>,
     /// The keys that have not been stored since they changed.
     changed: BTreeSet<String>,
 }
@@ -128,8 +128,8 @@ impl Outbox {
     pub fn restore(&mut self, key: String, json: &[u8]) -> serde_json::Result<()> {
         if key.starts_with(DIGEST_PREFIX) {
             self.digests.insert(key, serde_json::from_slice(json)?);
-        } else if key.starts_with(TOLD_PREFIX) {
-            self.told.insert(key);
+        } else if key.starts_with(NOTIFIED_PREFIX) {
+            self.notified.insert(key);
         }
         Ok(())
     }
@@ -140,7 +140,7 @@ impl Outbox {
         for key in std::mem::take(&mut self.changed) {
             let value = match self.digests.get(&key) {
                 Some(digest) => Some(serde_json::to_string(digest)?),
-                None => self.told.contains(&key).then(|| "true".to_owned()),
+                None => self.notified.contains(&key).then(|| "true".to_owned()),
             };
             changes.push((key, value));
         }
@@ -175,17 +175,18 @@ impl Outbox {
 
     /// Adds the notices that are new, given `all` credentials that have reached a threshold.
     pub fn add_expiring<'a>(&mut self, view: &View, all: impl Iterator<Item = &'a Expiring>, now: UnixMillis) {
-        let mut told = BTreeSet::new();
+        let mut notified = BTreeSet::new();
         for expiring in all {
             for notice in &expiring.notices {
-                let key = format!("{TOLD_PREFIX}{}/{:x}", notice.audience.key(), expiring.key);
-                if self.told.contains(&key) || self.add(view, notice, now) {
-                    told.insert(key);
+                let key = format!("{NOTIFIED_PREFIX}{}/{:x}", notice.audience.key(), expiring.key);
+                if self.notified.contains(&key) || self.add(view, notice, now) {
+                    notified.insert(key);
                 }
             }
         }
-        self.changed.extend(told.symmetric_difference(&self.told).cloned());
-        self.told = told;
+        self.changed
+            .extend(notified.symmetric_difference(&self.notified).cloned());
+        self.notified = notified;
     }
 
     /// Ends the delays after failures, because the mail server has been changed.

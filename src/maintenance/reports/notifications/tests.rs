@@ -6,7 +6,7 @@ use argosy_events::partners::{PartnerRole, RelatedPartner};
 use argosy_model::catalog::{Kind, ObjectId, ObjectKey};
 use serde_json::json;
 
-use super::notice::{Audience, Item, Notice, Topic, partners_to_tell};
+use super::notice::{Audience, Item, Notice, Topic, partners_to_notify};
 use super::*;
 use crate::tests::{Fixture, NOW, name};
 
@@ -89,7 +89,7 @@ async fn failures_are_folded_and_wait_only_for_their_own_address() {
 }
 
 #[tokio::test]
-async fn disabled_partner_and_successor_are_not_told() {
+async fn disabled_partner_and_successor_are_not_notified() {
     let fixture = fixture().await;
     let view = fixture.node.view();
     let mut outbox = Outbox::default();
@@ -111,17 +111,17 @@ async fn disabled_partner_and_successor_are_not_told() {
 }
 
 #[tokio::test]
-async fn one_of_several_recipients_is_not_told() {
+async fn one_of_several_recipients_is_not_notified() {
     let view = fixture().await.node.view();
     let mut attribution = Attribution::default();
-    for (partner, role, told) in [
+    for (partner, role, expected) in [
         ("acme", PartnerRole::Sender, 1),
         ("bank", PartnerRole::Recipient, 2),
         ("carrier", PartnerRole::Recipient, 1),
     ] {
         let related = RelatedPartner::new(view.partners.get(partner).unwrap(), role);
         attribution.related_partners.push(related);
-        assert_eq!(partners_to_tell(&attribution).len(), told);
+        assert_eq!(partners_to_notify(&attribution).len(), expected);
     }
 }
 

@@ -67,7 +67,7 @@ struct Reminder {
     /// The paragraph for the account.
     text: String,
     event: Event,
-    /// What the operators and the partner are told, unless it is about a quota.
+    /// The notification for the operators and the partner, unless it is about a quota.
     expiring: Option<Expiring>,
 }
 

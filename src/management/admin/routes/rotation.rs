@@ -1,4 +1,4 @@
-//! `/api/v1/KINDS/NAME/rotation`: the rotation of a key, who must be told about it, and the text for them.
+//! `/api/v1/KINDS/NAME/rotation`: the rotation of a key, who must be notified of it, and the text for them.
 
 use std::collections::BTreeSet;
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use argosy_api::Problem;
 use argosy_api::changes::Plan;
 use argosy_crypto::host_key::{HostKeyAlgorithm, generate_host_key};
 use argosy_model::catalog::{Secret, StorageKey, StorageKeyState, View};
@@ -81,7 +82,7 @@ async fn site() -> TestNode {
 }
 
 /// Plans to create or patch an object, or with null to delete it.
-async fn dry_run(node: &TestNode, kind: Kind, name: &str, fields: &Value) -> Result<Plan, String> {
+async fn dry_run(node: &TestNode, kind: Kind, name: &str, fields: &Value) -> Result<Plan, Problem> {
     let url = format!("{}?dry_run=true", path(kind, name));
     let exists = node.cluster.view().objects(kind).revision(name).is_some();
     let response = match fields {
@@ -90,7 +91,7 @@ async fn dry_run(node: &TestNode, kind: Kind, name: &str, fields: &Value) -> Res
         _ => node.request("PUT", &url, &[], &spec(fields)).await,
     };
     if response.status != 200 {
-        return Err(response.text);
+        return Err(serde_json::from_value(response.body).unwrap());
     }
     Ok(serde_json::from_value(response.body["plan"].clone()).unwrap())
 }

@@ -230,7 +230,7 @@ async fn plan_includes_what_the_catalog_deletes_by_itself() {
 }
 
 #[tokio::test]
-async fn tenant_is_told_that_a_change_reaches_the_users_of_a_provider() {
+async fn tenant_is_warned_that_a_change_reaches_the_users_of_a_provider() {
     let node = TestNode::new();
     node.put("tenants/finance", json!({})).await;
     node.put("groups/finance.staff", json!({ "tenant": "finance" })).await;

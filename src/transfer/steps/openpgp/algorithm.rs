@@ -91,8 +91,8 @@ pub(super) fn check_strength(key: &dyn VerifyingKey) -> Result<(), KeyError> {
     }
 }
 
-/// Fails with the name of the combination if the library cannot verify signatures of `key` that use `hash`.
-pub(super) fn check_hash(key: &dyn VerifyingKey, hash: HashAlgorithm) -> Result<(), String> {
+/// Returns the name of the combination if the library cannot verify signatures of `key` that use `hash`.
+pub(super) fn unsupported_hash(key: &dyn VerifyingKey, hash: HashAlgorithm) -> Option<String> {
     let min_bytes = match key.public_params() {
         PublicParams::EdDSALegacy(_) | PublicParams::Ed25519(_) => 32,
         PublicParams::Ed448(_) => 64,
@@ -100,7 +100,7 @@ pub(super) fn check_hash(key: &dyn VerifyingKey, hash: HashAlgorithm) -> Result<
         _ => 0,
     };
     match hash.digest_size() {
-        Some(size) if size >= min_bytes => Ok(()),
-        _ => Err(format!("the hash algorithm {hash} for {}", describe(key))),
+        Some(size) if size >= min_bytes => None,
+        _ => Some(format!("the hash algorithm {hash} for {}", describe(key))),
     }
 }

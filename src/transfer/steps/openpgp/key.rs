@@ -26,7 +26,7 @@ use pgp::types::{
 use rand::rngs::OsRng;
 use zeroize::Zeroizing;
 
-use super::algorithm::{algorithm_name, check_hash, check_strength, check_support};
+use super::algorithm::{algorithm_name, check_strength, check_support, unsupported_hash};
 use super::armor::{Armor, is_filler};
 use super::signature::normalized;
 use crate::{TransformError, quote};
@@ -249,7 +249,9 @@ impl Key {
         if key.components().is_empty() {
             let signatures = key.public.details.users.iter().flat_map(|user| &user.signatures);
             for hash in signatures.filter_map(Signature::hash_alg) {
-                check_hash(&key.public.primary_key, hash).map_err(KeyError::Unsupported)?;
+                if let Some(feature) = unsupported_hash(&key.public.primary_key, hash) {
+                    return Err(KeyError::Unsupported(feature));
+                }
             }
             Err(KeyError::NoSelfSignature)
         } else {

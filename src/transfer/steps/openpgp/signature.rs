@@ -7,7 +7,7 @@ use pgp::crypto::hash::HashAlgorithm;
 use pgp::packet::{OnePassSignature, OpsVersionSpecific, Signature, SignatureType, SignatureVersionSpecific};
 use pgp::types::{EcdsaPublicParams, KeyVersion, Mpi, PublicParams, SignatureBytes, VerifyingKey};
 
-use super::algorithm::{check_hash, check_strength, check_support, modulus_bits};
+use super::algorithm::{check_strength, check_support, modulus_bits, unsupported_hash};
 use super::key::{Component, Key, expiry, signed_at};
 use super::{ReadOptions, invalid, unsupported};
 use crate::{Rejection, quote};
@@ -230,7 +230,9 @@ fn check_policy(
     }
     component.check(options.now).map_err(unusable)?;
     let hash = signature.hash_alg().unwrap_or(HashAlgorithm::None);
-    check_hash(key, hash).map_err(|feature| unsupported(feature, "sign with SHA-512"))?;
+    if let Some(feature) = unsupported_hash(key, hash) {
+        return Err(unsupported(feature, "sign with SHA-512"));
+    }
     if hash == HashAlgorithm::Md5 {
         return Err(unsupported("a signature with MD5", "sign with SHA-256"));
     }

@@ -168,7 +168,7 @@ impl Report<'_> {
             (old.signs && !new.signs, "unsigned"),
             (old.scans && !new.scans, "unscanned"),
             (old.decrypts && !new.decrypts, "without decrypting them"),
-            (old.verifies && !new.verifies, "whoever has signed them"),
+            (old.verifies && !new.verifies, "without verifying their signatures"),
             (
                 new.encrypts && loses(&old.recipients, &new.recipients),
                 "encrypted for other keys",

@@ -364,7 +364,7 @@ impl Tester {
         check
     }
 
-    /// Checks that a folder exists. Returns `None` if that cannot be told, or does not matter.
+    /// Checks that a folder exists. Returns `None` if that cannot be determined, or does not matter.
     async fn look_up(&self, storage: &Arc<Object<Storage>>, path: &VirtualPath, usage: FolderUse) -> Option<Check> {
         let folder = StoragePath::new(&storage.name, path);
         let is_hidden = self.call.caller.tenants().is_some() && !self.view.is_in_tenant(&folder);

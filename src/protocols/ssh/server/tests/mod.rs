@@ -283,7 +283,7 @@ async fn closes_connection_that_does_not_log_in() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn scp_mode_of_winscp_is_told_to_use_sftp() {
+async fn scp_mode_of_winscp_is_advised_to_use_sftp() {
     let fixture = Fixture::new();
     let mut config = russh::client::Config::default();
     config.client_id = SshId::Standard("SSH-2.0-WinSCP_release_6.5".into());
