@@ -15,14 +15,11 @@ import kubernetes
 from workload import PASSWORD, REPOSITORY, Load, eventually, objects, run, stage, wait_for_cluster
 
 ARTIFACTS, TOOLS, WORK = map(Path, sys.argv[1:4])
-SERVICE_MONITORS = {
-    "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition", "metadata": {"name": "servicemonitors.monitoring.coreos.com"},
-    "spec": {"group": "monitoring.coreos.com", "scope": "Namespaced", "names": {"kind": "ServiceMonitor", "plural": "servicemonitors"}, "versions": [
-        {"name": "v1", "served": True, "storage": True, "schema": {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}}]},
-}
 VALUES = {
     "image": {"repository": "localhost/argosy"}, "allowSharedHosts": True, "resources": {"requests": {"cpu": "100m", "memory": "100Mi"}},
     "data": {"storageClass": ""}, "files": {"existingClaim": "files"}, "service": {"type": "ClusterIP"}, "serviceMonitor": {"enabled": True},
+    "prometheusRule": {"enabled": True}, "dashboard": {"enabled": True},
+    "networkPolicy": {"adminFrom": [{"podSelector": {"matchLabels": {"app.kubernetes.io/name": "prometheus"}}}]},
     "ftp": {"enabled": True, "type": "ClusterIP", "passivePorts": {"count": 5}, "spec": {"tls": {"certificates": ["ftp"]}}},
     "objects": [*objects("/srv/argosy"), {"kind": "certificate", "name": "ftp", "spec": {"self_signed": {"names": ["localhost"]}}}],
 }
@@ -38,6 +35,16 @@ def on(index):
 
 def address(service):
     return kubectl(f"get service {service} -o jsonpath={{.spec.clusterIP}}")
+
+
+def define_monitoring_kind(kind):
+    plural = f"{kind.lower()}s"
+    schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
+    kubectl("create -f -", input=json.dumps({
+        "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition", "metadata": {"name": f"{plural}.monitoring.coreos.com"},
+        "spec": {"group": "monitoring.coreos.com", "scope": "Namespaced", "names": {"kind": kind, "plural": plural},
+                 "versions": [{"name": "v1", "served": True, "storage": True, "schema": schema}]},
+    }))
 
 
 def add_volume(mode="ReadWriteOnce"):
@@ -94,7 +101,8 @@ def recover(cluster):
 
 def test():
     kubectl("label namespace default pod-security.kubernetes.io/enforce=restricted")
-    kubectl("create -f -", input=json.dumps(SERVICE_MONITORS))
+    define_monitoring_kind("ServiceMonitor")
+    define_monitoring_kind("PrometheusRule")
     files = add_volume("ReadWriteMany")
     claim = {"accessModes": ["ReadWriteMany"], "resources": {"requests": {"storage": "1Gi"}}}
     kubectl("create -f -", input=json.dumps({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "files"}, "spec": claim}))

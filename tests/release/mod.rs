@@ -66,6 +66,16 @@ fn chart_is_installed_and_upgraded_under_load() {
 }
 
 #[test]
+#[ignore = "full: needs Helm"]
+fn chart_renders_its_values_and_refuses_others() {
+    let _guard = concurrent_guard();
+    let folder = temp_dir();
+    let mut command = script("chart_values.py");
+    command.arg(target_dir().join("test-tools/kubernetes/bin/helm")).arg(folder.path());
+    process::run_with_timeout(command, b"", TIMEOUT).assert_ok();
+}
+
+#[test]
 #[ignore = "full: needs actionlint"]
 fn workflows_pass_actionlint() {
     let mut command = process::command(target_dir().join("test-tools/actionlint/bin/actionlint"));

@@ -5,6 +5,8 @@ image:
   repository: ""
   # The default is the version of the chart.
   tag: ""
+  # `sha256:` and the digest in your registry. If it is set, it selects the image whatever the tag is.
+  digest: ""
   pullPolicy: IfNotPresent
   pullSecrets: []
 
@@ -31,6 +33,10 @@ files:
 service:
   type: LoadBalancer
   annotations: {}
+  # A fixed address that you have reserved. Some providers take it from an annotation instead.
+  loadBalancerIP: ""
+  # The networks that may connect, such as 198.51.100.0/24. If empty, all may.
+  loadBalancerSourceRanges: []
   # `Local` keeps the clients' addresses, which bans and address restrictions need.
   externalTrafficPolicy: Local
   ports:
@@ -41,10 +47,17 @@ ftp:
   enabled: false
   type: LoadBalancer
   annotations: {}
+  # A fixed IPv4 address for each node's Service, in order.
+  loadBalancerIPs: []
+  # Further annotations for each node's Service, in order, for a provider that takes the address from one.
+  nodeAnnotations: []
+  # The default is `service.loadBalancerSourceRanges`.
+  loadBalancerSourceRanges: []
   port: 21
   # Each is a port of every Service, and many load balancers allow only 50.
   passivePorts: { first: 50000, count: 40 }
   # The public IPv4 address or host name of each node's Service, in order. Clients that use PASV instead of EPSV need them.
+  # The default is `loadBalancerIPs`.
   passiveAddresses: []
   # Further fields of the Argosy service `ftp`, such as `tls: {certificates: [NAME]}`.
   spec:
@@ -56,8 +69,11 @@ drainSeconds: 300
 # Whether two nodes may share a Kubernetes node. Losing that then loses the quorum.
 allowSharedHosts: false
 
-# Lets only the nodes reach the port on which they replicate.
-networkPolicy: true
+# Lets only the nodes reach the peer port and the admin port. `kubectl exec` and `kubectl port-forward` need no exception.
+networkPolicy:
+  enabled: true
+  # Who else may reach the admin port, which has the API, the console and the metrics. The format is that of `from` in a NetworkPolicy.
+  adminFrom: []
 
 serviceMonitor:
   enabled: false
@@ -67,6 +83,16 @@ serviceMonitor:
   # The certificate is from the cluster's own CA, which does not exist before the installation.
   tlsConfig:
     insecureSkipVerify: true
+
+# The alert rules, for the Prometheus Operator. They cover every Argosy that the same Prometheus scrapes.
+prometheusRule:
+  enabled: false
+  labels: {}
+
+# The dashboard, in a ConfigMap that Grafana's sidecar finds by its label.
+dashboard:
+  enabled: false
+  labels: { grafana_dashboard: "1" }
 
 resources:
   requests: { cpu: 500m, memory: 2Gi }

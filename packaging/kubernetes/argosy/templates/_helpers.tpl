@@ -17,3 +17,8 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- define "argosy.peerSuffix" -}}
 .{{ include "argosy.name" . }}-peers.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}:7400
 {{- end -}}
+
+{{- define "argosy.image" -}}
+{{- required "set image.repository to the repository that has the image" .Values.image.repository -}}
+:{{ .Values.image.tag | default .Chart.AppVersion }}{{ with .Values.image.digest }}@{{ . }}{{ end }}
+{{- end -}}

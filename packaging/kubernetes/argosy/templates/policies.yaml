@@ -8,7 +8,7 @@ spec:
   maxUnavailable: 1
   selector:
     matchLabels: {{- include "argosy.selector" . | nindent 6 }}
-{{- if .Values.networkPolicy }}
+{{- if .Values.networkPolicy.enabled }}
 ---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -25,5 +25,11 @@ spec:
             matchLabels: {{- include "argosy.selector" . | nindent 14 }}
     - ports:
         - { port: 1, endPort: 7399 }
-        - { port: 7401, endPort: 65535 }
+        - { port: 7401, endPort: 8442 }
+        - { port: 8444, endPort: 65535 }
+    {{- with .Values.networkPolicy.adminFrom }}
+    - from: {{- toYaml . | nindent 8 }}
+      ports:
+        - { port: 8443 }
+    {{- end }}
 {{- end }}

@@ -17,7 +17,7 @@ data:
 {{- end }}
 {{- $ports := .Values.ftp.passivePorts }}
 {{- $nodes := dict }}
-{{- range $index, $address := .Values.ftp.passiveAddresses }}
+{{- range $index, $address := .Values.ftp.passiveAddresses | default .Values.ftp.loadBalancerIPs }}
 {{- $_ := set $nodes (printf "%s-%d" $name $index) (dict "passive_address" $address) }}
 {{- end }}
 {{- $range := printf "%d-%d" (int $ports.first) (add $ports.first $ports.count -1) }}

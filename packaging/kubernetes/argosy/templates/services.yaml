@@ -33,6 +33,12 @@ metadata:
   annotations: {{- toYaml .Values.service.annotations | nindent 4 }}
 spec:
   type: {{ .Values.service.type }}
+  {{- with .Values.service.loadBalancerIP }}
+  loadBalancerIP: {{ quote . }}
+  {{- end }}
+  {{- with .Values.service.loadBalancerSourceRanges }}
+  loadBalancerSourceRanges: {{ toJson . }}
+  {{- end }}
   {{- if ne .Values.service.type "ClusterIP" }}
   externalTrafficPolicy: {{ .Values.service.externalTrafficPolicy }}
   {{- end }}
@@ -45,10 +51,18 @@ kind: Service
 metadata:
   name: {{ $name }}-ftp-{{ . }}
   labels: {{- include "argosy.labels" $ | nindent 4 }}
-  annotations: {{- toYaml $.Values.ftp.annotations | nindent 4 }}
+  {{- $own := dict }}
+  {{- if $.Values.ftp.nodeAnnotations }}{{ $own = index $.Values.ftp.nodeAnnotations . }}{{ end }}
+  annotations: {{- merge (dict) $own $.Values.ftp.annotations | toYaml | nindent 4 }}
 spec:
   type: {{ $.Values.ftp.type }}
+  {{- if $.Values.ftp.loadBalancerIPs }}
+  loadBalancerIP: {{ index $.Values.ftp.loadBalancerIPs . | quote }}
+  {{- end }}
   {{- if ne $.Values.ftp.type "ClusterIP" }}
+  {{- with $.Values.ftp.loadBalancerSourceRanges | default $.Values.service.loadBalancerSourceRanges }}
+  loadBalancerSourceRanges: {{ toJson . }}
+  {{- end }}
   # A data connection is accepted only from the address of its control connection.
   externalTrafficPolicy: Local
   {{- end }}

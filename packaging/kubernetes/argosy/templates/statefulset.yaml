@@ -1,7 +1,4 @@
 {{- $name := include "argosy.name" . }}
-{{- if not (has (int .Values.replicas) (list 1 3 5 7)) }}
-{{- fail "set replicas to 1, 3, 5 or 7: an even number of nodes tolerates no more failures than one fewer" }}
-{{- end }}
 {{- $peers := list }}
 {{- range until (int .Values.replicas) }}
 {{- $peers = append $peers (printf "%s-%d%s" $name . (include "argosy.peerSuffix" $)) }}
@@ -57,7 +54,7 @@ spec:
       {{- end }}
       containers:
         - name: argosy
-          image: {{ required "set image.repository to the repository that has the image" .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
+          image: {{ include "argosy.image" . | quote }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           securityContext:
             allowPrivilegeEscalation: false
