@@ -425,6 +425,27 @@ fn binary_has_no_injected_bugs() {
 }
 
 #[test]
+fn images_are_pinned() {
+    let mut violations = Vec::new();
+    for source in sources(&["packaging/container", ".github"], &["Containerfile", ".yaml", ".yml"]) {
+        for line in source.text.lines() {
+            let mut words = line.split_whitespace();
+            let is_image = matches!(words.next(), Some("ARG" | "FROM" | "image:"));
+            let image = words.next().unwrap_or_default();
+            let is_local = image == "scratch" || image.starts_with('$') || image.starts_with("localhost/");
+            let has_full_version = image
+                .rsplit_once(':')
+                .is_some_and(|(_, tag)| tag.split('.').count() == 3);
+            let is_pinned = has_full_version || image.contains("@sha256:");
+            if is_image && !is_local && !is_pinned {
+                violations.push(format!("{}: {image}", source.path));
+            }
+        }
+    }
+    assert_none(&violations, "an image needs a digest or a full version");
+}
+
+#[test]
 fn files_start_with_a_summary() {
     let mut violations = Vec::new();
     for source in sources(&["src", "cluster", "chaos", "tests"], &[".rs", ".py"]) {

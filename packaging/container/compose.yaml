@@ -106,7 +106,7 @@ services:
       default: { ipv4_address: 172.29.74.23 }
 
   haproxy:
-    image: docker.io/library/haproxy:lts
+    image: docker.io/library/haproxy:3.2.27
     command: [haproxy, -W, -db, -f, /usr/local/etc/haproxy/haproxy.cfg]
     restart: unless-stopped
     environment:

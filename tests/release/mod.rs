@@ -71,7 +71,9 @@ fn chart_renders_its_values_and_refuses_others() {
     let _guard = concurrent_guard();
     let folder = temp_dir();
     let mut command = script("chart_values.py");
-    command.arg(target_dir().join("test-tools/kubernetes/bin/helm")).arg(folder.path());
+    command
+        .arg(target_dir().join("test-tools/kubernetes/bin/helm"))
+        .arg(folder.path());
     process::run_with_timeout(command, b"", TIMEOUT).assert_ok();
 }
 
