@@ -88,7 +88,11 @@ fn drain_a_node() {
     console.screenshots("overview-degraded");
     cluster.nodes[1].kill();
     console.wait_for_text("Read-only.");
-    for (page, text) in [("sessions", "n2 is unreachable"), ("cluster", "No quorum")] {
+    for (page, text) in [
+        ("sessions", "n2 is unreachable"),
+        ("cluster", "No quorum"),
+        ("cluster", "Storages as last probed by n1"),
+    ] {
         console.open(&format!("/console/{page}"));
         console.wait_for_text(text);
     }

@@ -308,6 +308,8 @@ class Datacenters(Scenario):
         """Destroys the last original machine too, so that only the copies on the replacement remain."""
         survivor, *lost = self.nodes
         self.destroy(lost[1])
+        summary = f"probed by {survivor.name}: replicated is unreachable"
+        eventually("the status to report the storage", lambda: summary in survivor.run("sh", "-c", "argosy status 2>&1", check=False))
         boot(*lost)
         self.playbook("recover", argosy_node=survivor.name, argosy_others_are_down=True).succeeds()
         self.playbook("add_node").refuses("argosy_garage_accept_loss")

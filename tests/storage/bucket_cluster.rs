@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::bucket_clients::{CLIENTS, Client, Site};
 use crate::auth::preauth::metric;
 use crate::support::account::random_bytes;
-use crate::support::{bucket, concurrent_guard, eventually, limits};
+use crate::support::{Cluster, bucket, concurrent_guard, eventually, limits};
 
 /// Counts the requests since the last call, without those of the probe and those that look for interrupted uploads.
 fn count_requests(relay: &Relay) -> usize {
@@ -17,6 +17,25 @@ fn count_requests(relay: &Relay) -> usize {
         .iter()
         .filter(|request| !request.target.contains(".argosy-staging"))
         .count()
+}
+
+fn wait_for_status_error(cluster: &Cluster, node: usize, expected: &str) {
+    eventually(expected, limits::CLIENT, || {
+        let error = cluster.cli(node, &["status"], b"").stderr;
+        if error.contains(expected) { Ok(()) } else { Err(error) }
+    });
+}
+
+#[test]
+#[ignore = "full: waits for a probe to fail"]
+fn status_without_a_quorum_reports_that_garage_has_failed() {
+    let _guard = concurrent_guard();
+    let server = ObjectServer::start(Flavor::Garage);
+    let cluster = bucket::start_cluster(3, &server.bucket().spec());
+    cluster.nodes[1].kill();
+    cluster.nodes[2].kill();
+    drop(server);
+    wait_for_status_error(&cluster, 0, "bucket is unreachable");
 }
 
 #[test]
@@ -100,6 +119,7 @@ fn cluster_coordinates_garage_and_fails_over_between_endpoints() {
         .assert_ok();
     create(2, "exclusive").assert_failed();
     assert_eq!(files.get(&site.key("exclusive")), None);
+    wait_for_status_error(&cluster, 2, "bucket is healthy but needs a quorum for some writes");
     for node in &cluster.nodes[..2] {
         node.start();
     }

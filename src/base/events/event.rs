@@ -1429,7 +1429,7 @@ events! {
         leader: String,
         term: u64,
     },
-    /// This node lost contact with the quorum. Changes are rejected; logins, uploads and downloads continue.
+    /// This node lost contact with the quorum. It rejects changes. `argosy status` shows the state of its storages.
     #[event(74, "quorum-lost", Critical, NoQuorum)]
     #[sentence(Always, "{node} has lost contact with the quorum")]
     QuorumLost,

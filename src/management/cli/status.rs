@@ -37,6 +37,7 @@ pub async fn run(context: &Context) -> Result<(), CliError> {
     check(
         status.state,
         status.nodes.iter().map(|node| (&*node.member.name, node.state)),
+        &status.storage_summary(),
     )
 }
 
@@ -74,7 +75,11 @@ fn print(status: &Status) -> Result<(), CliError> {
 }
 
 /// Converts the state of the cluster to an exit code and a one-line summary.
-fn check<'a>(cluster: ClusterState, nodes: impl Iterator<Item = (&'a str, NodeState)>) -> Result<(), CliError> {
+fn check<'a>(
+    cluster: ClusterState,
+    nodes: impl Iterator<Item = (&'a str, NodeState)>,
+    storages: &str,
+) -> Result<(), CliError> {
     let is_degraded = cluster == ClusterState::Degraded;
     let states =
         nodes.filter(|(_, state)| *state == NodeState::Unreachable || (is_degraded && *state == NodeState::Unhealthy));
@@ -86,7 +91,7 @@ fn check<'a>(cluster: ClusterState, nodes: impl Iterator<Item = (&'a str, NodeSt
     };
     match cluster {
         ClusterState::NoQuorum => Err(CliError::unavailable(format!(
-            "the cluster has no quorum{causes}; changes are rejected, but uploads and downloads continue"
+            "the node has no quorum{causes}; it rejects changes and runs no transfers; {storages}"
         ))),
         ClusterState::Degraded => Err(CliError::new(
             Exit::Degraded,
@@ -111,7 +116,7 @@ mod tests {
             ("n2", NodeState::Unhealthy),
             ("n3", NodeState::Unreachable),
         ];
-        let error = check(ClusterState::Degraded, nodes.into_iter()).unwrap_err();
+        let error = check(ClusterState::Degraded, nodes.into_iter(), "").unwrap_err();
         assert_eq!(error.exit, Exit::Degraded);
         assert_eq!(
             error.message,

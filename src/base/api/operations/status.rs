@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use argosy_model::health::{NodeFailure, NodeResources, ObjectStoreReport};
+use argosy_model::health::{Coordination, NodeFailure, NodeResources, ObjectStoreReport, StorageState};
 use argosy_model::ids::Name;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -10,6 +10,9 @@ use serde_json::Value;
 
 use crate::Open;
 use crate::cluster::Member;
+
+/// Maximum number of storages that a summary names.
+const MAX_NAMED_STORAGES: usize = 5;
 
 operations! {
     /// Check that the node is running.
@@ -113,6 +116,40 @@ pub struct Status {
     pub nodes: Vec<NodeStatus>,
     /// The state of each gateway.
     pub gateways: Vec<GatewayStatus>,
+}
+
+impl Status {
+    /// Returns what the responding node has observed of its storages, for a message about a lost quorum.
+    pub fn storage_summary(&self) -> String {
+        let name = &self.node.name;
+        let local = self.nodes.iter().find(|node| node.member.id == self.node.id);
+        match local.filter(|node| !node.storages.is_empty()) {
+            Some(node) => format!("storages as last probed by {name}: {}", list_storages(&node.storages)),
+            None => format!("no storage is reported by {name}"),
+        }
+    }
+}
+
+/// Lists storages with their states. Remote ones come last, and within each group the healthy ones.
+fn list_storages(storages: &BTreeMap<Name, StorageStatus>) -> String {
+    let is_healthy = |storage: &StorageStatus| storage.state == StorageState::Healthy.as_str();
+    let mut sorted = Vec::from_iter(storages);
+    sorted.sort_by_key(|&(_, storage)| (storage.remote, is_healthy(storage)));
+    let mut parts = Vec::new();
+    for (name, storage) in sorted.into_iter().take(MAX_NAMED_STORAGES) {
+        let store = storage.object_store.as_ref().and_then(Open::known);
+        let needs_claims = store.is_some_and(|store| store.coordination == Some(Coordination::Cluster));
+        let limit = if needs_claims && is_healthy(storage) {
+            " but needs a quorum for some writes"
+        } else {
+            ""
+        };
+        parts.push(format!("{name} is {}{limit}", storage.state));
+    }
+    if storages.len() > MAX_NAMED_STORAGES {
+        parts.push(format!("{} not shown", storages.len() - MAX_NAMED_STORAGES));
+    }
+    parts.join(", ")
 }
 
 /// The state of a gateway, according to the nodes that have responded.
@@ -371,3 +408,33 @@ pub struct StorageStatus {
 }
 
 display_as_serialized!(ClusterState, GatewayState, Severity, NodeState, NodeRole, ServiceState);
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn storage_list_starts_with_failures_and_names_what_needs_a_quorum() {
+        let bucket = |state: &str, coordination: &str| {
+            let store =
+                json!({ "endpoint": "http://127.0.0.1:3900", "failed_over": false, "coordination": coordination });
+            json!({ "state": state, "object_store": store })
+        };
+        let storages = json!({
+            "a": { "state": "unreachable", "remote": true },
+            "b": { "state": "healthy" },
+            "c": bucket("healthy", "store"),
+            "d": bucket("healthy", "cluster"),
+            "e": bucket("unreachable", "cluster"),
+            "f": { "state": "full" },
+        });
+        let storages: BTreeMap<Name, StorageStatus> = serde_json::from_value(storages).unwrap();
+        assert_eq!(
+            list_storages(&storages),
+            "e is unreachable, f is full, b is healthy, c is healthy, \
+             d is healthy but needs a quorum for some writes, 1 not shown"
+        );
+    }
+}

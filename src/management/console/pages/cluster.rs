@@ -53,7 +53,14 @@ impl Health {
         };
         let counts = format!("{reachable} of {} nodes reachable.", nodes.len());
         let detail = match &status.leader {
-            Some(_) if nodes.len() == 1 => "With three nodes, the service survives the loss of one.".to_owned(),
+            _ if !status.quorum => {
+                let storages = argosy_util::text::capitalize(status.storage_summary());
+                format!(
+                    "{counts} Changes and transfers need {} voters. {storages}.",
+                    status.voters / 2 + 1
+                )
+            }
+            Some(_) if nodes.len() == 1 => "Surviving the loss of a node takes three, and shared storage.".to_owned(),
             Some(leader) => format!("{counts} The leader is {leader}."),
             None => format!("{counts} Changes need {} voters.", status.voters / 2 + 1),
         };
@@ -177,7 +184,7 @@ impl<'a> Card<'a> {
         }
         let quorum = |voters: usize| format!("Changes will then need {} of {voters} voters.", voters / 2 + 1);
         if node.member.voter && voters > 1 {
-            let question = format!("Make {name} a learner? It still serves clients, but does not vote.");
+            let question = format!("Make {name} a learner? A learner can serve clients, but does not vote.");
             add("demote", "Demote", false, format!("{question} {}", quorum(voters - 1)));
         } else if !node.member.voter && is_reachable {
             let question = format!("Make {name} a voter? It can then become the leader.");
