@@ -91,6 +91,7 @@ impl NewNodeArgs {
         let config = NodeConfig {
             data_dir: data.to_owned(),
             name,
+            site: None,
             peer_address,
             peer_listen,
             service_address: self.service_address,

@@ -43,6 +43,8 @@ pub struct NodeConfig {
     pub data_dir: PathBuf,
     /// Node name, unique in the cluster. Cannot change after the node is created.
     pub name: String,
+    /// The datacenter or rack with which the node can fail.
+    pub site: Option<String>,
     /// Address at which other nodes reach this one. Recorded in the Raft membership.
     pub peer_address: PeerAddress,
     /// Address to listen on for other nodes. Defaults to `peer_address`, or to all IPv4 addresses if that is a DNS name.
@@ -136,6 +138,7 @@ pub enum ParseError {
 #[serde(deny_unknown_fields)]
 struct RawConfig {
     name: Option<String>,
+    site: Option<String>,
     peer_address: Option<PeerAddress>,
     peer_listen: Option<SocketAddr>,
     service_address: Option<IpAddr>,
@@ -177,6 +180,7 @@ impl NodeConfig {
         let mut table: toml::Table = toml::from_str(text).map_err(invalid)?;
         for key in [
             "name",
+            "site",
             "peer_address",
             "peer_listen",
             "service_address",
@@ -228,6 +232,7 @@ impl NodeConfig {
         Ok(Self {
             data_dir: data_dir.to_owned(),
             name: raw.name.ok_or(ParseError::MissingKey("name"))?,
+            site: raw.site.filter(|site| !site.is_empty()),
             peer_listen: raw.peer_listen.unwrap_or(peer_address.default_listen()),
             peer_address,
             service_address: raw.service_address.ok_or(ParseError::MissingKey("service_address"))?,
@@ -279,6 +284,10 @@ impl NodeConfig {
 
     /// Renders a new configuration file with a comment for every key.
     pub fn render(&self) -> String {
+        let site = match &self.site {
+            Some(site) => format!("site = {}", toml::Value::from(site.as_str())),
+            None => "# site = \"frankfurt\"".to_owned(),
+        };
         let passphrase_file = match &self.passphrase_file {
             Some(file) => format!("passphrase_file = {}", toml::Value::from(file.display().to_string())),
             None => "# passphrase_file = \"/etc/argosy/unlock\"".to_owned(),
@@ -312,6 +321,9 @@ impl NodeConfig {
             \n\
             # Node name, unique in the cluster. It is recorded in the cluster membership; do not change it.\n\
             name = {name}\n\
+            \n\
+            # The node's datacenter or rack. `argosy doctor` checks that the quorum survives the loss of any site.\n\
+            {site}\n\
             \n\
             # IP address or DNS name, and port, at which other nodes reach this one. To change it, remove the node and rejoin.\n\
             peer_address = \"{peer}\"\n\
@@ -382,6 +394,7 @@ mod tests {
         NodeConfig {
             data_dir: PathBuf::from("/d"),
             name: "node-1".to_owned(),
+            site: Some("frankfurt".to_owned()),
             peer_address: "127.0.0.1:7400".parse().unwrap(),
             peer_listen: "127.0.0.1:7400".parse().unwrap(),
             service_address: "127.0.0.1".parse().unwrap(),
@@ -456,6 +469,7 @@ mod tests {
     fn environment_overrides_file() {
         let environment = |key: &str| match key {
             "ARGOSY_SERVICE_ADDRESS" => Some("10.0.0.1".to_owned()),
+            "ARGOSY_SITE" => Some("paris".to_owned()),
             "ARGOSY_SHUTDOWN_DELAY" => Some("0".to_owned()),
             "ARGOSY_ADMIN_PROXY_NETWORKS" => Some("10.1.0.0/16, 2001:db8::/64".to_owned()),
             _ => None,
@@ -463,6 +477,7 @@ mod tests {
         let read = NodeConfig::parse(Path::new("/d"), &config().render(), &environment).unwrap();
         assert_eq!(read.service_address, "10.0.0.1".parse::<IpAddr>().unwrap());
         let networks = ["10.1.0.0/16", "2001:db8::/64"].map(|network| network.parse().unwrap());
+        assert_eq!(read.site.as_deref(), Some("paris"));
         assert_eq!(read.admin_proxy_networks, networks);
         assert_eq!(read.shutdown_delay, Some(Duration::ZERO));
     }

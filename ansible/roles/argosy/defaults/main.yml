@@ -7,6 +7,7 @@ argosy_peer_host: "{{ argosy_address }}"
 argosy_peer_port: 7400
 argosy_service_address: 0.0.0.0
 argosy_learner: false
+argosy_site: ""
 argosy_unit_overrides: ""
 
 argosy_objects: []
@@ -22,7 +23,6 @@ argosy_others_are_down: false
 
 argosy_garage_binary: ""
 argosy_garage_checksum: ""
-argosy_garage_zone: "{{ inventory_hostname }}"
 argosy_garage_address: "{{ argosy_address }}"
 argosy_garage_trusted_network: false
 argosy_garage_settings: {}

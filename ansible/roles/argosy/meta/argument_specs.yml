@@ -24,6 +24,10 @@ argument_specs:
         argosy_version:
           description: The version of the package. The default is taken from its file name.
           type: str
+        argosy_site:
+          description: The datacenter of the host, and the zone of a new Garage node. Without it, each host is a zone.
+          type: str
+          default: ""
         argosy_unit_overrides:
           description: The text of a drop-in file for the systemd unit. The upgrade playbook applies changes.
           type: str
@@ -47,9 +51,6 @@ argument_specs:
           description: More top-level settings for C(garage.toml). The upgrade playbook applies changes.
           type: dict
           default: {}
-      argosy_garage_zone:
-        description: The site of a new host. The copies of a file are in three zones. The default is the name of the host.
-        type: str
       argosy_garage_copy_timeout:
         description: Seconds to wait for each step of copying the files, after the members have changed.
         type: int

@@ -9,7 +9,7 @@
       peer_port: "{{ argosy_peer_port }}"
       service_address: "{{ argosy_service_address }}"
       learner: "{{ argosy_learner }}"
-      unit_overrides: "{{ argosy_unit_overrides }}"
+      unit_overrides: "{{ argosy_drop_in }}"
   block:
     - name: Set up Garage
       ansible.builtin.import_tasks: garage.yml

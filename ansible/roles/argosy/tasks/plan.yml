@@ -1,8 +1,8 @@
 ---
 - name: Inspect the hosts
   argosy.cluster.node_info:
-    unit_overrides: "{{ argosy_unit_overrides }}"
-    garage_zone: "{{ argosy_garage_zone if argosy_garage_binary else omit }}"
+    unit_overrides: "{{ argosy_drop_in }}"
+    garage_zone: "{{ (argosy_site or inventory_hostname) if argosy_garage_binary else omit }}"
   register: argosy_state
   # The plan decides whether the playbook can continue without a host.
   ignore_unreachable: true

@@ -17,7 +17,7 @@
     - name: Recover the node
       argosy.cluster.node:
         state: recovered
-        unit_overrides: "{{ argosy_unit_overrides }}"
+        unit_overrides: "{{ argosy_drop_in }}"
       when: inventory_hostname in argosy_plan.recover
       register: argosy_recovered
 

@@ -26,7 +26,7 @@
     step: restart
     version: "{{ argosy_version }}"
     balancer_delay: "{{ argosy_balancer_delay }}"
-    unit_overrides: "{{ argosy_unit_overrides }}"
+    unit_overrides: "{{ argosy_drop_in }}"
 
 - name: Update the endpoints of the storage on Garage
   ansible.builtin.import_tasks: garage_storage.yml

@@ -2,6 +2,11 @@
 # Without pipelining, Ansible writes the arguments of a module, including its secrets, to temporary files.
 ansible_pipelining: true # noqa: var-naming[no-role-prefix]
 
+argosy_site_drop_in: |
+  [Service]
+  Environment="ARGOSY_SITE={{ argosy_site }}"
+argosy_drop_in: "{{ argosy_site_drop_in if argosy_site else '' }}{{ argosy_unit_overrides }}"
+
 argosy_staged_package: /var/cache/apt/archives/argosy-ansible.deb
 argosy_staged_backup: /var/cache/argosy-ansible.backup
 # Relative paths start at the working directory. Ansible would look next to the playbook, inside the collection.
