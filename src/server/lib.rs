@@ -157,7 +157,9 @@ impl Node {
         let (stop, stopped) = watch::channel(false);
         let (stop_handlers, handlers_stopped) = watch::channel(false);
         let (alive, until_dropped) = watch::channel(false);
-        peers.serve(admin::peer_routes(&cx, stopped.clone()), &cx);
+        let mut routes = admin::peer_routes(&cx, stopped.clone());
+        admin::doctor::add_route(&mut routes, &cx, &config);
+        peers.serve(routes, &cx);
         let listeners = services::listener_context(&cx.node);
         let sweeper = Arc::default();
         workers::start_session_workers(&cx, Arc::clone(&sweeper), until_dropped.clone());

@@ -53,6 +53,7 @@ const OTHER_ROUTES: &[(&str, &str, &str)] = &[
     ("GET", "/api/v1/login/sso", "nobody"),
     ("GET", "/api/v1/login/callback", "nobody"),
     ("POST", "/api/v1/logout", "nobody"),
+    ("GET", "/api/v1/doctor", "viewer"),
     ("GET", "/api/v1/whoami", "viewer"),
     ("POST", "/api/v1/whoami/link", "viewer"),
     ("POST", "/api/v1/whoami/password", "viewer"),

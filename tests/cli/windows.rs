@@ -137,7 +137,7 @@ fn administers_a_cluster() {
         "\u{feff}a long p\u{e4}ssword 1\r\n",
         "anna",
     );
-    expect("whoami", "", "anna (owner)");
+    expect("profile whoami", "", "anna (owner)");
     expect(
         "account create alice --home-storage files --password-stdin --wait",
         "another long password\r\n",

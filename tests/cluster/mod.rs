@@ -7,6 +7,7 @@ mod bootstrap;
 mod certificates;
 mod cluster_events;
 mod disk;
+mod doctor;
 mod jobs;
 mod live_reconfig;
 mod members;

@@ -14,6 +14,8 @@ fn viewer_sees_the_cluster_but_cannot_change_it() {
     let page = viewer.get("/console/cluster").assert_ok().text();
     assert_eq!(page.matches(env!("CARGO_PKG_VERSION")).count(), 3, "{page}");
     assert!(!page.contains("action=\"/console/cluster"), "{page}");
+    let doctor = viewer.get("/console/doctor").assert_ok().text();
+    assert!(doctor.contains("The node has no site"), "{doctor}");
     let close = format!("/console/sessions/{:032x}/close", 1);
     for path in ["/console/cluster/nodes/2/drain", "/console/cluster/add", &close] {
         assert_eq!(viewer.post(path, &[]).status, 403, "{path}");

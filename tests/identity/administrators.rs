@@ -40,7 +40,7 @@ fn session(home: &TempHome) -> String {
 
 #[track_caller]
 fn assert_must_log_in(home: &TempHome) {
-    let output = home.run(&["whoami"], "").assert_failed();
+    let output = home.run(&["profile", "whoami"], "").assert_failed();
     assert!(output.stderr.contains("hint: run `argosy login`"), "{}", output.stderr);
 }
 
@@ -95,7 +95,14 @@ fn administrator_signs_in_with_password_and_code() {
     home.run(&["logout"], "").assert_ok();
     assert!(!home.config_file("prod.session").exists());
     eventually("another node rejects the session", limits::LINE, || {
-        let mut command = home.command(&["whoami", "--server", &url(&cluster, 1), "--ca", &ca(&cluster)]);
+        let mut command = home.command(&[
+            "profile",
+            "whoami",
+            "--server",
+            &url(&cluster, 1),
+            "--ca",
+            &ca(&cluster),
+        ]);
         command.env("ARGOSY_TOKEN", &token);
         let output = process::run(command, b"").combined();
         output.contains("hint: run `argosy login`").then_some(()).ok_or(output)
@@ -170,7 +177,8 @@ fn administrator_signs_on_with_a_browser() {
         assert_eq!(login.wait(limits::LOGIN).success(), is_administrator);
         browser.wait_until(&format!("document.body?.textContent.includes('{page}')"));
     }
-    let caller: Value = serde_json::from_str(&home.run(&["whoami", "-o", "json"], "").assert_ok().stdout).unwrap();
+    let caller: Value =
+        serde_json::from_str(&home.run(&["profile", "whoami", "-o", "json"], "").assert_ok().stdout).unwrap();
     assert_eq!(
         (&caller["actor"], &caller["role"]),
         (&json!("corp/alice"), &json!("auditor"))

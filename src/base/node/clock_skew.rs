@@ -27,7 +27,7 @@ pub const MAX_CLOCK_SKEW_MILLIS: u64 = 1_500;
 const MAX_ROUND_TRIP_MILLIS: u64 = 1_000;
 
 /// Peer route that returns a node's system time.
-const CLOCK_ROUTE: PeerRoute<(), UnixMillis> = PeerRoute::new("clock");
+pub const CLOCK_ROUTE: PeerRoute<(), UnixMillis> = PeerRoute::new("clock");
 
 /// The system clock and the cluster time derived from it.
 #[derive(Clone)]

@@ -4,6 +4,7 @@
 //! any request.
 
 pub mod connection;
+pub mod doctor;
 pub mod dto;
 pub mod limits;
 pub mod metrics_cache;
@@ -108,6 +109,7 @@ pub struct AdminApi {
     tokens: security::authn::TokenIndex,
     pub(crate) token_throttle: TokenThrottle,
     access_log: security::access_log::AccessLog,
+    pub(crate) doctor_permits: SharedLimit,
     pub(crate) hash_permits: SharedLimit,
     pub(crate) review_permits: SharedLimit,
     pub(crate) verification_permits: SharedLimit,
@@ -134,6 +136,7 @@ impl AdminApi {
             tokens: security::authn::TokenIndex::default(),
             token_throttle: TokenThrottle::default(),
             access_log: security::access_log::AccessLog::default(),
+            doctor_permits: SharedLimit::new(limits::MAX_CONCURRENT_DOCTOR_RUNS, 1),
             hash_permits: SharedLimit::new(limits::MAX_CONCURRENT_HASHES, 1),
             review_permits: SharedLimit::new(limits::MAX_CONCURRENT_REVIEWS, 1),
             verification_permits: SharedLimit::new(limits::MAX_CONCURRENT_VERIFICATIONS, 1),

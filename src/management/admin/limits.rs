@@ -102,6 +102,8 @@ pub const FOLDER_DEADLINE: Duration = Duration::from_secs(10);
 pub const SOURCE_DEADLINE: Duration = Duration::from_secs(5);
 /// Maximum number of changes whose effect on access is computed at the same time.
 pub const MAX_CONCURRENT_REVIEWS: usize = 3;
+/// Maximum number of runs of the doctor that a node serves at once.
+pub const MAX_CONCURRENT_DOCTOR_RUNS: usize = 3;
 /// Maximum number of objects scanned for one page. A selective filter can therefore produce short pages.
 pub const MAX_SCANNED_OBJECTS: usize = 20_000;
 

@@ -21,7 +21,7 @@ Exit codes:
   4  outcome unknown; the change may have been applied (see the hint)
   5  unavailable: no node is reachable or the cluster has no quorum; nothing was changed
   6  partial success: some nodes have not enforced the change yet or did not respond
-  7  degraded (`status` only): the cluster has a quorum, but a node is down or unhealthy
+  7  degraded: a node is down or unhealthy despite a quorum (`status`), or `doctor` has a finding
   8  removed (`serve` only): the node is no longer a member of its cluster; do not restart it
   9  waiting for approval: the change was stored as a request; nothing was changed yet";
 
@@ -40,7 +40,7 @@ pub enum Exit {
     Unavailable = 5,
     /// The command succeeded only in part, for example not on every node.
     Partial = 6,
-    /// The cluster has a quorum, but a node is down or unhealthy.
+    /// The cluster has a quorum, but a node is down or unhealthy. Also for a finding of the doctor.
     Degraded = 7,
     /// The node is no longer a member of its cluster. The systemd unit does not restart it.
     Removed = 8,

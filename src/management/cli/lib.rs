@@ -14,6 +14,7 @@ pub mod client;
 mod cluster;
 pub mod confirm;
 mod console;
+mod doctor;
 pub mod error;
 mod event_log;
 mod events;
@@ -103,6 +104,11 @@ pub struct Program {
 pub enum Command {
     /// Show the cluster's quorum, leader and nodes
     Status,
+    /// Check the whole cluster for faults and risks, and say how to fix them
+    ///
+    /// It changes no configuration, sends no mail and works without a quorum. The exit code is 7 if there is a finding,
+    /// and 6 if a check is incomplete.
+    Doctor(doctor::DoctorArgs),
     /// A command of a resource kind, which [`AnyCommand`] adds to the tree and parses.
     #[command(skip)]
     Resource(resource::ResourceCommand),
@@ -148,8 +154,6 @@ pub enum Command {
     Login(login::LoginArgs),
     /// End the profile's session on all nodes
     Logout,
-    /// Show the name and role with which commands run
-    Whoami,
     /// Print a one-time link that signs in to the admin console
     ///
     /// The link works on any node, and gives the browser the rights with which this command runs.
@@ -255,7 +259,7 @@ impl Command {
             Self::Login(args) => block_on(login::login(global, args)),
             Self::Logout => block_on(login::logout(global)),
             Self::Status => block_on(status::run(&context()?)),
-            Self::Whoami => block_on(login::whoami(&context()?)),
+            Self::Doctor(command) => block_on(command.run(&context()?)),
             Self::Console => block_on(console::run(&context()?, program)),
             Self::Resource(command) => block_on(command.run(&context()?)),
             Self::Session(command) => block_on(command.run(&context()?)),

@@ -88,6 +88,8 @@ pub const SETTINGS: &[Section] = &[
     Section { heading: "System", pages: &[
         page("Cluster", "/cluster", "operations/nodes", "nodes health drain disk memory")
             .about("The nodes and their health"),
+        page("Doctor", "/doctor", "operations/doctor", "diagnose production checklist findings problems")
+            .about("Find faults and risks, and how to fix them"),
         page("Storages", "/resources/storages", "how-to/object-storage", "s3 azure gcs bucket disk nfs remote location partner servers")
             .about("Disks, buckets and the servers of partners"),
         page("Services", "/resources/services", "concepts/connections", "sftp scp ftps https webdav port protocol branding logo")

@@ -1,6 +1,7 @@
 //! Starts the admin API, and gives it access to the components that it does not depend on.
 
 mod account_files;
+pub mod doctor;
 mod ports;
 mod storage_test;
 pub mod tls;

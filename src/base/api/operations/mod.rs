@@ -9,6 +9,7 @@ pub mod changes;
 pub mod cluster;
 pub mod credentials;
 pub mod diagnostics;
+pub mod doctor;
 pub mod encryption;
 pub mod files;
 pub mod handlers;
@@ -34,6 +35,7 @@ pub fn declarations() -> impl Iterator<Item = &'static Declaration> {
         cluster::DECLARATIONS,
         credentials::DECLARATIONS,
         diagnostics::DECLARATIONS,
+        doctor::DECLARATIONS,
         encryption::DECLARATIONS,
         files::DECLARATIONS,
         handlers::DECLARATIONS,

@@ -8,6 +8,7 @@ mod backup;
 mod cluster_keys;
 mod credentials;
 pub mod diagnostics;
+mod doctor;
 mod drain;
 mod encryption;
 mod event_handler;
@@ -50,6 +51,7 @@ pub fn all() -> Vec<Route> {
         cluster_keys::routes,
         credentials::routes,
         diagnostics::routes,
+        doctor::routes,
         drain::routes,
         event_handler::routes,
         events::routes,

@@ -31,7 +31,7 @@ async fn status(call: Call, _: GetStatus) -> Result<Status, Problem> {
     Ok(tenant_status::visible(&call.view(), status, &sessions))
 }
 
-async fn of_cluster(call: &Call) -> Status {
+pub(super) async fn of_cluster(call: &Call) -> Status {
     let status = call.node.status();
     let revision = call.node.view().revision;
     let (reports, handler_warnings, transfer_warnings, file_warnings) = tokio::join!(

@@ -15,7 +15,7 @@ use super::trust::{self, Fingerprint, TrustAnchor, TrustSource};
 use crate::confirm::ConfirmArgs;
 use crate::error::{CliError, Exit};
 use crate::output::{self, Column};
-use crate::{input, limits, parse};
+use crate::{Context, input, limits, parse};
 
 const COLUMNS: &[Column] = &[
     ("NAME", "name"),
@@ -40,6 +40,8 @@ To get the CA fingerprint, run on any node:
     Add(AddArgs),
     /// List profiles
     List,
+    /// Show the name and role with which commands run
+    Whoami,
     /// Set the default profile; without one, commands use the local node
     Use {
         /// Name of the profile
@@ -94,16 +96,18 @@ pub struct AddArgs {
 
 /// Runs a `profile` subcommand.
 pub async fn run(global: &GlobalArgs, command: ProfileCommand) -> Result<(), CliError> {
-    let store = ProfileStore::from_env(|name| std::env::var_os(name))?;
+    let open_store = || ProfileStore::from_env(|name| std::env::var_os(name));
     match command {
-        ProfileCommand::Add(args) => add(global, &store, args).await,
+        ProfileCommand::Add(args) => add(global, &open_store()?, args).await,
+        ProfileCommand::Whoami => super::login::whoami(&Context::new(global)?).await,
         ProfileCommand::List => {
-            let profiles = store.load()?;
+            let profiles = open_store()?.load()?;
             let row = |(name, profile): (&String, &Profile)| profile_row(name, profile, profiles.current.as_ref());
             let rows: Vec<_> = profiles.profiles.iter().map(row).collect();
             output::print_rows(global.output, COLUMNS, &rows, &Value::Array(rows.clone()))
         }
         ProfileCommand::Use { name, .. } => {
+            let store = open_store()?;
             let mut profiles = store.load()?;
             if let Some(name) = &name {
                 store.get(name)?;
@@ -118,7 +122,7 @@ pub async fn run(global: &GlobalArgs, command: ProfileCommand) -> Result<(), Cli
         }
         ProfileCommand::Remove { name, confirm } => {
             confirm.confirm(&format!("Remove profile `{name}` and its stored token?"))?;
-            store.remove(&name)?;
+            open_store()?.remove(&name)?;
             output::print_message(
                 global.output,
                 &format!("profile `{name}` removed"),

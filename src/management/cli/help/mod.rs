@@ -30,11 +30,8 @@ pub const SUBJECTS: &[(&str, &str)] = &[
         "Configuration commands",
         "settings apply export import history change-request",
     ),
-    ("Cluster commands", "demo init join serve node backup"),
-    (
-        "Admin access commands",
-        "administrator tenant profile login logout whoami",
-    ),
+    ("Cluster commands", "demo init join serve node backup doctor"),
+    ("Admin access commands", "administrator tenant profile login logout"),
     ("Other commands", "generate version"),
 ];
 

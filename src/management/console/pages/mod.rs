@@ -21,6 +21,7 @@ mod transfers;
 // Operations.
 mod backup;
 mod cluster;
+mod doctor;
 mod overview;
 mod sessions;
 
@@ -66,6 +67,7 @@ pub fn routes() -> Router {
         // Operations.
         backup::routes(),
         cluster::routes(),
+        doctor::routes(),
         overview::routes(),
         sessions::routes(),
         // Resources.

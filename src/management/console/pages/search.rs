@@ -287,6 +287,7 @@ mod tests {
             ("LDAP", "/resources/identity-providers"),
             ("add a partner", "/partners/new"),
             ("add node", "/cluster"),
+            ("doctor", "/doctor"),
             ("rotate", "/keys"),
             ("back up", "/backup"),
             ("public_host", "/resources/settings?tab=General"),

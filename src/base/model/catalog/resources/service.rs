@@ -274,7 +274,8 @@ impl Service {
         (self.max_connections_per_address / 50).max(20)
     }
 
-    fn accepts_unencrypted(&self) -> bool {
+    /// Returns whether the service accepts connections without encryption.
+    pub fn accepts_unencrypted(&self) -> bool {
         match self.kind {
             ServiceKind::Sftp | ServiceKind::Https => false,
             ServiceKind::Ftp | ServiceKind::Http => true,

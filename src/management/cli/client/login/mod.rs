@@ -1,4 +1,4 @@
-//! `argosy login`, `logout` and `whoami`. A session is stored in the selected profile.
+//! `argosy login`, `logout` and `profile whoami`. A session is stored in the selected profile.
 
 mod sso;
 
@@ -208,7 +208,7 @@ pub async fn logout(global: &GlobalArgs) -> Result<(), CliError> {
     }
 }
 
-/// Runs `argosy whoami`.
+/// Runs `argosy profile whoami`.
 pub(crate) async fn whoami(context: &Context) -> Result<(), CliError> {
     let caller = context.call(WhoAmI {}).await?;
     context.print(&describe(&caller), &caller.json)

@@ -1,0 +1,78 @@
+//! The checks of whether a cluster is fit for production.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+operations! {
+    /// Check the nodes, storages and settings of the whole cluster, even without a quorum.
+    RunDoctor: GET "/api/v1/doctor", Viewer {} -> DoctorReport;
+}
+
+/// The results of all checks.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct DoctorReport {
+    /// What should be fixed, with the errors first.
+    pub findings: Vec<DoctorFinding>,
+    /// Every check, with its result.
+    pub checks: Vec<CheckResult>,
+}
+
+/// A fault or a risk.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct DoctorFinding {
+    /// The name of the check that found it.
+    pub check: String,
+    /// How serious it is.
+    pub severity: DoctorSeverity,
+    /// The node that it is about, if it is about one.
+    pub node: Option<String>,
+    /// What was observed.
+    pub summary: String,
+    /// What to do about it.
+    pub fix: String,
+}
+
+/// The severity of a finding.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum DoctorSeverity {
+    /// Something does not work, or data can be lost.
+    Error,
+    /// The cluster works, with a risk.
+    Warning,
+    /// A value of a later release. No node sends it.
+    #[serde(other)]
+    #[schemars(skip)]
+    Unknown,
+}
+
+/// The result of one check.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct CheckResult {
+    /// A stable name, such as `disk-space`.
+    pub name: String,
+    /// What is true if it passes.
+    pub description: String,
+    /// The result.
+    pub state: CheckState,
+}
+
+/// Whether a check has passed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum CheckState {
+    /// It has examined everything, and has no finding.
+    Passed,
+    /// It has a finding.
+    Failed,
+    /// It has no finding, but a node or a storage could not be examined.
+    Incomplete,
+    /// The user of the command line has accepted its findings. No node sends it.
+    Skipped,
+    /// A value of a later release. No node sends it.
+    #[serde(other)]
+    #[schemars(skip)]
+    Unknown,
+}
+
+display_as_serialized!(DoctorSeverity, CheckState);

@@ -1,0 +1,73 @@
+//! Assigns the findings of the status to checks, by the kind of object that they are about.
+
+use argosy_api::doctor::DoctorSeverity;
+use argosy_api::status::{Severity, StorageStatus};
+use argosy_model::catalog::{BackupSchedule, Kind};
+
+use super::{Facts, Findings};
+
+/// The check to which a finding of the status belongs.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Topic {
+    Storages,
+    Backups,
+    Certificates,
+    Other,
+}
+
+fn topic_of(subject: &str) -> Topic {
+    let mut parts = subject.split('/');
+    let kind = parts.next().unwrap_or_default();
+    if kind == "job" && parts.next() == Some(BackupSchedule::JOB_KIND) {
+        return Topic::Backups;
+    }
+    match Kind::parse(kind) {
+        Some(Kind::Storage) => Topic::Storages,
+        Some(Kind::BackupSchedule | Kind::StorageKey) => Topic::Backups,
+        Some(Kind::Certificate | Kind::Authority | Kind::HostKey) => Topic::Certificates,
+        _ => Topic::Other,
+    }
+}
+
+/// Returns whether the probe of a storage has found a fault.
+pub(super) fn has_fault(storage: &StorageStatus) -> bool {
+    !matches!(storage.state.as_str(), "healthy" | "disabled" | "pending" | "unknown")
+}
+
+/// Adds the findings of the status about `topic`.
+pub(super) fn adopt(facts: &Facts, found: &mut Findings, topic: Topic, fix: &str) {
+    for node in &facts.status.nodes {
+        for failure in node.report.iter().flat_map(|report| &report.failures) {
+            let subject = failure.subject.as_deref().unwrap_or_default();
+            // The check of storages reports the probes itself, because the failures omit those that are not required.
+            let probe = subject
+                .strip_prefix("storage/")
+                .and_then(|name| node.storages.get(name));
+            if topic_of(subject) == topic && !probe.is_some_and(has_fault) {
+                found.error(Some(&node.member.name), &failure.to_string(), fix);
+            }
+        }
+    }
+    for finding in &facts.status.findings {
+        let subject = finding.subject.as_deref().unwrap_or_default();
+        if topic_of(subject) != topic {
+            continue;
+        }
+        let node = subject.strip_prefix("node/");
+        let severity = match finding.severity {
+            // Late and failed files are daily work.
+            Severity::Urgent => continue,
+            // Such a node is unreachable, or has the failures above.
+            Severity::Problem if node.is_some() => continue,
+            Severity::Warning if topic != Topic::Backups => DoctorSeverity::Warning,
+            _ => DoctorSeverity::Error,
+        };
+        found.add(severity, node, &finding.message, fix);
+    }
+}
+
+pub(super) fn remaining(facts: &Facts, found: &mut Findings) {
+    found.is_incomplete |= facts.status.nodes.iter().any(|node| node.report.is_none());
+    let fix = "follow the message or docs/troubleshooting.md, and confirm with `argosy status`";
+    adopt(facts, found, Topic::Other, fix);
+}

@@ -1,0 +1,151 @@
+//! The checks of the storages.
+
+use std::time::Duration;
+
+use argosy_model::catalog::{Durability, Object, Storage, StorageBackend};
+use argosy_util::text::format_size;
+
+use super::measurements::is_measured;
+use super::status::{self, Topic};
+use super::{Facts, Findings};
+
+/// Allows for a few round trips between distant sites.
+const MAX_WRITE_TIME: Duration = Duration::from_secs(1);
+
+/// Returns the folders and buckets to which the nodes write.
+fn writable(facts: &Facts) -> Vec<&Object<Storage>> {
+    let mut storages = Vec::from_iter(facts.view.storages.values().map(|storage| &**storage));
+    storages
+        .retain(|storage| is_measured(&storage.spec) && !facts.view.is_partner_disabled(storage.spec.partner.as_ref()));
+    storages
+}
+
+pub(super) fn storages(facts: &Facts, found: &mut Findings) {
+    for node in &facts.status.nodes {
+        for (name, probe) in &node.storages {
+            found.is_incomplete |= matches!(probe.state.as_str(), "pending" | "unknown");
+            if !status::has_fault(probe) {
+                continue;
+            }
+            let summary = format!(
+                "storage {name} is {}: {}",
+                probe.state,
+                probe.reason.as_deref().unwrap_or_default()
+            );
+            let fix = format!("repair it, and run `argosy storage test {name}` on that node");
+            let is_required = facts
+                .view
+                .storages
+                .get(name)
+                .is_some_and(|storage| storage.spec.required);
+            if probe.remote && !is_required {
+                found.warn(Some(&node.member.name), &summary, &fix);
+            } else {
+                found.error(Some(&node.member.name), &summary, &fix);
+            }
+        }
+    }
+    let storages = writable(facts);
+    for storage in &storages {
+        if storage
+            .spec
+            .posix()
+            .is_some_and(|folder| folder.durability == Durability::Relaxed)
+        {
+            let name = &storage.name;
+            let summary = format!("storage {name} can lose acknowledged uploads in a power failure");
+            found.warn(
+                None,
+                &summary,
+                &format!("run `argosy storage set {name} --durability strict`"),
+            );
+        }
+    }
+    if storages.iter().any(|storage| storage.spec.posix().is_none()) {
+        let buffers = facts.view.settings().object_store_memory.0;
+        for (name, report) in facts.reports(found) {
+            if (1..buffers).contains(&report.resources.total_memory) {
+                let summary = format!(
+                    "object stores may use {}, which exceeds the machine's memory",
+                    format_size(buffers)
+                );
+                found.warn(
+                    Some(name),
+                    &summary,
+                    "add memory, or run `argosy settings set --object-store-memory SIZE`",
+                );
+            }
+        }
+    }
+    status::adopt(
+        facts,
+        found,
+        Topic::Storages,
+        "follow the message or docs/concepts/storage.md",
+    );
+}
+
+pub(super) fn space(facts: &Facts, found: &mut Findings) {
+    for Object { name, spec, .. } in writable(facts) {
+        let reserve = match &spec.backend {
+            StorageBackend::Posix(folder) => folder.reserve.0,
+            // The status warns about Garage without a token or a reserve.
+            StorageBackend::S3(bucket) if bucket.garage.admin_token.is_some() && bucket.reserve.0 > 0 => {
+                bucket.reserve.0
+            }
+            _ => continue,
+        };
+        if reserve == 0 {
+            let summary = format!("storage {name} has no reserve, so uploads can fill its disk");
+            found.warn(
+                None,
+                &summary,
+                &format!("run `argosy storage set {name} --reserve 1GiB`"),
+            );
+            continue;
+        }
+        // The nodes share the storage, so one answer is enough.
+        let answers = facts
+            .measurements
+            .values()
+            .filter_map(|node| node.storages.get(name)?.free);
+        let Some(free) = answers.min() else {
+            found.is_incomplete = true;
+            continue;
+        };
+        if free < reserve.saturating_add(reserve / 2) {
+            let summary = format!(
+                "storage {name} has {} free, and refuses uploads below {}",
+                format_size(free),
+                format_size(reserve)
+            );
+            found.warn(
+                None,
+                &summary,
+                "add space, or delete old files; see docs/how-to/retention.md",
+            );
+        }
+    }
+}
+
+pub(super) fn latency(facts: &Facts, found: &mut Findings) {
+    for Object { name, .. } in writable(facts) {
+        for (node, measured) in facts.measured(found) {
+            let Some(time) = measured.storages.get(name).and_then(|sample| sample.write_time) else {
+                found.is_incomplete = true;
+                continue;
+            };
+            if time > MAX_WRITE_TIME {
+                let summary = format!(
+                    "writing a small file to storage {name} takes at least {} ms",
+                    time.as_millis()
+                );
+                found.warn(
+                    Some(node),
+                    &summary,
+                    "check the load and the disks of the storage, and the network to it",
+                );
+            }
+        }
+    }
+}
