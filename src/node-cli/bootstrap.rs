@@ -154,7 +154,12 @@ impl Mode {
             match sys::runtime()?.block_on(decision).map_err(CliError::explained)? {
                 Decision::Init => return init(),
                 Decision::Join(token) => match join(&token, false) {
-                    Err(error) if !config::is_unfinished(data) => eprintln!("Waiting: {}", error::format_chain(&error)),
+                    Err(error) if !config::is_unfinished(data) => {
+                        crate::logging::print(
+                            tracing::Level::WARN,
+                            &format!("Waiting: {}", error::format_chain(&error)),
+                        );
+                    }
                     result => return result,
                 },
             }
@@ -209,7 +214,7 @@ fn exit_on_signal() -> Result<oneshot::Sender<()>, CliError> {
                 _ = terminate.recv() => {}
                 _ = interrupt.recv() => {}
             }
-            eprintln!("error: stopped before the node had started");
+            crate::logging::print(tracing::Level::ERROR, "error: stopped before the node had started");
             std::process::exit(Exit::Failed as i32);
         });
     });

@@ -10,6 +10,7 @@ mod gateway;
 mod init;
 mod join;
 mod limits;
+mod logging;
 mod node_key;
 mod owner;
 mod recover;
@@ -96,7 +97,16 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
 }
 
 fn execute(arguments: Vec<OsString>) -> u8 {
-    argosy_cli::execute(&arguments, dispatch)
+    let mut logged_exit = None;
+    let exit = argosy_cli::execute(&arguments, |cli: Cli| match dispatch(cli) {
+        Err(error) if logging::is_journal() => {
+            logging::print(tracing::Level::ERROR, &argosy_cli::error::format_chain(&error));
+            logged_exit = Some(error.exit as u8);
+            Ok(())
+        }
+        result => result,
+    });
+    logged_exit.unwrap_or(exit)
 }
 
 fn dispatch(Cli { global, command }: Cli) -> Result<(), CliError> {

@@ -1,6 +1,5 @@
 //! `argosy serve`: runs a node until it receives a shutdown signal or fails.
 
-use std::error::Error;
 use std::path::Path;
 
 use argosy_cli::error::{CliError, Exit};
@@ -10,7 +9,10 @@ use argosy_server::config::LogFormat;
 use sd_notify::NotifyState;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::util::{SubscriberInitExt, TryInitError};
 
+use super::logging::{self, MemoryLayer, StandardError};
 use super::unlock::UnlockArgs;
 use super::{apply_file, bootstrap};
 
@@ -22,7 +24,7 @@ pub enum ServeError {
     #[error("invalid log_filter `{0}`: {1}")]
     LogFilter(String, tracing_subscriber::filter::ParseError),
     #[error("failed to initialize logging: {0}")]
-    Logging(Box<dyn Error + Send + Sync>),
+    Logging(TryInitError),
 }
 
 impl From<ServeError> for CliError {
@@ -103,12 +105,13 @@ pub fn log_to_stderr(log_filter: &str, format: LogFormat) -> Result<(), ServeErr
         .map_err(|error| ServeError::LogFilter(log_filter.to_owned(), error))?;
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(std::io::stderr)
+        .with_writer(StandardError)
         // Drop log lines that cannot be written. Reporting the failure on standard error as well would panic.
         .log_internal_errors(false);
     let result = match format {
-        LogFormat::Text => builder.with_ansi(false).try_init(),
-        LogFormat::Json => builder.json().flatten_event(true).try_init(),
+        LogFormat::Text => builder.with_ansi(false).finish().with(MemoryLayer).try_init(),
+        LogFormat::Json => builder.json().flatten_event(true).finish().with(MemoryLayer).try_init(),
     };
+    logging::report_panics();
     result.map_err(ServeError::Logging)
 }

@@ -13,6 +13,7 @@ pub mod metrics;
 mod object_stores;
 mod peers;
 mod ready;
+pub mod recent_log;
 pub mod reconcile;
 mod remote_storages;
 mod scanning;

@@ -57,6 +57,8 @@ fn membership_leader_and_quorum_changes_are_journaled() {
     let new_leader = json!({"leader": cluster.nodes[new_leader].name});
     for index in [other, last] {
         wait_for_event(&cluster, index, "leader-changed", &new_leader);
+        let line = format!("leader changed leader={} term=", new_leader["leader"].as_str().unwrap());
+        assert!(cluster.nodes[index].log_text().contains(&line), "{line}");
     }
     cluster.nodes[other].kill();
     wait_for_event(&cluster, last, "quorum-lost", &json!({"number": 74}));
@@ -64,6 +66,8 @@ fn membership_leader_and_quorum_changes_are_journaled() {
     cluster.nodes[other].start();
     let regained = wait_for_event(&cluster, last, "quorum-regained", &json!({"number": 75}));
     assert!(regained["duration_ms"].as_u64().unwrap() >= 1_000, "{regained}");
+    let log = cluster.nodes[last].log_text();
+    assert!(log.contains("quorum lost") && log.contains("quorum regained"), "{log}");
 
     cluster.wait_ready(other);
     let removed = &cluster.nodes[old_leader].name;

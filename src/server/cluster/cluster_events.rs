@@ -44,9 +44,20 @@ pub async fn record(mut cx: Components) {
         }
         cx.replica_problems.send_replace(current);
         for event in tracker.update(Instant::now(), &status) {
+            log(&event);
             node.journal.record(event);
         }
         tokio::time::sleep(limits::CLUSTER_EVENT_POLL_INTERVAL).await;
+    }
+}
+
+/// Repeats changes of the leader and the quorum in the node's log, where the cluster already reports members and peers.
+fn log(event: &Event) {
+    match event {
+        Event::LeaderChanged { leader, term } => tracing::info!(%leader, term, "leader changed"),
+        Event::QuorumLost => tracing::warn!("quorum lost; this node cannot commit changes"),
+        Event::QuorumRegained { duration_ms } => tracing::info!(duration_ms, "quorum regained"),
+        _ => {}
     }
 }
 

@@ -338,7 +338,8 @@ async fn change_password(call: &Call<'_>, request: ChangePassword) -> Result<(),
             Err(error_response(SelfServiceError::Invalid(Message::new(text))))
         }
         Err(PasswordChangeError::Unavailable(reason)) => {
-            tracing::warn!(account = %argosy_auth::sanitize_for_log(&name), reason, "failed to change a password");
+            // The user name may be unverified, and then could be a password.
+            tracing::warn!(reason, "failed to change a password");
             let text = Message::hinted(
                 "The server could not confirm that the password was changed",
                 "try to sign in with the new password",

@@ -159,7 +159,8 @@ pub(super) async fn post(connection: &Connection, body: &mut Incoming) -> Respon
                 return form.to_response(connection, StatusCode::UNPROCESSABLE_ENTITY);
             }
             Err(PasswordChangeError::Unavailable(reason)) => {
-                tracing::warn!(account = %argosy_auth::sanitize_for_log(&name), reason, "failed to change a password");
+                // The user name may be unverified, and then could be a password.
+                tracing::warn!(reason, "failed to change a password");
                 form.message = "Your password couldn’t be changed. Try again in a moment.";
                 return form.to_response(connection, StatusCode::SERVICE_UNAVAILABLE);
             }
