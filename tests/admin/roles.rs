@@ -143,6 +143,7 @@ const OTHER_ROUTES: &[(&str, &str, &str)] = &[
     ("GET", "/api/v1/audit/verify", "auditor"),
     ("GET", "/api/v1/audit/export", "auditor"),
     ("POST", "/api/v1/backups", "owner"),
+    ("POST", "/api/v1/support-bundles", "owner"),
     ("GET", "/api/v1/history", "viewer"),
     ("GET", "/api/v1/history/diff", "viewer"),
     ("GET", "/api/v1/history/{revision}", "viewer"),

@@ -18,3 +18,4 @@ pub(super) mod secrets;
 mod self_replacement;
 mod services;
 mod storage_probe;
+mod support_bundle;

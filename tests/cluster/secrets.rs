@@ -163,11 +163,46 @@ fn generate_ssh_key(cluster: &Cluster) -> String {
     std::fs::read_to_string(file).unwrap()
 }
 
+/// Searches support bundles, which must also lack the credentials that were put into fields that are not secret.
+fn search_bundles(cluster: &Cluster, account: &mut Account, canaries: &Canaries) {
+    let misplaced = "zq81Kd";
+    let script = json!({"source": format!("#!/bin/sh\necho {misplaced}"), "environment": {"CODE": misplaced}});
+    let action = json!({
+        "type": "webhook",
+        "url": format!("https://127.0.0.1:1/{misplaced}?key={misplaced}"),
+        "headers": [format!("X-Code: {misplaced}")],
+        "template": format!("\"{misplaced}\""),
+        "allow_private_network": true,
+    });
+    cluster.api(0).put("/api/v1/scripts/canary", &script).assert_ok();
+    cluster
+        .api(0)
+        .put(
+            "/api/v1/event-handlers/canary",
+            &json!({"filter": {"events": ["login-failed"]}, "action": action}),
+        )
+        .assert_ok();
+    account.update(cluster, 0, json!({"description": misplaced}));
+    Login::new(cluster, account, 0)
+        .python("failed_logins.py", json!({"tries": 1, "names": [misplaced]}))
+        .assert_ok();
+    for flags in [&[][..], &["--anonymize"]] {
+        let (_, files) = super::support_bundle::unpacked(cluster, flags);
+        assert!(files["configuration.json"].contains(":1/(omitted)"));
+        for (path, text) in files {
+            assert_eq!(canaries.find_in(text.as_bytes()), Vec::<&str>::new(), "in {path}");
+            for marker in [misplaced, "$argon2", "$sealed", "-----BEGIN"] {
+                assert!(!text.contains(marker), "{path} contains {marker}");
+            }
+        }
+    }
+}
+
 #[test]
 fn secrets_never_appear_on_disk_in_logs_or_in_responses() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(2);
-    let (canaries, account) = add_canaries(&cluster);
+    let (canaries, mut account) = add_canaries(&cluster);
     let mut responses = String::new();
     for index in [0, 1] {
         let api = cluster.api(index);
@@ -208,6 +243,7 @@ fn secrets_never_appear_on_disk_in_logs_or_in_responses() {
         "secrets found in a response"
     );
     assert!(!responses.contains("$argon2"), "a response contains a password hash");
+    search_bundles(&cluster, &mut account, &canaries);
     // Check while the nodes are running, and again after a stop has flushed their buffers.
     for phase in ["while running", "after stopping"] {
         for node in &cluster.nodes {

@@ -515,6 +515,13 @@ events! {
         request: AdminRequest,
         revision: Option<u64>,
     },
+    /// A support bundle was requested.
+    #[event(137, "support-bundle-requested", Info, request.outcome.code())]
+    SupportBundleRequested {
+        #[serde(flatten)]
+        request: AdminRequest,
+        anonymized: bool,
+    },
     /// The audit log was read. `query` has the parameters of the request.
     #[event(130, "audit-read", Info, request.outcome.code())]
     #[sentence(Always, "{user} read the audit log")]

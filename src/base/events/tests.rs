@@ -356,6 +356,14 @@ fn change_events() -> Vec<(u32, &'static str, Event)> {
         ),
         (92, "cluster-ca-retired", Event::ClusterCaRetired { request: request() }),
         (
+            137,
+            "support-bundle-requested",
+            Event::SupportBundleRequested {
+                request: request(),
+                anonymized: true,
+            },
+        ),
+        (
             100,
             "backup-requested",
             Event::BackupRequested {

@@ -196,7 +196,7 @@ struct ErrorPage<'a> {
 
 fn error_page(ctx: &Context, error: &Error) -> Response {
     if error.status == StatusCode::INTERNAL_SERVER_ERROR {
-        tracing::error!(%error, path = ctx.uri.path(), "failed to serve a console page");
+        tracing::error!(%error, page = ctx.uri.path(), "failed to serve a console page");
     }
     if let Some(response) = pages::approvals::interrupt(ctx, error) {
         return response.into_response();

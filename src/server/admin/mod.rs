@@ -4,6 +4,7 @@ mod account_files;
 pub mod doctor;
 mod ports;
 mod storage_test;
+pub mod support_bundle;
 pub mod tls;
 
 use std::sync::Arc;

@@ -22,6 +22,7 @@ pub mod reports;
 pub mod rotation;
 pub mod schedules;
 pub mod status;
+pub mod support;
 pub mod transfers;
 pub mod usage;
 
@@ -48,6 +49,7 @@ pub fn declarations() -> impl Iterator<Item = &'static Declaration> {
         schedules::DECLARATIONS,
         rotation::DECLARATIONS,
         status::DECLARATIONS,
+        support::DECLARATIONS,
         transfers::DECLARATIONS,
         usage::DECLARATIONS,
     ];

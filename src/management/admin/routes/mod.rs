@@ -34,6 +34,7 @@ mod session;
 mod share;
 mod status;
 mod storage;
+pub mod support_bundle;
 mod temporary_credential;
 mod totp;
 mod transfer;
@@ -76,6 +77,7 @@ pub fn all() -> Vec<Route> {
         status::routes,
         encryption::routes,
         storage::routes,
+        support_bundle::routes,
         temporary_credential::routes,
         totp::routes,
         transfer::routes,

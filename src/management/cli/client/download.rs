@@ -14,6 +14,8 @@ use crate::{limits, sys};
 
 /// The body of a response that is read piece by piece.
 pub struct Download {
+    /// The headers of the response.
+    pub headers: http::HeaderMap,
     body: Incoming,
     unread: Bytes,
 }
@@ -22,8 +24,10 @@ impl Download {
     /// Sends `request`, which must be safe to repeat.
     pub async fn start(client: &Client, request: &Request) -> Result<Self, CliError> {
         let response = tokio::time::timeout(limits::RESPONSE_TIMEOUT, client.stream(request)).await;
+        let (head, body) = response.map_err(|_| incomplete())??.into_parts();
         Ok(Self {
-            body: response.map_err(|_| incomplete())??.into_body(),
+            headers: head.headers,
+            body,
             unread: Bytes::new(),
         })
     }

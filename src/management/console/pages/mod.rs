@@ -24,6 +24,7 @@ mod cluster;
 mod doctor;
 mod overview;
 mod sessions;
+mod support_bundle;
 
 // Resources.
 pub mod approvals;
@@ -70,6 +71,7 @@ pub fn routes() -> Router {
         doctor::routes(),
         overview::routes(),
         sessions::routes(),
+        support_bundle::routes(),
         // Resources.
         approvals::routes(),
         changes::routes(),
