@@ -160,6 +160,7 @@ impl Node {
         let (alive, until_dropped) = watch::channel(false);
         let mut routes = admin::peer_routes(&cx, stopped.clone());
         admin::doctor::add_route(&mut routes, &cx, &config);
+        admin::support_bundle::add_route(&mut routes, &cx, &config);
         peers.serve(routes, &cx);
         let listeners = services::listener_context(&cx.node);
         let sweeper = Arc::default();
