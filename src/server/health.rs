@@ -80,7 +80,8 @@ impl Components {
     /// Returns the readiness of the node, regardless of a drain or a shutdown.
     pub fn readiness(&self) -> Readiness {
         let node = &self.node;
-        let mut reasons: Vec<_> = node.status().health.not_ready.into_iter().collect();
+        let status = node.status();
+        let mut reasons: Vec<_> = status.health.not_ready.into_iter().collect();
         let view = node.view();
         let age = || node.leader_contact_age();
         reasons.extend(ready::not_ready_reasons(
@@ -91,6 +92,10 @@ impl Components {
         ));
         reasons.extend(self.supervisor.not_ready_reasons());
         reasons.extend(self.probes.not_ready_reasons(&view));
+        // A site that is cut off cannot ask the others whether they do better, and they cannot do worse.
+        if !status.quorum && self.probes.have_all_required_failed(&view) {
+            reasons.push("this node has no quorum, and every required storage has failed on it".to_owned());
+        }
         reasons.extend(ready::journal_refusal(&view, &node.journal));
         Readiness { reasons }
     }

@@ -267,6 +267,14 @@ impl StorageProbes {
         reasons.collect()
     }
 
+    /// Returns whether required storages are in use, and each of them has failed its latest probe.
+    pub fn have_all_required_failed(&self, view: &View) -> bool {
+        let failed = self.failed();
+        let required = view.storages.values().filter(|storage| storage.spec.required);
+        let mut used = required.filter(|storage| view.uses_storage(&storage.name)).peekable();
+        used.peek().is_some() && used.all(|storage| failed.contains(&storage.name))
+    }
+
     /// Returns the storages that have failed their latest probe.
     pub fn failed(&self) -> Vec<Name> {
         let storages = self.0.borrow();
