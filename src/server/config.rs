@@ -325,7 +325,7 @@ impl NodeConfig {
             # The node's datacenter or rack. `argosy doctor` checks that the quorum survives the loss of any site.\n\
             {site}\n\
             \n\
-            # IP address or DNS name, and port, at which other nodes reach this one. To change it, remove the node and rejoin.\n\
+            # IP address or DNS name, and port, at which other nodes reach this one. The node announces a change to them.\n\
             peer_address = \"{peer}\"\n\
             \n\
             # Address to listen on for other nodes, if it differs from peer_address (for example behind NAT).\n\

@@ -128,13 +128,11 @@ impl Node {
         let options = StartOptions {
             passphrase,
             admission,
+            peer_address: Some(config.peer_address.clone()),
             ..StartOptions::new(config.cluster_dir(), config.peer_listen)
         };
         let peers = peers::PeerEndpoint::new(drain.subscribe(), journal.clone());
         let cluster = Cluster::<Catalog>::start(options, peers.clone()).await?;
-        if let Some(advice) = cluster::address::describe_mismatch(&config.peer_address, &cluster.status()) {
-            tracing::error!("{advice}");
-        }
         let node = NodeHandle {
             name: config.name.clone(),
             clock: clocks.cluster.clone(),

@@ -29,7 +29,7 @@ use crate::identity::{
 use crate::raft::log::LogStats;
 use crate::raft::{Core, CoreConfig, DiskReserve, FatalLatch, NodeRecord, Role, on_disk};
 use crate::transport::{Client, Peer, PeerListener, PeerTable, TlsCredentials, listen};
-use crate::{NodeId, StateMachine, store};
+use crate::{NodeId, PeerAddress, StateMachine, store};
 
 /// Marker file that exists from `init` until the first start has bootstrapped the cluster. A node with an empty log
 /// bootstraps only if it exists, so that a lost log cannot create a second cluster.
@@ -61,6 +61,10 @@ pub(super) struct Node<M: StateMachine> {
     pub(super) max_election_timeout: Duration,
     /// Held during a membership change.
     pub(super) membership_lock: tokio::sync::Mutex<()>,
+    /// Held while the new address of a member is being checked and recorded.
+    pub(super) announcement_slot: Semaphore,
+    /// That member and its address, which meanwhile overrides the one in the membership.
+    pub(super) announced: Mutex<Option<(NodeId, PeerAddress)>>,
     /// Held while a join request is being handled.
     pub(super) admission_slot: Semaphore,
     /// Set if empty nodes may join with a bootstrap secret.
@@ -179,7 +183,11 @@ impl<M: StateMachine> RunningNode<M> {
         }
         let key_store = Arc::new(key_store);
         // Opening the key store may have updated the certificates.
-        let identity = Identity::load(&options.dir)?;
+        let mut identity = Identity::load(&options.dir)?;
+        if let Some(address) = &options.peer_address {
+            check_peer_address(address)?;
+            identity.peer_address = address.clone();
+        }
         let credentials = TlsCredentials::new(
             identity.cluster,
             identity.certificate.clone(),
@@ -220,6 +228,8 @@ impl<M: StateMachine> RunningNode<M> {
             core,
             max_election_timeout,
             membership_lock: tokio::sync::Mutex::new(()),
+            announcement_slot: Semaphore::new(1),
+            announced: Mutex::default(),
             admission_slot: Semaphore::new(1),
             admission: options.admission.clone(),
             bootstrap_slot: Semaphore::new(1),
@@ -250,6 +260,9 @@ impl<M: StateMachine> RunningNode<M> {
         node.spawn_critical("rotation", super::cluster_ca::rotation_loop(node.clone()));
         node.spawn_critical("membership reconciler", membership::reconcile_loop(node.clone()));
         node.spawn_critical("disk monitor", disk_monitor_loop(node.clone(), disk_reserve));
+        if options.peer_address.is_some() {
+            node.spawn_critical("address announcement", super::address::announcement_loop(node.clone()));
+        }
         tracing::info!(
             node = %node.id,
             cluster = %node.identity.cluster,
@@ -367,6 +380,12 @@ impl<M: StateMachine> Node<M> {
             if !rows.was_removed(id) {
                 table.entry(id).or_insert(peer);
             }
+        }
+        let announced = self.announced.lock().clone();
+        if let Some((id, address)) = announced
+            && let Some(peer) = table.get_mut(&id)
+        {
+            peer.address = address;
         }
         table.remove(&self.id);
         self.peers.send_if_modified(|current| {

@@ -22,6 +22,14 @@ pub const KEYS_TIMEOUT: Duration = Duration::from_secs(3);
 pub const UNSEAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for a membership change, from the first request to the last commit.
 pub const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(20);
+/// Interval at which a node announces an address that the membership may lack.
+pub const ANNOUNCEMENT_INTERVAL: Duration = Duration::from_secs(1);
+/// Time for a member to answer at its old address, after it has announced a new one.
+pub const OLD_ADDRESS_TIMEOUT: Duration = Duration::from_secs(3);
+/// Time for a member to answer at the address that it has announced.
+pub const NEW_ADDRESS_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout of an announcement, which covers both checks and the membership change.
+pub const ANNOUNCEMENT_TIMEOUT: Duration = Duration::from_secs(35);
 /// Timeout for one step of a rotation of the CA or a node key: a commit, or the confirmation by all members.
 pub const ROTATION_STEP_TIMEOUT: Duration = Duration::from_secs(8);
 /// Timeout for a node to announce a new key and switch to it.

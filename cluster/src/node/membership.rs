@@ -71,6 +71,7 @@ impl<M: StateMachine> Node<M> {
             MembershipRequestV1::Promote(node) => format!("promote node {node}"),
             MembershipRequestV1::Demote(node) => format!("demote node {node}"),
             MembershipRequestV1::ChangeKey(change) => format!("change the key of node {}", change.node),
+            MembershipRequestV1::SetAddress(node, _) => format!("change the address of node {node}"),
             MembershipRequestV1::Transfer(Some(to)) => format!("transfer leadership to node {to}"),
             MembershipRequestV1::Transfer(None) => "transfer leadership".to_owned(),
         };
@@ -177,6 +178,7 @@ impl<M: StateMachine> Node<M> {
                 self.transfer_leadership(to, &metrics).await
             }
             MembershipRequestV1::ChangeKey(change) => self.change_key_as_leader(&change, &metrics).await,
+            MembershipRequestV1::SetAddress(node, address) => self.set_address_as_leader(node, address, &metrics).await,
             MembershipRequestV1::Promote(node) => {
                 let result = self.promote_as_leader(node, &metrics).await;
                 result.unwrap_or_else(|error| MembershipReplyV1::Failed(error.explain()))

@@ -161,6 +161,8 @@ pub(crate) enum MembershipRequestV1 {
     Promote(NodeId),
     /// Makes a member a permanent learner.
     Demote(NodeId),
+    /// Changes the address of a member.
+    SetAddress(NodeId, PeerAddress),
 }
 
 /// Reply to a [`MembershipRequestV1`].

@@ -2,6 +2,7 @@
 //!
 //! Consensus is implemented in `raft`, networking in `transport` and secrets in `identity`.
 
+mod address;
 mod admission;
 pub(crate) mod backup;
 mod cluster_ca;
@@ -68,6 +69,8 @@ pub struct StartOptions {
     pub dir: PathBuf,
     /// Address to listen on for connections from other nodes.
     pub peer_listen: SocketAddr,
+    /// Address at which other nodes reach this one. If the membership has another, the node has that changed.
+    pub peer_address: Option<PeerAddress>,
     /// Heartbeat interval. The leader lease is ten times as long. Defaults to
     /// [`limits::HEARTBEAT_INTERVAL`](crate::limits::HEARTBEAT_INTERVAL).
     pub heartbeat: Duration,
@@ -85,6 +88,7 @@ impl StartOptions {
         Self {
             dir,
             peer_listen,
+            peer_address: None,
             heartbeat: crate::limits::HEARTBEAT_INTERVAL,
             snapshot_interval: 5_000,
             passphrase: None,

@@ -42,6 +42,10 @@ pub(super) const KEY_OFFER: &str = "/node/key";
 pub(super) const ADOPT_CA: &str = "/node/adopt-ca";
 /// Request to switch to a new node key.
 pub(super) const SWITCH_KEY: &str = "/node/switch-key";
+/// Query of the address with which a node was started.
+pub(super) const ADDRESS: &str = "/node/address";
+/// Announcement of the caller's address.
+pub(super) const ANNOUNCE_ADDRESS: &str = "/node/announce-address";
 /// Forwarded join request.
 pub(super) const JOIN: &str = "/node/join";
 /// Membership change, handled by the leader.
@@ -211,6 +215,8 @@ impl<M: StateMachine> Node<M> {
                 Ok(last_step) => Ok(last_step.encode()),
                 Err(error) => Err(StatusError::new(409, error)),
             },
+            ADDRESS => Ok(self.encode_address()),
+            ANNOUNCE_ADDRESS => self.handle_announcement(from, &body).await,
             JOIN => {
                 let request = JoinRequestV1::decode(&body).map_err(|e| StatusError::new(400, e.to_string()))?;
                 self.admit_as_leader(&request).await.map(|reply| reply.encode())

@@ -80,8 +80,7 @@ pub(crate) async fn listen(
     let bind_error = |e: std::io::Error| {
         let hint = match e.kind() {
             std::io::ErrorKind::AddrNotAvailable => {
-                "; if this machine's address has changed, the other nodes cannot reach it: remove the node \
-                     from the cluster, move its data directory away, and join again"
+                "; if this machine's address has changed, put the new one in argosy.toml, or run the change_address playbook"
             }
             _ => "",
         };

@@ -1,5 +1,6 @@
 //! Tests with real nodes over TCP on 127.0.0.1. Each node has its own data directory and consensus runtime.
 
+mod addresses;
 mod full_disk;
 mod losses;
 mod members;
@@ -165,6 +166,7 @@ impl Machine {
             admission: None,
             dir: self.folder.clone(),
             peer_listen: self.address,
+            peer_address: Some(self.address.into()),
             heartbeat: Duration::from_millis(100),
             snapshot_interval: SNAPSHOT_INTERVAL,
             passphrase: None,

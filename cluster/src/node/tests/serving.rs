@@ -138,7 +138,7 @@ async fn transfers_leadership_to_target() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn start_with_unavailable_address_suggests_rejoin() {
+async fn start_with_unavailable_address_suggests_changing_it() {
     let mut cluster = TestCluster::single_node().await;
     cluster.machines[0].stop().await;
     // 192.0.2.0/24 is reserved for documentation (RFC 5737), so no machine has this address.
@@ -148,5 +148,5 @@ async fn start_with_unavailable_address_suggests_rejoin() {
         .await
         .err()
         .unwrap();
-    assert!(error.to_string().contains("join again"), "{error}");
+    assert!(error.to_string().contains("change_address"), "{error}");
 }
