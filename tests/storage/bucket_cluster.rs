@@ -36,7 +36,7 @@ fn status_without_a_quorum_reports_that_garage_has_failed() {
     cluster.nodes[2].kill();
     drop(server);
     wait_for_status_error(&cluster, 0, "bucket is unreachable");
-    cluster.cli(0, &["status", "--ready"], b"").assert_failed();
+    cluster.cli(0, &["node", "health"], b"").assert_failed();
 }
 
 #[test]
