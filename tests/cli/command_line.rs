@@ -394,7 +394,7 @@ fn batched_apply_keeps_batches_before_rejected_one() {
         .map(|number| object(number, json!({"max_sessions": 7})))
         .collect();
     objects[1_100] = object(1_100, json!({"groups": ["no-such-group"]}));
-    let partly_invalid = write_manifest("rejected.json", objects);
+    let partly_invalid = write_manifest("parts.json", objects);
     let rejected = apply(&partly_invalid, &["--batched"]).assert_failed();
     assert_eq!(rejected.status.code(), Some(1), "{}", rejected.stderr);
     assert!(rejected.stderr.contains("no-such-group"), "{}", rejected.stderr);

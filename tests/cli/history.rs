@@ -169,13 +169,13 @@ fn dry_run_previews_apply_and_then_reports_no_changes() {
     );
     std::fs::write(&manifest, change).unwrap();
     let manifest = manifest.display().to_string();
-    let plan = run(&shared, &["apply", "-f", &manifest, "--dry-run"])
+    let plan = run(&shared, &["apply", "-f", &manifest, "--force-conflicts", "--dry-run"])
         .assert_ok()
         .stdout;
     assert!(plan.contains(&format!("group `{name}-group` created")), "{plan}");
     assert!(plan.contains(&format!("+ {name}-group")), "{plan}");
     run(&shared, &["group", "show", &format!("{name}-group")]).assert_failed();
-    run(&shared, &["apply", "-f", &manifest, "--wait"]).assert_ok();
+    run(&shared, &["apply", "-f", &manifest, "--force-conflicts", "--wait"]).assert_ok();
     let second_plan = run(&shared, &["apply", "-f", &manifest, "--dry-run"])
         .assert_ok()
         .stdout;

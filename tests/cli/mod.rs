@@ -1,5 +1,6 @@
 //! Tests of the command-line interface, `argosy demo` and the tutorial.
 
+mod apply;
 mod command_line;
 mod demo;
 mod follow;

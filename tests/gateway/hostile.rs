@@ -154,7 +154,7 @@ fn gateway_reaches_only_published_services_and_earns_no_trust() {
     let change_settings = |spec| {
         let objects = json!({"objects": [{"kind": "settings", "name": "cluster", "spec": spec}]});
         cluster
-            .cli(0, &["apply", "-f", "-", "--yes"], objects.to_string().as_bytes())
+            .cli(0, &["apply", "-f", "-", "--overwrite"], objects.to_string().as_bytes())
             .assert_ok();
     };
     run(async {

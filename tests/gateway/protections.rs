@@ -23,7 +23,7 @@ fn reported_addresses_are_limited_and_affect_only_gateways() {
     let spec = json!({"login_delay": "0s", "throttle": {"max_failures_per_address": 2, "max_failures_per_account": 2}});
     let objects = json!({"objects": [{"kind": "settings", "name": "cluster", "spec": spec}]});
     cluster
-        .cli(0, &["apply", "-f", "-", "--yes"], objects.to_string().as_bytes())
+        .cli(0, &["apply", "-f", "-", "--overwrite"], objects.to_string().as_bytes())
         .assert_ok();
 
     let direct = service.login(&account, 0);

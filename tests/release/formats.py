@@ -91,7 +91,7 @@ def freeze():
         argosy(f"backup create {record}/cluster.backup --backup-passphrase-file -", input=PASSPHRASE)
         argosy(f"events export {WORK}/journal")
         (documents, names), objects = interfaces(), json.loads(argosy("export -o json"))
-        del objects["revision"]
+        del objects["revision"], objects["origin"]
         (record / "expected.json").write_text(json.dumps({"host_key": host_key(), "objects": objects}, indent=1) + "\n")
     for api, document in documents.items():
         (record / f"openapi-{api}.json.gz").write_bytes(gzip.compress(json.dumps(document, indent=1).encode(), mtime=0))

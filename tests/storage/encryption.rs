@@ -501,7 +501,7 @@ fn keys_outlast_accidents_and_recover_files() {
     );
     cli(&cluster, &format!("history rollback {before} --with-credentials --yes")).assert_ok();
     assert_refused(cli(&cluster, "apply -f @export --passphrase-file @wrong"), "incorrect");
-    cli(&cluster, "apply -f @export --passphrase-file - --wait").assert_ok();
+    cli(&cluster, "apply -f @export --passphrase-file - --overwrite --wait").assert_ok();
     assert!(site.read(0, "old").assert_ok().stdout == content);
 
     fs::write(cluster.path("vault/home/plain"), &content).unwrap();

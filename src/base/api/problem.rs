@@ -54,6 +54,7 @@ codes! {
     MethodNotAllowed = 405 "Method not allowed",
     BodyTimeout = 408 "Request timeout",
     InUse = 409 "Object in use",
+    Conflict = 409 "File conflicts with other changes",
     Gone = 410 "No longer available",
     PreconditionFailed = 412 "Precondition failed",
     TooLarge = 413 "Request too large",

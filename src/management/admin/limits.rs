@@ -157,6 +157,12 @@ pub const MAX_DELAYED_REJECTIONS: usize = 64;
 
 /// Maximum number of passwords to hash and keys to generate in one change. Each can take most of a second of CPU time.
 pub const MAX_HASHES_PER_CHANGE: usize = 100;
+/// Maximum number of plaintext secrets in a change that has a source. Each costs a password hash.
+pub const MAX_COMPARED_SECRETS: usize = 1_000;
+/// Maximum number of conflicts, or of objects that differ from a file, that a response lists.
+pub const MAX_LISTED_DIFFERENCES: usize = 100;
+/// Maximum length of a value in the description of a conflict.
+pub const MAX_CONFLICT_VALUE_CHARS: usize = 300;
 /// Maximum number of changes whose passwords are hashed concurrently.
 pub const MAX_CONCURRENT_HASHES: usize = 3;
 

@@ -200,6 +200,11 @@ impl CliError {
                  administrator token list` on a node)"
                     .to_owned()
             }
+            (ProblemCode::Conflict, _) => {
+                "put the current values into the file, or let it replace them with --force-conflicts; \
+                 for a renamed file, give its earlier name with --source"
+                    .to_owned()
+            }
             (ProblemCode::ReasonRequired, _) => "run the command again with --reason 'TEXT'".to_owned(),
             (ProblemCode::SessionEnded | ProblemCode::EnrollmentRequired, _) => "run `argosy login`".to_owned(),
             (ProblemCode::Unavailable, _) if problem.hint.is_none() => {

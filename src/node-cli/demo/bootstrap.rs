@@ -187,7 +187,7 @@ impl Demo {
         }
         self.run_client(
             1,
-            &["apply", "--file", "-", "--wait"],
+            &["apply", "--file", "-", "--overwrite", "--wait"],
             Some(&render(OBJECTS, &variables)),
         )?;
         if !self.dir.join(TOKEN_FILE).exists() {

@@ -328,7 +328,27 @@ pub struct ApplyDocument {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = MAX_TRANSACTION_STEPS))]
     pub requires: Vec<Prerequisite>,
+    /// The name under which the objects are remembered. Only what differs from the last document of that name is changed.
+    /// Without it, the objects are replaced.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = MAX_SOURCE_CHARS))]
+    pub source: Option<String>,
+    /// With `source`: use the document's value where it conflicts with another change.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub force_conflicts: bool,
+    /// With `source`: replace the objects, which undoes all other changes to them.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub overwrite: bool,
+    /// The `origin` of an export. Objects that have not changed since are replaced without a conflict.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 100))]
+    pub origin: Option<String>,
 }
+
+/// Maximum length of [`ApplyDocument::source`].
+pub const MAX_SOURCE_CHARS: usize = 64;
+/// The source of a file without a name. Its objects are not shown as managed.
+pub const UNNAMED_SOURCE: &str = "stdin";
 
 /// An object, or a secret of one, that must be in the cluster or in the document that is applied.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
@@ -354,7 +374,7 @@ impl std::fmt::Display for Prerequisite {
 
 /// An object to create or replace.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
-#[schemars(extend("x-ignored" = ["revision", "changed_by", "changed_at", "status"]))]
+#[schemars(extend("x-ignored" = ["revision", "changed_by", "changed_at", "managed_by", "status"]))]
 pub struct DesiredObject {
     /// The resource kind.
     pub kind: Kind,
@@ -415,6 +435,9 @@ pub struct ExportOptions {
 pub struct ExportPage {
     /// The revision of the catalog.
     pub revision: u64,
+    /// Identifies the cluster and its state, so that applying an edited export notices later changes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub origin: Option<String>,
     /// The objects, each after those that it refers to.
     pub objects: Vec<Open<DesiredObject>>,
     /// What the objects lack.
@@ -430,6 +453,9 @@ impl ExportPage {
     /// Returns the content of a file for `argosy apply`.
     pub fn document(&self) -> Value {
         let mut document = json!({ "revision": self.revision, "objects": self.objects });
+        if let Some(origin) = &self.origin {
+            document["origin"] = json!(origin);
+        }
         if !self.requires.is_empty() {
             document["requires"] = json!(self.requires);
         }

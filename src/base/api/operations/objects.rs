@@ -84,6 +84,9 @@ pub struct Object {
     /// The time of the last change.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub changed_at: Option<UnixMillis>,
+    /// The source that has last applied the object from a file. The ETag does not cover it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub managed_by: Option<String>,
     /// The fields of the kind, without secrets.
     pub spec: Value,
     /// State that is not part of the revision, and that the ETag does not cover.
@@ -148,7 +151,7 @@ pub struct ObjectPage {
 
 /// The new state of an object. A response can be sent back unchanged.
 #[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
-#[schemars(extend("x-ignored" = ["revision", "changed_by", "changed_at", "status"]))]
+#[schemars(extend("x-ignored" = ["revision", "changed_by", "changed_at", "managed_by", "status"]))]
 pub struct ObjectPut {
     /// Must match the path.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
+use super::tables::last_applied::SourceRecord;
 use super::tables::removals::FileRequest;
 use super::{AdminSession, EphemeralOp, ObjectKey, OperationalOp, Rejection, Spec};
 use crate::clock::UnixMillis;
@@ -83,6 +84,9 @@ pub struct Transaction {
     /// What happens to the files of deleted partners.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub partner_files: Vec<FileRequest>,
+    /// What a file says about objects, which need not change. A record needs the right to write its object.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub applied: Vec<(ObjectKey, SourceRecord)>,
     /// What happens if the change needs approval.
     #[serde(skip_serializing_if = "ApprovalOptions::is_default")]
     pub approval: ApprovalOptions,

@@ -34,6 +34,14 @@ pub const MAX_TEXT_BYTES: usize = 4 * 1024;
 pub const MAX_CONNECTION_LIMIT: u32 = 1_000_000;
 /// Maximum number of puts and deletes in one transaction.
 pub const MAX_TRANSACTION_STEPS: usize = 10_000;
+/// Maximum number of sources that are remembered for one object, for owners and again for the other roles.
+pub const MAX_SOURCES: usize = 4;
+/// Size of the last applied specs outside tenants at which only those of owners are remembered in full, in bytes.
+pub const MAX_APPLIED_BYTES: usize = 128 << 20;
+/// Maximum number of deleted objects of one kind outside tenants that are remembered, so that no file creates them again.
+pub const MAX_DELETIONS: usize = 20_000;
+/// Like [`MAX_DELETIONS`], for each tenant.
+pub const MAX_TENANT_DELETIONS: usize = 500;
 /// Maximum number of referrers that the refusal to delete an object lists.
 pub const MAX_LISTED_REFERRERS: usize = 50;
 /// Number of deleted partners outside tenants with kept files, from which further deletions are refused.

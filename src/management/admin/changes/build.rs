@@ -29,6 +29,7 @@ pub fn current_object(view: &View, key: &ObjectKey) -> Result<objects::Object, P
             revision: 0,
             changed_by: None,
             changed_at: None,
+            managed_by: None,
             spec: dto::spec_to_json(&key.kind.deserialize_spec(&json!({})).ok()?),
             status: None,
         })
@@ -79,7 +80,7 @@ impl DesiredSpec {
     }
 
     /// Builds the object `key`. `path` is the location of its spec in the request body.
-    fn build(self, key: &ObjectKey, path: &str, context: &ParseContext<'_>) -> Result<ParsedSpec, Problem> {
+    pub(super) fn build(self, key: &ObjectKey, path: &str, context: &ParseContext<'_>) -> Result<ParsedSpec, Problem> {
         match self {
             Self::Full(spec) => dto::build(key, spec, path, context),
             Self::Patch(patch) => {
@@ -148,6 +149,25 @@ pub async fn build(
     objects: Vec<(ObjectKey, DesiredSpec, String)>,
     allow_expired: bool,
 ) -> Result<Vec<(ObjectKey, ParsedSpec, Option<u64>)>, Problem> {
+    build_with(api, caller, objects, allow_expired, |objects, context| {
+        let built = objects.into_iter().map(|(key, desired, path)| {
+            let built = desired.build(&key, &path, context)?;
+            let current_revision = context.view.revision_of(&key);
+            Ok((key, built, current_revision))
+        });
+        built.collect()
+    })
+    .await
+}
+
+/// Like [`build`], with `work` to build the objects.
+pub async fn build_with<T: Send + 'static>(
+    api: &Arc<AdminApi>,
+    caller: &Caller,
+    objects: Vec<(ObjectKey, DesiredSpec, String)>,
+    allow_expired: bool,
+    work: impl FnOnce(Vec<(ObjectKey, DesiredSpec, String)>, &ParseContext<'_>) -> Result<T, Problem> + Send + 'static,
+) -> Result<T, Problem> {
     // A change waits for an election as long as its proposal would.
     api.node.linearize(limits::PROPOSE_DEADLINE).await.map_err(|error| {
         Problem::new(
@@ -172,14 +192,7 @@ pub async fn build(
             legacy_dsa: objects.iter().any(|(key, desired, _)| desired.accepts_dsa(key.kind)),
             ..ParseContext::new(&view, &worker.node, now)
         };
-        objects
-            .into_iter()
-            .map(|(key, desired, path)| {
-                let built = desired.build(&key, &path, &context)?;
-                let current_revision = view.revision_of(&key);
-                Ok((key, built, current_revision))
-            })
-            .collect()
+        work(objects, &context)
     });
     built
         .await

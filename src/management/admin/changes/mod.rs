@@ -23,4 +23,5 @@ pub mod propose;
 pub mod retry;
 pub mod rollback;
 mod storage_roots;
+pub mod three_way;
 pub mod undeliverable;

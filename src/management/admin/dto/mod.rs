@@ -4,6 +4,7 @@
 //! cryptography (hashing a password, generating a key) or whose output has computed fields adds an [`Extension`].
 
 mod action;
+pub(crate) mod comparable;
 mod credentials;
 mod kinds;
 mod rotation;
@@ -28,6 +29,7 @@ use zeroize::Zeroizing;
 
 pub use self::action::Action;
 pub use self::rotation::Pinned;
+pub(crate) use self::secrets::endpoint_fields;
 pub use self::secrets::{MovedSecret, moved_secret};
 use super::limits;
 use super::request::list_query::{FilterType, ListQuery, Page};
@@ -314,7 +316,8 @@ fn derived_filters(kind: Kind) -> Vec<Filter> {
     by_field.chain(by_reference).collect()
 }
 
-fn join(path: &str, field: &str) -> String {
+/// Appends a field to a dotted path.
+pub(crate) fn join(path: &str, field: &str) -> String {
     match path {
         "" => field.to_owned(),
         _ => format!("{path}.{field}"),
@@ -491,6 +494,7 @@ pub fn describe(object: &Object<Spec>) -> objects::Object {
         revision: object.revision,
         changed_by: Some(object.changed_by.to_string()),
         changed_at: Some(object.changed_at),
+        managed_by: None,
         spec: spec_to_json(&object.spec),
         status: None,
     }

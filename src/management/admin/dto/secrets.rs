@@ -154,7 +154,7 @@ fn omitted_secret(schema: &Value, old: &Value, new: &Value) -> Option<String> {
 
 /// Returns the fields of the struct `schema` that decide who receives its field `secret`, and whether that is encrypted
 /// on the way. The tag of a union is one of them.
-fn endpoint_fields<'s>(schema: &'s Value, secret: &str) -> Vec<&'s str> {
+pub(crate) fn endpoint_fields<'s>(schema: &'s Value, secret: &str) -> Vec<&'s str> {
     if let Some(names) = schema["properties"][secret]["x-sent-to"].as_array() {
         return names.iter().filter_map(Value::as_str).collect();
     }

@@ -6,8 +6,8 @@
 //!  "expected": [{"kind": "account", "name": "old", "revision": 12}, {"kind": "storage", "name": "files", "absent": true}]}
 //! ```
 //!
-//! An unchanged object keeps its revision, unless it is also listed in `expected`. Private keys are sealed again and
-//! plaintext passwords are hashed again, which counts as a change.
+//! An unchanged object keeps its revision, unless it is also listed in `expected`. With a `source`, the objects are merged
+//! by [`three_way`]. Without one, secrets are sealed or hashed again, which counts as a change.
 
 use std::collections::BTreeSet;
 
@@ -16,9 +16,9 @@ use argosy_api::{Problem, ProblemCode};
 use argosy_model::catalog::limits::MAX_TRANSACTION_STEPS;
 use argosy_model::catalog::{ObjectKey, Precondition, Transaction, View};
 
-use crate::changes::build::{DesiredSpec, add_puts, build};
+use crate::changes::build::{DesiredSpec, add_puts, build, build_with};
 use crate::changes::propose::Change;
-use crate::changes::{plan, prerequisites, propose};
+use crate::changes::{plan, prerequisites, propose, three_way};
 use crate::request::dispatch::{Call, Route, change_route};
 use crate::request::options;
 
@@ -58,11 +58,36 @@ async fn apply(call: Call, operation: Apply) -> Result<Changed<Planned>, Problem
         call.caller.require_write(key.kind)?;
     }
     // Accept expired certificates and CRLs, because the objects may come from an old export.
-    let built = build(&call, &call.caller, objects, true).await?;
+    let merged = if let Some(name) = document.source {
+        let exact = transaction
+            .expected
+            .iter()
+            .filter(|(_, state)| *state != Precondition::Present);
+        let source = three_way::Source {
+            name,
+            actor: call.caller.actor.to_string(),
+            origin: document.origin,
+            force_conflicts: document.force_conflicts,
+            overwrite: document.overwrite,
+            pinned: exact.map(|(key, _)| key.clone()).collect(),
+        };
+        build_with(&call, &call.caller, objects, true, move |objects, context| {
+            three_way::merge(&source, objects, context)
+        })
+        .await?
+    } else {
+        three_way::Merged {
+            built: build(&call, &call.caller, objects, true).await?,
+            ..Default::default()
+        }
+    };
+    transaction.applied = merged.records;
     let with_precondition = transaction.expected.iter().map(|(key, _)| key.clone()).collect();
-    let secrets = add_puts(&mut transaction, built);
+    let secrets = add_puts(&mut transaction, merged.built);
     if operation.dry_run.dry_run {
-        return plan::dry_run(&call, &call.caller, transaction).await;
+        let mut planned = plan::dry_run(&call, &call.caller, transaction).await?;
+        planned.warnings.extend(merged.warnings);
+        return Ok(planned);
     }
     skip_unchanged(&mut transaction, &call.view(), &with_precondition);
     let change = Change {
@@ -72,7 +97,8 @@ async fn apply(call: Call, operation: Apply) -> Result<Changed<Planned>, Problem
         secrets,
         will_retry: false,
     };
-    let changed = propose::commit_and_respond(&call, &call.caller, change).await?;
+    let mut changed = propose::commit_and_respond(&call, &call.caller, change).await?;
+    changed.warnings.extend(merged.warnings);
     Ok(changed.with(Planned::default()))
 }
 

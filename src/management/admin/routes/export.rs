@@ -14,7 +14,7 @@ use argosy_model::catalog::{AdminRole, Kind, Object, ObjectKey, Secret, Spec, Vi
 use argosy_model::ids::Name;
 use serde_json::Value;
 
-use crate::changes::{approval, prerequisites};
+use crate::changes::{approval, prerequisites, three_way};
 use crate::request::dispatch::{Call, Route, route};
 use crate::request::options;
 use crate::request::options::read_view;
@@ -108,6 +108,7 @@ async fn export_page(call: &Call, request: &Export) -> Result<ExportPage, Proble
     }
     Ok(ExportPage {
         revision: view.revision,
+        origin: Some(three_way::origin(&view, call.node.clock.now())),
         objects,
         omitted,
         requires,

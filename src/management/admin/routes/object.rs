@@ -1,6 +1,6 @@
 //! `/api/v1/KINDS` and `/api/v1/KINDS/NAME`: list, read, put, patch and delete objects of any kind.
 
-use argosy_api::changes::{Changed, Planned};
+use argosy_api::changes::{Changed, Planned, UNNAMED_SOURCE};
 use argosy_api::kinds::input_schema;
 use argosy_api::objects::{
     AccountStatus, CertificateStatus, DeleteObject, GetObject, ListObjects, ObjectPage, ObjectStatus, PatchObject,
@@ -68,8 +68,15 @@ async fn read(call: Call, GetObject { kind, name, read }: GetObject) -> Result<R
     Ok(([(header::ETAG, etag::from_revision(object.revision))], response).into_response())
 }
 
-/// Adds the `status` of an account or certificate. It is not part of the object's revision, so the ETag does not cover it.
+/// Adds `managed_by`, and the `status` of an account or certificate. They are not part of the revision or the ETag.
 fn add_status(view: &View, object: &mut objects::Object) {
+    let records = view
+        .operational
+        .last_applied
+        .get(&ObjectKey::new(object.kind, &object.name));
+    let mut sources = records.into_iter().flat_map(|records| &records.sources);
+    let named = sources.find(|record| record.source != UNNAMED_SOURCE);
+    object.managed_by = named.map(|record| record.source.clone());
     if object.kind == Kind::Account {
         let day = view.last_used.get(&object.name);
         let since_epoch = day.map(|day| jiff::SignedDuration::from_hours(24 * i64::from(day.0)));

@@ -19,6 +19,7 @@ mod rollbacks;
 mod rotations;
 mod safe_changes;
 mod sign_in;
+mod three_way;
 mod transfers;
 
 use std::net::SocketAddr;

@@ -5,13 +5,16 @@ use std::path::PathBuf;
 
 use argosy_api::Operation;
 use argosy_api::accounts::{self, CreateFolders};
-use argosy_api::changes::{Apply, ApplyDocument, Changed, DesiredObject, Expected, Export, Planned};
+use argosy_api::changes::{
+    Apply, ApplyDocument, Changed, DesiredObject, Expected, Export, MAX_SOURCE_CHARS, Planned, UNNAMED_SOURCE,
+};
 use argosy_api::limits::MAX_CREATED_FOLDERS;
 use argosy_api::options::DryRun;
 use argosy_model::catalog::Kind;
 use argosy_model::catalog::limits::MAX_TRANSACTION_STEPS;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
+use argosy_util::text::excerpt;
 use clap::Args;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -33,7 +36,15 @@ pub struct ApplyArgs {
     /// Read the passphrase of an encrypted export from this file, instead of prompting for it
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
-
+    /// Name under which the cluster remembers what was applied; by default the file's name without its folder
+    #[arg(long, value_name = "NAME")]
+    source: Option<String>,
+    /// Use the file's value where it conflicts with another change
+    #[arg(long)]
+    force_conflicts: bool,
+    /// Make the objects match the file; this undoes all other changes to them, including revocations
+    #[arg(long)]
+    overwrite: bool,
     /// Split a large file into several changes; if one is rejected, the earlier ones remain applied
     #[arg(long, conflicts_with_all = ["dry_run", "request_id"])]
     batched: bool,
@@ -51,10 +62,33 @@ struct Manifest {
     expected: Vec<Value>,
     requires: Vec<Value>,
     folders: Folders,
+    /// The `origin` of each document, or null if it is not an export.
+    origins: Vec<Value>,
 }
 
 /// The folders to create after the objects, by the name of their account.
 type Folders = BTreeMap<Name, Vec<VirtualPath>>;
+
+impl ApplyArgs {
+    /// Returns the members of the request that say how the objects are merged with the current ones.
+    fn merging(&self, manifest: &Manifest) -> Value {
+        let name = self.file.file_name().unwrap_or_default().to_string_lossy();
+        let default = if name != "-" && self.file.is_file() {
+            excerpt(&name, MAX_SOURCE_CHARS)
+        } else {
+            UNNAMED_SOURCE.to_owned()
+        };
+        let mut body = json!({});
+        body[field!(ApplyDocument, source)] = json!(self.source.as_ref().unwrap_or(&default));
+        body[field!(ApplyDocument, force_conflicts)] = json!(self.force_conflicts);
+        body[field!(ApplyDocument, overwrite)] = json!(self.overwrite);
+        // An export says nothing about the age of the other documents in its file.
+        if let [origin] = manifest.origins.as_slice() {
+            body[field!(ApplyDocument, origin)] = origin.clone();
+        }
+        body
+    }
+}
 
 impl Run for ApplyArgs {
     async fn run(self, context: &Context) -> Result<(), CliError> {
@@ -73,8 +107,11 @@ impl Run for ApplyArgs {
             message: format!("{}: {}", self.file.display(), error.message),
             ..error
         })?;
-        let mut body =
-            json!({ "objects": manifest.objects, "deletes": manifest.deletes, "expected": manifest.expected });
+        let merging = self.merging(&manifest);
+        let mut body = merging.clone();
+        body[field!(ApplyDocument, objects)] = json!(manifest.objects);
+        body[field!(ApplyDocument, deletes)] = json!(manifest.deletes);
+        body[field!(ApplyDocument, expected)] = json!(manifest.expected);
         if !manifest.requires.is_empty() {
             body[field!(ApplyDocument, requires)] = json!(manifest.requires);
         }
@@ -89,7 +126,7 @@ impl Run for ApplyArgs {
         let steps = manifest.objects.len() + manifest.deletes.len();
         let folders = std::mem::take(&mut manifest.folders);
         let applied = if self.batched && (manifest.objects.len() > BATCH_SIZE || steps > MAX_TRANSACTION_STEPS) {
-            apply_in_batches(context, manifest, &self.change).await
+            apply_in_batches(context, manifest, &merging, &self.change).await
         } else {
             let changed = send(context, &body, Some(&self.change)).await.inspect_err(|error| {
                 if error.exit == Exit::Pending && !folders.is_empty() {
@@ -144,7 +181,12 @@ async fn create_folders(context: &Context, folders: &Folders) -> Result<(), CliE
 }
 
 /// Applies the objects in batches, then the deletions.
-async fn apply_in_batches(context: &Context, manifest: Manifest, change: &ChangeArgs) -> Result<(), CliError> {
+async fn apply_in_batches(
+    context: &Context,
+    manifest: Manifest,
+    merging: &Value,
+    change: &ChangeArgs,
+) -> Result<(), CliError> {
     let keys: BTreeSet<_> = manifest.objects.iter().map(key_of).collect();
     let is_for_creation =
         |expected: &Value| expected[field!(Expected, absent)] == true && keys.contains(&key_of(expected));
@@ -186,7 +228,10 @@ async fn apply_in_batches(context: &Context, manifest: Manifest, change: &Change
             .iter()
             .filter_map(|object| preconditions.get(&key_of(object)))
             .collect();
-        let body = json!({ "objects": objects, "deletes": deletes, "expected": expected });
+        let mut body = merging.clone();
+        body[field!(ApplyDocument, objects)] = json!(objects);
+        body[field!(ApplyDocument, deletes)] = json!(deletes);
+        body[field!(ApplyDocument, expected)] = json!(expected);
         let changed = send(context, &body, Some(change)).await.map_err(batch_error)?;
         let summary = match deletes.len() {
             0 => format!("{} objects applied", objects.len()),
@@ -250,6 +295,7 @@ impl Manifest {
         for document in serde_yaml_ng::Deserializer::from_str(text) {
             let value = Value::deserialize(document)
                 .map_err(|error| CliError::failed("invalid JSON or YAML").with_source(error))?;
+            manifest.origins.push(value[field!(ApplyDocument, origin)].clone());
             match value {
                 Value::Null => {}
                 Value::Array(values) => manifest.objects.extend(values),
@@ -292,7 +338,7 @@ impl Manifest {
             }
         }
         // Ignore export and pagination metadata.
-        for ignored in ["revision", "omitted", "next"] {
+        for ignored in ["revision", "origin", "omitted", "next"] {
             map.remove(ignored);
         }
         match map.keys().next() {

@@ -164,6 +164,9 @@ pub fn describe(kind: Kind, object: &Value) -> String {
         )
         .into();
     }
+    if let Some(source) = object.get(field!(Object, managed_by)) {
+        fields[field!(Object, managed_by)] = source.clone();
+    }
     (kinds::extension(kind).describe)(&mut fields);
     output::describe::render(&fields)
 }

@@ -45,7 +45,7 @@ async fn batched_apply_can_replace_its_own_token() {
     let url = &server.url;
     let ca = server.path("ca.crt");
     let remote = format!("argosy --server {url} --ca {ca} --token-file {token}");
-    execute_line(&format!("{remote} apply -f {file} --batched"), 0);
+    execute_line(&format!("{remote} apply -f {file} --batched --overwrite"), 0);
     assert_eq!(server.node.cluster.view().groups.len(), limits::BATCH_SIZE + 1);
     // The secret from the file has replaced the one in use.
     execute_line(&format!("{remote} group list"), 1);

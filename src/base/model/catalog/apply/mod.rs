@@ -20,7 +20,7 @@ use super::rules::{self, integrity};
 use super::tables::change_requests::Person;
 use super::tables::handler_cursors::Creation;
 use super::tables::totp_usage::TotpOp;
-use super::tables::{LastUse, migrations, operational};
+use super::tables::{LastUse, last_applied, migrations, operational};
 use super::{
     Account, Actor, AdminRole, Ban, Command, CredentialKind, Denial, EncodedCommand, JobId, JoinToken, Justification,
     Kind, Object, ObjectId, ObjectKey, OperationalOp, Outcome, Rejection, Rights, Spec, Tombstones, TotpOwner,
@@ -380,7 +380,15 @@ fn prepare(view: &View, revision: u64, command: &EncodedCommand, author: &str) -
     let partner_files = removals::follow(view, &mut next, revision, command, &touched)?;
     budgets::check_objects(view, &mut next, command, &touched)?;
     budgets::check_account_tables(&next, command)?;
-    let rows = final_rows(ephemeral.into_iter().chain(operational).chain(partner_files));
+    let mut records = last_applied::follow(view, &mut next, &touched, revision, author);
+    records.extend(last_applied::record(&mut next, &command.transaction));
+    let rows = final_rows(
+        ephemeral
+            .into_iter()
+            .chain(operational)
+            .chain(partner_files)
+            .chain(records),
+    );
     Ok(Prepared { next, touched, rows })
 }
 
@@ -703,6 +711,7 @@ fn authorize_role(view: &View, command: &Command) -> Result<(), Denial> {
     let puts = transaction.puts.iter().filter(|(name, spec)| !only_pauses(name, spec));
     let puts = puts.map(|(name, spec)| (spec.kind(), name));
     let objects = puts.chain(transaction.deletes.iter().map(|key| (key.kind, &key.name)));
+    let objects = objects.chain(transaction.applied.iter().map(|(key, _)| (key.kind, &key.name)));
     // Changing an administrator's second factor counts as changing the administrator.
     let mut kinds = objects.map(|(kind, name)| match kind {
         Kind::Totp if TotpOwner::parse(name.as_str()).is_some_and(|owner| owner.is_administrator) => {

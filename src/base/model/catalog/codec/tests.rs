@@ -352,6 +352,7 @@ fn command() -> Command {
             approval: Default::default(),
             decision: None,
             partner_files: Vec::new(),
+            applied: Vec::new(),
             expected,
             deletes: vec![key(&objects[3])],
             last_used: vec![(Name::parse("alice").unwrap(), 20_000)],

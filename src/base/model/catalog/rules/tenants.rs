@@ -44,6 +44,9 @@ pub(in crate::catalog) fn authorize(view: &View, rights: &Rights, transaction: &
     for (key, _) in &transaction.expected {
         check(key)?;
     }
+    for (key, _) in &transaction.applied {
+        check(key)?;
+    }
     transaction.deletes.iter().try_for_each(check)?;
     let is_allowed = |operation: &OperationalOp| match operation {
         OperationalOp::Handler {

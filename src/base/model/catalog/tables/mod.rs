@@ -9,6 +9,7 @@ pub mod checkpoints;
 pub mod claims;
 pub mod ephemeral;
 pub mod handler_cursors;
+pub mod last_applied;
 pub mod migrations;
 pub mod operational;
 pub mod quota_usage;

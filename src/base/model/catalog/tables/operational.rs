@@ -14,6 +14,7 @@ use super::as2_messages::{As2Messages, As2Op};
 use super::checkpoints::{CommittedJournals, JournalOp};
 use super::claims::{Claim, ClaimOp};
 use super::handler_cursors::{HandlerCursors, HandlerOp};
+use super::last_applied::LastApplied;
 use super::migrations::{EncryptedSince, Migration, MigrationOp};
 use super::quota_usage::{QuotaOp, QuotaUsage};
 use super::removals::{FormerFolders, Removal, RemovalDone};
@@ -108,7 +109,7 @@ impl Row for Pause {
     const PREFIX: &str = "jobs-paused";
 }
 
-/// The SHA-256 of the latest files that nodes have applied by themselves, in hexadecimal. The newest is last.
+/// The hashes of the latest contents of `ARGOSY_APPLY_FILE` that nodes have tried or applied. The newest is last.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AppliedFiles(pub Arc<Vec<String>>);
 
@@ -162,6 +163,8 @@ pub struct OperationalState {
     pub as2_messages: As2Messages,
     /// The files that nodes have applied by themselves.
     pub applied_files: AppliedFiles,
+    /// What each source has last applied to each object.
+    pub last_applied: LastApplied,
 }
 
 /// A change to the operational state. Each `token` must be the lease's current one, or the transaction is rejected.
@@ -218,7 +221,7 @@ pub enum OperationalOp {
     EraseKey(Name),
     /// Changes the state of an AS2 message.
     As2(Box<As2Op>),
-    /// Records that a node has applied the file with this SHA-256.
+    /// Records that a node has tried or applied the file with this hash.
     FileApplied(String),
     /// Asks the job of a schedule for an additional run.
     RunNow(JobId),
@@ -368,6 +371,7 @@ impl OperationalState {
             || self.migrations.restore(key, row)?
             || self.encrypted_since.restore(key, row)?
             || self.suspensions.restore(key, row)?
+            || self.last_applied.restore(key, row)?
             || self.claims.restore(key, row)?
             || self.as2_messages.restore(key, row)?
             || self.shares.restore(key, row)?)

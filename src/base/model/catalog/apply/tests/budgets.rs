@@ -4,6 +4,7 @@ use super::shares::{only, share};
 use super::*;
 use crate::catalog::tables::as2_messages::{As2Messages, As2Op, As2State};
 use crate::catalog::tables::handler_cursors::HandlerOp;
+use crate::catalog::tables::last_applied::SourceRecord;
 use crate::catalog::tables::shares::ShareOp;
 
 /// Returns a catalog with the tenant `unit`, its operator and its only account `unit.a`.
@@ -362,5 +363,42 @@ fn edits_of_operators_displace_no_history_of_owners() {
         fixture.catalog.view.tenant_history.operators_complete_after(),
         start + 2
     );
+    fixture.check_restored();
+}
+
+#[test]
+fn last_applied_records_stay_within_the_tenant_and_its_budget() {
+    let mut fixture = small_tenant();
+    let record = |account: &str, source: usize, bytes: usize| {
+        let record = SourceRecord {
+            source: source.to_string(),
+            fields: Some("x".repeat(bytes)),
+            ..SourceRecord::default()
+        };
+        Transaction {
+            applied: vec![(key(Kind::Account, account), record)],
+            ..Transaction::default()
+        }
+    };
+    assert_ne!(fixture.apply_as(operator(), record("alice", 0, 1)), Outcome::Applied);
+    let budget = fixture.catalog.view.budget(&name("unit"), Budget::ObjectBytes);
+    for (source, bytes) in [1, 1, 1, 1, budget].into_iter().enumerate() {
+        assert_eq!(
+            fixture.apply_as(operator(), record("unit.a", source, bytes)),
+            Outcome::Applied
+        );
+    }
+    for number in 0..=limits::MAX_TENANT_DELETIONS {
+        fixture.apply_as(operator(), put_group(number, 0));
+        fixture.apply_as(operator(), delete(Kind::Group, &format!("unit.g{number}")));
+    }
+    let table = &fixture.catalog.view.operational.last_applied;
+    let sources = &table.get(&key(Kind::Account, "unit.a")).unwrap().sources;
+    assert_eq!(
+        Vec::from_iter(sources.iter().map(|record| record.fields.is_some())),
+        [false, true, true, true]
+    );
+    assert!(table.get(&key(Kind::Group, "unit.g0")).is_none());
+    assert!(table.get(&key(Kind::Group, "unit.g1")).is_some());
     fixture.check_restored();
 }
