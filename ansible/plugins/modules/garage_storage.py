@@ -25,7 +25,10 @@ MAX_ADMIN_ENDPOINTS = 4
 CONNECT_TIMEOUT = 5
 
 
-def access_key():
+def access_key(current_id):
+    # An administrator may have replaced a key that has leaked.
+    if any(key["id"] == current_id for key in garage.api("ListKeys")):
+        return garage.api("GetKeyInfo", {"id": current_id, "showSecretKey": True})
     if not any(BUCKET in bucket["globalAliases"] for bucket in garage.api("ListBuckets")):
         garage.api("CreateBucket", {"globalAlias": BUCKET})
     if not any(key["name"] == KEY for key in garage.api("ListKeys")):
@@ -62,10 +65,11 @@ def open_hosts():
 
 def converge(module):
     spec = {"type": "s3", "endpoint": f"http://127.0.0.1:{S3_PORT}", "region": "garage", "bucket": BUCKET}
-    current = garage.storage() or spec
+    stored = next((item for item in node.query("storage", "list", "--local") if item["name"] == garage.STORAGE), {})
+    current = stored.get("spec", spec)
     if not spec.items() <= current.items():
         raise node.NodeError(f"the storage {garage.STORAGE} exists, but is not on this Garage; it was left unchanged")
-    key = access_key()
+    key = access_key(current.get("access_key_id"))
     hosts = dict(open_hosts()) if module.params["failover"] else {}
     spec = {**current, "access_key_id": key["accessKeyId"]}
     if hosts or current.get("node_endpoints"):
@@ -76,7 +80,10 @@ def converge(module):
     if changed:
         spec["secret_access_key"] = key["secretAccessKey"]
         spec["garage"]["admin_token"] = create_token()
-        node.argosy("apply", "--file", "-", stdin=json.dumps([{"kind": "storage", "name": garage.STORAGE, "spec": spec}]))
+        # The precondition protects a change that was made after the storage was read.
+        name = {"kind": "storage", "name": garage.STORAGE}
+        document = {"objects": [{**name, "spec": spec}], "expected": [{**name, "revision": stored.get("revision", 0)}]}
+        node.argosy("apply", "--file", "-", stdin=json.dumps(document))
     return {"changed": changed}
 
 

@@ -11,7 +11,8 @@ argosy_site: ""
 argosy_unit_overrides: ""
 
 argosy_objects: []
-argosy_update_secrets: false
+argosy_force_conflicts: false
+argosy_overwrite_objects: false
 
 argosy_drain_timeout: 600
 argosy_drain_force: false

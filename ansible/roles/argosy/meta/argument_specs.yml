@@ -8,8 +8,12 @@ argument_specs:
         # Any other type would let a validation error show the secrets in the objects.
         type: raw
         default: []
-      argosy_update_secrets:
-        description: Also set the passwords and other secrets of objects that exist.
+      argosy_force_conflicts:
+        description: Use the value in C(argosy_objects) where it conflicts with another change.
+        type: bool
+        default: false
+      argosy_overwrite_objects:
+        description: Undo all other changes to the objects in C(argosy_objects), including revocations.
         type: bool
         default: false
 

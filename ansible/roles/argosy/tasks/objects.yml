@@ -2,7 +2,8 @@
 - name: Apply the objects
   argosy.cluster.objects:
     objects: "{{ argosy_objects | to_json }}"
-    update_secrets: "{{ argosy_update_secrets }}"
+    force_conflicts: "{{ argosy_force_conflicts }}"
+    overwrite: "{{ argosy_overwrite_objects }}"
   when:
     - inventory_hostname == argosy_plan.member
     - argosy_objects | length > 0

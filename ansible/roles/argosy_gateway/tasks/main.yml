@@ -35,8 +35,15 @@
     get_checksum: false
   register: argosy_gateway_stored
 
+- name: Report an identity that the cluster does not know
+  ansible.builtin.debug:
+    msg: >-
+      The identity of {{ inventory_hostname }} has been revoked, or no node has connected to it yet.
+      To enroll the host again, delete {{ argosy_gateway_identity }} on it.
+  when: argosy_gateway_stored.stat.exists and not (argosy_gateway_shown.stdout | from_json).spec.public_key
+
 - name: Enroll the gateway
-  when: not (argosy_gateway_stored.stat.exists and (argosy_gateway_shown.stdout | from_json).spec.public_key)
+  when: not argosy_gateway_stored.stat.exists
   no_log: true
   block:
     - name: Get a token
