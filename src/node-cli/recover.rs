@@ -11,8 +11,12 @@ use argosy_cluster::{InitOptions, RecoverError, StoppedNode};
 use argosy_events::{Event, Journal};
 use argosy_model::catalog::limits::MAX_OPERATIONAL_OPS;
 use argosy_model::catalog::tables::migrations::{MigrationMode, MigrationOp};
-use argosy_model::catalog::{Catalog, Command, Kind, ObjectKey, OperationalOp, Outcome, Transaction, codec, history};
+use argosy_model::catalog::tables::storage_files::FilesOp;
+use argosy_model::catalog::{
+    Catalog, Command, Kind, ObjectKey, OperationalOp, Outcome, Transaction, View, codec, history,
+};
 use argosy_model::clock::{Clock, UnixMillis};
+use argosy_model::ids::Name;
 use argosy_server::config::NodeConfig;
 use clap::Args;
 use serde_json::{Value, json};
@@ -145,6 +149,11 @@ pub fn restore(data: &Path, args: &RestoreArgs, format: Format) -> Result<(), Cl
         if crate::decrypt::warn_of_missing_keys(&node.view()) {
             sys::write_file(&data.join(argosy_server::drain::MARKER_FILE), b"", 0o600)?;
         }
+        for name in own_storages(&node.view()) {
+            eprintln!(
+                "note: a backup has no files; `argosy status` will report if those of storage {name} are missing"
+            );
+        }
         let cutoff = Cutoff::of(&node)?;
         let epoch = sys::runtime()?.block_on(start_epoch(node, &config, "restore", &cutoff))?;
         // The rename is the last step, so an interrupted restore can simply be repeated.
@@ -174,6 +183,12 @@ pub fn restore(data: &Path, args: &RestoreArgs, format: Format) -> Result<(), Cl
     )
 }
 
+/// Returns the storages whose files may have been lost with the cluster.
+fn own_storages(view: &View) -> Vec<Name> {
+    let own = view.storages.values().filter(|storage| !storage.spec.is_remote());
+    own.map(|storage| storage.name.clone()).collect()
+}
+
 /// Pauses all jobs, revokes all join tokens, schedules a check of each encrypted storage and starts the new epoch, in one atomic step.
 async fn start_epoch(
     mut node: StoppedNode<Catalog>,
@@ -192,6 +207,15 @@ async fn start_epoch(
         storage,
         change: MigrationOp::Start(MigrationMode::Check),
     });
+    let expected = if operation == "restore" {
+        own_storages(&view)
+    } else {
+        Vec::new()
+    };
+    let expectations = expected.into_iter().map(|storage| OperationalOp::Files {
+        storage,
+        change: FilesOp::Expect,
+    });
     let command = Command {
         actor: argosy_node::local_user::node_actor(&config.name),
         from: None,
@@ -206,7 +230,8 @@ async fn start_epoch(
                 Vec::new()
             },
             deletes: node.view().join_tokens.keys().cloned().map(join_token).collect(),
-            operational: checks
+            operational: expectations
+                .chain(checks)
                 .take(MAX_OPERATIONAL_OPS - 1)
                 .chain([OperationalOp::Reset { reason }])
                 .collect(),

@@ -110,6 +110,7 @@ impl Components {
             self.reminders.warnings(),
             argosy_encryption::warnings(&view),
             self.backup_times.warnings(&view, now),
+            argosy_backup::files::warnings(&view, now),
             object_stores::warnings(&self.node),
             object_stores::reserve_warnings(&view, &self.probes),
         ]
@@ -156,6 +157,7 @@ impl Components {
         self.probes.report_metrics(samples);
         self.provider_monitor.report_metrics(samples, &view);
         self.backup_times.report_metrics(samples, &view, now);
+        argosy_backup::files::report_metrics(samples, &view, now);
         self.reminders.report_metrics(samples, &view);
         self.handlers.report_metrics(samples, &view);
         self.scanners.report_metrics(samples, &view);

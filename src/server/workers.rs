@@ -106,6 +106,9 @@ pub fn start_housekeeping(cx: &Components, stop: StopSignal) -> Vec<JoinHandle<(
         Retention { replication }.run().await;
     });
     workers.spawn("backup-age", |cx| cx.backup_times.refresh(cx.node));
+    workers.spawn("restored-files", |cx| {
+        argosy_backup::files::find_after_restore(cx.node, cx.vfs)
+    });
     workers.spawn("job-scheduler", |cx| scheduler::run(job_context(cx)));
     workers.spawn("job-runner", |cx| runner::run(job_context(cx)));
     workers.spawn("transfer-arrivals", |cx| cx.arrivals.run(cx.node, cx.tracker));

@@ -78,6 +78,8 @@ const OTHER_ROUTES: &[(&str, &str, &str)] = &[
     ("POST", "/api/v1/scanners/{name}/test", "owner"),
     ("POST", "/api/v1/storages/{name}/test", "owner"),
     ("POST", "/api/v1/smtp-servers/{name}/test", "owner"),
+    ("POST", "/api/v1/storages/{name}/confirm-files", "owner"),
+    ("POST", "/api/v1/storages/{name}/record-backup", "owner"),
     ("GET", "/api/v1/storages/{name}/usage", "viewer"),
     ("GET", "/api/v1/storages/{name}/encryption", "viewer"),
     ("POST", "/api/v1/storages/{name}/rotate-key", "owner"),

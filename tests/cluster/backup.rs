@@ -131,6 +131,12 @@ fn restore_keeps_state_keys_and_tokens() {
     assert_eq!(metric(&target, 0, "argosy_jobs_paused"), Some(1.0));
     assert!(std::net::TcpStream::connect(target.nodes[0].socket_addr(SFTP_PORT)).is_ok());
     Login::new(&target, &account, 0).sftp("ls\n").assert_ok();
+    // A file that arrives after the restore says nothing about the earlier ones.
+    account.write_file("new", b"new");
+    assert_error(target.cli(0, &["status"], b""), "argosy storage confirm-files files");
+    let missing = metric(&target, 0, "argosy_storages_missing_files").unwrap();
+    target.cli(0, &["storage", "confirm-files", "files"], b"").assert_ok();
+    assert_eq!(metric(&target, 0, "argosy_storages_missing_files"), Some(missing - 1.0));
     assert_eq!(target.api(0).get("/api/v1/join-tokens").json()["objects"], json!([]));
     target.join();
     assert_eq!(target.api(1).get(&account.api_path()).status, 200);
@@ -138,6 +144,47 @@ fn restore_keeps_state_keys_and_tokens() {
     // The source is unaffected, and its token is still valid there.
     source.run_join(&source.next_node(), &join_token).assert_ok();
     assert_eq!(metric(&source, 0, "argosy_jobs_paused"), Some(0.0));
+}
+
+#[test]
+#[ignore = "full: restores a backup"]
+fn restore_finds_surviving_files_and_remembers_their_backup() {
+    let _guard = concurrent_guard();
+    let source = Cluster::start(1);
+    Account::create(&source).write_file("old", b"old");
+    source.create_storage("lost", "relaxed");
+    let record = ["storage", "record-backup", "files", "--interval", "1h", "--failed"];
+    source.cli(0, &record, b"").assert_ok();
+    let file = source.path("argosy.backup");
+    let create = [
+        "backup",
+        "create",
+        file.to_str().unwrap(),
+        "--backup-passphrase-file",
+        "-",
+    ];
+    source.cli(0, &create, PASSPHRASE.as_bytes()).assert_ok();
+
+    let mut target = Cluster::empty();
+    let node = target.next_node();
+    restore(&file, PASSPHRASE, &node).assert_ok();
+    node.start();
+    target.token.clone_from(&source.token);
+    target.nodes.push(node);
+    target.wait_ready(0);
+    let status = || target.api(0).get("/api/v1/status").text();
+    eventually("the files to be found", limits::START, || {
+        let text = status();
+        (!text.contains("confirm-files files")).then_some(()).ok_or(text)
+    });
+    assert!(status().contains("confirm-files lost"));
+
+    let warning = "the backup of the files of storage files";
+    assert!(status().contains(warning));
+    target.cli(0, &record[..5], b"").assert_ok();
+    assert!(!status().contains(warning));
+    let interval = metric(&target, 0, r#"argosy_file_backup_interval_seconds{storage="files"}"#);
+    assert_eq!(interval, Some(3600.0));
 }
 
 #[test]

@@ -3,6 +3,8 @@
 //! Retention relies on the job's record of what it wrote, never on the content of the folder. Files that others put
 //! there are therefore neither deleted nor counted as backups.
 
+pub mod files;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

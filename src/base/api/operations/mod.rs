@@ -23,6 +23,7 @@ pub mod rotation;
 pub mod schedules;
 pub mod status;
 pub mod support;
+pub mod storage_files;
 pub mod transfers;
 pub mod usage;
 
@@ -50,6 +51,7 @@ pub fn declarations() -> impl Iterator<Item = &'static Declaration> {
         rotation::DECLARATIONS,
         status::DECLARATIONS,
         support::DECLARATIONS,
+        storage_files::DECLARATIONS,
         transfers::DECLARATIONS,
         usage::DECLARATIONS,
     ];

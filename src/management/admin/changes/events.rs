@@ -13,6 +13,7 @@ use argosy_model::catalog::tables::handler_cursors::HandlerOp;
 use argosy_model::catalog::tables::migrations::MigrationOp;
 use argosy_model::catalog::tables::removals::FileRequest;
 use argosy_model::catalog::tables::shares::ShareOp;
+use argosy_model::catalog::tables::storage_files::FilesOp;
 use argosy_model::catalog::{
     Justification, Kind, Object, ObjectKey, OperationalOp, Outcome, Partner, Precondition, Spec, Transaction, View,
 };
@@ -273,6 +274,16 @@ fn list_objects(api: &AdminApi, transaction: &Transaction, revision: u64) -> Vec
             storage,
             change: MigrationOp::Start(mode),
         } => Some(format!("{mode} storage `{storage}`")),
+        OperationalOp::Files { storage, change } => {
+            let action = match change {
+                FilesOp::Expect => "expect",
+                FilesOp::Confirm => "confirm",
+                FilesOp::Backup { interval, .. } if interval.0.is_zero() => "stop expecting backups of",
+                FilesOp::Backup { has_failed: true, .. } => "record a failed backup of",
+                FilesOp::Backup { .. } => "record a backup of",
+            };
+            Some(format!("{action} the files of storage `{storage}`"))
+        }
         OperationalOp::RunNow(job) => Some(format!("run job {job}")),
         OperationalOp::Resume => Some("resume jobs".to_owned()),
         OperationalOp::Handler { handler, change } => match change {

@@ -4,15 +4,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 
 use argosy_api::diagnostics::{FolderEntry, FolderListing, GetStorageUsage, ListFolder, StorageUsage};
+use argosy_api::options::Revision;
+use argosy_api::storage_files::{ConfirmFiles, RecordFileBackup};
 use argosy_api::{Problem, ProblemCode};
 use argosy_events::Event;
-use argosy_model::catalog::{AdminRole, Kind, ObjectKey, StoragePath, View, folders};
+use argosy_model::catalog::tables::storage_files::FilesOp;
+use argosy_model::catalog::{AdminRole, Kind, ObjectKey, OperationalOp, StoragePath, View, folders};
 use argosy_model::clock::UnixMillis;
+use argosy_model::health::Finding;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use tokio::time::timeout;
 
 use super::access::files;
+use crate::changes::propose;
 use crate::limits;
 use crate::request::dispatch::{Call, Route, route};
 use crate::request::options::find;
@@ -21,7 +26,40 @@ use crate::request::options::find;
 const MAX_USERS_PER_KIND: usize = 20;
 
 pub(super) fn routes() -> Vec<Route> {
-    vec![route(usage), route(list)]
+    vec![route(usage), route(list), route(confirm_files), route(record_backup)]
+}
+
+/// Returns one line for each storage that lacks its files after a restore.
+///
+/// `argosy-file-backup` recognizes them as the only problems whose subject is a storage.
+pub(super) fn problems(view: &View) -> Vec<Finding> {
+    let problems = view.operational.storage_files.missing().map(|(name, restored_at)| {
+        let message = format!(
+            "no file from before the restore was found in storage {name}; restore its files or accept their loss, \
+             then run `argosy storage confirm-files {name}`"
+        );
+        Finding::about(Kind::Storage, name, message).since(Some(restored_at))
+    });
+    problems.collect()
+}
+
+async fn confirm_files(call: Call, ConfirmFiles { name }: ConfirmFiles) -> Result<Revision, Problem> {
+    change_files(&call, name, FilesOp::Confirm).await
+}
+
+async fn record_backup(call: Call, RecordFileBackup { name, report }: RecordFileBackup) -> Result<Revision, Problem> {
+    let change = FilesOp::Backup {
+        interval: report.interval,
+        has_failed: report.failed,
+    };
+    change_files(&call, name, change).await
+}
+
+async fn change_files(call: &Call, storage: Name, change: FilesOp) -> Result<Revision, Problem> {
+    find(&call.view().storages, &storage)?;
+    let operations = vec![OperationalOp::Files { storage, change }];
+    let revision = propose::commit_operations(call, &call.caller, operations).await?;
+    Ok(Revision { revision })
 }
 
 async fn usage(call: Call, GetStorageUsage { name }: GetStorageUsage) -> Result<StorageUsage, Problem> {

@@ -2,9 +2,11 @@
 
 use argosy_api::diagnostics::{FolderEntry, FolderQuery, ListFolder, StorageTestOptions, TestStorage};
 use argosy_api::kinds::storage;
+use argosy_api::storage_files::{ConfirmFiles, FileBackupReport, RecordFileBackup};
 use argosy_crypto::host_key::HostKeyAlgorithm;
 use argosy_model::catalog::SftpStorage;
 use argosy_model::path::VirtualPath;
+use argosy_model::units::TimeSpan;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
@@ -62,6 +64,23 @@ pub enum StorageCommand {
         #[arg(long, value_name = "PATH", default_value = "/", requires = "write", value_parser = parse::folder)]
         folder: VirtualPath,
     },
+    /// Confirm after a restore that the files are back, or accept their loss
+    ///
+    /// A restored cluster is degraded while a storage has no file from before the restore. This ends that, and changes no file.
+    ConfirmFiles(NameArg),
+    /// Record that another program has backed up the files of a storage
+    ///
+    /// The cluster then warns when a backup fails, or when none succeeds for twice the interval.
+    RecordBackup {
+        #[command(flatten)]
+        target: NameArg,
+        /// The time between two backups, or 0 to expect no more
+        #[arg(long, value_name = "DURATION")]
+        interval: TimeSpan,
+        /// The backup has failed
+        #[arg(long)]
+        failed: bool,
+    },
     #[command(flatten)]
     Encryption(super::encryption::EncryptionCommand),
 }
@@ -70,6 +89,20 @@ impl Run for StorageCommand {
     async fn run(self, context: &Context) -> Result<(), CliError> {
         let (target, write, folder) = match self {
             Self::Encryption(command) => return command.run(context).await,
+            Self::ConfirmFiles(target) => {
+                let reply = context.call(ConfirmFiles { name: target.name }).await?;
+                return context.print("files confirmed", &reply.json);
+            }
+            Self::RecordBackup {
+                target,
+                interval,
+                failed,
+            } => {
+                let name = target.name;
+                let report = FileBackupReport { interval, failed };
+                let reply = context.call(RecordFileBackup { name, report }).await?;
+                return context.print("recorded", &reply.json);
+            }
             Self::Test { target, write, folder } => (target, write, folder),
             Self::Browse { target, path, contains } => {
                 return browse(

@@ -20,7 +20,7 @@ use super::rules::{self, integrity};
 use super::tables::change_requests::Person;
 use super::tables::handler_cursors::Creation;
 use super::tables::totp_usage::TotpOp;
-use super::tables::{LastUse, last_applied, migrations, operational};
+use super::tables::{LastUse, last_applied, migrations, operational, storage_files};
 use super::{
     Account, Actor, AdminRole, Ban, Command, CredentialKind, Denial, EncodedCommand, JobId, JoinToken, Justification,
     Kind, Object, ObjectId, ObjectKey, OperationalOp, Outcome, Rejection, Rights, Spec, Tombstones, TotpOwner,
@@ -584,6 +584,7 @@ fn change_operational(
         }
     }
     for key in touched.keys().filter(|key| key.kind == Kind::Storage) {
+        changes.extend(storage_files::follow_storage(next, &key.name));
         changes.extend(migrations::follow_encryption(next, &key.name, revision));
         changes.extend(migrations::follow_storage(
             before, next, &key.name, revision, command.at,
@@ -591,6 +592,10 @@ fn change_operational(
     }
     changes.extend(super::tables::suspensions::follow(before, next, touched, command.at));
     for operation in &command.transaction.operational {
+        // The storage was deleted after the change was proposed.
+        if matches!(operation, OperationalOp::Files { storage, .. } if !next.storages.contains_key(storage)) {
+            continue;
+        }
         let operation = budgets::limit_dead_letters(next, operation)?;
         next.operational.apply(&operation, revision, command.at, &mut changes)?;
         budgets::trim_as2_messages(next, &operation, &mut changes);

@@ -15,6 +15,7 @@ pub mod operational;
 pub mod quota_usage;
 pub mod removals;
 pub mod shares;
+pub mod storage_files;
 pub mod suspensions;
 mod table;
 pub mod totp_usage;

@@ -19,6 +19,7 @@ use super::migrations::{EncryptedSince, Migration, MigrationOp};
 use super::quota_usage::{QuotaOp, QuotaUsage};
 use super::removals::{FormerFolders, Removal, RemovalDone};
 use super::shares::{ShareOp, Shares};
+use super::storage_files::{FilesOp, StorageFiles};
 use super::suspensions::Suspension;
 use super::totp_usage::{TotpOp, TotpUsage};
 use super::{Row, Table};
@@ -149,6 +150,8 @@ pub struct OperationalState {
     pub removals: Table<Removal, Arc<Removal>>,
     /// The folders that each partner has used earlier.
     pub former_folders: Table<FormerFolders>,
+    /// Whether the files of each storage are backed up or missing.
+    pub storage_files: Table<StorageFiles>,
     /// The share links.
     pub shares: Shares,
     /// The claims on keys of object stores.
@@ -211,6 +214,8 @@ pub enum OperationalOp {
     Quota { folder: StoragePath, change: QuotaOp },
     /// Records that the files of a deleted partner have been moved or deleted.
     RemovalDone(RemovalDone),
+    /// Records a backup of the files of a storage, or whether they are missing.
+    Files { storage: Name, change: FilesOp },
     /// Creates, uses or revokes a share link.
     Share(ShareOp),
     /// Acquires or releases the claim on a key of an object store.
@@ -242,6 +247,7 @@ impl OperationalOp {
     /// Returns whether an administrator may request this change. Only nodes may request the others.
     pub(crate) fn is_administrative(&self) -> bool {
         match self {
+            Self::Files { change, .. } => *change != FilesOp::Expect,
             Self::Handler { change, .. } => !matches!(change, HandlerOp::Advance(_)),
             Self::Migration { change, .. } => matches!(change, MigrationOp::Start(_)),
             other => matches!(other, Self::Pause { .. } | Self::Resume | Self::RunNow(_)),
@@ -313,6 +319,7 @@ impl OperationalState {
                 self.journals.reset(changes);
                 self.shares.reset(changes);
             }
+            OperationalOp::Files { storage, change } => changes.push(self.storage_files.apply(storage, *change, at)),
             OperationalOp::Journal { journal, change } => changes.push(self.journals.apply(journal, *change)),
             OperationalOp::Totp { name, id, change } => changes.push(self.totp.apply(name, *id, change)?),
             OperationalOp::Migration { storage, change } => {
@@ -368,6 +375,7 @@ impl OperationalState {
             || self.quotas.folders.restore(key, row)?
             || self.removals.restore(key, row)?
             || self.former_folders.restore(key, row)?
+            || self.storage_files.restore(key, row)?
             || self.migrations.restore(key, row)?
             || self.encrypted_since.restore(key, row)?
             || self.suspensions.restore(key, row)?
