@@ -12,3 +12,15 @@
 
 - name: Update the load balancers and monitoring
   ansible.builtin.import_playbook: integrations.yml
+
+# This must be last, because the playbook refuses to run again afterwards.
+- name: Finish the restore
+  hosts: argosy
+  become: true
+  gather_facts: false
+  any_errors_fatal: true
+  tasks:
+    - name: Finish the restore
+      ansible.builtin.import_role:
+        name: argosy.cluster.argosy
+        tasks_from: report

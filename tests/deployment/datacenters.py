@@ -294,8 +294,9 @@ class Datacenters(Scenario):
         replace = functools.partial(self.playbook, "replace_node", argosy_node=new.name)
         replace().interrupt_when("the new layout", lambda: self.garage_api(survivors[0], "GetClusterLayout")["version"] == 2)
         playbook = replace()
-        eventually("the copies", lambda: playbook.process.poll() is not None or self.version(new), PLAYBOOK_TIMEOUT)
-        assert playbook.process.poll() is None, playbook.failure(playbook.log.read_text())
+        config = new.root / "var/lib/argosy/argosy.toml"
+        eventually("the copies", lambda: playbook.process.poll() is not None or config.exists(), PLAYBOOK_TIMEOUT)
+        assert config.exists(), playbook.failure(playbook.log.read_text())
         self.check_copies(new, names)
         playbook.succeeds()
         uploads.stop(survivors)
@@ -313,7 +314,7 @@ class Datacenters(Scenario):
         boot(*lost)
         self.playbook("recover", argosy_node=survivor.name, argosy_others_are_down=True).succeeds()
         self.playbook("add_node").refuses("argosy_garage_accept_loss")
-        self.playbook("add_node", argosy_garage_accept_loss=True).succeeds()
+        self.interrupted(lambda: self.playbook("add_node", argosy_garage_accept_loss=True), after="garage_(node|layout)")
         for machine in lost:
             self.check_copies(machine, os.listdir(self.acknowledged))
         self.resume_jobs(survivor)
@@ -337,10 +338,13 @@ class Datacenters(Scenario):
             command = ["curl", "-s", "--noproxy", "*", "--parallel", *(f"http://{node.address}:3903/health" for node in self.nodes)]
             return run(*command, check=False).count("operational") >= 2
 
-        playbook = upgrade(argosy_garage_checksum=f"sha256:{digest(program)}")
-        eventually("the upgrade", lambda: playbook.process.poll() is not None or not has_quorum(), PLAYBOOK_TIMEOUT)
-        assert playbook.process.poll() is not None, "Garage lost its quorum"
-        playbook.succeeds()
+        def watched_upgrade():
+            playbook = upgrade(argosy_garage_checksum=f"sha256:{digest(program)}")
+            eventually("the upgrade", lambda: playbook.process.poll() is not None or not has_quorum(), PLAYBOOK_TIMEOUT)
+            assert playbook.process.poll() is not None, "Garage lost its quorum"
+            return playbook
+
+        self.interrupted(watched_upgrade, after=r"cluster\.(garage_node|upgrade)")
         for node in self.nodes:
             assert digest(program) in node.run("sh", "-c", "sha256sum /proc/$(systemctl show -P MainPID garage)/exe")
         assert upgrade(argosy_garage_checksum=f"sha256:{digest(program)}").succeeds() == 0
@@ -357,7 +361,7 @@ class Datacenters(Scenario):
         boot(self.spare)
         self.write_inventory([*self.nodes, self.spare], argosy_garage_trusted_network=True)
         self.playbook("add_node").succeeds()
-        self.playbook("remove_node", argosy_node=removed.name).succeeds()
+        self.interrupted(lambda: self.playbook("remove_node", argosy_node=removed.name), after="remove_member|garage_(node|layout)")
         assert not os.listdir(removed.root / "var/lib/garage/data")
         remaining = [*self.nodes[1:], self.spare]
         for machine in remaining:

@@ -1,17 +1,20 @@
 """Checks the decisions of the playbooks for states that take too long to set up with real machines."""
 
+import itertools
+import re
 import runpy
 from pathlib import Path
 
 plan = runpy.run_path(str(Path(__file__).parents[2] / "ansible/plugins/filter/plan.py"))["plan"]
 
-EMPTY = {"node": None}
+ADDRESSES = {"peer_address": "peer", "admin_address": "admin"}
+EMPTY = {"node": None, "addresses": ADDRESSES, "foreign": [], "moved": False, "stranded": False, "removed": None}
 UNREACHABLE = {"unreachable": True}
 EXCLUDED = {}
 
 
 def status(members="abc", quorum=True, problems=(), **changes):
-    nodes = [{"name": name, "id": ord(name), "voter": True, **changes.get(name, {})} for name in members]
+    nodes = [{"name": name, "id": ord(name), "voter": True, "peer_address": "peer", **changes.get(name, {})} for name in members]
     state = "degraded" if problems else "healthy"
     return {"quorum": quorum, "leader": "a", "nodes": nodes, "problems": list(problems), "state": state}
 
@@ -19,7 +22,7 @@ def status(members="abc", quorum=True, problems=(), **changes):
 def node(name, reported, cluster="x", **changes):
     """Returns the state of a host whose node is stopped, or reports a status."""
     state = {"node": {"name": name, "id": ord(name), "cluster": cluster}, "status": reported, "running": bool(reported)}
-    return {**state, "version": "1", "needs_restart": False, "upgrade": None, "restore": None, **changes}
+    return {**EMPTY, **state, "version": "1", "needs_restart": False, "upgrade": None, "restore": None, **changes}
 
 
 def check(action, states, expected, **options):
@@ -67,7 +70,7 @@ check("replace_node", [*DEGRADED, UNREACHABLE], "c must be a reachable host", ta
 check("replace_node", [ALONE, EMPTY, EMPTY], "no other node has a quorum", target="c")
 check("remove_node", [*DEGRADED, UNREACHABLE], {"remove": "c"}, target="c")
 check("remove_node", [A, B, C], "d is neither a member", target="d")
-check("remove_node", [node("a", status("a"))], "no other node has a quorum", target="a")
+check("remove_node", [node("a", status("a"))], "the only member", target="a")
 
 check("upgrade", [A, B, C], {"upgrade": "bca"}, version="2")
 check("upgrade", [A, node("b", status(), needs_restart=True), C], {"upgrade": "b"}, version="1")
@@ -86,7 +89,7 @@ check("recover", [ALONE, node("b", status(quorum=False)), UNREACHABLE], "still r
 
 
 def layout(hosts="abc", down=""):
-    return {host: {"id": host, "zone": host, "up": host not in down} for host in hosts}
+    return {host: {"id": host, "zone": host, "address": host, "up": host not in down} for host in hosts}
 
 
 def garage(states, members=None, **changes):
@@ -94,6 +97,7 @@ def garage(states, members=None, **changes):
 
     def add(host, state):
         own = {"id": host, "members": members, "has_secret": True, "has_blocks": True} if members else NO_GARAGE
+        own = {"address": host, "old_address": host, "moved": False, "secret_digest": "x", **own}
         return {**state, "garage": {"zone": host, "copying": False, "has_storage": False, **own, **changes.get(host, {})}}
 
     return [add(host, state) if "node" in state else state for host, state in zip("abc", states)]
@@ -128,3 +132,91 @@ check("remove_node", garage(ALL, layout("abcd")), {"remove": "c", "garage": "ab"
 check("upgrade", garage(ALL, layout(down="c")), "Garage is down on c", version="2")
 check("upgrade", garage(ALL, layout(), b={"copying": True}), "has not finished", version="2")
 check("upgrade", garage([A, B, {**C, "upgrade": {"standby": False}}], layout(down="c")), {"upgrade": "c"}, version="1")
+check("replace_node", garage([*DEGRADED, EMPTY], layout(), b={"secret_digest": "y"}), "different secrets", target="c")
+
+# A changed address is applied, or refused with the name of the playbook that applies it.
+MOVED = {"moved": True, "stranded": True}
+MOVED_GARAGE = {"moved": True, "members": None, "address": "new"}
+C_MOVED = garage([*DEGRADED, node("c", None, **MOVED)], layout(down="c"), c=MOVED_GARAGE)
+for action in ("install", "add_node", "upgrade", "restore", "replace_node", "remove_node"):
+    check(action, C_MOVED, "change_address", target="b")
+    check(action, [A, B, {**C, "foreign": ["10.0.0.9"]}], "c does not have the IP address 10.0.0.9", target="b")
+check("backup", C_MOVED, {})
+check("replace_node", C_MOVED, {"remove": "c", "join": "c", "garage": "abc", "move_garage": "c"}, target="c")
+check("replace_node", [A, B, {**C, "moved": True}], "change_address", target="c")
+check("change_address", C_MOVED, {"move": "c", "move_node": "c", "move_garage": "c", "garage": "abc"})
+assert plan(dict(zip("abc", C_MOVED)), "change_address")["garage_peers"] == {"c": ["a@a", "b@b", "c@new"]}
+check("change_address", [{**A, "moved": True}, B, node("c", None, **MOVED)], {"move": "ca", "move_node": "ca"})
+ALL_MOVED = [node(name, None, **MOVED) for name in "abc"]
+check("change_address", [ALONE, *ALL_MOVED[1:]], {"move": "bc", "move_node": "bc"})
+check("change_address", ALL_MOVED[:1], {"move": "a", "move_node": "a"})
+check("change_address", ALL_MOVED, "recover playbook")
+check("recover", ALL_MOVED, {"recover": "a"}, target="a")
+
+# A new node and the members check their connections in both directions.
+CHECKS = plan(dict(zip("abc", [*DEGRADED, EMPTY])), "replace_node", "c")["checks"]
+assert [[peer["host"] for peer in CHECKS[host]["peers"]] for host in "abc"] == [["c"], ["c"], ["a", "b"]]
+
+# The state after each task that changes something, in order.
+PAIR = [node(name, status("ab")) for name in "ab"]
+JOINING = [node(name, status(c={"voter": False, "unreachable": "refused"})) for name in "ab"]
+STARTED_GARAGE = {"id": "new", "members": {}, "has_blocks": False}
+for states in (
+    garage([*DEGRADED, node("c", None)], layout(down="c"), c=NO_GARAGE),
+    garage([*DEGRADED, node("c", None)], layout(down="c"), c=STARTED_GARAGE),
+    garage([*PAIR, node("c", None, **MOVED)], layout(down="c"), c=STARTED_GARAGE),
+    garage([*PAIR, EMPTY], layout(down="c"), c=STARTED_GARAGE),
+    garage([*PAIR, EMPTY], layout(), a={"copying": True}),
+    garage([*PAIR, EMPTY], layout()),
+    garage([*JOINING, EMPTY], layout()),
+    garage([*JOINING, node("c", None)], layout()),
+):
+    check("replace_node", states, {"remove": "c", "join": "c", "garage": "abc"}, target="c")
+for states in (
+    garage([*PAIR, node("c", None)], layout("abcd")),
+    garage([*PAIR, EMPTY], layout("abcd")),
+    garage([*PAIR, EMPTY], layout("abd"), a={"copying": True}, c={"members": layout("abcd")}),
+    garage([*PAIR, EMPTY], layout("abd"), c={"members": None}),
+    garage([*PAIR, EMPTY], layout("abd"), c=NO_GARAGE),
+    # The host has left the inventory already.
+    garage(PAIR, layout("abcd", down="c")),
+    garage([{**PAIR[0], "removed": "c"}, PAIR[1]], layout("abd")),
+):
+    check("remove_node", states, {"remove": "c", "garage": "ab"}, target="c")
+for states in ([*DEGRADED, node("c", None, **MOVED)], [*DEGRADED, node("c", None, moved=True)], [A, B, {**C, "moved": True}]):
+    check("change_address", garage(states, layout()), {"move": "c", "move_node": "c", "garage": "abc"})
+check("change_address", garage(ALL, layout()), {"garage": "abc"})
+for version in ("1", None, "2"):
+    check("upgrade", [A, B, {**C, "version": version, "upgrade": {"standby": False}}], {"upgrade": "cba"}, version="2")
+check("recover", [node("a", None), UNREACHABLE, UNREACHABLE], {"recover": "a"}, target="a")
+check("restore", garage([EMPTY] * 3, layout()), {"create": "a", "join": "bc", "garage": "abc"}, target="new")
+check("restore", [{**PAIR[0], "restore": "new"}, PAIR[1], EMPTY], {"start": "ab", "join": "c"}, target="new")
+check("restore", [{**A, "restore": "new"}, B, C], {"start": "abc"}, target="new")
+
+
+def damaged_clusters():
+    """Yields every combination of faults on three hosts: without Garage, before it is installed, and with it."""
+    kinds = ("none", "stopped", "moved", "lost", "unreachable", "node lost", "garage lost", "removed")
+    for combination in itertools.product(kinds, repeat=3):
+        faults = dict(zip("abc", combination))
+        members = [host for host in faults if faults[host] != "removed"]
+        down = {host: {"unreachable": "timeout"} for host in members if faults[host] not in ("none", "garage lost")}
+        reported = status(members, quorum=2 * len(down) < len(members), problems=down, **down)
+        states = []
+        for host, fault in faults.items():
+            special = {"lost": EMPTY, "node lost": EMPTY, "unreachable": UNREACHABLE, "moved": node(host, None, **MOVED)}
+            states.append(special.get(fault) or node(host, None if fault in ("stopped", "removed") else reported))
+        special = {"lost": NO_GARAGE, "garage lost": NO_GARAGE, "moved": MOVED_GARAGE, "unreachable": {}}
+        changes = {host: special[fault] for host, fault in faults.items() if fault in special}
+        for variant in (states, garage(states), garage(states, layout(down=changes), **changes)):
+            yield faults, dict(zip("abc", variant))
+
+
+# Following the advice of the refusals never leads back to a playbook that has refused.
+for faults, states in damaged_clusters():
+    for action in ("install", "add_node", "replace_node", "remove_node", "recover", "restore", "upgrade", "change_address"):
+        tried = [(action, "a")]
+        while advice := re.search(r"the (\w+) playbook(?: with argosy_node=(\w))?", plan(states, *tried[-1])["error"]):
+            step = (advice[1], advice[2] or "a")
+            assert step not in tried, (faults, [(step, plan(states, *step)["error"]) for step in tried])
+            tried.append(step)

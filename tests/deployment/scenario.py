@@ -64,6 +64,7 @@ class Playbook:
             **variables,
         }
         command = [scenario.ansible / "ansible-playbook", "-vvv", "--diff", "-i", f"inventory/{inventory}", *options]
+        environment.update(scenario.interruption)
         self.start = time.monotonic()
         with open(self.log, "wb") as log:
             self.process = subprocess.Popen(
@@ -112,6 +113,8 @@ class Scenario:
     """Each stage starts from the state that the previous one left."""
 
     STAGES = ["prepare", "install", "serve", "fail_over", "replace", "upgrade", "back_up", "recover", "resize", "restore"]
+    # The environment variables for callbacks/interrupt.py.
+    interruption = {}
 
     def __init__(self, arguments):
         self.program, self.ansible = arguments.program, arguments.tools / "ansible/bin"
@@ -125,6 +128,25 @@ class Scenario:
 
     def playbook(self, name, *options, **variables):
         return Playbook(self, name, *options, **variables)
+
+    def interrupted(self, start, after=r"argosy\.cluster\.(?!loaded_service|firewall)|\.apt$"):
+        """Kills the playbook that `start` returns after each change by a module that matches `after`, and runs it until it ends.
+
+        Returns the output of the last run.
+        """
+        record = self.folder / "interrupted"
+        record.write_text("")
+        plugins = Path(__file__).resolve().parent / "callbacks"
+        while True:
+            self.interruption = {"ANSIBLE_CALLBACK_PLUGINS": str(plugins), "INTERRUPT_RECORD": str(record), "INTERRUPT_AFTER": after}
+            before = record.read_text()
+            playbook = start()
+            self.interruption = {}
+            code, output = playbook.end()
+            if record.read_text() == before:
+                assert code == 0 and before, playbook.failure(output)
+                return output
+            print(f"    killed after: {record.read_text().splitlines()[-1]}")
 
     def package(self, version):
         return next(self.folder.glob(f"argosy_{version}_*.deb")).name
@@ -241,9 +263,9 @@ class Scenario:
     def replace(self):
         """Destroys the node that created the cluster, which a careless playbook would initialize again."""
 
-        def replace(*options):
+        def replace(*options, **variables):
             # The addresses stay the same, so this skips the load balancers.
-            return self.playbook("replace_node", "--limit=argosy", *options, argosy_node=lost.name)
+            return self.playbook("replace_node", "--limit=argosy", *options, argosy_node=lost.name, **variables)
 
         lost, survivor, _ = self.nodes
         before, balancer = self.members(survivor), self.active_balancer()
@@ -259,9 +281,10 @@ class Scenario:
         boot(lost)
         self.playbook("install").refuses("run the replace_node playbook")
         assert replace("--check").succeeds() > 0
-        playbook = replace()
-        playbook.interrupt_when("join tokens", lambda: "no join tokens" in playbook.log.read_text())
-        replace().succeeds()
+        code, output = replace(argosy_version=NEW_VERSION).end()
+        assert code != 0 and "but argosy_version is" in output, "the wrong package was not reported"
+        assert lost.name in survivor.run("argosy", "node", "list"), "a playbook that could not finish removed the member"
+        self.interrupted(replace)
 
         after = self.members(lost)
         assert after.keys() == before.keys()
@@ -298,7 +321,9 @@ class Scenario:
         time.sleep(LONG_TRANSFER)
         assert (self.version(busy), pid(busy)) == (OLD_VERSION, pids[busy]), "the upgrade did not wait for the transfer"
         long_upload.finish()
-        resumed.succeeds()
+        resumed.interrupt_when("the new package", lambda: self.version(busy) == NEW_VERSION)
+        eventually("the installation", lambda: not busy.run("sh", "-c", "grep -lx dpkg /proc/[0-9]*/comm", check=False))
+        upgrade().succeeds()
 
         for node in self.nodes:
             assert self.version(node) == NEW_VERSION and pid(node) != pids[node], f"{node.name} was not upgraded"
@@ -335,7 +360,8 @@ class Scenario:
         self.destroy(*lost)
         eventually("no quorum", lambda: '"quorum": false' in survivor.run("argosy", "status", "-ojson", check=False))
         self.playbook("recover", argosy_node=survivor.name).refuses("confirm it with argosy_others_are_down")
-        self.playbook("recover", **variables).succeeds()
+        output = self.interrupted(lambda: self.playbook("recover", **variables))
+        assert "Next steps" in output and "Start the node:" not in output
 
         self.resume_jobs(survivor)
         assert list(self.members(survivor)) == [survivor.name]
@@ -352,7 +378,7 @@ class Scenario:
         assert self.members(added).keys() == {added.name, survivor.name}
         assert self.playbook("remove_node", "--check", "--limit", "node-2,node-3", argosy_node=added.name).succeeds() == 2
         assert added.name in self.members(added)
-        self.playbook("remove_node", "--limit", "node-2,node-3", argosy_node=added.name).succeeds()
+        self.interrupted(lambda: self.playbook("remove_node", "--limit", "node-2,node-3", argosy_node=added.name))
         assert list(self.members(survivor)) == [survivor.name]
         assert not (added.root / "var/lib/argosy/cluster").exists()
         self.destroy(added, survivor, *self.balancers)
@@ -365,8 +391,9 @@ class Scenario:
         variables = {"inventory": "spare.json", "argosy_backup_file": "cluster.backup"}
         assert self.playbook("restore", "--check", **variables).succeeds() > 0
         code, output = self.playbook("restore", **variables, argosy_backup_passphrase="not the right one").end()
-        assert code != 0 and "`/usr/bin/argosy backup restore" in output, "a wrong passphrase was not reported"
-        self.playbook("restore", **variables).succeeds()
+        assert code != 0 and "`/usr/bin/argosy backup verify" in output, "a wrong passphrase was not reported"
+        output = self.interrupted(lambda: self.playbook("restore", **variables))
+        assert "Next steps" in output and "Join the other nodes" not in output
 
         self.resume_jobs(self.spare)
         assert list(self.members(self.spare)) == [self.spare.name]

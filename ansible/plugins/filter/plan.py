@@ -22,6 +22,9 @@ _value:
     - C(error) says why nothing may be done. Otherwise C(member) is the host on which to run commands.
     - C(create), C(start), C(join), C(remove), C(recover) and C(upgrade) list the hosts for each step.
     - C(garage) lists the hosts that run Garage, starting with the one that changes its layout. C(zones) has their zones.
+    - C(move) lists the hosts that get new addresses, in order. C(move_node) and C(move_garage) say what is restarted there.
+    - C(garage_peers) has the Garage nodes to connect after the restart on each host. C(garage_addresses) has their addresses.
+    - C(checks) has the arguments of M(argosy.cluster.preflight) for each host.
   type: dict
 """
 
@@ -44,6 +47,10 @@ class Survey:
         self.with_quorum = [host for host, state in self.nodes.items() if (state["status"] or {}).get("quorum")]
         self.status = self.nodes[self.with_quorum[0]]["status"] if self.with_quorum else None
         self.members = {node["name"]: node for node in self.status["nodes"]} if self.status else {}
+        self.garages = {host: state["garage"] for host, state in self.known.items() if state.get("garage")}
+        self.moved_garages = [host for host, state in self.garages.items() if state["moved"]]
+        # A node that is no longer a member can only be replaced.
+        self.moved_nodes = [host for host, state in self.nodes.items() if state["moved"] and self.may_be_member(host)]
 
     def check_inspected(self, action):
         missing = self.failed + (self.unreachable if action in ("install", "add_node", "restore", "upgrade") else [])
@@ -70,6 +77,26 @@ class Survey:
     def is_member(self, host):
         """Returns whether the host has a node that is still a member."""
         return host in self.nodes and self.members.get(host, {}).get("id") == self.nodes[host]["node"]["id"]
+
+    def may_be_member(self, host):
+        return host in self.nodes and (not self.status or self.is_member(host))
+
+    def works(self, host):
+        return self.is_member(host) and not self.members[host].get("unreachable")
+
+    def check_addresses(self, action, target):
+        """Refuses addresses that the machines lack, and changed ones that the playbook does not apply."""
+        if action in ("configure", "backup"):
+            return
+        for host, state in self.known.items():
+            is_used = host == target if action == "recover" else (action, target) != ("remove_node", host)
+            if not is_used:
+                continue
+            if state["foreign"]:
+                raise Refusal(f"{host} does not have the IP address {state['foreign'][0]}; correct that setting")
+            is_rebuilt = (action, target) == ("replace_node", host) and self.status and not self.works(host)
+            if host in self.moved_nodes + self.moved_garages and action not in ("change_address", "recover") and not is_rebuilt:
+                raise Refusal(f"{host} does not use its addresses from the inventory yet; run the change_address playbook first")
 
     def member(self, except_host=None):
         """Returns a host whose node has a quorum."""
@@ -118,15 +145,19 @@ def plan_restore(survey, backup, learners):
 
 def plan_replacement(survey, host):
     survey.require_known(host)
-    member = survey.member(except_host=host)
-    if survey.is_member(host) and not survey.members[host].get("unreachable"):
-        return {"member": member, "start": [host]}
-    return {"member": member, "remove": [host], "join": [host]}
+    if survey.works(host):
+        return {"member": survey.member(), "start": [host]}
+    return {"member": survey.member(except_host=host), "remove": [host], "join": [host]}
 
 
 def plan_removal(survey, host):
+    if list(survey.members) == [host]:
+        raise Refusal(f"{host} is the only member, so its removal would delete the cluster")
     member = survey.member(except_host=host)
-    if host not in survey.members and host not in survey.hosts:
+    # An interrupted run may have removed the member already.
+    remains = [state["removed"] for state in survey.nodes.values()]
+    remains += [name for state in survey.garages.values() for name in state["members"] or ()]
+    if host not in [*survey.members, *survey.hosts, *remains]:
         raise Refusal(f"{host} is neither a member nor in the inventory")
     return {"member": member, "remove": [host]}
 
@@ -149,7 +180,9 @@ def plan_upgrade(survey, version):
     nodes = survey.nodes
     missing = [host for host in survey.known if host not in nodes]
     if missing:
-        raise Refusal(f"{', '.join(missing)} has no node; use the add_node or the replace_node playbook first")
+        # Refuses with better advice if the host is a member.
+        plan_nodes(survey)
+        raise Refusal(f"{', '.join(missing)} has no node; run the add_node playbook first")
     resumed = [host for host, state in nodes.items() if state["upgrade"]]
     # The node of an interrupted upgrade may be down. Each node checks the cluster again before it is drained.
     if not resumed:
@@ -160,6 +193,63 @@ def plan_upgrade(survey, version):
     # The leader is last, so that leadership moves only once.
     outdated.sort(key=lambda host: host == (survey.status or {}).get("leader"))
     return {"upgrade": resumed + [host for host in outdated if host not in resumed]}
+
+
+def check_move_has_quorum(survey):
+    """Refuses unless the first node that returns completes a quorum. It can announce its address only to nodes that it finds."""
+    if survey.status or not survey.moved_nodes:
+        return
+    reports = {host: state["status"] for host, state in survey.nodes.items() if state["status"]}
+    voters = {member["name"] for status in reports.values() for member in status["nodes"] if member["voter"]} or set(survey.hosts)
+
+    def is_found(host):
+        state = survey.nodes[host]
+        recorded = [member["peer_address"] for member in reports[host]["nodes"] if member["name"] == host]
+        return not state["stranded"] and (not state["moved"] or recorded == [state["addresses"]["peer_address"]])
+
+    found = voters & set(filter(is_found, reports))
+    returning = bool(voters & set(survey.moved_nodes) - found)
+    if 2 * (len(found) + returning) <= len(voters):
+        raise Refusal(
+            f"only {len(found)} of {len(voters)} voters run at the addresses that the cluster knows; start the other nodes, or "
+            "use the recover playbook if they are lost or have new addresses too"
+        )
+
+
+def plan_move(survey):
+    if not survey.nodes and not any(state["id"] for state in survey.garages.values()):
+        raise Refusal("no host has a node; use the install or the restore playbook")
+    check_move_has_quorum(survey)
+    check_garage_secrets({host: state for host, state in survey.garages.items() if state["has_blocks"]})
+    hosts = [host for host in survey.known if host in survey.moved_nodes + survey.moved_garages]
+    listed = [member for state in survey.nodes.values() for member in (state["status"] or {}).get("nodes", ())]
+    learners = {member["name"] for member in listed if not member["voter"]}
+    # Nodes that are out of service return before another one is restarted.
+    hosts.sort(key=lambda host: (host in survey.with_quorum and not survey.known[host]["stranded"], host in learners))
+    running = {host: f"{state['id']}@{state['old_address']}" for host, state in survey.garages.items() if state["members"]}
+    peers = {}
+    for host in hosts:
+        if host in survey.moved_garages:
+            running[host] = "{id}@{address}".format(**survey.garages[host])
+            peers[host] = list(running.values())
+    # A node whose Garage alone moves is drained too.
+    nodes = [host for host in hosts if host in survey.moved_nodes + survey.with_quorum]
+    member = min(survey.with_quorum + nodes, key=lambda host: host not in running, default="")
+    return {
+        "member": member, "move": hosts, "move_node": nodes, "move_garage": list(peers), "garage_peers": peers,
+        # The storage can be updated only while Garage has a quorum.
+        "garage": list(running) if member in running and len(running) > 1 else [],
+    }
+
+
+def check_garage_secrets(states):
+    groups = {}
+    for host, state in states.items():
+        if state["has_secret"]:
+            groups.setdefault(state["secret_digest"], []).append(host)
+    if len(groups) > 1:
+        hosts = " and ".join(f"[{', '.join(group)}]" for group in groups.values())
+        raise Refusal(f"{hosts} have different secrets in /etc/garage.secret; copy the right file, and restart Garage there")
 
 
 def garage_members(survey, states):
@@ -180,24 +270,31 @@ def garage_members(survey, states):
 
 
 def plan_garage(survey, action, target, accept_loss):
-    states = {host: state["garage"] for host, state in survey.known.items() if state.get("garage")}
-    if not states or action in ("configure", "backup", "recover"):
+    states = dict(survey.garages)
+    if not states or action in ("configure", "backup", "recover", "change_address"):
         return {}
     if len(states) < len(survey.known):
         raise Refusal("set argosy_garage_binary for all hosts in the group `argosy`")
+    removed = target if action == "remove_node" else None
+    states.pop(removed, None)
     members = garage_members(survey, states)
+    check_garage_secrets({host: state for host, state in states.items() if host in members and members[host]["id"] == state["id"]})
+    if not members and action in ("replace_node", "remove_node"):
+        # The install playbook, which adds Garage, may need this change first.
+        return {}
     if not members and action not in ("install", "restore"):
         raise Refusal("there is no Garage cluster yet; run the install playbook first")
     down = [host for host, member in members.items() if not member["up"]]
     if action == "upgrade":
         if down := [host for host in down if not survey.known.get(host, {}).get("upgrade")]:
-            raise Refusal(f"Garage is down on {', '.join(down)}")
+            raise Refusal(f"Garage is down on {', '.join(down)}; see `systemctl status garage` there")
         if any(state["copying"] or host not in members for host, state in states.items()):
             raise Refusal("Garage has not finished a change of its members; run the add_node playbook first")
-        return {}
+        # Garage has no address for a node that is down.
+        addresses = {host: states.get(host, member)["address"] for host, member in members.items()}
+        peers = [f"{members[host]['id']}@{address}" for host, address in addresses.items()]
+        return {"garage_peers": dict.fromkeys(states, peers)}
 
-    removed = target if action == "remove_node" else None
-    states.pop(removed, None)
     new = [host for host, state in states.items() if host not in members or members[host]["id"] != state["id"]]
     lost = [host for host in new if host in members]
     if len(lost) > 1 and not accept_loss:
@@ -209,14 +306,44 @@ def plan_garage(survey, action, target, accept_loss):
             raise Refusal(f"Garage has no data on {host}; mount its disk, or run the replace_node playbook with argosy_node={host}")
     absent = [host for host in down if host not in states and host != removed]
     if absent and (new or action in ("replace_node", "remove_node")):
-        raise Refusal(f"Garage cannot copy the files while {', '.join(absent)} is down; replace it first, or at the same time")
+        raise Refusal(f"Garage cannot copy the files while {', '.join(absent)} is down; start that machine, or prepare a new one for it too")
     zones = {host: member["zone"] for host, member in members.items() if host != removed}
     zones.update({host: states[host]["zone"] for host in new})
     if len(set(zones.values())) < 3:
         raise Refusal("Garage needs hosts in three zones; add a host first, or use the replace_node playbook")
     # The first host provides the secret, and continues an interrupted change.
     hosts = sorted(states, key=lambda host: (host in new, not states[host]["has_secret"], not states[host]["copying"]))
-    return {"garage": hosts, "zones": zones}
+    moved = [host for host in hosts if states[host]["moved"]]
+    peers = ["{id}@{address}".format(**states[host]) for host in hosts if host not in new and (host in moved or states[host]["members"])]
+    peers = {host: [] if host in new else peers for host in moved}
+    return {"garage": hosts, "zones": zones, "move_garage": moved, "garage_peers": peers}
+
+
+def plan_checks(survey, steps):
+    """Returns what each host checks before anything is stopped or deleted."""
+    new = steps["create"] + steps["join"]
+    new_garages = [host for host in steps["garage"] if not survey.garages[host]["id"]]
+    changing = new + new_garages + steps["move"]
+    staying = [host for host in survey.known if host in changing or (survey.may_be_member(host) and host not in steps["remove"])]
+
+    def ports(host):
+        address = survey.known[host]["addresses"]["peer_address"]
+        yield {"host": host, "address": address, "listening": host in survey.with_quorum and host not in changing}
+        if state := survey.garages.get(host):
+            yield {"host": host, "address": state["address"], "listening": bool(state["members"]) and host not in changing}
+
+    versions = sorted({survey.nodes[host]["version"] for host in survey.with_quorum} - {None})
+    checks = {}
+    for host, state in survey.known.items():
+        others = [other for other in staying if other != host and host in staying and (host in changing or other in changing)]
+        unused = [state["addresses"][key] for key in ("peer_address", "admin_address") if host in new and not state["node"]]
+        checks[host] = {
+            "peers": [port for other in others for port in ports(other)],
+            "unused": unused,
+            "needs_space": host in new + steps["recover"],
+            "cluster_versions": versions if host in new else [],
+        }
+    return checks
 
 
 def plan(states, action, target="", version="", learners=(), accept_loss=False):
@@ -230,14 +357,19 @@ def plan(states, action, target="", version="", learners=(), accept_loss=False):
         "remove_node": lambda: plan_removal(survey, target),
         "recover": lambda: plan_recovery(survey, target),
         "upgrade": lambda: plan_upgrade(survey, version),
+        "change_address": lambda: plan_move(survey),
         "configure": lambda: {"member": survey.member()},
         "backup": lambda: {"member": survey.member()},
     }
-    result = {step: [] for step in ("create", "start", "join", "remove", "recover", "upgrade", "garage")}
+    names = ("create", "start", "join", "remove", "recover", "upgrade", "garage", "move", "move_node", "move_garage")
+    result = {step: [] for step in names}
     try:
         survey.check_inspected(action)
         survey.check_one_cluster()
-        return {**result, "error": "", **actions[action](), **plan_garage(survey, action, target, accept_loss)}
+        survey.check_addresses(action, target)
+        steps = {**result, **actions[action](), **plan_garage(survey, action, target, accept_loss)}
+        addresses = {host: state["address"] for host, state in survey.garages.items()}
+        return {**steps, "error": "", "garage_addresses": addresses, "checks": plan_checks(survey, steps)}
     except Refusal as refusal:
         return {**result, "error": str(refusal)}
 

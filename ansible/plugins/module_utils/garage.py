@@ -1,13 +1,16 @@
 """Access to the Garage node on the managed host, and through it to the other Garage nodes."""
 
+import hashlib
 import json
 from pathlib import Path
 
-from ansible_collections.argosy.cluster.plugins.module_utils import node
+from ansible_collections.argosy.cluster.plugins.module_utils import network, node
 
 PROGRAM = Path("/usr/local/bin/garage")
+CONFIG = Path("/etc/garage.toml")
 SECRET = Path("/etc/garage.secret")
 DATA = Path("/var/lib/garage")
+RPC_PORT = 3901
 # The name of the storage in Argosy.
 STORAGE = "replicated"
 # Time limit of one request, in seconds.
@@ -34,8 +37,12 @@ def own_id():
     return key.read_bytes().hex() if key.exists() else None
 
 
+def own_address():
+    return node.setting(CONFIG, "rpc_public_addr")
+
+
 def members():
-    """Returns the nodes in the layout by the name of their host, which is their tag."""
+    """Returns the nodes in the layout by the name of their host, which is their tag. The address of a node that has moved may be its old one."""
     return {
         "".join(entry["role"]["tags"]) or entry["id"]: {
             "id": entry["id"], "zone": entry["role"]["zone"], "up": entry["isUp"], "address": entry["addr"]
@@ -45,19 +52,27 @@ def members():
     }
 
 
-def peers():
-    """Returns each member as ID@ADDRESS, and fails if one is down."""
-    layout = members()
-    if down := [host for host, member in layout.items() if not member["up"]]:
-        raise node.NodeError(f"Garage is down on {', '.join(down)}")
-    return [f"{member['id']}@{member['address']}" for member in layout.values()]
+def connect(nodes, moved=None):
+    """Connects every node to every other. Each direction has its own connection, which Garage may retry only slowly.
 
-
-def connect(nodes):
-    """Connects every node to every other. Each direction has its own connection, which Garage may retry only slowly."""
+    A dead connection to an old address counts as one, so the node with the ID `moved` must also answer each of them.
+    """
 
     def errors():
-        return [result["error"] for peer in nodes for result in api("ConnectClusterNodes", nodes, peer) if result["error"]]
+        for peer in nodes:
+            source = peer.partition("@")[2]
+            try:
+                results = api("ConnectClusterNodes", nodes, peer)
+                silent = moved and api("GetNodeInfo", {"node": moved, "body": None}, peer)["error"]
+            except node.NodeError as error:
+                # Garage suspects the secret whatever the cause is.
+                return f"cannot reach {source}: {network.connect_error(source, is_listening=True) or error}"
+            for other, result in zip(nodes, results):
+                if result["error"]:
+                    return f"{source} cannot connect to {other.partition('@')[2]}: {result['error']}"
+            if silent:
+                return f"{source} gets no answer from the new address: {silent}"
+        return None
 
     node.wait_for("the Garage nodes to reach each other", errors)
 
@@ -67,17 +82,25 @@ def storage():
     return next((item["spec"] for item in node.query("storage", "list", "--local") if item["name"] == STORAGE), None)
 
 
-def state(argosy_responds):
+def state(argosy_responds, address):
     """Returns what a plan needs. `members` is None if Garage does not respond."""
+    configured = own_id() and own_address() and network.endpoint(*network.split(own_address()))
+    # The command would wait for an answer from the old address.
+    is_stranded = configured and not network.is_own(network.split(configured)[0])
+    secret = (node.read_file(SECRET) or "").strip()
     try:
-        layout = members()
+        layout = None if is_stranded else members()
     except node.NodeError:
         layout = None
     return {
         "id": own_id(),
         "members": layout,
-        "has_secret": SECRET.exists(),
+        "address": address,
+        "old_address": configured,
+        "moved": bool(configured and (configured != address or node.record("garage-address"))),
+        "has_secret": bool(secret),
+        "secret_digest": secret and hashlib.sha256(secret.encode()).hexdigest()[:16],
         "has_blocks": any(DATA.glob("data/??")),
         "copying": bool(node.record("garage-copy")),
-        "has_storage": argosy_responds and storage() is not None,
+        "has_storage": argosy_responds and not layout and storage() is not None,
     }

@@ -5,10 +5,13 @@ import fcntl
 import json
 import os
 import pwd
+import re
 import shutil
 import subprocess
 import time
 from pathlib import Path
+
+from ansible_collections.argosy.cluster.plugins.module_utils import network
 
 PROGRAM = Path("/usr/bin/argosy")
 USER = "argosy"
@@ -100,10 +103,14 @@ def exclusive():
 
 
 def write_file(path, text):
-    """Replaces a file atomically and durably."""
+    """Replaces a file atomically and durably. It keeps its owner and mode."""
     path.parent.mkdir(mode=0o755, exist_ok=True)
     temporary = path.with_suffix(".new")
     with open(temporary, "w", encoding="utf-8") as file:
+        if path.exists():
+            old = path.stat()
+            os.fchown(file.fileno(), old.st_uid, old.st_gid)
+            os.fchmod(file.fileno(), old.st_mode)
         file.write(text)
         file.flush()
         os.fsync(file.fileno())
@@ -134,11 +141,40 @@ def set_record(name, value):
         write_file(RECORDS / name, json.dumps(value))
 
 
-def package_version():
-    """Returns the version of the package, or None if it is not completely installed."""
+def package_state():
+    """Returns the state of the package in dpkg's terms, and its version."""
     output = run(["dpkg-query", "--show", "--showformat=${db:Status-Status} ${Version}", "argosy"], accept=None).stdout
     state, _separator, version = output.partition(" ")
+    return state, version
+
+
+def package_version():
+    """Returns the version of the package, or None if it is not completely installed."""
+    state, version = package_state()
     return version if state == "installed" else None
+
+
+def is_older(version, other):
+    return run(["dpkg", "--compare-versions", version, "lt", other], accept=(0, 1)).returncode == 0
+
+
+def setting(path, key):
+    """Returns the value of a string in a TOML file, or None."""
+    found = re.search(rf"""^[ \t]*{key}\s*=\s*["'](.*?)["']""", read_file(path) or "", re.MULTILINE)
+    return found and found[1]
+
+
+def set_addresses(addresses):
+    """Changes keys in the node's configuration, and keeps the rest of the file."""
+    text = read_file(CONFIG)
+    for key, value in addresses.items():
+        text = re.sub(rf"^[ \t]*{key}\s*=.*", f'{key} = "{value}"', text, flags=re.MULTILINE)
+    write_file(CONFIG, text)
+
+
+def is_stranded():
+    """Returns whether the machine has lost the address on which the node listens for other nodes."""
+    return not network.is_own(network.split(setting(CONFIG, "peer_listen") or setting(CONFIG, "peer_address"))[0])
 
 
 def identity():
@@ -160,7 +196,7 @@ def delete_node():
     for folder in (CLUSTER, DATA / "cluster.restoring"):
         if folder.exists():
             shutil.rmtree(folder)
-    for name in ("upgrade", "restore", "incomplete"):
+    for name in ("upgrade", "restore", "address", "report", "incomplete"):
         set_record(name, None)
 
 
@@ -202,6 +238,18 @@ def quorum_status():
 def member(cluster_status, name):
     """Returns the entry of a node in the status, or None."""
     return next((node for node in cluster_status["nodes"] if node["name"] == name), None)
+
+
+def wait_for_own_address():
+    """Waits until the node has a quorum, and the cluster has recorded its peer address."""
+    address = network.endpoint(*network.split(setting(CONFIG, "peer_address")))
+
+    def problem():
+        latest = status()
+        own = latest and latest["quorum"] and member(latest, latest["node"]["name"])
+        return None if own and own["peer_address"] == address else "see `journalctl --unit argosy`"
+
+    wait_for(f"the cluster to record the address {address}", problem)
 
 
 def drain(name, timeout, force):

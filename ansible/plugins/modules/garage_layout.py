@@ -16,6 +16,7 @@ options:
   remove: {description: The hosts to remove., type: list, elements: str, default: []}
   repair: {description: Restore missing copies even if the members stay the same., type: bool, default: false}
   accept_loss: {description: Continue although most of the old members are lost., type: bool, default: false}
+  prepare: {description: "Only connect the nodes, and check that they can hold the files.", type: bool, default: false}
   timeout: {description: Seconds to wait for each step of the copying., type: int, required: true}
 """
 
@@ -25,6 +26,7 @@ OPTIONS = {
     "remove": {"type": "list", "elements": "str", "default": []},
     "repair": {"type": "bool", "default": False},
     "accept_loss": {"type": "bool", "default": False},
+    "prepare": {"type": "bool", "default": False},
     "timeout": {"type": "int", "required": True},
 }
 
@@ -41,6 +43,28 @@ def role_changes(params, members):
         if not old or old["id"] != node_id:
             changes.append({"id": node_id, "zone": params["zones"][host], "capacity": wanted["capacity"], "tags": [host]})
     return changes
+
+
+def check_capacity(changes):
+    """Fails if the disks that remain after the changes cannot hold three copies in three zones."""
+    nodes = {entry["id"]: entry for entry in garage.api("GetClusterStatus")["nodes"]}
+    roles = {node_id: entry["role"] for node_id, entry in nodes.items() if entry["role"]}
+    disks = {node_id: entry["dataPartition"] for node_id, entry in nodes.items() if entry.get("dataPartition")}
+    try:
+        size = sum(garage.api("GetBucketInfo", {"id": bucket["id"]})["bytes"] for bucket in garage.api("ListBuckets"))
+    except node.NodeError:
+        # The size is unknown without a quorum, which only this change can bring back.
+        return
+    # Equal blocks are stored once, so a copy can be smaller than the files.
+    used = [disk["total"] - disk["available"] for node_id, disk in disks.items() if node_id in roles]
+    size = min(size, max(used, default=0) * len(roles) // COPIES)
+    zones = collections.Counter()
+    for node_id, role in {**roles, **{change["id"]: change for change in changes}}.items():
+        if not role.get("remove"):
+            zones[role["zone"]] += disks.get(node_id, {}).get("total" if node_id in roles else "available", role["capacity"] or 0)
+    if sum(min(space, size) for space in zones.values()) < COPIES * size:
+        spaces = ", ".join(f"{zone} has {space >> 20} MiB" for zone, space in zones.items())
+        raise node.NodeError(f"three copies of {size >> 20} MiB would not fit ({spaces}); enlarge {garage.DATA}/data")
 
 
 def old_layouts(accept_loss):
@@ -102,6 +126,10 @@ def converge(module):
     params, members = module.params, garage.members()
     changes = role_changes(params, members)
     garage.connect([wanted["peer"] for wanted in params["nodes"].values()])
+    if members and changes:
+        check_capacity(changes)
+    if params["prepare"]:
+        return {"changed": False}
     if members and (changes or params["repair"]):
         node.set_record("garage-copy", True)
     if changes:

@@ -1,10 +1,9 @@
 """Creates the bucket, the access key and the admin token in Garage, and the storage in Argosy."""
 
 import json
-import socket
 
 from ansible.module_utils.basic import AnsibleModule
-from ansible_collections.argosy.cluster.plugins.module_utils import garage, node
+from ansible_collections.argosy.cluster.plugins.module_utils import garage, network, node
 
 DOCUMENTATION = """
 module: garage_storage
@@ -12,6 +11,7 @@ short_description: Create the bucket, the access key, the admin token and the Ar
 description: The secrets do not pass through the control node. Other fields of the storage keep their values.
 author: The Argosy authors
 options:
+  addresses: {description: The RPC address of each host. Garage may report an old one., type: dict, required: true}
   failover: {description: Let each node use the S3 and admin ports of the other hosts too., type: bool, required: true}
 """
 
@@ -22,7 +22,8 @@ S3_PORT = 3900
 ADMIN_PORT = 3903
 # The limit of the field in Argosy.
 MAX_ADMIN_ENDPOINTS = 4
-CONNECT_TIMEOUT = 5
+
+OPTIONS = {"failover": {"type": "bool", "required": True}, "addresses": {"type": "dict", "required": True}}
 
 
 def access_key(current_id):
@@ -51,15 +52,11 @@ def create_token():
     return garage.api("CreateAdminToken", {"name": KEY, "scope": ["GetClusterStatus"], "neverExpires": True})["secretToken"]
 
 
-def open_hosts():
+def open_hosts(addresses):
     """Yields the name and the address of each host whose S3 port can be reached. A host opens it when it is restarted."""
     for host, member in garage.members().items():
-        if member["up"]:
-            address = member["address"].rpartition(":")[0]
-            try:
-                socket.create_connection((address.strip("[]"), S3_PORT), CONNECT_TIMEOUT).close()
-            except OSError:
-                continue
+        address = addresses.get(host, member["address"] or "").rpartition(":")[0]
+        if address and not network.connect_error(f"{address}:{S3_PORT}", is_listening=True):
             yield host, address
 
 
@@ -70,7 +67,7 @@ def converge(module):
     if not spec.items() <= current.items():
         raise node.NodeError(f"the storage {garage.STORAGE} exists, but is not on this Garage; it was left unchanged")
     key = access_key(current.get("access_key_id"))
-    hosts = dict(open_hosts()) if module.params["failover"] else {}
+    hosts = dict(open_hosts(module.params["addresses"])) if module.params["failover"] else {}
     spec = {**current, "access_key_id": key["accessKeyId"]}
     if hosts or current.get("node_endpoints"):
         spec["node_endpoints"] = {host: f"http://{address}:{S3_PORT}" for host, address in hosts.items()}
@@ -88,4 +85,4 @@ def converge(module):
 
 
 if __name__ == "__main__":
-    node.run_module(AnsibleModule({"failover": {"type": "bool", "required": True}}), converge)
+    node.run_module(AnsibleModule(OPTIONS), converge)

@@ -1,5 +1,7 @@
 """Creates, starts, recovers or deletes the node on a host."""
 
+import json
+
 from ansible.module_utils.basic import AnsibleModule
 from ansible_collections.argosy.cluster.plugins.module_utils import node
 
@@ -19,11 +21,7 @@ options:
     type: str
     choices: [init, join, restore]
   name: {description: The name of a new node., type: str}
-  address: {description: The IP address of the admin API., type: str}
-  admin_port: {description: The port of the admin API., type: int}
-  peer_host: {description: The IP address or DNS name at which other nodes reach this one., type: str}
-  peer_port: {description: The port for other nodes., type: int}
-  service_address: {description: The IP address that services listen on., type: str}
+  addresses: {description: The addresses for C(argosy.toml) of a new or recovered node., type: dict}
   learner: {description: Join without a vote., type: bool, default: false}
   token: {description: The join token., type: str}
   backup: {description: The backup file on the host., type: path}
@@ -33,18 +31,14 @@ options:
 """
 
 RETURN = """
-report: {description: What a restore or a recovery printed., type: list, elements: str, returned: always}
+report: {description: The result of a restore or a recovery., type: list, elements: str, returned: always}
 """
 
 OPTIONS = {
     "state": {"choices": ["started", "recovered", "absent"], "default": "started"},
     "create": {"choices": ["init", "join", "restore"]},
     "name": {},
-    "address": {},
-    "admin_port": {"type": "int"},
-    "peer_host": {},
-    "peer_port": {"type": "int"},
-    "service_address": {},
+    "addresses": {"type": "dict"},
     "learner": {"type": "bool", "default": False},
     "token": {"no_log": True},
     "backup": {"type": "path"},
@@ -54,23 +48,35 @@ OPTIONS = {
 }
 
 
-def endpoint(host, port):
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+def save_report(result):
+    """Keeps the result of a restore or a recovery until a playbook has shown it."""
+    outcome = json.loads(result.stdout)
+    if not outcome["changed"]:
+        return
+    if "backup" in outcome:
+        lines = [f"Restored the backup of {outcome['backup']['created_at']}."]
+    else:
+        lines = [f"Recovered {outcome['node']} and removed {', '.join(outcome['removed'])}."]
+    lines.append(f"Changes after revision {outcome['revision']} are lost, if there were any.")
+    if outcome["last_change"]:
+        lines.append(f"The last configuration change that is kept was made at {outcome['last_change']['at']}.")
+    # Notes concern steps that the playbook takes.
+    warnings = [line for line in result.stderr.splitlines() if not line.startswith("note:")]
+    node.set_record("report", lines + warnings)
 
 
 def create(params):
-    """Creates the node, after deleting what an interrupted attempt left. Returns the report of a restore."""
+    """Creates the node, after deleting what an interrupted attempt left."""
     flags = [
         *("--name", params["name"]),
-        *("--peer", endpoint(params["peer_host"], params["peer_port"])),
-        *("--admin", endpoint(params["address"], params["admin_port"])),
-        *("--service-address", params["service_address"]),
+        *("--peer", params["addresses"]["peer_address"]),
+        *("--admin", params["addresses"]["admin_address"]),
+        *("--service-address", params["addresses"]["service_address"]),
     ]
     if node.CLUSTER.exists() and not node.record("incomplete"):
         raise node.NodeError(f"{node.CLUSTER} exists, but {node.CONFIG} does not")
     node.delete_node()
     node.set_record("incomplete", True)
-    report = ""
     if params["create"] == "init":
         node.offline("init", *flags)
     elif params["create"] == "join":
@@ -78,8 +84,7 @@ def create(params):
     else:
         node.set_record("restore", params["backup_name"])
         command = ["backup", "restore", params["backup"], "--backup-passphrase-file", "-"]
-        report = node.offline(*command, *flags, stdin=params["passphrase"]).stdout
-    return report
+        save_report(node.offline(*command, *flags, "--output", "json", stdin=params["passphrase"]))
 
 
 def is_enabled():
@@ -98,7 +103,8 @@ def started(params):
     is_new = not node.identity()
     if is_new and not params["create"]:
         raise node.NodeError("this host has no node")
-    report = create(params) if is_new else ""
+    if is_new:
+        create(params)
     node.set_record("incomplete", None)
     if not is_enabled():
         node.run(["systemctl", "enable", "--no-reload", node.UNIT])
@@ -107,25 +113,23 @@ def started(params):
     node.quorum_status()
     if is_new:
         node.wait_for("the node to catch up", lambda: join_problem(params["learner"]))
-    return report
 
 
 def recovered(params):
     node.run(["systemctl", "stop", node.UNIT])
     try:
-        report = node.offline("node", "recover", "--yes").stdout
+        node.set_addresses(params["addresses"])
+        save_report(node.offline("node", "recover", "--yes", "--output", "json"))
     finally:
         # If the recovery was refused, the node serves clients again as before.
         node.start(params["unit_overrides"])
-    node.quorum_status()
-    return report
+    node.wait_for_own_address()
 
 
 def absent(_params):
-    if node.package_version():
+    if node.package_version() or node.main_pid():
         node.run(["systemctl", "disable", "--now", node.UNIT])
     node.delete_node()
-    return ""
 
 
 def converge(module):
@@ -137,8 +141,8 @@ def converge(module):
     if module.check_mode:
         return {"changed": changed, "report": []}
     with node.exclusive():
-        report = {"started": started, "recovered": recovered, "absent": absent}[state](module.params)
-    return {"changed": changed, "report": report.splitlines()}
+        {"started": started, "recovered": recovered, "absent": absent}[state](module.params)
+    return {"changed": changed, "report": node.record("report") or []}
 
 
 if __name__ == "__main__":

@@ -26,6 +26,8 @@ def remove(module):
     member = node.member(node.quorum_status(), name)
     if not member or module.check_mode:
         return {"changed": bool(member)}
+    # Lets the next run tell this name from a misspelled one.
+    node.set_record("removed", name)
     is_reachable = not member.get("unreachable")
     if is_reachable:
         node.drain(name, module.params["drain_timeout"], module.params["drain_force"])

@@ -51,7 +51,7 @@ def check(params, name):
     """Fails unless the node may be taken out of service. Returns its record, or None if it is down already."""
     installed = node.package_version()
     if installed and not params["allow_downgrade"]:
-        if node.run(["dpkg", "--compare-versions", params["version"], "lt", installed], accept=(0, 1)).returncode == 0:
+        if node.is_older(params["version"], installed):
             raise node.NodeError(f"{name} has the newer version {installed}; set argosy_allow_downgrade=true to go back")
     record, status = node.record("upgrade"), node.status()
     if record and not status:

@@ -113,6 +113,11 @@ argument_specs:
     options:
       <<: [*node, *removal]
 
+  change_address:
+    short_description: Find the hosts whose addresses differ from the inventory
+    options:
+      <<: [*drain, *objects]
+
   upgrade:
     short_description: Check the cluster and choose the nodes to upgrade
     options: *package

@@ -1,20 +1,22 @@
 ---
 - name: Set up Garage
   when: inventory_hostname in argosy_plan.garage
-  vars:
-    argosy_garage_first: "{{ argosy_plan.garage[0] }}"
+  any_errors_fatal: true
   module_defaults:
     argosy.cluster.garage_node:
       program: "{{ argosy_staged_garage }}"
       files: "{{ argosy_garage_files }}"
   block:
-    - name: Copy or download Garage
-      ansible.builtin.import_tasks: stage_garage.yml
-
     - name: Install ss for garage-links.service
       ansible.builtin.apt:
         name: iproute2
       when: argosy_state.garage.id is none and not ansible_check_mode
+
+    - name: Restart Garage with its new address
+      argosy.cluster.garage_node:
+        state: moved
+        peers: "{{ argosy_plan.garage_peers[inventory_hostname] }}"
+      when: inventory_hostname in argosy_plan.move_garage
 
     - name: Start the first Garage node
       argosy.cluster.garage_node:
@@ -34,14 +36,11 @@
         secret: "{{ omit if ansible_check_mode else hostvars[argosy_garage_first].argosy_garage_secret.content | b64decode }}"
       register: argosy_garage_started
 
-    - name: Update the members of Garage, and wait for three copies of every file
-      argosy.cluster.garage_layout:
-        nodes: "{{ dict(argosy_plan.garage | zip(argosy_plan.garage | map('extract', hostvars, 'argosy_garage_started'))) }}"
-        zones: "{{ argosy_plan.zones }}"
-        remove: "{{ argosy_plan.remove if argosy_action == 'remove_node' else [] }}"
-        repair: "{{ argosy_action in ['replace_node', 'remove_node'] }}"
-        accept_loss: "{{ argosy_garage_accept_loss }}"
-        timeout: "{{ argosy_garage_copy_timeout }}"
-      when: inventory_hostname == argosy_garage_first
-      # A node must not be used or deleted before the copies are complete.
-      any_errors_fatal: true
+    - name: Check Garage before a member is removed
+      ansible.builtin.import_tasks: garage_layout.yml
+      vars:
+        argosy_garage_prepare: true
+      when: argosy_plan.remove != []
+
+    - name: Wait for Garage
+      ansible.builtin.import_tasks: garage_settle.yml

@@ -3,53 +3,30 @@
   module_defaults:
     argosy.cluster.node:
       name: "{{ inventory_hostname }}"
-      address: "{{ argosy_address }}"
-      admin_port: "{{ argosy_admin_port }}"
-      peer_host: "{{ argosy_peer_host }}"
-      peer_port: "{{ argosy_peer_port }}"
-      service_address: "{{ argosy_service_address }}"
+      addresses: "{{ argosy_state.addresses }}"
       learner: "{{ argosy_learner }}"
       unit_overrides: "{{ argosy_drop_in }}"
   block:
-    - name: Set up Garage
-      ansible.builtin.import_tasks: garage.yml
+    - name: Prepare the hosts
+      ansible.builtin.import_tasks: prepare.yml
 
-    - name: Install Argosy
-      when:
-        - inventory_hostname in argosy_plan.create + argosy_plan.start + argosy_plan.join
-        - argosy_state.version is none or (inventory_hostname not in argosy_plan.start and argosy_state.version != argosy_version)
-      block:
-        - name: Copy the package
-          ansible.builtin.import_tasks: stage_package.yml
+    - name: Remove the old node
+      ansible.builtin.import_tasks: removal.yml
 
-        - name: Install the package
-          ansible.builtin.apt:
-            deb: "{{ argosy_staged_package }}"
-            allow_downgrade: true
-          when: not ansible_check_mode
+    - name: Update the members of Garage
+      ansible.builtin.import_tasks: garage_layout.yml
 
     - name: Restore the first node
-      when: argosy_action == 'restore' and inventory_hostname in argosy_plan.create
+      when: argosy_action == 'restore'
       block:
-        - name: Copy the backup
-          ansible.builtin.copy:
-            src: "{{ argosy_backup_path }}"
-            dest: "{{ argosy_staged_backup }}"
-            owner: argosy
-            mode: "0400"
-          diff: false
-
         - name: Restore the backup
           argosy.cluster.node:
             create: restore
             backup: "{{ argosy_staged_backup }}"
             backup_name: "{{ argosy_target }}"
             passphrase: "{{ argosy_backup_passphrase }}"
-          register: argosy_restored
-
-        - name: Show what was restored
-          ansible.builtin.debug:
-            msg: "{{ argosy_restored.report }}"
+          when: inventory_hostname in argosy_plan.create
+          register: argosy_outcome
       always:
         - name: Delete the copy of the backup
           ansible.builtin.file:

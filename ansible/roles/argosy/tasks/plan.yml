@@ -2,6 +2,13 @@
 - name: Inspect the hosts
   argosy.cluster.node_info:
     unit_overrides: "{{ argosy_drop_in }}"
+    inventory:
+      address: "{{ argosy_address }}"
+      admin_port: "{{ argosy_admin_port }}"
+      peer_host: "{{ argosy_peer_host }}"
+      peer_port: "{{ argosy_peer_port }}"
+      service_address: "{{ argosy_service_address }}"
+      garage_address: "{{ argosy_garage_address }}"
     garage_zone: "{{ (argosy_site or inventory_hostname) if argosy_garage_binary else omit }}"
   register: argosy_state
   # The plan decides whether the playbook can continue without a host.

@@ -14,14 +14,18 @@
           then confirm it with argosy_others_are_down=true
       when: inventory_hostname in argosy_plan.recover and not argosy_others_are_down | bool
 
+    - name: Check the host
+      ansible.builtin.import_tasks: preflight.yml
+
     - name: Recover the node
       argosy.cluster.node:
         state: recovered
+        addresses: "{{ argosy_state.addresses }}"
         unit_overrides: "{{ argosy_drop_in }}"
       when: inventory_hostname in argosy_plan.recover
-      register: argosy_recovered
+      register: argosy_outcome
 
     - name: Show what was recovered
-      ansible.builtin.debug:
-        msg: "{{ argosy_recovered.report }}"
-      when: inventory_hostname in argosy_plan.recover
+      ansible.builtin.import_tasks: report.yml
+      vars:
+        argosy_further_steps: ["Add new machines with the add_node playbook, and old ones with replace_node."]

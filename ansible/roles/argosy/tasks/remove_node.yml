@@ -7,11 +7,14 @@
     - name: Plan the changes
       ansible.builtin.import_tasks: plan.yml
 
+    - name: Prepare the hosts
+      ansible.builtin.import_tasks: prepare.yml
+
     - name: Remove the old node
       ansible.builtin.import_tasks: removal.yml
 
-    - name: Set up Garage
-      ansible.builtin.import_tasks: garage.yml
+    - name: Update the members of Garage
+      ansible.builtin.import_tasks: garage_layout.yml
 
     - name: Set up the storage on Garage
       ansible.builtin.import_tasks: garage_storage.yml

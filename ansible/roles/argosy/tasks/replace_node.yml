@@ -7,8 +7,5 @@
     - name: Plan the changes
       ansible.builtin.import_tasks: plan.yml
 
-    - name: Remove the old node
-      ansible.builtin.import_tasks: removal.yml
-
-    - name: Set up the nodes
+    - name: Remove the old node, and set up the new one
       ansible.builtin.import_tasks: nodes.yml

@@ -9,9 +9,3 @@
 
     - name: Set up the nodes
       ansible.builtin.import_tasks: nodes.yml
-
-    - name: Record that the restore is complete
-      ansible.builtin.file:
-        path: /var/lib/ansible-argosy/restore
-        state: absent
-      when: inventory_hostname in argosy_plan.create + argosy_plan.start

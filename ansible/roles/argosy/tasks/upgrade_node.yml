@@ -13,13 +13,11 @@
     state: restarted
     program: "{{ argosy_staged_garage }}"
     files: "{{ argosy_garage_files }}"
+    peers: "{{ argosy_plan.garage_peers[inventory_hostname] }}"
   when: argosy_garage_binary != ''
 
 - name: Install the package
-  ansible.builtin.apt:
-    deb: "{{ argosy_staged_package }}"
-    allow_downgrade: "{{ argosy_allow_downgrade }}"
-  when: not ansible_check_mode
+  ansible.builtin.import_tasks: install_package.yml
 
 - name: Restart the node and return it to service
   argosy.cluster.upgrade:

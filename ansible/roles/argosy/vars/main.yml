@@ -14,6 +14,7 @@ argosy_package_path: "{{ [lookup('env', 'PWD'), argosy_package | expanduser] | p
 argosy_backup_path: "{{ [lookup('env', 'PWD'), argosy_backup_file | expanduser] | path_join }}"
 
 argosy_staged_garage: /var/cache/argosy-ansible.garage
+argosy_garage_first: "{{ argosy_plan.garage | first | default('') }}"
 argosy_garage_files:
   /etc/garage.toml: "{{ lookup('template', 'garage.toml.j2') }}"
   /etc/systemd/system/garage.service: "{{ lookup('file', 'garage.service', rstrip=false) }}"

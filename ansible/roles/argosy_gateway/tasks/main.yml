@@ -15,6 +15,28 @@
     mode: "0644"
   register: argosy_gateway_staged
 
+- name: Check the package and the address
+  argosy.cluster.preflight:
+    package: "{{ argosy_gateway_staged_package }}"
+    own: ["{{ argosy_gateway_listen }}"]
+  register: argosy_gateway_preflight
+
+- name: Check that a node reaches the gateway
+  argosy.cluster.preflight:
+    peers:
+      - host: "{{ inventory_hostname }}"
+        address: "{{ (argosy_gateway_shown.stdout | from_json).spec.address }}"
+        listening: false
+  delegate_to: "{{ argosy_gateway_node }}"
+  when: (argosy_gateway_shown.stdout | from_json).spec.enabled
+
+# The module apt takes a package whose installation was interrupted for an installed one.
+- name: Finish an interrupted installation
+  ansible.builtin.command:
+    argv: [dpkg, --install, "{{ argosy_gateway_staged_package }}"]
+  when: argosy_gateway_preflight.half_installed and not ansible_check_mode
+  changed_when: true
+
 - name: Install the package
   ansible.builtin.apt:
     deb: "{{ argosy_gateway_staged_package }}"
