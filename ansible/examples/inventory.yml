@@ -1,17 +1,40 @@
 ---
+# The recommended layout: one node at each of three sites, with a copy of every file on each, behind two load balancers.
+# This file has all addresses. The rest of the configuration is in group_vars.
+all:
+  vars:
+    # The networks that may reach SSH and the console. They must include the machine that runs Ansible.
+    argosy_admin_networks: [10.0.9.0/24]
+    # The name that partners connect to. It leads to the virtual address of the load balancers.
+    public_host: files.example.org
+    # A mail server with STARTTLS on port 587.
+    mail_host: mail.example.org
+    mail_sender: files@example.org
+    mail_operators: [operators@example.org]
+    # An existing S3 bucket at none of the three sites.
+    backup_endpoint: https://s3.example.org
+    backup_region: us-east-1
+    backup_bucket: argosy-backups
+
 # The name of a host in this group is the name of its node.
 argosy:
   hosts:
-    node-1: { ansible_host: 10.0.0.1, argosy_passive_ports: 50000-50099 }
-    node-2: { ansible_host: 10.0.0.2, argosy_passive_ports: 50100-50199 }
-    node-3: { ansible_host: 10.0.0.3, argosy_passive_ports: 50200-50299 }
+    node-1: { ansible_host: 10.0.1.1, argosy_site: site-1, argosy_passive_ports: 50000-50099 }
+    node-2: { ansible_host: 10.0.2.1, argosy_site: site-2, argosy_passive_ports: 50100-50199 }
+    node-3: { ansible_host: 10.0.3.1, argosy_site: site-3, argosy_passive_ports: 50200-50299 }
 
-# The other two groups are optional.
+# Put these at different sites. If no subnet spans both, delete the virtual address and list both hosts in DNS.
 argosy_haproxy:
   hosts:
     balancer-1: { ansible_host: 10.0.0.11 }
     balancer-2: { ansible_host: 10.0.0.12 }
+  vars:
+    argosy_haproxy_virtual_address: 10.0.0.10/24
 
+# Prometheus listens on 127.0.0.1 only. Reach it with `ssh -L 9090:127.0.0.1:9090 HOST`.
 argosy_prometheus:
   hosts:
     balancer-2:
+  vars:
+    # Alerts are sent only if you list an Alertmanager, as HOST:PORT.
+    argosy_prometheus_alertmanagers: []

@@ -12,3 +12,8 @@
 
 - name: Update the load balancers and monitoring
   ansible.builtin.import_playbook: integrations.yml
+
+- name: Report the findings of argosy doctor
+  ansible.builtin.import_playbook: doctor.yml
+  vars:
+    argosy_report_only: true

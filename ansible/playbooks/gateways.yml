@@ -1,4 +1,7 @@
 ---
+- name: Update the firewalls
+  ansible.builtin.import_playbook: firewall.yml
+
 - name: Set up the gateways
   hosts: argosy_gateway
   # An upgrade restarts a gateway, so the others must be serving.
@@ -9,3 +12,8 @@
     ansible_pipelining: true
   roles:
     - argosy.cluster.argosy_gateway
+
+- name: Report the findings of argosy doctor
+  ansible.builtin.import_playbook: doctor.yml
+  vars:
+    argosy_report_only: true

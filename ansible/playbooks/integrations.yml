@@ -1,4 +1,7 @@
 ---
+- name: Update the firewalls
+  ansible.builtin.import_playbook: firewall.yml
+
 - name: Set up the load balancers
   hosts: argosy_haproxy
   become: true

@@ -9,3 +9,8 @@
       ansible.builtin.import_role:
         name: argosy.cluster.argosy
         tasks_from: recover
+
+- name: Report the findings of argosy doctor
+  ansible.builtin.import_playbook: doctor.yml
+  vars:
+    argosy_report_only: true

@@ -21,3 +21,8 @@
       ansible.builtin.import_role:
         name: argosy.cluster.argosy
         tasks_from: upgrade_node
+
+- name: Report the findings of argosy doctor
+  ansible.builtin.import_playbook: doctor.yml
+  vars:
+    argosy_report_only: true

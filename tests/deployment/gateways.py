@@ -4,7 +4,8 @@
 import json
 import sys
 
-from machines import Machine, boot, eventually, run
+import clients
+from machines import GATEWAY, Machine, boot, eventually, open_ports, run
 from scenario import VIRTUAL_ADDRESS, Scenario, argosy, main
 
 
@@ -37,6 +38,7 @@ class Gateways(Scenario):
         ]
         return super().playbook(
             name, *options, inventory="gateways.json", argosy_gateway_virtual_address=f"{VIRTUAL_ADDRESS}/24",
+            argosy_admin_networks=[GATEWAY],
             argosy_objects=[{"kind": kind, "name": name, "spec": spec} for kind, name, spec in objects],
         )
 
@@ -56,6 +58,7 @@ class Gateways(Scenario):
         self.active_balancer()
         (self.folder / "known_hosts").write_text(run("ssh-keyscan", "-T", "60", "-p", "2022", VIRTUAL_ADDRESS))
         self.client.check_all_protocols()
+        assert open_ports(clients.ADDRESSES["sftp"], VIRTUAL_ADDRESS, [22, 443, 7500]) == {443}
 
     def fail_over(self):
         first = self.active_balancer()

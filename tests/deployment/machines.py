@@ -7,6 +7,7 @@ removes the machines with it.
 import os
 import shutil
 import signal
+import socket
 import subprocess
 import sys
 import time
@@ -39,6 +40,18 @@ def eventually(description, probe, timeout=WAIT_TIMEOUT):
             last = error
         assert time.monotonic() < deadline, f"timed out waiting for {description}: {last}"
         time.sleep(0.3)
+
+
+def open_ports(source, address, ports):
+    """Returns those of the ports that accept a connection from the address `source`."""
+    found = set()
+    for port in ports:
+        try:
+            socket.create_connection((address, port), COMMAND_TIMEOUT, (source, 0)).close()
+            found.add(port)
+        except ConnectionRefusedError:
+            continue
+    return found
 
 
 def remove_cgroup(group):

@@ -45,6 +45,12 @@ fn ansible_operates_a_cluster_under_load() {
 }
 
 #[test]
+#[ignore = "full: installs the example on five machines, and restores it on new ones"]
+fn example_passes_the_doctor_and_is_restored_with_its_files() {
+    run_scenario("example.py");
+}
+
+#[test]
 #[ignore = "full: installs Garage on three distant machines, and destroys two of them"]
 fn files_survive_the_loss_of_a_datacenter() {
     run_scenario("datacenters.py");

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Operates a cluster with the Ansible collection and its example inventory, on machines under systemd-nspawn.
+"""Operates a cluster on a shared file system with the Ansible collection, on machines under systemd-nspawn.
 
 Needs root, and the tools from `install-tools`. With --keep, the machines stay up afterwards until you press Ctrl-C, and
 the program prints a command that runs single stages on them.
@@ -56,13 +56,7 @@ class Playbook:
             "BACKUP_PASSPHRASE": PASSPHRASE,
             "PWD": str(folder),
         }
-        variables = {
-            "vault_alice_password": "{{ lookup('env', 'ALICE_PASSWORD') }}",
-            "vault_backup_passphrase": "{{ lookup('env', 'BACKUP_PASSPHRASE') }}",
-            "argosy_package": scenario.package(OLD_VERSION),
-            "argosy_prometheus_scrape_interval": "5s",
-            **variables,
-        }
+        variables = {**scenario.variables(), **variables}
         command = [scenario.ansible / "ansible-playbook", "-vvv", "--diff", "-i", f"inventory/{inventory}", *options]
         environment.update(scenario.interruption)
         self.start = time.monotonic()
@@ -148,6 +142,15 @@ class Scenario:
                 return output
             print(f"    killed after: {record.read_text().splitlines()[-1]}")
 
+    def variables(self):
+        """Returns the extra variables of every playbook."""
+        return {
+            "vault_alice_password": "{{ lookup('env', 'ALICE_PASSWORD') }}",
+            "vault_backup_passphrase": "{{ lookup('env', 'BACKUP_PASSPHRASE') }}",
+            "argosy_package": self.package(OLD_VERSION),
+            "argosy_prometheus_scrape_interval": "5s",
+        }
+
     def package(self, version):
         return next(self.folder.glob(f"argosy_{version}_*.deb")).name
 
@@ -216,7 +219,10 @@ class Scenario:
         environment = {"PATH": os.environ["PATH"], "HOME": str(self.folder), "LC_ALL": "C.UTF-8"}
         command = [self.ansible / "ansible-galaxy", "collection", "install", "--force", "--offline"]
         run(*command, REPOSITORY / "ansible", env=environment, stdin=subprocess.DEVNULL)
-        shutil.copytree(REPOSITORY / "ansible/examples", self.folder / "inventory", dirs_exist_ok=True)
+        self.copy_inventory()
+
+    def copy_inventory(self):
+        shutil.copytree(REPOSITORY / "tests/deployment/shared-storage", self.folder / "inventory", dirs_exist_ok=True)
 
     def prepare(self):
         self.folder.mkdir(parents=True, exist_ok=True)

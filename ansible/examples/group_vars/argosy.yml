@@ -1,25 +1,62 @@
 ---
-# Define the variables that start with vault_ in a file that ansible-vault encrypts.
+# Define the variables that start with vault_ in group_vars/all.yml, with `ansible-vault create`.
+# These two files and the certificate are in the folder in which you run Ansible.
 argosy_package: argosy_0.1.0_amd64.deb
+argosy_garage_binary: garage
+certificate_file: "{{ lookup('env', 'PWD') }}/files.crt"
+
+# Keep a copy of the passphrase outside the cluster. No backup can be restored without it.
 argosy_backup_passphrase: "{{ vault_backup_passphrase }}"
+argosy_file_backup_repository: s3:{{ backup_endpoint }}/{{ backup_bucket }}/files
+argosy_file_backup_environment:
+  AWS_DEFAULT_REGION: "{{ backup_region }}"
+  AWS_ACCESS_KEY_ID: "{{ vault_backup_key_id }}"
+  AWS_SECRET_ACCESS_KEY: "{{ vault_backup_secret_key }}"
 
-# Without a shared file system, let Garage keep the files on the nodes. This creates the storage `replicated`: use it
-# below, and delete the storage `files`.
-# argosy_garage_binary: garage
+load_balancers: "{{ groups.argosy_haproxy | map('extract', hostvars, 'ansible_host') | list }}"
 
-load_balancers: [10.0.0.11, 10.0.0.12]
-
+# The playbook also creates the storage `replicated`, on Garage.
 argosy_objects:
-  - kind: storage
-    name: files
+  - kind: settings
+    name: cluster
     spec:
-      root: /srv/files/argosy
+      public_host: "{{ public_host }}"
+      mail: { operators: "{{ mail_operators }}" }
+      mfa: { required_for_administrators: true }
+
+  - kind: smtp-server
+    name: mail
+    spec:
+      host: "{{ mail_host }}"
+      from: "{{ mail_sender }}"
+      username: "{{ mail_sender }}"
+      password: "{{ vault_mail_password }}"
+
+  - kind: storage
+    name: backups
+    spec:
+      type: s3
+      endpoint: "{{ backup_endpoint }}"
+      region: "{{ backup_region }}"
+      bucket: "{{ backup_bucket }}"
+      prefix: configuration
+      access_key_id: "{{ vault_backup_key_id }}"
+      secret_access_key: "{{ vault_backup_secret_key }}"
+      # The nodes serve clients while it is down, and operators cannot mount it.
+      required: false
+      restricted: true
+
+  - kind: backup-schedule
+    name: daily
+    spec:
+      storage: backups
+      passphrase: "{{ argosy_backup_passphrase }}"
 
   - kind: certificate
     name: files
     spec:
-      self_signed:
-        names: [files.example.org, 10.0.0.10]
+      chain: "{{ lookup('file', certificate_file) }}"
+      private_key: "{{ vault_certificate_key }}"
 
   - kind: service
     name: sftp
@@ -52,5 +89,10 @@ argosy_objects:
   - kind: account
     name: alice
     spec:
-      home: { storage: files, folder: /home/alice, grants: [{allow: [all], deny: [links]}] }
       password: "{{ vault_alice_password }}"
+      home:
+        storage: replicated
+        folder: /home/alice
+        quota_size: 10GiB
+        quota_files: 100000
+        grants: [{ allow: [all], deny: [links] }]

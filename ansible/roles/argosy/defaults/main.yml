@@ -6,6 +6,8 @@ argosy_admin_port: 8443
 argosy_peer_host: "{{ argosy_address }}"
 argosy_peer_port: 7400
 argosy_service_address: 0.0.0.0
+argosy_admin_networks: []
+argosy_doctor_skip: []
 argosy_learner: false
 argosy_site: ""
 argosy_unit_overrides: ""

@@ -17,6 +17,15 @@ argument_specs:
         type: bool
         default: false
 
+  doctor:
+    short_description: Show the findings of C(argosy doctor)
+    options:
+      argosy_doctor_skip:
+        description: The checks whose findings are accepted.
+        type: list
+        elements: str
+        default: []
+
   add_node:
     short_description: Join every host that has no node to the cluster
     options: &node
@@ -66,6 +75,19 @@ argument_specs:
       argosy_address:
         description: The IP address of the admin API, and the address that load balancers use. The default is C(ansible_host).
         type: str
+      argosy_admin_networks:
+        description: The networks that may reach SSH and the admin port. If empty, the firewall is not managed.
+        type: list
+        elements: str
+        default: []
+      argosy_source_addresses:
+        description: Further addresses from which the host connects to the others, which their firewalls admit.
+        type: list
+        elements: str
+      argosy_public_ports:
+        description: TCP ports or ranges that the firewall opens to every address.
+        type: list
+        elements: raw
       argosy_admin_port:
         description: The port of the admin API.
         type: int

@@ -34,3 +34,7 @@
     msg: "Nothing was changed: {{ argosy_plan.error }}"
   when: argosy_plan.error != ''
   run_once: true # noqa: run-once[task]
+
+- name: Prepare the machines
+  ansible.builtin.import_tasks: machine.yml
+  when: argosy_action in ['install', 'add_node', 'replace_node', 'change_address', 'restore']

@@ -4,6 +4,14 @@ argument_specs:
     short_description: Install Prometheus with the alert rules for Argosy
     description: Replaces the configuration file of Prometheus. Scrapes every host in the group C(argosy).
     options:
+      argosy_prometheus_listen:
+        description: The address and port of the web interface. Any but a loopback address needs C(basic_auth_users).
+        type: str
+        default: 127.0.0.1:9090
+      argosy_prometheus_web_config:
+        description: The web configuration of Prometheus, with C(basic_auth_users) and C(tls_server_config).
+        type: raw
+        default: {}
       argosy_prometheus_scrape_interval:
         description: The time between scrapes, and between evaluations of the rules.
         type: str

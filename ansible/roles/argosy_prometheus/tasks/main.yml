@@ -4,11 +4,36 @@
     msg: No node is installed and reachable; install the cluster first
   when: argosy_prometheus_cas == [] and not ansible_check_mode
 
+- name: Require authentication on the network
+  ansible.builtin.fail:
+    msg: Prometheus may listen on {{ argosy_prometheus_listen }} only with basic_auth_users in argosy_prometheus_web_config
+  when:
+    - not argosy_prometheus_listen.startswith(('127.', '[::1]:'))
+    - not argosy_prometheus_web_config.basic_auth_users | default({})
+
+# By default, the package listens on all addresses.
+- name: Set the address
+  ansible.builtin.copy:
+    content: |
+      # Managed by Ansible (role argosy.cluster.argosy_prometheus). Changes to this file are overwritten.
+      ARGS="--web.listen-address={{ argosy_prometheus_listen }} --web.config.file=/etc/prometheus/web.yml"
+    dest: /etc/default/prometheus
+    mode: "0644"
+
 - name: Install the package
   ansible.builtin.apt:
     name: prometheus
     install_recommends: false
     cache_valid_time: 86400
+    policy_rc_d: 101
+
+- name: Configure authentication and TLS
+  ansible.builtin.copy:
+    content: "{{ argosy_prometheus_web_config | to_json }}"
+    dest: /etc/prometheus/web.yml
+    group: prometheus
+    mode: "0640"
+  no_log: true
 
 - name: Install the CA certificate
   ansible.builtin.copy:
@@ -33,3 +58,4 @@
   argosy.cluster.loaded_service:
     name: prometheus
     files: [/etc/prometheus/prometheus.yml, /etc/prometheus/argosy-alerts.yml, /etc/prometheus/argosy-ca.crt]
+    startup_files: [/etc/default/prometheus, /etc/prometheus/web.yml]

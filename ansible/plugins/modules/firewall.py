@@ -1,0 +1,144 @@
+"""Keeps the nftables table `inet argosy` loaded."""
+
+import ipaddress
+import os
+import re
+import socket
+from pathlib import Path
+
+from ansible.module_utils.basic import AnsibleModule
+from ansible_collections.argosy.cluster.plugins.module_utils import node
+
+DOCUMENTATION = """
+module: firewall
+short_description: Restrict incoming TCP connections with nftables
+description:
+  - Replaces its own table atomically, and loads it at boot. Other tables and open connections are not affected.
+  - Refuses rules that would block the SSH client that runs it. A node always admits the members of its cluster.
+author: The Argosy authors
+options:
+  rules: {description: The result of the filter C(argosy.cluster.firewall_rules)., type: dict, required: true}
+"""
+
+NFT = Path("/usr/sbin/nft")
+RULES = Path("/etc/argosy-firewall.nft")
+UNIT = "argosy-firewall.service"
+HEADER = "# Managed by Ansible (role argosy.cluster.argosy). Changes to this file are overwritten.\n"
+UNIT_FILES = {
+    Path("/etc/systemd/system", UNIT): f"""{HEADER}
+[Unit]
+Description=Firewall for Argosy
+ConditionPathExists={RULES}
+DefaultDependencies=no
+Wants=network-pre.target
+Before=network-pre.target sysinit.target
+
+[Service]
+Type=oneshot
+ExecStart={NFT} --file {RULES}
+
+[Install]
+WantedBy=sysinit.target
+""",
+    Path("/etc/systemd/system/nftables.service.d/argosy.conf"): f"""{HEADER}
+# This service deletes all tables when it starts, reloads or stops.
+[Service]
+ExecStartPost=-{NFT} --file {RULES}
+ExecReload=-{NFT} --file {RULES}
+ExecStopPost=-{NFT} --file {RULES}
+""",
+}
+FAMILIES = {4: "ip", 6: "ip6"}
+
+
+def resolve(source):
+    """Returns the networks of an address, a network or a DNS name."""
+    try:
+        return [ipaddress.ip_network(source, strict=False)]
+    except ValueError:
+        pass
+    try:
+        return [ipaddress.ip_network(entry[4][0]) for entry in socket.getaddrinfo(source, None)]
+    except (OSError, ValueError) as error:
+        raise node.NodeError(f"the firewall was not changed: cannot resolve {source}: {error}") from error
+
+
+def member_networks():
+    """Yields the addresses that the cluster has for its members, which can differ from those in the inventory."""
+    status = node.status() if node.CONFIG.exists() and node.PROGRAM.exists() else None
+    for member in status["nodes"] if status else []:
+        try:
+            yield from resolve(member["peer_address"].rpartition(":")[0].strip("[]"))
+        except node.NodeError:
+            # The name of a lost machine must not prevent its replacement.
+            continue
+
+
+def ssh_connection():
+    """Returns the client's address, or None without SSH, and the server's port. sudo hides both from this process."""
+    pid = os.getpid()
+    while pid > 1:
+        if found := re.search(rb"(?:^|\0)SSH_CONNECTION=([^ %]+)\S* \d+ \S+ (\d+)", Path(f"/proc/{pid}/environ").read_bytes()):
+            return ipaddress.ip_address(found[1].decode()), int(found[2])
+        pid = int(Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()[1])
+    return None, 22
+
+
+def render(rules, sources, ssh_port):
+    def allow(match, names):
+        return [f"{match}{family} saddr @{name}{version} accept" for name in names for version, family in FAMILIES.items()]
+
+    sets = []
+    for name, networks in sorted(sources.items()):
+        for version in FAMILIES:
+            merged = ", ".join(map(str, ipaddress.collapse_addresses(item for item in networks if item.version == version)))
+            elements = f" elements = {{ {merged} }};" if merged else ""
+            sets.append(f"set {name}{version} {{ type ipv{version}_addr; flags interval;{elements} }}")
+
+    # Only the first packet of a connection is filtered, so there is no connection table that a flood could fill.
+    chain = ["type filter hook input priority filter; policy accept;", 'iif "lo" accept', "meta l4proto != tcp accept"]
+    chain.append("tcp flags & (syn | ack) != syn accept")
+    chain += allow(f"tcp dport {ssh_port} ", ["administrators"])
+    chain += [f"tcp dport {ports} accept" for ports in rules["public"]]
+    for port, names in sorted({str(ssh_port): [], **rules["restricted"]}.items()):
+        chain += [*allow(f"tcp dport {port} ", names), f"tcp dport {port} reject with tcp reset"]
+    if not rules["others_are_open"]:
+        chain += [*allow("", ["administrators"]), "meta l4proto tcp reject with tcp reset"]
+    body = [*sets, "chain input {", *(f"    {rule}" for rule in chain), "}"]
+    # The first two commands delete the table whether or not it exists. The file is one transaction.
+    lines = [HEADER, "table inet argosy", "delete table inet argosy", "table inet argosy {", *(f"    {line}" for line in body), "}"]
+    return "\n".join(lines) + "\n"
+
+
+def loaded():
+    return node.run([NFT, "list", "table", "inet", "argosy"], accept=None).stdout if NFT.exists() else ""
+
+
+def converge(module):
+    rules = module.params["rules"]
+    sources = {name: [network for item in items for network in resolve(item)] for name, items in rules["sources"].items()}
+    sources["nodes"] += member_networks()
+    client, ssh_port = ssh_connection()
+    if client and not client.is_loopback and not any(client in network for network in sources["administrators"]):
+        raise node.NodeError(f"the firewall was not changed: it would block SSH from {client}; add that address to argosy_admin_networks")
+
+    before = node.read_file(RULES) or ""
+    text = render(rules, sources, ssh_port)
+    outdated = {path: wanted for path, wanted in {RULES: text, **UNIT_FILES}.items() if node.read_file(path) != wanted}
+    is_enabled = node.run(["systemctl", "is-enabled", UNIT], accept=None).returncode == 0
+    changed = bool(outdated) or not is_enabled or node.record("firewall") != [text, loaded()]
+    if changed and not module.check_mode:
+        if not NFT.exists():
+            node.run(["apt-get", "update"])
+            node.run(["apt-get", "install", "--yes", "--no-install-recommends", "--option=DPkg::Lock::Timeout=60", "nftables"])
+        # Rules that the kernel rejects are not saved.
+        node.run([NFT, "--file", "-"], stdin=text)
+        for path, wanted in outdated.items():
+            node.write_file(path, wanted)
+        node.run(["systemctl", "enable", UNIT])
+        node.set_record("firewall", [text, loaded()])
+    return {"changed": changed, "diff": {"before": before, "after": text}}
+
+
+if __name__ == "__main__":
+    node.run_module(AnsibleModule({"rules": {"type": "dict", "required": True}}, supports_check_mode=True), converge)
