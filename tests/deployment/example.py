@@ -2,7 +2,7 @@
 """Installs ansible/examples, unchanged but for its addresses, with the Ansible of Debian 12, and restores it on new machines.
 
 Needs root, the tools from `install-tools`, and Garage and MinIO in the same folder, where `tests/run` puts them.
-With --keep, every stage but `prepare` can be run again.
+With --keep, every stage but `prepare` can be run again; repeat `replace` before a second complete `restore`.
 """
 
 import json
@@ -211,7 +211,9 @@ class Example(Scenario):
         # As at boot.
         node.run("nft", "flush", "ruleset")
         assert open_ports(PARTNER, node.address, [8443])
-        node.run("systemctl", "start", "basic.target")
+        assert "argosy-firewall.service" in node.run("systemctl", "show", "--property=Wants", "sysinit.target")
+        node.run("systemd-analyze", "verify", "--man=no", "default.target", "argosy-firewall.service")
+        node.run("systemctl", "start", "argosy-firewall")
         assert not open_ports(PARTNER, node.address, [8443])
 
         self.playbook("firewall", f"--limit={node.name}", argosy_admin_networks=["192.0.2.0/24"]).refuses(f"block SSH from {GATEWAY}")
@@ -238,41 +240,34 @@ class Example(Scenario):
         command = ["sshpass", "-e", "sftp", *(f"-o{option}" for option in options), "-P2022", "-b-", f"{account}@{VIRTUAL_ADDRESS}"]
         run(*command, input=script, env={**os.environ, "SSHPASS": PASSWORD})
 
+    def upload_folder(self, name):
+        for folder in FOLDERS:
+            (self.uploaded / name / folder).mkdir(parents=True, exist_ok=True)
+        for path, size in FILES.items():
+            (self.uploaded / name / path).write_bytes(os.urandom(size))
+        self.sftp("alice", f"put -R {self.uploaded / name} /")
+
     def upload(self):
-        """Fills alice's home and an encrypted storage. The account bob reads both after alice is revoked."""
+        """Fills alice's home before and after its storage is encrypted. The account bob reads it when alice is revoked."""
         node = self.nodes[0]
-        garage = "/usr/local/bin/garage"
-        if "sealed" not in [storage["name"] for storage in argosy(node, "storage", "list")]:
-            self.client.check_all_protocols()
-            node.run(garage, "bucket", "create", "sealed", check=False)
-            node.run(garage, "bucket", "allow", "--read", "--write", "sealed", "--key", "argosy")
-            exported = argosy(node, "export", "--with-credentials", "--unencrypted")["objects"]
-            replicated = next(item["spec"] for item in exported if item["name"] == "replicated")
-            grants = [{"allow": ["all"]}]
-            bob = {
-                "password": PASSWORD,
-                "home": {"storage": "sealed", "folder": "/bob", "grants": grants},
-                "mounts": [{"path": "/alice", "storage": "replicated", "folder": "/home/alice", "grants": grants}],
-            }
-            objects = [
-                {"kind": "storage", "name": "sealed", "spec": {**replicated, "bucket": "sealed", "encryption": {"enabled": True}}},
-                {"kind": "account", "name": "bob", "spec": bob},
-            ]
-            node.run("argosy", "apply", "--file", "-", "--wait", input=json.dumps(objects))
-        for root in (self.uploaded, self.uploaded / "alice"):
-            for folder in FOLDERS:
-                (root / folder).mkdir(parents=True, exist_ok=True)
-            for name, size in {**FILES, "check": 1}.items():
-                (root / name).write_bytes(os.urandom(size))
-        self.members(node)
-        self.sftp("bob", f"put -R {self.uploaded}/* /")
+        mount = {"path": "/alice", "storage": "replicated", "folder": "/home/alice", "grants": [{"allow": ["read", "list"]}]}
+        bob = {"password": PASSWORD, "home": {"storage": "replicated", "folder": "/home/bob"}, "mounts": [mount]}
+        node.run("argosy", "apply", "--file", "-", input=json.dumps([{"kind": "account", "name": "bob", "spec": bob}]))
+        node.run("argosy", "account", "set", "alice", "--allowed-network", "any")
+        node.run("argosy", "account", "enable", "alice", "--wait")
+        self.client.check_all_protocols()
+        self.sftp("alice", "rm check")
+        self.upload_folder("before")
+        node.run("argosy", "storage", "set", "replicated", "--encryption-enabled", "true", "--wait")
+        self.upload_folder("after")
+        node.run("argosy", "storage", "encryption", "replicated", "--wait")
         self.check_files()
 
     def check_files(self):
         downloaded = self.folder / "downloaded"
         shutil.rmtree(downloaded, ignore_errors=True)
-        eventually("a login", lambda: self.sftp("bob", "ls") is None)
-        self.sftp("bob", f"get -R / {downloaded}")
+        eventually("a login", lambda: self.sftp("bob", "ls /alice") is None)
+        self.sftp("bob", f"get -R /alice {downloaded}")
         run("diff", "--recursive", "--brief", self.uploaded, downloaded)
 
     def check_revoked(self):
@@ -280,7 +275,7 @@ class Example(Scenario):
             alice = argosy(node, "account", "show", "alice")["spec"]
             assert not alice["enabled"] and len(alice["keys"]) == 1 and alice["allowed_networks"] == [f"{PARTNER}/32"], alice
         # This address is in the allowed network.
-        status = run(*self.client.curl(PARTNER), "--write-out", "%{http_code}", self.client.url("https", "tiny"), check=False)
+        status = run(*self.client.curl(PARTNER), "--write-out", "%{http_code}", self.client.url("https", "after/tiny"), check=False)
         assert status == "401", status
 
     def revoke(self):
@@ -330,16 +325,18 @@ class Example(Scenario):
         self.destroy(*(node for node in self.nodes if node.root.exists()))
         self.place_nodes([31, 33, 35])
         self.copy_inventory()
+        (self.folder / "latest.backup").unlink(missing_ok=True)
         boot(*self.nodes)
 
     def restore(self):
-        self.playbook("restore", argosy_backup_file="cluster.backup").succeeds()
+        """Uses only the backup server: the playbook fetches a file that does not exist from there."""
+        self.playbook("restore", argosy_backup_file="latest.backup").succeeds()
 
     def compare(self):
         node = self.nodes[0]
         self.check_files()
         self.check_revoked()
-        assert argosy(node, "storage", "show", "sealed")["spec"]["encryption"]["enabled"]
+        assert argosy(node, "storage", "show", "replicated")["spec"]["encryption"]["enabled"]
         node.run("argosy", "node", "job", "resume")
         # The restored cluster still knows which fields the inventory has set.
         self.playbook("configure").succeeds()

@@ -71,6 +71,7 @@ class Gateways(Scenario):
         before, lost = self.keys(), self.active_balancer()
         assert "argosy_gateway_" not in lost.run("journalctl", "--output=export", errors="replace").replace("argosy_gateway_listen", "")
         self.destroy(lost)
+        self.playbook("add_node").succeeds()
         boot(lost)
         self.playbook("gateways").succeeds()
         assert [old != new for old, new in zip(before, self.keys())] == [machine is lost for machine in self.balancers]

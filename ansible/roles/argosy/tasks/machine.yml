@@ -9,10 +9,14 @@
     rules: "{{ item | argosy.cluster.firewall_rules(groups, hostvars) }}"
   delegate_to: "{{ item }}"
   loop: "{{ groups.argosy_gateway | default([]) }}"
-  when: hostvars[item].argosy_admin_networks | default([]) | length > 0
-  run_once: true # noqa: run-once[task]
-  # A lost gateway must not prevent the repair of a node.
+  when:
+    # With run_once, an unreachable gateway would end the play.
+    - inventory_hostname == ansible_play_hosts[0]
+    - hostvars[item].argosy_admin_networks | default([]) | length > 0
+  # A broken gateway must not prevent the repair of a node. The playbook tries it again at the end.
   ignore_unreachable: true
+  ignore_errors: true # noqa: ignore-errors
+  any_errors_fatal: false
 
 - name: Synchronize the clock of a new machine
   when: argosy_state is not unreachable and argosy_state.version is none and not ansible_check_mode
