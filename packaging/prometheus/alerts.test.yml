@@ -394,6 +394,37 @@ tests:
               summary: A revocation list of authority partners is out of date.
               runbook: docs/operations/runbooks.md#argosyrevocationlistoutdated
 
+  - name: ArgosyFilesMissing
+    interval: 1m
+    input_series:
+      - {series: 'argosy_storages_missing_files{job="argosy", instance="n1"}', values: 1x20 0x20}
+    alert_rule_test:
+      - alertname: ArgosyFilesMissing
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: argosy, severity: critical}
+            exp_annotations:
+              summary: The cluster was restored, but the files of a storage were not.
+              runbook: docs/operations/runbooks.md#argosyfilesmissing
+      - alertname: ArgosyFilesMissing
+        eval_time: 25m
+
+  - name: ArgosyFileBackupOverdue
+    interval: 1m
+    input_series:
+      - {series: 'argosy_file_backup_age_seconds{job="argosy", instance="n1", storage="late"}', values: 7000+60x90}
+      - {series: 'argosy_file_backup_interval_seconds{job="argosy", instance="n1", storage="late"}', values: 3600x90}
+      - {series: 'argosy_file_backup_age_seconds{job="argosy", instance="n1", storage="current"}', values: 3000+60x90}
+      - {series: 'argosy_file_backup_interval_seconds{job="argosy", instance="n1", storage="current"}', values: 3600x90}
+    alert_rule_test:
+      - alertname: ArgosyFileBackupOverdue
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {job: argosy, storage: late, severity: warning}
+            exp_annotations:
+              summary: The files of storage late have missed two backups.
+              runbook: docs/operations/runbooks.md#argosyfilebackupoverdue
+
   - name: ArgosyBackupOverdue
     interval: 1m
     input_series:

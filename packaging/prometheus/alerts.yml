@@ -223,6 +223,24 @@ groups:
           summary: A revocation list of authority {{ $labels.authority }} is out of date.
           runbook: docs/operations/runbooks.md#argosyrevocationlistoutdated
 
+      - alert: ArgosyFilesMissing
+        expr: min without (instance) (argosy_storages_missing_files) > 0
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: The cluster was restored, but the files of a storage were not.
+          runbook: docs/operations/runbooks.md#argosyfilesmissing
+
+      - alert: ArgosyFileBackupOverdue
+        expr: |
+          min without (instance) (argosy_file_backup_age_seconds)
+          > 2 * max without (instance) (argosy_file_backup_interval_seconds)
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The files of storage {{ $labels.storage }} have missed two backups.
+          runbook: docs/operations/runbooks.md#argosyfilebackupoverdue
+
       - alert: ArgosyBackupOverdue
         expr: |
           min without (instance) (argosy_backup_age_seconds)
