@@ -13,6 +13,11 @@
 - name: Update the load balancers and monitoring
   ansible.builtin.import_playbook: integrations.yml
 
+- name: Report the findings of argosy doctor
+  ansible.builtin.import_playbook: doctor.yml
+  vars:
+    argosy_report_only: true
+
 # This must be last, because the playbook refuses to run again afterwards.
 - name: Finish the restore
   hosts: argosy
@@ -24,8 +29,3 @@
       ansible.builtin.import_role:
         name: argosy.cluster.argosy
         tasks_from: report
-
-- name: Report the findings of argosy doctor
-  ansible.builtin.import_playbook: doctor.yml
-  vars:
-    argosy_report_only: true

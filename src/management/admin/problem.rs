@@ -15,7 +15,7 @@ pub fn reason_code(problem: &Problem) -> ReasonCode {
         CodeRequired | EnrollmentRequired => ReasonCode::SecondFactorRequired,
         Banned => ReasonCode::Banned,
         NotFound | Gone => ReasonCode::NotFound,
-        InUse | PreconditionFailed | RequestReused => ReasonCode::Conflict,
+        InUse | PreconditionFailed | Conflict | RequestReused => ReasonCode::Conflict,
         TooLarge | TooManyFailures | TooManyWatchers | TooManySearches | TooManyConnections | OverBudget => {
             ReasonCode::Limit
         }

@@ -18,5 +18,5 @@
     step: restart
     addresses: "{{ argosy_state.addresses }}"
     balancer_delay: "{{ argosy_balancer_delay }}"
-    unit_overrides: "{{ argosy_unit_overrides }}"
+    unit_overrides: "{{ argosy_drop_in }}"
   when: inventory_hostname in argosy_plan.move_node
