@@ -22,6 +22,17 @@ fn playbooks_plan_only_safe_changes() {
 }
 
 #[test]
+#[ignore = "full: backs up and restores four storages with restic, and needs FUSE"]
+fn file_backup_restores_every_file() {
+    let _guard = exclusive_guard();
+    let folder = temp_dir();
+    let mut command = python("file_backup.py");
+    command.arg(env!("CARGO_BIN_EXE_argosy"));
+    command.arg(target_dir().join("test-tools")).arg(folder.path());
+    process::run_with_timeout(command, b"", SCENARIO_TIMEOUT).assert_ok();
+}
+
+#[test]
 #[ignore = "full: needs ansible-lint"]
 fn collection_passes_ansible_lint() {
     let folder = temp_dir();

@@ -24,6 +24,14 @@ argosy_allow_downgrade: false
 
 argosy_others_are_down: false
 
+# The backup of the files needs /dev/fuse, and installs restic, rclone, fuse3 and python3-boto3.
+argosy_file_backup_repository: ""
+argosy_file_backup_environment: {}
+argosy_file_backup_interval_hours: 1
+argosy_file_backup_keep_days: 30
+argosy_file_backup_exclude: []
+argosy_file_backup_as_of: ""
+
 argosy_garage_binary: ""
 argosy_garage_checksum: ""
 argosy_garage_address: "{{ argosy_address }}"

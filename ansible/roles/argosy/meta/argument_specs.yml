@@ -64,6 +64,34 @@ argument_specs:
           description: More top-level settings for C(garage.toml). The upgrade playbook applies changes.
           type: dict
           default: {}
+      argosy_file_backup_repository:
+        description: >-
+          A restic repository outside the cluster that every host can reach, such as C(s3:https://HOST/BUCKET) or a mounted folder.
+          If set, the files and the configuration are copied there, encrypted with C(argosy_backup_passphrase).
+        type: str
+        default: ""
+      argosy_file_backup_environment:
+        description: Environment variables for restic, such as C(AWS_ACCESS_KEY_ID) and C(AWS_SECRET_ACCESS_KEY).
+        # Any other type would let a validation error show the secrets.
+        type: raw
+        default: {}
+      argosy_file_backup_interval_hours:
+        description: Hours between two backups of the files.
+        type: int
+        default: 1
+      argosy_file_backup_keep_days:
+        description: Days for which each backup of the files is kept.
+        type: int
+        default: 30
+      argosy_file_backup_exclude:
+        description: Storages to leave out. All other writable storages on Garage or on a file system are copied.
+        type: list
+        elements: str
+        default: []
+      argosy_file_backup_as_of: &as_of
+        description: Restore the last backup of the files that began by this time (RFC 3339), instead of the newest.
+        type: str
+        default: ""
       argosy_garage_copy_timeout:
         description: Seconds to wait for each step of copying the files, after the members have changed.
         type: int
@@ -178,6 +206,15 @@ argument_specs:
     short_description: Create a cluster from a backup, on hosts that have no node
     options:
       <<: [*node, *backup]
+
+  restore_files:
+    short_description: Restore missing files into a running cluster
+    options:
+      argosy_file_backup_folder:
+        description: What to restore, as C(STORAGE:/FOLDER).
+        type: str
+        required: true
+      argosy_file_backup_as_of: *as_of
 
   recover:
     short_description: Turn a surviving node into a cluster of its own

@@ -8,3 +8,6 @@
 
     - name: Set up the nodes
       ansible.builtin.import_tasks: nodes.yml
+
+    - name: Set up the backup of the files
+      ansible.builtin.import_tasks: file_backup_setup.yml

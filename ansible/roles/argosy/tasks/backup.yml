@@ -35,3 +35,6 @@
           ansible.builtin.file:
             path: "{{ argosy_staged_backup }}"
             state: absent
+
+    - name: Back up the files
+      ansible.builtin.import_tasks: file_backup_run.yml

@@ -11,3 +11,9 @@
 
     - name: Apply the configuration
       ansible.builtin.import_tasks: objects.yml
+
+    - name: Set up the backup of the files
+      ansible.builtin.import_tasks: file_backup_setup.yml
+
+    - name: Back up the files if that is due
+      ansible.builtin.import_tasks: file_backup_run.yml

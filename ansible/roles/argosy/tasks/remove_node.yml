@@ -23,3 +23,6 @@
       argosy.cluster.garage_node:
         state: absent
       when: argosy_plan.garage != [] and inventory_hostname in argosy_plan.remove and argosy_state is not unreachable
+
+    - name: End the backup of the files
+      ansible.builtin.import_tasks: file_backup_removal.yml

@@ -1,0 +1,275 @@
+"""Runs argosy-file-backup against a node and Garage, destroys both, restores them and compares every file through SFTP.
+
+Usage: file_backup.py PROGRAM TOOLS FOLDER. It runs in its own namespaces, so nothing outlives it.
+"""
+
+import json
+import os
+import shutil
+import subprocess
+import sys
+import time
+from datetime import datetime, timedelta
+from pathlib import Path
+
+from machines import eventually, run
+
+SOURCE = Path(__file__).resolve().parents[2] / "ansible/roles/argosy/files/file_backup"
+sys.path.insert(0, str(SOURCE))
+
+import backup
+import repository
+import storages
+
+PROGRAM, TOOLS, WORK = map(Path, sys.argv[1:4])
+SITE = WORK / "site"
+PASSPHRASE = "the passphrase of the backup"
+SECRET_TEXT = b"contents that must not be readable"
+NODE_FLAGS = "--name n1 --peer 127.0.0.1:7400 --admin 127.0.0.1:7443 --service-address 127.0.0.1"
+STORAGES = ["bucket", "sealed-bucket", "folder", "sealed-folder"]
+NAMES = ["report.csv", " two spaces", "a+b%20c&<d>#?", "-dash", ".hidden", "／．␊‛␀", "．", "\u00e9", "e\u0301", "n" * 255]
+
+
+def argosy(line, **options):
+    return run("argosy", *line.split(), **options)
+
+
+def tool(*arguments, fails=None):
+    command = [SOURCE / "main.py", "--settings", WORK / "settings.json", *arguments]
+    result = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+    print(*arguments, "\n" + result.stdout)
+    assert (result.returncode != 0 and fails in result.stdout) if fails else result.returncode == 0
+    assert PASSPHRASE not in result.stdout and "Traceback" not in result.stdout
+    return result.stdout
+
+
+def sftp(account, *commands):
+    options = ["-F/dev/null", "-oStrictHostKeyChecking=no", "-oUserKnownHostsFile=/dev/null", "-P2022", "-i", WORK / "key"]
+    return run("sftp", *options, "-b-", f"{account}@127.0.0.1", input="\n".join(commands))
+
+
+def contents(folder):
+    return {path.relative_to(folder): path.is_file() and path.read_bytes() for path in folder.rglob("*")}
+
+
+def download(account):
+    shutil.rmtree(WORK / "downloaded", ignore_errors=True)
+    sftp(account, f"get -r tree {WORK}/downloaded")
+    return contents(WORK / "downloaded")
+
+
+def apply(*objects):
+    argosy("apply --file - --wait", input=json.dumps([dict(zip(("kind", "name", "spec"), item)) for item in objects]))
+
+
+def spec(name):
+    return next(item["spec"] for item in json.loads(argosy("storage list -o json")) if item["name"] == name)
+
+
+class Site:
+    """A node, an empty Garage and empty folders. `create` is the command that creates the node."""
+
+    def __init__(self, create):
+        for name in ("folder", "sealed-folder"):
+            (SITE / name).mkdir(parents=True)
+        (SITE / "garage.toml").write_text(f"""
+            metadata_dir = "{SITE}/meta"
+            data_dir = "{SITE}/blocks"
+            db_engine = "sqlite"
+            replication_factor = 1
+            rpc_bind_addr = "127.0.0.1:3901"
+            rpc_public_addr = "127.0.0.1:3901"
+            rpc_secret = "{os.urandom(32).hex()}"
+            s3_api = {{ s3_region = "garage", api_bind_addr = "127.0.0.1:3900" }}
+        """)
+        argosy(f"{create} {NODE_FLAGS}", input=PASSPHRASE)
+        with open(WORK / "servers.log", "ab") as log:
+            commands = [["garage", "server"], ["argosy", "serve"]]
+            self.processes = [subprocess.Popen(command, stdout=log, stderr=log) for command in commands]
+        eventually("Garage", lambda: run("garage", "status"))
+        run("garage", "layout", "assign", "-z", "a", "-c", "1G", run("garage", "node", "id", "-q")[:16])
+        run("garage", "layout", "apply", "--version", "1")
+        key = storages.garage("CreateKey", {"name": "argosy"})
+        eventually("the node", lambda: argosy("storage list -o json"))
+        for name in STORAGES:
+            location = {"root": str(SITE / name), "reserve": "1MB"}
+            if "bucket" in name:
+                run("garage", "bucket", "create", name)
+                run("garage", "bucket", "allow", "--read", "--write", name, "--key", "argosy")
+                location = {"type": "s3", "endpoint": storages.GARAGE_ENDPOINT, "region": "garage", "bucket": name}
+                location |= {"access_key_id": key["accessKeyId"], "secret_access_key": key["secretAccessKey"]}
+                location |= {"prefix": "some/prefix"} if "sealed" in name else {}
+            item = {"kind": "storage", "name": name, "spec": {**location, "encryption": {"enabled": "sealed" in name}}}
+            argosy("apply --file -", input=json.dumps([item]))
+
+    def __enter__(self):
+        pass
+
+    def __exit__(self, *_):
+        for process in self.processes:
+            process.kill()
+            process.wait()
+        shutil.rmtree(SITE)
+
+
+def check_retention():
+    def expired(*days, incomplete=()):
+        tags = {day: ["storage=a"] if day in incomplete else ["storage=a", "complete"] for day in days}
+        snapshots = [repository.Snapshot(day, datetime(2027, 1, 1) + timedelta(day), "c", tags[day]) for day in days]
+        return [snapshot.id for snapshot in repository.expired(snapshots, 3, timedelta(1))]
+
+    assert expired(0, 1, 2, 3, 4, 5) == [0, 1]
+    assert expired(0, 1, 2, 3, 4, 5, incomplete=(3, 4, 5)) == []
+    assert expired(0, 1, 1000) == []
+    assert expired(0, 1, 1.1, 1.2, 1.3) == []
+
+
+def fill():
+    tree = WORK / "tree"
+    for folder in ("empty/nested", "out"):
+        (tree / folder).mkdir(parents=True)
+    for name in [*NAMES, "out/delivered"]:
+        (tree / name).write_bytes(SECRET_TEXT + name.encode())
+    (tree / "large").write_bytes(os.urandom(20 << 20))
+    (tree / "zero").touch()
+    run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", WORK / "key")
+    apply(("service", "sftp", {"port": 2022, "host_keys": ["ed25519"]}))
+    for name in STORAGES:
+        apply(("account", name, {"home": {"storage": name, "folder": "/home", "grants": [{"allow": ["all"]}]}}))
+        argosy(f"account key add {name} --file {WORK}/key.pub --wait")
+        eventually("the upload", lambda name=name: sftp(name, f"put -r {tree}"))
+    argosy("account set folder --quota-size 1GiB")
+    for name, path in (("affected", "/home/tree/out"), ("unaffected", "/home/tree/empty")):
+        route = {"source": {"storage": "bucket", "path": path}, "destinations": [{"storage": "folder", "path": "/sent"}]}
+        apply(("transfer", name, {**route, "after": "keep"}))
+    eventually("the delivery", (SITE / "folder/sent/delivered").exists)
+    odd = SITE / "folder" / os.fsdecode(b"not\xfftext\n")
+    odd.write_bytes(b"odd")
+    os.utime(odd, (1000, 1000))
+    os.setxattr(odd, "user.argosy.dav", b"properties")
+    (SITE / "folder/link").symlink_to("home")
+    return contents(tree), odd
+
+
+def check_replacement_during_backup():
+    bucket = storages.Bucket(spec("bucket"))
+    bucket.s3.put_object(Bucket="bucket", Key="replaced", Body=b"old")
+    # More than one page of a listing.
+    many = [{"Key": f"many/{number}"} for number in range(1050)]
+    for key in many:
+        bucket.s3.put_object(Bucket="bucket", **key)
+    started = time.time()
+    with bucket.opened() as folder:
+        assert backup.compare(bucket, folder, started) == ([], [])
+        bucket.s3.put_object(Bucket="bucket", Key="replaced", Body=b"longer than the listing says")
+        assert backup.compare(bucket, folder, started) == ([], ["replaced"])
+        assert len(os.listdir(folder / "many")) == len(many)
+    bucket.s3.delete_objects(Bucket="bucket", Delete={"Objects": many})
+
+
+def back_up_empty_storages():
+    tool("run", fails="restic snapshots")
+    assert "has failed" in argosy("status", check=False)
+    tool("init")
+    assert tool("run", "--if-due").count("backed up") == len(STORAGES)
+
+
+def back_up():
+    concurrent = subprocess.Popen([SOURCE / "main.py", "--settings", WORK / "settings.json", "run"])
+    tool("run")
+    assert concurrent.wait() == 0
+    assert "has failed" not in argosy("status", check=False)
+    assert tool("run", "--if-due") == ""
+    for path in (WORK / "repository").rglob("*"):
+        assert path.is_dir() or not any(text in path.read_bytes() for text in (SECRET_TEXT, b"report.csv"))
+
+    # Neither a missing mount nor a key that rclone cannot show yields a backup that a restore would use.
+    bucket = storages.Bucket(spec("bucket"))
+    bucket.s3.put_object(Bucket="bucket", Key="replaced/shadowed", Body=b"x")
+    written = time.time()
+    run("mount", "-t", "tmpfs", "none", SITE / "folder")
+    eventually("the key to be older than the backup", lambda: time.time() > written + 3)
+    tool("run", fails="the backup lacks bucket, folder")
+    run("umount", "--lazy", SITE / "folder")
+
+
+def restore(expected, odd):
+    assert "confirm-files bucket" in argosy("status", check=False)
+    tool("run", fails="jobs are paused")
+    for name in STORAGES:
+        eventually("an upload", lambda name=name: sftp(name, "-mkdir tree", f"put {WORK}/key.pub tree/report.csv"))
+    expected[Path("report.csv")] = (WORK / "key.pub").read_bytes()
+    argosy("node job resume")
+    tool("run", fails="have not been restored")
+
+    interrupted = subprocess.Popen([SOURCE / "main.py", "--settings", WORK / "settings.json", "restore"])
+    eventually("the first files", lambda: storages.Bucket(spec("bucket")).has("home/tree/-dash"))
+    interrupted.kill()
+    tool("restore")
+    for name in STORAGES:
+        assert download(name) == expected, name
+    assert odd.stat().st_mtime == 1000 and os.getxattr(odd, "user.argosy.dav") == b"properties"
+    assert os.readlink(SITE / "folder/link") == "home"
+    assert any((SITE / "sealed-folder/.argosy-keys").iterdir())
+    assert "confirm-files" not in argosy("status", check=False)
+    transfers = json.loads(argosy("export transfer -o json"))["objects"]
+    assert [item["name"] for item in transfers if item["spec"].get("paused")] == ["affected"]
+
+
+def undo_deletions(expected):
+    before = datetime.now().astimezone().isoformat()
+    sftp("sealed-bucket", "rm tree/large", "rm tree/out/delivered")
+    shutil.rmtree(SITE / "sealed-folder/home")
+    assert tool("restore").count("left unchanged") == len(STORAGES)
+    tool("run")
+    assert "would restore 'home/tree/large'" in tool("restore", "sealed-bucket:/", "--dry-run", "--as-of", before)
+    tool("restore", "sealed-bucket:/home/tree/out", "--as-of", before)
+    assert expected.keys() - download("sealed-bucket").keys() == {Path("large")}
+    tool("restore", "sealed-folder:/home", fails="choose an earlier one")
+
+    (WORK / "outside").mkdir()
+    (SITE / "sealed-folder/home").symlink_to(WORK / "outside")
+    assert "a link has its name" in tool("restore", "sealed-folder:/home", "--as-of", before)
+    assert not contents(WORK / "outside")
+    (SITE / "sealed-folder/home").unlink()
+    tool("restore", "sealed-folder:/home", "--as-of", before)
+    assert download("sealed-folder") == contents(WORK / "tree")
+
+
+def main():
+    run("ip", "link", "set", "lo", "up")
+    os.environ["PATH"] = f"{PROGRAM.parent}:{TOOLS}/garage/bin:/usr/sbin:/usr/bin"
+    os.environ.update(ARGOSY_DATA=f"{SITE}/node", GARAGE_CONFIG_FILE=f"{SITE}/garage.toml", TMPDIR=str(WORK))
+    settings = {"repository": f"{WORK}/repository", "passphrase": PASSPHRASE, "interval_hours": 8760}
+    settings["environment"] = {"RESTIC_CACHE_DIR": f"{SITE}/cache"}
+    (WORK / "settings.json").touch(0o600)
+    (WORK / "settings.json").write_text(json.dumps(settings))
+    check_retention()
+    with Site("init"):
+        back_up_empty_storages()
+        expected, odd = fill()
+        check_replacement_during_backup()
+        argosy(f"backup create {WORK}/outdated.backup --backup-passphrase-file -", input=PASSPHRASE)
+        argosy("storage rotate-key sealed-folder")
+        back_up()
+    with Site("init"):
+        tool("run", fails="another cluster")
+    with Site(f"backup restore {WORK}/outdated.backup --backup-passphrase-file -"):
+        tool("restore", "sealed-folder:/", fails="lacks the storage key")
+    tool("fetch", WORK / "argosy.backup")
+    with Site(f"backup restore {WORK}/argosy.backup --backup-passphrase-file -"):
+        restore(expected, odd)
+        undo_deletions(expected)
+    opened = repository.Repository(settings)
+    count = len(opened.snapshots())
+    opened.restic("unlock", "--remove-all")
+    opened.maintain(None, 0, timedelta(1))
+    assert 0 < len(opened.snapshots()) < count
+    max((WORK / "repository/data").glob("*/*"), key=lambda path: path.stat().st_size).unlink()
+    tool("fetch", WORK / "argosy.backup", fails="restic check")
+
+
+if os.getpid() != 1:
+    namespaces = ["--net", "--mount", "--pid", "--mount-proc", "--kill-child"]
+    os.execvp("unshare", ["unshare", *namespaces, sys.executable, "-B", "-u", *sys.argv])
+main()
