@@ -247,11 +247,28 @@ class Example(Scenario):
             (self.uploaded / name / path).write_bytes(os.urandom(size))
         self.sftp("alice", f"put -R {self.uploaded / name} /")
 
+    def add_storage(self):
+        """Adds a storage with its own bucket and key, of which the inventory knows nothing."""
+        node = self.nodes[0]
+        if any(storage["name"] == "second" for storage in argosy(node, "storage", "list")):
+            return
+        key = json.loads(node.run("garage", "json-api", "CreateKey", json.dumps({"name": "second"})))
+        node.run("garage", "bucket", "create", "second")
+        node.run("garage", "bucket", "allow", "--read", "--write", "second", "--key", key["accessKeyId"])
+        token = node.run("garage", "admin-token", "create", "--quiet", "--scope", "GetClusterStatus", "second").strip()
+        spec = {
+            "type": "s3", "endpoint": "http://127.0.0.1:3900", "region": "garage", "bucket": "second",
+            "access_key_id": key["accessKeyId"], "secret_access_key": key["secretAccessKey"],
+            "garage": {"admin_endpoints": ["http://127.0.0.1:3903"], "admin_token": token},
+        }
+        node.run("argosy", "apply", "--file", "-", input=json.dumps([{"kind": "storage", "name": "second", "spec": spec}]))
+
     def upload(self):
         """Fills alice's home before and after its storage is encrypted. The account bob reads it when alice is revoked."""
         node = self.nodes[0]
+        self.add_storage()
         mount = {"path": "/alice", "storage": "replicated", "folder": "/home/alice", "grants": [{"allow": ["read", "list"]}]}
-        bob = {"password": PASSWORD, "home": {"storage": "replicated", "folder": "/home/bob"}, "mounts": [mount]}
+        bob = {"password": PASSWORD, "home": {"storage": "second", "folder": "/home/bob"}, "mounts": [mount]}
         node.run("argosy", "apply", "--file", "-", input=json.dumps([{"kind": "account", "name": "bob", "spec": bob}]))
         node.run("argosy", "account", "set", "alice", "--allowed-network", "any")
         node.run("argosy", "account", "enable", "alice", "--wait")
@@ -261,14 +278,16 @@ class Example(Scenario):
         node.run("argosy", "storage", "set", "replicated", "--encryption-enabled", "true", "--wait")
         self.upload_folder("after")
         node.run("argosy", "storage", "encryption", "replicated", "--wait")
+        self.sftp("bob", f"put -R {self.uploaded}/before /")
         self.check_files()
 
     def check_files(self):
         downloaded = self.folder / "downloaded"
-        shutil.rmtree(downloaded, ignore_errors=True)
         eventually("a login", lambda: self.sftp("bob", "ls /alice") is None)
-        self.sftp("bob", f"get -R /alice {downloaded}")
-        run("diff", "--recursive", "--brief", self.uploaded, downloaded)
+        for folder, expected in {"/alice": self.uploaded, "/before": self.uploaded / "before"}.items():
+            shutil.rmtree(downloaded, ignore_errors=True)
+            self.sftp("bob", f"get -R {folder} {downloaded}")
+            run("diff", "--recursive", "--brief", expected, downloaded)
 
     def check_revoked(self):
         for node in self.nodes:
@@ -330,7 +349,8 @@ class Example(Scenario):
 
     def restore(self):
         """Uses only the backup server: the playbook fetches a file that does not exist from there."""
-        self.playbook("restore", argosy_backup_file="latest.backup").succeeds()
+        # At the interruption, the cluster runs and its storages are empty.
+        self.interrupted(lambda: self.playbook("restore", argosy_backup_file="latest.backup"), after="garage_storage")
 
     def compare(self):
         node = self.nodes[0]

@@ -13,6 +13,7 @@ author: The Argosy authors
 options:
   addresses: {description: The RPC address of each host. Garage may report an old one., type: dict, required: true}
   failover: {description: Let each node use the S3 and admin ports of the other hosts too., type: bool, required: true}
+  restore: {description: Do the same for each other storage on this Garage whose key it lacks., type: bool, default: false}
 """
 
 BUCKET = "files"
@@ -23,20 +24,31 @@ ADMIN_PORT = 3903
 # The limit of the field in Argosy.
 MAX_ADMIN_ENDPOINTS = 4
 
-OPTIONS = {"failover": {"type": "bool", "required": True}, "addresses": {"type": "dict", "required": True}}
+OPTIONS = {
+    "failover": {"type": "bool", "required": True},
+    "addresses": {"type": "dict", "required": True},
+    "restore": {"type": "bool", "default": False},
+}
 
 
-def access_key(current_id):
+def has_key(spec):
+    return any(key["id"] == spec.get("access_key_id") for key in garage.api("ListKeys"))
+
+
+def access_key(storage, spec):
+    """Returns the key of a storage. If Garage lacks it, creates the bucket and a key for nothing else."""
     # An administrator may have replaced a key that has leaked.
-    if any(key["id"] == current_id for key in garage.api("ListKeys")):
-        return garage.api("GetKeyInfo", {"id": current_id, "showSecretKey": True})
-    if not any(BUCKET in bucket["globalAliases"] for bucket in garage.api("ListBuckets")):
-        garage.api("CreateBucket", {"globalAlias": BUCKET})
-    if not any(key["name"] == KEY for key in garage.api("ListKeys")):
-        garage.api("CreateKey", {"name": KEY})
-    key = garage.api("GetKeyInfo", {"search": KEY, "showSecretKey": True})
+    if has_key(spec):
+        return garage.api("GetKeyInfo", {"id": spec["access_key_id"], "showSecretKey": True})
+    if not any(spec["bucket"] in bucket["globalAliases"] for bucket in garage.api("ListBuckets")):
+        garage.api("CreateBucket", {"globalAlias": spec["bucket"]})
+    name = KEY if storage == garage.STORAGE else f"{KEY} storage {storage}"
+    key_id = next((key["id"] for key in garage.api("ListKeys") if key["name"] == name), None)
+    key_id = key_id or garage.api("CreateKey", {"name": name})["accessKeyId"]
+    key = garage.api("GetKeyInfo", {"id": key_id, "showSecretKey": True})
     if not key["buckets"]:
-        node.run([garage.PROGRAM, "bucket", "allow", "--read", "--write", BUCKET, "--key", key["accessKeyId"]])
+        rights = ["--read"] if spec.get("read_only") and storage != garage.STORAGE else ["--read", "--write"]
+        node.run([garage.PROGRAM, "bucket", "allow", *rights, spec["bucket"], "--key", key_id])
     return key
 
 
@@ -60,14 +72,10 @@ def open_hosts(addresses):
             yield host, address
 
 
-def converge(module):
-    spec = {"type": "s3", "endpoint": f"http://127.0.0.1:{S3_PORT}", "region": "garage", "bucket": BUCKET}
-    stored = next((item for item in node.query("storage", "list", "--local") if item["name"] == garage.STORAGE), {})
-    current = stored.get("spec", spec)
-    if not spec.items() <= current.items():
-        raise node.NodeError(f"the storage {garage.STORAGE} exists, but is not on this Garage; it was left unchanged")
-    key = access_key(current.get("access_key_id"))
-    hosts = dict(open_hosts(module.params["addresses"])) if module.params["failover"] else {}
+def connect(stored, hosts):
+    """Gives a storage the key, the token and the endpoints of this Garage. Returns whether that has changed it."""
+    current = stored["spec"]
+    key = access_key(stored["name"], current)
     spec = {**current, "access_key_id": key["accessKeyId"]}
     if hosts or current.get("node_endpoints"):
         spec["node_endpoints"] = {host: f"http://{address}:{S3_PORT}" for host, address in hosts.items()}
@@ -78,9 +86,26 @@ def converge(module):
         spec["secret_access_key"] = key["secretAccessKey"]
         spec["garage"]["admin_token"] = create_token()
         # The precondition protects a change that was made after the storage was read.
-        name = {"kind": "storage", "name": garage.STORAGE}
-        document = {"objects": [{**name, "spec": spec}], "expected": [{**name, "revision": stored.get("revision", 0)}]}
+        name = {"kind": "storage", "name": stored["name"]}
+        document = {"objects": [{**name, "spec": spec}], "expected": [{**name, "revision": stored["revision"]}]}
         node.argosy("apply", "--file", "-", stdin=json.dumps(document))
+    return changed
+
+
+def converge(module):
+    spec = {"type": "s3", "endpoint": f"http://127.0.0.1:{S3_PORT}", "region": "garage", "bucket": BUCKET}
+    storages = {item["name"]: item for item in node.query("storage", "list", "--local")}
+    own = storages.pop(garage.STORAGE, {"name": garage.STORAGE, "spec": spec, "revision": 0})
+    if not spec.items() <= own["spec"].items():
+        raise node.NodeError(f"the storage {garage.STORAGE} exists, but is not on this Garage; it was left unchanged")
+    hosts = dict(open_hosts(module.params["addresses"])) if module.params["failover"] else {}
+    changed = connect(own, hosts)
+    # At any other time, a missing key was revoked.
+    if module.params["restore"]:
+        for other in storages.values():
+            if other["spec"].get("endpoint") == spec["endpoint"] and not has_key(other["spec"]):
+                # No playbook would keep the addresses of other hosts up to date.
+                changed |= connect(other, hosts={})
     return {"changed": changed}
 
 

@@ -8,6 +8,7 @@
       ansible.builtin.apt:
         name: [restic, rclone, fuse3, python3-boto3]
         install_recommends: false
+        cache_valid_time: 86400
       when: not ansible_check_mode
 
     - name: Copy argosy-file-backup
