@@ -219,7 +219,8 @@ class Example(Scenario):
         self.playbook("firewall", f"--limit={node.name}", argosy_admin_networks=["192.0.2.0/24"]).refuses(f"block SSH from {GATEWAY}")
 
     def logs_of(self, node, cursor, priority):
-        return node.run("journalctl", "--quiet", "--identifier=argosy", "--output=cat", f"--after-cursor={cursor}", "-p", priority)
+        # With a filter, --after-cursor would skip the first line that matches.
+        return node.run("journalctl", "--quiet", "--identifier=argosy", "--output=cat", f"--cursor={cursor}", "-p", priority)
 
     def journal(self):
         name = argosy(self.nodes[0], "status")["leader"]
