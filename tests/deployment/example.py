@@ -269,7 +269,8 @@ class Example(Scenario):
         node = self.nodes[0]
         self.add_storage()
         mount = {"path": "/alice", "storage": "replicated", "folder": "/home/alice", "grants": [{"allow": ["read", "list"]}]}
-        bob = {"password": PASSWORD, "home": {"storage": "second", "folder": "/home/bob"}, "mounts": [mount]}
+        home = {"storage": "second", "folder": "/home/bob", "grants": [{"allow": ["all"], "deny": ["links"]}]}
+        bob = {"password": PASSWORD, "home": home, "mounts": [mount]}
         node.run("argosy", "apply", "--file", "-", input=json.dumps([{"kind": "account", "name": "bob", "spec": bob}]))
         node.run("argosy", "account", "set", "alice", "--allowed-network", "any")
         node.run("argosy", "account", "enable", "alice", "--wait")
