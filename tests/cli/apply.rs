@@ -38,4 +38,9 @@ fn applying_a_file_again_keeps_a_revocation() {
     assert!(!Login::new(&shared, &account, 2).with_password().succeeds());
     apply(&["--overwrite", "--wait"]).assert_ok();
     assert!(Login::new(&shared, &account, 2).with_password().succeeds());
+
+    shared.cli(0, &["account", "delete", name, "--yes"], b"").assert_ok();
+    let with_folders = format!(r#"{{"objects": [{}], "folders": {{"{name}": ["/in"]}}}}"#, write(7));
+    std::fs::write(&path, with_folders).unwrap();
+    assert!(apply(&[]).assert_ok().stderr.contains("stays deleted"));
 }

@@ -111,6 +111,23 @@ async fn unchanged_file_undoes_no_revocation() {
 }
 
 #[tokio::test]
+async fn change_that_was_undone_for_another_source_is_a_conflict() {
+    let forced = json!({"force_conflicts": true});
+    for enabled in [true, false] {
+        let node = TestNode::new();
+        let first = json!({"enabled": enabled});
+        let second = file("account", &json!({"enabled": !enabled}));
+        let copy = with(&second, &json!({"source": "b.yaml"}));
+        apply(&node, &file("account", &first), 200).await;
+        apply(&node, &with(&copy, &forced), 200).await;
+        patch(&node, "accounts/x", &first).await;
+        assert_problem(&apply(&node, &second, 409).await, 409, "conflict", "`enabled`");
+        apply(&node, &with(&second, &forced), 200).await;
+        assert_eq!(get(&node, "accounts/x").await["spec"]["enabled"], !enabled);
+    }
+}
+
+#[tokio::test]
 async fn secret_is_set_when_it_changes_and_only_for_its_own_server() {
     let node = TestNode::new();
     let mut server = json!({"type": "ftp", "host": "a.example", "username": "u", "password": LEAKED});

@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use argosy_api::Operation;
 use argosy_api::accounts::{self, CreateFolders};
 use argosy_api::changes::{
     Apply, ApplyDocument, Changed, DesiredObject, Expected, Export, MAX_SOURCE_CHARS, Planned, UNNAMED_SOURCE,
 };
 use argosy_api::limits::MAX_CREATED_FOLDERS;
+use argosy_api::objects::GetObject;
 use argosy_api::options::DryRun;
+use argosy_api::{Operation, ProblemCode};
 use argosy_model::catalog::Kind;
 use argosy_model::catalog::limits::MAX_TRANSACTION_STEPS;
 use argosy_model::ids::Name;
@@ -138,7 +139,7 @@ impl Run for ApplyArgs {
             edit::print_result(context, &manifest.summary(), &changed)
         };
         if applied.as_ref().err().is_none_or(|error| error.exit == Exit::Partial) {
-            create_folders(context, &folders).await?;
+            create_folders(context, &folders, &body).await?;
         }
         applied
     }
@@ -164,12 +165,37 @@ async fn send(
     changed.map_err(|error| name_object(error, body))
 }
 
-async fn create_folders(context: &Context, folders: &Folders) -> Result<(), CliError> {
+/// Returns whether the applied request `body` has an account that nevertheless does not exist.
+async fn stays_deleted(context: &Context, account: &Name, body: &Value) -> bool {
+    let mut objects = body[field!(ApplyDocument, objects)]
+        .as_array()
+        .map_or(&[][..], Vec::as_slice)
+        .iter();
+    let is_in_file = objects.any(|object| {
+        let (kind, name) = key_of(object);
+        kind == Kind::Account.as_str() && name == account.as_str()
+    });
+    let read = GetObject {
+        kind: Kind::Account,
+        name: account.clone(),
+        read: Default::default(),
+    };
+    is_in_file
+        && context
+            .call(read)
+            .await
+            .is_err_and(|error| error.code == Some(ProblemCode::NotFound))
+}
+
+async fn create_folders(context: &Context, folders: &Folders, body: &Value) -> Result<(), CliError> {
     for (account, paths) in folders {
         for paths in paths.chunks(MAX_CREATED_FOLDERS) {
             let name = account.clone();
             let folders = accounts::Folders { paths: paths.to_vec() };
             if let Err(error) = context.call(CreateFolders { name, folders }).await {
+                if stays_deleted(context, account, body).await {
+                    break;
+                }
                 let message = format!("the objects were applied, but creating folders failed at account `{account}`");
                 return Err(CliError::failed(message)
                     .with_hint("apply the file again, without `expected`")

@@ -116,6 +116,12 @@ fn limited(mut lines: Vec<String>) -> Vec<String> {
     lines
 }
 
+/// Returns the comparable spec of a record, unless the record was shortened.
+fn applied_fields(schema: &Value, record: &SourceRecord) -> Option<Value> {
+    let fields = serde_json::from_str(record.fields.as_deref()?).ok()?;
+    Some(comparable::with_defaults(schema, fields))
+}
+
 /// The state of one call of [`merge`].
 struct Run<'a> {
     source: &'a Source,
@@ -168,8 +174,7 @@ impl<'a> Run<'a> {
         let schema = input_schema(key.kind);
         let base = self.base(key, file);
         let is_unchanged = base.is_some_and(|base| base.digest == file.digest);
-        let applied = base.and_then(|base| serde_json::from_str::<Value>(base.fields.as_deref()?).ok());
-        let applied = applied.map(|fields| comparable::with_defaults(schema, fields));
+        let applied = base.and_then(|base| applied_fields(schema, base));
         let mut trial = None;
         let wanted = match &applied {
             // The file need not be valid any more: its key may have been retired, for example.
@@ -191,7 +196,34 @@ impl<'a> Run<'a> {
             is_tied: false,
         };
         let mut found = Merge::default();
-        let merged = found.field("", versions);
+        let mut merged = found.field("", versions);
+        // The file has changed to a content that another source has applied. Where that was undone since, either side
+        // may be a revocation, so it is a conflict.
+        if is_unchanged
+            && !comparable::is_key(key.kind)
+            && let Some(records) = self.records(key)
+            && let Some(own) = records.sources.iter().find(|record| self.is_own(record))
+            && own.digest != file.digest
+            && let Some(earlier) = applied_fields(schema, own)
+        {
+            found = Merge::default();
+            merged = found.field(
+                "",
+                Versions {
+                    applied: Some(&earlier),
+                    ..versions
+                },
+            );
+            found.conflicts.clear();
+            let changes = Versions {
+                schema,
+                applied: None,
+                file: &merged,
+                current: &current,
+                is_tied: false,
+            };
+            found.field("", changes);
+        }
         let label = format!("{key} (last changed by {})", object.changed_by);
         self.conflicts
             .extend(found.conflicts.iter().map(|conflict| format!("{label}: {conflict}")));
@@ -228,15 +260,19 @@ impl<'a> Run<'a> {
         }
     }
 
+    /// Returns whether `record` is what this source has last applied.
+    fn is_own(&self, record: &SourceRecord) -> bool {
+        // Another export has the changes of other people, which would count as those of the file.
+        let export = self.export.map(|(revision, _)| revision);
+        record.source == self.source.name && record.by_owner == self.context.owner && record.export == export
+    }
+
     /// Returns the record to compare `file` with: that of its source, or one with the same content under another name.
     fn base(&self, key: &ObjectKey, file: &FileSpec) -> Option<&'a SourceRecord> {
         let sources = &self.records(key)?.sources;
-        // Another export has the changes of other people, which would count as those of the file.
-        let export = self.export.map(|(revision, _)| revision);
-        let is_own = |record: &SourceRecord| record.source == self.source.name && record.export == export;
-        let mut of_role = sources.iter().filter(|record| record.by_owner == self.context.owner);
-        of_role
-            .find(|record| is_own(record) || record.digest == file.digest)
+        let mut trusted = sources.iter().filter(|record| record.by_owner || !self.context.owner);
+        trusted
+            .find(|record| self.is_own(record) || record.digest == file.digest)
             .or_else(|| sources.iter().find(|record| record.digest == file.digest))
     }
 
