@@ -5,6 +5,7 @@ Usage: file_backup.py PROGRAM TOOLS FOLDER. It runs in its own namespaces, so no
 
 import json
 import os
+import resource
 import shutil
 import subprocess
 import sys
@@ -124,6 +125,18 @@ def check_retention():
     assert expired(0, 1, 1.1, 1.2, 1.3) == []
 
 
+def check_deep_folders():
+    root = WORK / "deep"
+    run("mkdir", "-p", root / storages.STAGING, root / ("d/" * 2100))
+    (root / storages.STAGING / "generation").touch()
+    storage = storages.Folder({"root": root})
+    deepest = list(storage.entries())[-1]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (1024, resource.getrlimit(resource.RLIMIT_NOFILE)[1]))
+    with storage.folder(deepest.path) as descriptor:
+        assert os.listdir(descriptor) == ["d"]
+    run("rm", "-r", root)
+
+
 def fill():
     tree = WORK / "tree"
     for folder in ("empty/nested", "out"):
@@ -186,11 +199,16 @@ def back_up():
     # Neither a missing mount nor a key that rclone cannot show yields a backup that a restore would use.
     bucket = storages.Bucket(spec("bucket"))
     bucket.s3.put_object(Bucket="bucket", Key="replaced/shadowed", Body=b"x")
+    bucket.s3.put_object(Bucket="bucket", Key="late", Body=b"x")
     written = time.time()
     run("mount", "-t", "tmpfs", "none", SITE / "folder")
     eventually("the key to be older than the backup", lambda: time.time() > written + 3)
     tool("run", fails="the backup lacks bucket, folder")
     run("umount", "--lazy", SITE / "folder")
+    bucket.s3.delete_object(Bucket="bucket", Key="late")
+    assert "--incomplete" in tool("restore", "bucket:/late", fails="this backup has no")
+    tool("restore", "bucket:/late", "--incomplete")
+    assert bucket.has("late")
 
 
 def restore(expected, odd):
@@ -245,6 +263,7 @@ def main():
     (WORK / "settings.json").touch(0o600)
     (WORK / "settings.json").write_text(json.dumps(settings))
     check_retention()
+    check_deep_folders()
     with Site("init"):
         back_up_empty_storages()
         expected, odd = fill()

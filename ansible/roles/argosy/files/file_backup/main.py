@@ -35,6 +35,7 @@ def parse_arguments():
     restore = commands.add_parser("restore", help="add the files that are missing")
     restore.add_argument("folder", nargs="?", metavar="STORAGE:/FOLDER", help="default: the storages that a restored cluster lacks")
     restore.add_argument("--dry-run", action="store_true", help="only list them")
+    restore.add_argument("--incomplete", action="store_true", help="use the last backup even if it lacks files")
     for command in (fetch, restore):
         command.add_argument("--as-of", type=timestamp, metavar="TIME", help="use the last backup that began by this time")
     restic = commands.add_parser("restic", help="run restic on the repository")
@@ -80,10 +81,10 @@ def main(arguments):
     elif arguments.command == "restic":
         os.execvpe("restic", ["restic", *arguments.arguments], {**os.environ, **repository.environment})
     elif arguments.folder is None:
-        Restore(repository, arguments.as_of, arguments.dry_run).restore_lost_storages()
+        Restore(repository, arguments.as_of, arguments.dry_run, arguments.incomplete).restore_lost_storages()
     else:
         name, _separator, folder = arguments.folder.partition(":")
-        Restore(repository, arguments.as_of, arguments.dry_run).restore_folder(name, folder.strip("/"))
+        Restore(repository, arguments.as_of, arguments.dry_run, arguments.incomplete).restore_folder(name, folder.strip("/"))
 
 
 if __name__ == "__main__":

@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import cluster
 from programs import Failure, argosy, wait_until
-from repository import complete
+from repository import COMPLETE, complete
 from storages import STAGING, TEMPORARY_PREFIX, UNFINISHED, open_storage, walk
 
 PARALLEL_FILES = 4
@@ -72,8 +72,8 @@ def missing_entries(storage, source, folder):
     return [entry for entry in wanted if not storage.has(entry.path)]
 
 
-def add_files(storage, source, files):
-    """Continues after a failure, so that one damaged file does not hold back the others."""
+def add_entries(storage, source, entries):
+    """Continues after a failure, so that one file or folder does not hold back the others."""
 
     def add(entry):
         try:
@@ -83,7 +83,8 @@ def add_files(storage, source, files):
             return False
         return True
 
-    failures = 0
+    failures = [add(entry) for entry in entries if entry.is_folder].count(False)
+    files = [entry for entry in entries if not entry.is_folder]
     with ThreadPoolExecutor(PARALLEL_FILES) as pool:
         for start in range(0, len(files), BATCH_FILES):
             failures += list(pool.map(add, files[start : start + BATCH_FILES])).count(False)
@@ -92,15 +93,26 @@ def add_files(storage, source, files):
 
 
 class Restore:
-    def __init__(self, repository, as_of, is_dry_run):
+    def __init__(self, repository, as_of, is_dry_run, allows_incomplete):
         self.repository = repository
         self.as_of = as_of
         self.is_dry_run = is_dry_run
+        self.allows_incomplete = allows_incomplete
         self.snapshots = repository.snapshots(cluster.status()["cluster"])
         self.specs = cluster.storages()
 
     def choose(self, name):
         candidates = complete(self.snapshots, f"storage={name}", self.as_of)
+        attempts = [snapshot for snapshot in self.snapshots if snapshot.subject() == f"storage={name}"]
+        attempts = [snapshot for snapshot in attempts if self.as_of is None or snapshot.time <= self.as_of]
+        # One file that cannot be copied must not make the copies of the others useless.
+        if attempts and all(candidate.time < attempts[-1].time for candidate in candidates):
+            if self.allows_incomplete:
+                return attempts[-1]
+            print(
+                f"warning: the backup of {attempts[-1].time.isoformat()} is incomplete, and is not used; "
+                f"to add its files, run `argosy-file-backup restore {name}:/ --incomplete`"
+            )
         if not candidates:
             raise Failure(f"there is no such backup of storage {name}; see `argosy-file-backup list`")
         snapshot = candidates[-1]
@@ -139,16 +151,13 @@ class Restore:
                 for entry in files:
                     print(f"would restore {entry.path!a}")
                 return
-            if not folder and cluster.lacks_files(name):
+            if not folder and COMPLETE in snapshot.tags and cluster.lacks_files(name):
                 storage.mark_unfinished()
-            for entry in missing:
-                if entry.is_folder:
-                    storage.add(source / entry.path, entry)
-            add_files(storage, source, files)
+            add_entries(storage, source, missing)
         storage.clean_staging(TEMPORARY_PREFIX)
         if argosy("account", "quota", "list", f"--storage={name}")["quotas"]:
             argosy("account", "quota", "rescan", f"--storage={name}")
-        if not folder:
+        if not folder and COMPLETE in snapshot.tags:
             argosy("storage", "confirm-files", name)
             storage.clean_staging(UNFINISHED)
         print(f"restored {len(files)} files to {name}:/{folder} from the backup of {snapshot.time.isoformat()}")
@@ -164,7 +173,7 @@ class Restore:
         """Leaves the other storages alone, because files that were deleted on purpose would return."""
         for name in self.specs:
             if not complete(self.snapshots, f"storage={name}"):
-                print(f"warning: storage {name} has no backup")
+                print(f"warning: storage {name} has no complete backup; see `argosy-file-backup list`")
             elif self.has_survived(name):
                 print(f"storage {name} has its files, and was left unchanged")
             else:

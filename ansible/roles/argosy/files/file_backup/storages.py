@@ -23,26 +23,44 @@ UNFINISHED = "unfinished-restore"
 TEMPORARY_PREFIX = "restore-"
 # The address at which the role makes Argosy use Garage.
 GARAGE_ENDPOINT = "http://127.0.0.1:3900"
+# Leaves room for a mount point within PATH_MAX. A client can make a path of any length by moving folders.
+MAX_PATH_BYTES = 3500
 
 # `changed` is in seconds since 1970. Clients cannot set it.
 Entry = namedtuple("Entry", "path is_folder size changed")
+
+
+@contextlib.contextmanager
+def unless_replaced():
+    """Ignores that a client has deleted a part of a path, or has put a file or a link in its place."""
+    try:
+        yield
+    except OSError as error:
+        if error.errno not in (errno.ENOENT, errno.ENOTDIR, errno.ELOOP):
+            raise
 
 
 def walk(root, start=""):
     """Yields the folders, files and links below `start`, each folder before its entries. Follows no link."""
     os.stat(root)
     folders = [start]
+    too_long = None
     while folders:
         folder = folders.pop()
-        with contextlib.suppress(FileNotFoundError):
+        with unless_replaced():
             for name in sorted(set(os.listdir(root / folder)) - {STAGING}):
-                with contextlib.suppress(FileNotFoundError):
-                    path = os.path.join(folder, name)
+                path = os.path.join(folder, name)
+                if len(os.fsencode(path)) > MAX_PATH_BYTES:
+                    too_long = path
+                    continue
+                with unless_replaced():
                     found = os.lstat(root / path)
                     if stat.S_ISDIR(found.st_mode):
                         folders.append(path)
                     if stat.S_IFMT(found.st_mode) in (stat.S_IFDIR, stat.S_IFREG, stat.S_IFLNK):
                         yield Entry(path, stat.S_ISDIR(found.st_mode), found.st_size, found.st_ctime)
+    if too_long:
+        print(f"warning: paths of more than {MAX_PATH_BYTES} bytes are left out; one starts with {too_long[:200]!a}")
 
 
 def is_supported(spec):
@@ -88,13 +106,16 @@ class Folder:
 
     @contextlib.contextmanager
     def folder(self, path):
-        with contextlib.ExitStack() as stack:
-            descriptor = os.open(self.root, os.O_DIRECTORY)
-            stack.callback(os.close, descriptor)
+        descriptor = os.open(self.root, os.O_DIRECTORY)
+        try:
+            # A path can have more parts than a process may have descriptors.
             for name in Path(path).parts:
-                descriptor = os.open(name, os.O_DIRECTORY | os.O_NOFOLLOW, dir_fd=descriptor)
-                stack.callback(os.close, descriptor)
+                parent = descriptor
+                descriptor = os.open(name, os.O_DIRECTORY | os.O_NOFOLLOW, dir_fd=parent)
+                os.close(parent)
             yield descriptor
+        finally:
+            os.close(descriptor)
 
     def mark_unfinished(self):
         with self.folder(STAGING) as staging:
