@@ -179,7 +179,7 @@ fn restore_finds_surviving_files_and_remembers_their_backup() {
     });
     assert!(status().contains("confirm-files lost"));
 
-    let warning = "the backup of the files of storage files";
+    let warning = "the backup of the files of storage `files`";
     assert!(status().contains(warning));
     target.cli(0, &record[..5], b"").assert_ok();
     assert!(!status().contains(warning));

@@ -325,6 +325,8 @@ class Example(Scenario):
         assert member["id"] == member_id and member["peer_address"] == f"{new.address}:7400", member
         self.check_not_admitted(old.address)
         self.wait_for_scrapes()
+        # The doctor expects a backup of each storage that was added since the installation.
+        new.run("/usr/local/sbin/argosy-file-backup", "run")
         self.wait_for_doctor()
         self.check_ports()
         self.check_files()

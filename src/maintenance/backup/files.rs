@@ -92,7 +92,7 @@ async fn has_older_file(files: &SystemCaller, time: UnixMillis) -> bool {
     false
 }
 
-/// Returns a warning for each storage whose backup has failed or is overdue.
+/// Returns a warning for each storage whose backup has failed or is overdue. The doctor recognizes it by `since`.
 pub fn warnings(view: &View, now: UnixMillis) -> Vec<Finding> {
     let mut warnings = Vec::new();
     for (name, backup) in view.operational.storage_files.backups() {
@@ -104,10 +104,10 @@ pub fn warnings(view: &View, now: UnixMillis) -> Vec<Finding> {
             continue;
         };
         let message = format!(
-            "the backup of the files of storage {name} {state}; none has succeeded since {}",
+            "the backup of the files of storage `{name}` {state}; none has succeeded since {}",
             backup.since.to_rfc3339()
         );
-        warnings.push(Finding::about(Kind::Storage, name, message));
+        warnings.push(Finding::about(Kind::Storage, name, message).since(Some(backup.since)));
     }
     warnings
 }

@@ -77,6 +77,7 @@ const CHECKS: &[Check] = &[
     check("storage-space", storages::space, "The storages have a reserve, and free space beyond it"),
     check("storage-latency", storages::latency, "The storages respond quickly"),
     check("backups", settings::backups, "Backups of the configuration are recent and have all keys"),
+    check("file-backups", storages::file_backups, "The files in folders and on Garage have a recent backup"),
     check("certificates", services::certificates, "The certificates are valid, and signed by an authority"),
     check("ports", nodes::ports, "The peer and admin ports listen on private addresses"),
     check("passive-addresses", services::passive_addresses, "Passive FTP addresses lead to the right node"),

@@ -96,7 +96,7 @@ pub(super) fn sites(facts: &Facts, found: &mut Findings) {
     }
     for (site, count) in counts {
         if 2 * count >= voters {
-            let summary = format!("site {site} has {count} of the {voters} voters, so there is no quorum without it");
+            let summary = format!("site `{site}` has {count} of the {voters} voters, so there is no quorum without it");
             found.warn(
                 None,
                 &summary,

@@ -31,7 +31,7 @@ pub(super) fn services(facts: &Facts, found: &mut Findings) {
             .listed()
             .is_some_and(|networks| networks.iter().all(is_private));
         if spec.accepts_unencrypted() && spec.http.redirect_port.is_none() && !is_internal {
-            let summary = format!("service {name} accepts passwords or files without TLS");
+            let summary = format!("service `{name}` accepts passwords or files without TLS");
             let fix =
                 format!("require TLS, or limit it with `argosy service set {name} --allowed-network PRIVATE_NETWORK`");
             found.warn(None, &summary, &fix);
@@ -44,7 +44,7 @@ pub(super) fn services(facts: &Facts, found: &mut Findings) {
             let fix = format!(
                 "run `argosy service set {name} --ssh-policy standard --legacy-dsa false`, and list no `ssh-rsa`"
             );
-            found.warn(None, &format!("service {name} accepts SHA-1 signatures"), &fix);
+            found.warn(None, &format!("service `{name}` accepts SHA-1 signatures"), &fix);
         }
         let flags = [
             ("--publish-unclosed-uploads", ssh.publish_unclosed_uploads),
@@ -52,7 +52,7 @@ pub(super) fn services(facts: &Facts, found: &mut Findings) {
         ];
         for (flag, is_set) in flags {
             if is_set {
-                let summary = format!("service {name} can publish truncated uploads");
+                let summary = format!("service `{name}` can publish truncated uploads");
                 found.warn(None, &summary, &format!("run `argosy service set {name} {flag} false`"));
             }
         }
@@ -60,7 +60,8 @@ pub(super) fn services(facts: &Facts, found: &mut Findings) {
 }
 
 pub(super) fn certificates(facts: &Facts, found: &mut Findings) {
-    let replace = "get one with ACME (see docs/how-to/acme.md), or with `argosy certificate import`";
+    let replace =
+        "get one with ACME or `argosy certificate import`, and use it in the service; see docs/how-to/acme.md";
     let public_host = facts.view.settings().public_host;
     let mut used = BTreeSet::new();
     for Object { name, spec, .. } in enabled(facts) {
@@ -76,7 +77,7 @@ pub(super) fn certificates(facts: &Facts, found: &mut Findings) {
         {
             found.warn(
                 None,
-                &format!("no certificate of service {name} names the public host {host}"),
+                &format!("no certificate of service `{name}` names the public host {host}"),
                 replace,
             );
         }
@@ -88,17 +89,21 @@ pub(super) fn certificates(facts: &Facts, found: &mut Findings) {
         let Some(leaf) = certificate.spec.metadata() else {
             found.error(
                 None,
-                &format!("certificate {name} is in use, but has not been issued"),
+                &format!("certificate `{name}` is in use, but has not been issued"),
                 replace,
             );
             continue;
         };
         if certificate.spec.not_after().is_some_and(|end| end < facts.now) {
-            found.error(None, &format!("certificate {name} is in use, but has expired"), replace);
+            found.error(
+                None,
+                &format!("certificate `{name}` is in use, but has expired"),
+                replace,
+            );
         } else if leaf.is_self_issued() {
             found.warn(
                 None,
-                &format!("certificate {name} is self-signed, so clients do not trust it"),
+                &format!("certificate `{name}` is self-signed, so clients do not trust it"),
                 replace,
             );
         }
@@ -148,7 +153,7 @@ fn check_announced(facts: &Facts, found: &mut Findings, service: &Object<Service
             PassiveAddress::Name(host) => {
                 let resolved = measured.resolved.get(host).copied();
                 if resolved.is_none() {
-                    let summary = format!("the passive address {host} of service {name} cannot be resolved to IPv4");
+                    let summary = format!("the passive address {host} of service `{name}` cannot be resolved to IPv4");
                     found.error(Some(node), &summary, fix);
                 }
                 resolved
@@ -162,7 +167,8 @@ fn check_announced(facts: &Facts, found: &mut Findings, service: &Object<Service
             && is_on_internet
             && !is_public(address)
         {
-            let summary = format!("service {name} announces the private address {address} to clients on the Internet");
+            let summary =
+                format!("service `{name}` announces the private address {address} to clients on the Internet");
             found.warn(Some(node), &summary, fix);
         }
     }
@@ -182,7 +188,7 @@ fn check_distinct(facts: &Facts, found: &mut Findings, service: &Object<Service>
             passive_address(spec, other) == Some(address) && first <= other_last && other_first <= last
         };
         if let Some(other) = nodes[..index].iter().copied().find(collides) {
-            let summary = format!("service {name} has the same passive address and ports as on {other}");
+            let summary = format!("service `{name}` has the same passive address and ports as on {other}");
             let fix = format!(
                 "run `argosy service override {name} {node} --passive-ports FIRST-LAST`, and forward that range to the \
                  node; see docs/how-to/ftp-load-balancer.md"

@@ -18,7 +18,8 @@ pub(super) fn backups(facts: &Facts, found: &mut Findings) {
         .filter(|schedule| schedule.spec.enabled);
     match schedules.min_by_key(|schedule| schedule.spec.interval.0) {
         None => {
-            let fix = "run `argosy backup schedule create`; see docs/operations/backup.md";
+            let fix = "run `argosy backup schedule create daily --storage STORAGE --backup-passphrase-file FILE`; \
+                       see docs/operations/backup.md";
             found.error(None, "no backup of the configuration and the keys is scheduled", fix);
         }
         Some(schedule) if schedule.spec.interval.0 > MAX_BACKUP_INTERVAL.0 => {
@@ -79,11 +80,11 @@ pub(super) fn second_factors(facts: &Facts, found: &mut Findings) {
         // A requirement is not enough, because the password alone allows the first enrollment.
         let spec = &administrator.spec;
         if spec.enabled && spec.password.is_some() && owner.enrollment(view, None).is_none() {
-            let summary = format!("administrator {name} has a password and no second factor");
+            let summary = format!("administrator `{name}` has a password and no second factor");
             found.warn(
                 None,
                 &summary,
-                &format!("run `argosy administrator totp enroll {name}`"),
+                &format!("have them add one in their profile in the console, or with `argosy administrator totp enroll {name}`"),
             );
         }
     }
@@ -95,7 +96,7 @@ pub(super) fn second_factors(facts: &Facts, found: &mut Findings) {
         let has_administrators = spec.group_mappings.iter().any(|mapping| mapping.admin_role.is_some());
         // With single sign-on, the provider asks for the second factor.
         if spec.enabled && has_administrators && !matches!(spec.source, ProviderSource::Oidc(_)) {
-            let summary = format!("the administrators of identity provider {name} need no second factor");
+            let summary = format!("the administrators of identity provider `{name}` need no second factor");
             found.warn(
                 None,
                 &summary,
@@ -114,7 +115,7 @@ pub(super) fn mail(facts: &Facts, found: &mut Findings) {
         found.warn(
             None,
             "there is no mail server",
-            "run `argosy settings smtp-server create`",
+            "run `argosy settings smtp-server create mail --host HOST --from ADDRESS`",
         );
         return;
     };
@@ -126,7 +127,7 @@ pub(super) fn mail(facts: &Facts, found: &mut Findings) {
                     format!("correct the server or the firewall, and run `argosy settings smtp-server test {server}`");
                 found.error(
                     Some(node),
-                    &format!("mail server {server} cannot be used: {reason}"),
+                    &format!("mail server `{server}` cannot be used: {reason}"),
                     &fix,
                 );
             }

@@ -1,8 +1,8 @@
 //! Assigns the findings of the status to checks, by the kind of object that they are about.
 
 use argosy_api::doctor::DoctorSeverity;
-use argosy_api::status::{Severity, StorageStatus};
-use argosy_model::catalog::{BackupSchedule, Kind};
+use argosy_api::status::{Finding, Severity, StorageStatus};
+use argosy_model::catalog::{BackupSchedule, Kind, View};
 
 use super::{Facts, Findings};
 
@@ -11,6 +11,8 @@ use super::{Facts, Findings};
 pub(super) enum Topic {
     Storages,
     Backups,
+    FileBackups,
+    MissingFiles,
     Certificates,
     Other,
 }
@@ -27,6 +29,17 @@ fn topic_of(subject: &str) -> Topic {
         Some(Kind::Certificate | Kind::Authority | Kind::HostKey) => Topic::Certificates,
         _ => Topic::Other,
     }
+}
+
+/// Returns the topic of a finding about the files of a storage, which begins at the time in the cluster's record of them.
+fn topic_of_files(view: &View, finding: &Finding) -> Option<Topic> {
+    let storage = finding.subject.as_deref()?.strip_prefix("storage/")?;
+    let since = finding.since?;
+    let files = view.operational.storage_files.get(storage)?;
+    if files.missing_since == Some(since) {
+        return Some(Topic::MissingFiles);
+    }
+    (files.backup?.since == since).then_some(Topic::FileBackups)
 }
 
 /// Returns whether the probe of a storage has found a fault.
@@ -50,7 +63,7 @@ pub(super) fn adopt(facts: &Facts, found: &mut Findings, topic: Topic, fix: &str
     }
     for finding in &facts.status.findings {
         let subject = finding.subject.as_deref().unwrap_or_default();
-        if topic_of(subject) != topic {
+        if topic_of_files(&facts.view, finding).unwrap_or_else(|| topic_of(subject)) != topic {
             continue;
         }
         let node = subject.strip_prefix("node/");
@@ -59,7 +72,7 @@ pub(super) fn adopt(facts: &Facts, found: &mut Findings, topic: Topic, fix: &str
             Severity::Urgent => continue,
             // Such a node is unreachable, or has the failures above.
             Severity::Problem if node.is_some() => continue,
-            Severity::Warning if topic != Topic::Backups => DoctorSeverity::Warning,
+            Severity::Warning if !matches!(topic, Topic::Backups | Topic::FileBackups) => DoctorSeverity::Warning,
             _ => DoctorSeverity::Error,
         };
         found.add(severity, node, &finding.message, fix);
@@ -68,6 +81,6 @@ pub(super) fn adopt(facts: &Facts, found: &mut Findings, topic: Topic, fix: &str
 
 pub(super) fn remaining(facts: &Facts, found: &mut Findings) {
     found.is_incomplete |= facts.status.nodes.iter().any(|node| node.report.is_none());
-    let fix = "follow the message or docs/troubleshooting.md, and confirm with `argosy status`";
+    let fix = "follow the message, and confirm with `argosy status`; see docs/troubleshooting.md";
     adopt(facts, found, Topic::Other, fix);
 }

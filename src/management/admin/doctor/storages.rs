@@ -28,7 +28,7 @@ pub(super) fn storages(facts: &Facts, found: &mut Findings) {
                 continue;
             }
             let summary = format!(
-                "storage {name} is {}: {}",
+                "storage `{name}` is {}: {}",
                 probe.state,
                 probe.reason.as_deref().unwrap_or_default()
             );
@@ -53,7 +53,7 @@ pub(super) fn storages(facts: &Facts, found: &mut Findings) {
             .is_some_and(|folder| folder.durability == Durability::Relaxed)
         {
             let name = &storage.name;
-            let summary = format!("storage {name} can lose acknowledged uploads in a power failure");
+            let summary = format!("storage `{name}` can lose acknowledged uploads in a power failure");
             found.warn(
                 None,
                 &summary,
@@ -81,8 +81,41 @@ pub(super) fn storages(facts: &Facts, found: &mut Findings) {
         facts,
         found,
         Topic::Storages,
-        "follow the message or docs/concepts/storage.md",
+        "follow the message; see docs/concepts/storage.md",
     );
+    let fix = "restore the files before you resume the jobs; see docs/operations/backup.md";
+    status::adopt(facts, found, Topic::MissingFiles, fix);
+}
+
+pub(super) fn file_backups(facts: &Facts, found: &mut Findings) {
+    let view = &facts.view;
+    for Object { name, spec, .. } in writable(facts) {
+        let needs_backup = match &spec.backend {
+            StorageBackend::Posix(_) => true,
+            // Other buckets are protected at their provider, which the cluster cannot see.
+            StorageBackend::S3(bucket) => bucket.garage.admin_token.is_some(),
+            _ => false,
+        };
+        let mut schedules = view.backup_schedules.values();
+        let is_for_backups =
+            spec.restricted && schedules.any(|schedule| schedule.spec.storage.as_str() == name.as_str());
+        let record = view.operational.storage_files.get(name);
+        let has_backup = record.is_some_and(|files| files.backup.is_some());
+        if needs_backup && !is_for_backups && !has_backup {
+            let fix = format!(
+                "set `argosy_file_backup_repository` and run the install playbook, or end your own backup with \
+                 `argosy storage record-backup {name} --interval 1d`; see docs/operations/backup.md"
+            );
+            found.warn(
+                None,
+                &format!("storage `{name}` has no known backup of its files"),
+                &fix,
+            );
+        }
+    }
+    let fix = "correct the error in `journalctl --unit argosy-file-backup` or in your own backup, and run it again; \
+               see docs/operations/backup.md";
+    status::adopt(facts, found, Topic::FileBackups, fix);
 }
 
 pub(super) fn space(facts: &Facts, found: &mut Findings) {
@@ -96,7 +129,7 @@ pub(super) fn space(facts: &Facts, found: &mut Findings) {
             _ => continue,
         };
         if reserve == 0 {
-            let summary = format!("storage {name} has no reserve, so uploads can fill its disk");
+            let summary = format!("storage `{name}` has no reserve, so uploads can fill its disk");
             found.warn(
                 None,
                 &summary,
@@ -115,7 +148,7 @@ pub(super) fn space(facts: &Facts, found: &mut Findings) {
         };
         if free < reserve.saturating_add(reserve / 2) {
             let summary = format!(
-                "storage {name} has {} free, and refuses uploads below {}",
+                "storage `{name}` has {} free, and refuses uploads below {}",
                 format_size(free),
                 format_size(reserve)
             );
@@ -137,7 +170,7 @@ pub(super) fn latency(facts: &Facts, found: &mut Findings) {
             };
             if time > MAX_WRITE_TIME {
                 let summary = format!(
-                    "writing a small file to storage {name} takes at least {} ms",
+                    "writing a small file to storage `{name}` takes at least {} ms",
                     time.as_millis()
                 );
                 found.warn(

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use argosy_api::doctor::DoctorSeverity::{Error, Warning};
 use argosy_api::status::StorageStatus;
+use argosy_model::catalog::tables::storage_files::{FileBackup, StorageFiles};
 use argosy_model::catalog::testing::object;
 use argosy_model::catalog::{
     AdminRole, Administrator, Certificate, CertificateKey, IdentityProvider, IssuedCertificate, LdapProvider,
@@ -11,6 +12,7 @@ use argosy_model::catalog::{
 };
 use argosy_model::health::NodeFailure;
 use argosy_model::ids::Name;
+use argosy_model::units::TimeSpan;
 use argosy_model::x509::{self, testing};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -97,6 +99,7 @@ fn healthy() -> Facts {
     facts.service(json!({}));
     facts.schedule(json!({}));
     facts.storage(json!({ "root": "/files" }));
+    facts.file_backup();
     facts.certificate("ca");
     facts.administrator("anna");
     let totp = object("administrator:anna", Totp::default());
@@ -196,6 +199,23 @@ impl Facts {
         self.view.storages.insert(name("files"), object("files", decode(spec)));
     }
 
+    fn file_backup(&mut self) {
+        let backup = FileBackup {
+            since: self.now,
+            interval: TimeSpan::days(1),
+            has_failed: false,
+        };
+        let files = StorageFiles {
+            missing_since: None,
+            backup: Some(backup),
+        };
+        self.view.operational.storage_files.put(name("files"), files);
+    }
+
+    fn forget_file_backup(&mut self) {
+        self.view.operational.storage_files = Default::default();
+    }
+
     fn garage(&mut self) {
         self.storage(json!({ "type": "s3", "bucket": "b", "garage": { "admin_token": Secret::default() } }));
     }
@@ -278,6 +298,9 @@ const FAULTS: &[(&str, DoctorSeverity, Change)] = &[
     ("backups", Error, |f| f.finding("warning", "job/backup/daily")),
     ("backups", Error, |f| f.finding("warning", "storage-key/k")),
     ("backups", Warning, |f| f.schedule(json!({ "interval": "8d" }))),
+    ("file-backups", Warning, Facts::forget_file_backup),
+    ("file-backups", Warning, |f| { f.garage(); f.forget_file_backup(); }),
+    ("file-backups", Error, |f| { f.finding("warning", "storage/files"); f.status.findings[0].since = Some(f.now); }),
     ("certificates", Error, |f| f.leaf(None)),
     ("certificates", Error, |f| f.now = UnixMillis(4_000_000_000_000)),
     ("certificates", Warning, |f| f.certificate("leaf")),
@@ -356,6 +379,10 @@ fn healthy_clusters_pass_every_check() {
         |f| f.service(json!({ "type": "http", "http": { "redirect_port": 443 } })),
         |f| f.service(json!({ "type": "http", "allowed_networks": ["10.0.0.0/8"] })),
         |f| f.storage(json!({ "root": "/files", "read_only": true, "durability": "relaxed" })),
+        |f| {
+            f.storage(json!({ "root": "/backups", "restricted": true }));
+            f.forget_file_backup();
+        },
         |f| {
             f.directory();
             f.settings(json!({ "mfa": { "required_for_administrators": true } }));
