@@ -149,11 +149,6 @@ pub fn restore(data: &Path, args: &RestoreArgs, format: Format) -> Result<(), Cl
         if crate::decrypt::warn_of_missing_keys(&node.view()) {
             sys::write_file(&data.join(argosy_server::drain::MARKER_FILE), b"", 0o600)?;
         }
-        for name in own_storages(&node.view()) {
-            eprintln!(
-                "note: a backup has no files; `argosy status` will report if those of storage {name} are missing"
-            );
-        }
         let cutoff = Cutoff::of(&node)?;
         let epoch = sys::runtime()?.block_on(start_epoch(node, &config, "restore", &cutoff))?;
         // The rename is the last step, so an interrupted restore can simply be repeated.
@@ -268,13 +263,19 @@ fn report(
         }
         Err(error) => eprintln!("warning: {error}"),
     }
+    let files = if operation == "restore" {
+        "This backup has no files. Restore those that `argosy status` reports as missing; see docs/operations/backup.md."
+    } else {
+        "Check that the storages work. Garage needs its own recovery; see docs/operations/garage.md."
+    };
     let message = format!(
         "{headline} It is the only member of epoch {epoch}.\n{}\n\
          Next steps:\n  \
          1. Start the node: {}\n  \
          2. Repeat any lost changes. Check that disabled accounts and revoked keys are still disabled and revoked.\n  \
          3. Join the other nodes with empty data directories and new join tokens.\n  \
-         4. Jobs such as scheduled backups are paused. Resume them: argosy node job resume",
+         4. {files}\n  \
+         5. Jobs such as transfers and scheduled backups are paused. Resume them: argosy node job resume",
         cutoff.describe(),
         start_command(&config.data_dir),
     );

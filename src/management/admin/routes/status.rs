@@ -54,8 +54,10 @@ pub(super) async fn of_cluster(call: &Call) -> Status {
     ]
     .concat();
     let urgent = [transfer_warnings, file_warnings].concat();
-    let mut problems = [super::job::problems(&view), super::gateway::problems(&gateways)].concat();
-    problems.extend(super::storage::problems(&view));
+    // After a restore, the files must be back before the jobs are resumed.
+    let mut problems = super::storage::problems(&view);
+    problems.extend(super::job::problems(&view));
+    problems.extend(super::gateway::problems(&gateways));
     // A node that has just joined replays the log, whose earlier member lists describe a healthy cluster without it.
     if !reports.iter().any(|report| report.id == status.node) {
         problems.push(Finding::general(format!(

@@ -35,7 +35,7 @@ pub(super) fn routes() -> Vec<Route> {
 pub(super) fn problems(view: &View) -> Vec<Finding> {
     let problems = view.operational.storage_files.missing().map(|(name, restored_at)| {
         let message = format!(
-            "no file from before the restore was found in storage {name}; restore its files or accept their loss, \
+            "no file from before the restore was found in storage `{name}`; restore its files or accept their loss, \
              then run `argosy storage confirm-files {name}`"
         );
         Finding::about(Kind::Storage, name, message).since(Some(restored_at))
