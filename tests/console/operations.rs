@@ -16,9 +16,45 @@ fn viewer_sees_the_cluster_but_cannot_change_it() {
     assert!(!page.contains("action=\"/console/cluster"), "{page}");
     let doctor = viewer.get("/console/doctor").assert_ok().text();
     assert!(doctor.contains("The node has no site"), "{doctor}");
+    assert!(doctor.contains("backup.md\">Backup and restore</a>"), "{doctor}");
+    assert!(!doctor.contains("/console/support-bundle"), "{doctor}");
+    assert_eq!(viewer.post("/console/support-bundle", &[]).status, 403);
     let close = format!("/console/sessions/{:032x}/close", 1);
     for path in ["/console/cluster/nodes/2/drain", "/console/cluster/add", &close] {
         assert_eq!(viewer.post(path, &[]).status, 403, "{path}");
+    }
+}
+
+#[test]
+fn owner_downloads_a_support_bundle() {
+    let cluster = shared_cluster();
+    let owner = Client::sign_in(&cluster, "owner");
+    for (anonymize, has_names) in [("", true), ("true", false)] {
+        let bundle = owner.post("/console/support-bundle", &[("anonymize", anonymize)]);
+        assert_eq!(bundle.status, 200);
+        assert!(bundle.header("content-disposition").unwrap().starts_with("attachment"));
+        // A ZIP file does not compress the names of its entries.
+        let archive = String::from_utf8_lossy(&bundle.body);
+        assert!(archive.starts_with("PK") && archive.contains("manifest.json"));
+        assert_eq!(archive.contains("nodes/n1/log.txt"), has_names);
+    }
+}
+
+#[test]
+fn pages_name_the_file_that_manages_an_object() {
+    let cluster = shared_cluster();
+    let by_hand = Account::create(&cluster);
+    let name = format!("{}-applied", by_hand.name);
+    let home = json!({ "storage": "files", "folder": format!("/{name}") });
+    let file = json!({ "kind": "account", "name": name, "spec": { "home": home } }).to_string();
+    let apply = ["apply", "--file", "-", "--source", "partners.yaml"];
+    cluster.cli(0, &apply, file.as_bytes()).assert_ok();
+    let operator = Client::sign_in(&cluster, "operator");
+    for list in ["/console/accounts", "/console/resources/accounts"] {
+        let page = operator.get(&format!("{list}/{name}")).assert_ok().text();
+        assert!(page.contains("Managed by a file: <code><bdi>partners.yaml<"), "{page}");
+        let page = operator.get(&format!("{list}/{}", by_hand.name)).assert_ok().text();
+        assert!(!page.contains("Managed by a file"), "{page}");
     }
 }
 

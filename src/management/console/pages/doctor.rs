@@ -4,6 +4,8 @@ use argosy_api::doctor::{CheckResult, CheckState, DoctorFinding, DoctorReport, D
 
 use crate::prelude::*;
 
+const GUIDE_PREFIX: &str = "; see docs/";
+
 /// Returns the route.
 pub fn routes() -> Router {
     Router::new().route("/console/doctor", get(show))
@@ -23,6 +25,17 @@ fn finding_tone(finding: &DoctorFinding) -> &'static str {
     } else {
         "warning"
     }
+}
+
+/// Returns the fix without the guide at its end, which the page shows as a link.
+fn advice(finding: &DoctorFinding) -> &str {
+    finding.fix.split(GUIDE_PREFIX).next().unwrap_or_default()
+}
+
+/// Returns the path and the title of that guide.
+fn guide(finding: &DoctorFinding) -> Option<(&'static str, &'static str)> {
+    let (_, wanted) = finding.fix.split_once(GUIDE_PREFIX)?;
+    super::docs::titles().find(|(path, _)| *path == wanted)
 }
 
 fn check_tone(check: &CheckResult) -> &'static str {
