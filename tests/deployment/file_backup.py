@@ -54,6 +54,7 @@ def contents(folder):
 
 
 def download(account):
+    eventually("the service", lambda: sftp(account, "pwd"))
     shutil.rmtree(WORK / "downloaded", ignore_errors=True)
     sftp(account, f"get -r tree {WORK}/downloaded")
     return contents(WORK / "downloaded")
@@ -207,7 +208,7 @@ def back_up():
     run("umount", "--lazy", SITE / "folder")
     bucket.s3.delete_object(Bucket="bucket", Key="late")
     assert "--incomplete" in tool("restore", "bucket:/late", fails="this backup has no")
-    tool("restore", "bucket:/late", "--incomplete")
+    tool("restore", "bucket:/late", "--incomplete", "--allow-outage")
     assert bucket.has("late")
 
 
@@ -223,7 +224,9 @@ def restore(expected, odd):
     interrupted = subprocess.Popen([SOURCE / "main.py", "--settings", WORK / "settings.json", "restore"])
     eventually("the first files", lambda: storages.Bucket(spec("bucket")).has("home/tree/-dash"))
     interrupted.kill()
+    assert json.loads(argosy("status -o json", check=False))["nodes"][0]["drained"]
     tool("restore")
+    assert not json.loads(argosy("node job list -o json"))["pause"]
     for name in STORAGES:
         assert download(name) == expected, name
     assert odd.stat().st_mtime == 1000 and os.getxattr(odd, "user.argosy.dav") == b"properties"
@@ -241,7 +244,8 @@ def undo_deletions(expected):
     assert tool("restore").count("left unchanged") == len(STORAGES)
     tool("run")
     assert "would restore 'home/tree/large'" in tool("restore", "sealed-bucket:/", "--dry-run", "--as-of", before)
-    tool("restore", "sealed-bucket:/home/tree/out", "--as-of", before)
+    tool("restore", "sealed-bucket:/home/tree/out", "--as-of", before, fails="--allow-outage")
+    tool("restore", "sealed-bucket:/home/tree/out", "--as-of", before, "--allow-outage")
     assert expected.keys() - download("sealed-bucket").keys() == {Path("large")}
     tool("restore", "sealed-folder:/home", fails="choose an earlier one")
 
@@ -250,7 +254,10 @@ def undo_deletions(expected):
     assert "a link has its name" in tool("restore", "sealed-folder:/home", "--as-of", before)
     assert not contents(WORK / "outside")
     (SITE / "sealed-folder/home").unlink()
-    tool("restore", "sealed-folder:/home", "--as-of", before)
+    apply(("group", "heirs", {"mounts": [{"path": "/old", "storage": "sealed-folder", "folder": "/home/tree/out"}]}))
+    tool("restore", "sealed-folder:/home", "--as-of", before, fails="files: group/heirs;")
+    assert not (SITE / "sealed-folder/home/tree").exists()
+    tool("restore", "sealed-folder:/home", "--as-of", before, "--give-to=group/heirs")
     assert download("sealed-folder") == contents(WORK / "tree")
 
 

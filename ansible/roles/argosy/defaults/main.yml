@@ -31,6 +31,7 @@ argosy_file_backup_interval_hours: 1
 argosy_file_backup_keep_days: 30
 argosy_file_backup_exclude: []
 argosy_file_backup_as_of: ""
+argosy_file_backup_give_to: ""
 
 argosy_garage_binary: ""
 argosy_garage_checksum: ""

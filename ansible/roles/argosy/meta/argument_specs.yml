@@ -88,6 +88,10 @@ argument_specs:
         type: list
         elements: str
         default: []
+      argosy_file_backup_give_to: &give_to
+        description: The objects that changed after the backup and may have its files, as C(account/alice,group/staff).
+        type: str
+        default: ""
       argosy_file_backup_as_of: &as_of
         description: Restore the last backup of the files that began by this time (RFC 3339), instead of the newest.
         type: str
@@ -215,6 +219,11 @@ argument_specs:
         type: str
         required: true
       argosy_file_backup_as_of: *as_of
+      argosy_file_backup_give_to: *give_to
+      argosy_allow_outage:
+        description: Drain every node and pause the jobs during the restore, as Garage requires.
+        type: bool
+        default: false
 
   recover:
     short_description: Turn a surviving node into a cluster of its own

@@ -8,6 +8,7 @@
       ansible.builtin.command:
         cmd: >-
           /usr/local/sbin/argosy-file-backup restore --as-of={{ argosy_file_backup_as_of | quote }}
+          --give-to={{ argosy_file_backup_give_to | quote }} {{ '--allow-outage' if argosy_allow_outage | bool else '' }}
           {{ '--dry-run' if ansible_check_mode else '' }}
           {{ '' if argosy_action == 'restore' else argosy_file_backup_folder | quote }}
       check_mode: false

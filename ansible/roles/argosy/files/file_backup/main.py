@@ -2,6 +2,7 @@
 """Backs up the files and the configuration of an Argosy cluster with restic, and restores them. Run it as root on a node."""
 
 import argparse
+import fcntl
 import json
 import os
 import shutil
@@ -36,6 +37,8 @@ def parse_arguments():
     restore.add_argument("folder", nargs="?", metavar="STORAGE:/FOLDER", help="default: the storages that a restored cluster lacks")
     restore.add_argument("--dry-run", action="store_true", help="only list them")
     restore.add_argument("--incomplete", action="store_true", help="use the last backup even if it lacks files")
+    restore.add_argument("--allow-outage", action="store_true", help="drain every node and pause the jobs meanwhile, as Garage requires")
+    restore.add_argument("--give-to", default="", metavar="KIND/NAME,...", help="objects that changed after the backup, and may have its files")
     for command in (fetch, restore):
         command.add_argument("--as-of", type=timestamp, metavar="TIME", help="use the last backup that began by this time")
     restic = commands.add_parser("restic", help="run restic on the repository")
@@ -67,6 +70,9 @@ def fetch_configuration(repository, as_of, file):
 def main(arguments):
     settings = read_settings(arguments.settings)
     repository = Repository(settings)
+    if arguments.command == "restore":
+        # One restore would end the outage of another. The lock lasts as long as the process.
+        fcntl.flock(os.open(arguments.settings, os.O_RDONLY), fcntl.LOCK_EX)
     if arguments.command == "init":
         if repository.create():
             print("created the repository")
@@ -81,10 +87,10 @@ def main(arguments):
     elif arguments.command == "restic":
         os.execvpe("restic", ["restic", *arguments.arguments], {**os.environ, **repository.environment})
     elif arguments.folder is None:
-        Restore(repository, arguments.as_of, arguments.dry_run, arguments.incomplete).restore_lost_storages()
+        Restore(repository, arguments).restore_lost_storages()
     else:
         name, _separator, folder = arguments.folder.partition(":")
-        Restore(repository, arguments.as_of, arguments.dry_run, arguments.incomplete).restore_folder(name, folder.strip("/"))
+        Restore(repository, arguments).restore_folder(name, folder.strip("/"))
 
 
 if __name__ == "__main__":

@@ -1,11 +1,15 @@
 """Adds the files of a snapshot that a storage lacks. Nothing is replaced or deleted, so it can be repeated."""
 
+import contextlib
 import os
 import re
 import sys
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import PurePath
 
 import cluster
+import owners
+from outage import outage
 from programs import Failure, argosy, wait_until
 from repository import COMPLETE, complete
 from storages import STAGING, TEMPORARY_PREFIX, UNFINISHED, open_storage, walk
@@ -93,11 +97,13 @@ def add_entries(storage, source, entries):
 
 
 class Restore:
-    def __init__(self, repository, as_of, is_dry_run, allows_incomplete):
+    def __init__(self, repository, options):
         self.repository = repository
-        self.as_of = as_of
-        self.is_dry_run = is_dry_run
-        self.allows_incomplete = allows_incomplete
+        self.as_of = options.as_of
+        self.is_dry_run = options.dry_run
+        self.allows_incomplete = options.incomplete
+        self.allows_outage = options.allow_outage
+        self.recipients = set(options.give_to.split(","))
         self.snapshots = repository.snapshots(cluster.status()["cluster"])
         self.specs = cluster.storages()
 
@@ -135,6 +141,35 @@ class Restore:
             raise Failure(f"storage {name} is not healthy on this node; see `argosy storage show {name}`")
         return open_storage(self.specs[name])
 
+    def refuse(self, reason):
+        if not self.is_dry_run:
+            raise Failure(reason)
+        print(f"warning: {reason}")
+
+    def check_owners(self, name, snapshot, entries):
+        # A read-only storage can show the same files.
+        specs = {item["name"]: item["spec"] for item in argosy("storage", "list")}
+        roots = {storage: location(spec) for storage, spec in specs.items() if spec["type"] in ("posix", "s3")}
+        paths = {PurePath(f"{roots[name]}/{entry.path}".casefold()) for entry in entries}
+        folders = {folder for path in paths for folder in path.parents}
+        found = {
+            owner for owner, storage, path in owners.changed_since(snapshot.time)
+            if storage in roots and PurePath(f"{roots[storage]}/{path}".casefold()) in folders
+        }
+        if changed := ",".join(sorted(found - self.recipients)):
+            self.refuse(
+                f"these were created or changed after the backup, and could get an earlier owner's files: {changed}; "
+                "if they may have the files, add them to --give-to (argosy_file_backup_give_to); otherwise give them other folders"
+            )
+
+    def without_writers(self, name, storage, entries):
+        if self.specs[name]["type"] == "posix":
+            return contextlib.nullcontext()
+        # A cluster that waits for its files is not in service yet.
+        if entries and not (self.allows_outage or cluster.lacks_files(name) or storage.has(f"{STAGING}/{UNFINISHED}")):
+            self.refuse("a restore to Garage drains every node until it ends; allow that with --allow-outage (argosy_allow_outage=true)")
+        return contextlib.nullcontext() if self.is_dry_run else outage(storage, bool(entries))
+
     def restore_folder(self, name, folder):
         snapshot = self.choose(name)
         storage = self.open(name)
@@ -146,6 +181,8 @@ class Restore:
             size = sum(entry.size for entry in files)
             if size + reserve_bytes(self.specs[name]) > storage.free_bytes():
                 raise Failure(f"storage {name} has no room for {size} bytes besides its reserve")
+            self.check_owners(name, snapshot, missing)
+            without_writers = self.without_writers(name, storage, missing)
             pause_transfers(name, files, self.is_dry_run)
             if self.is_dry_run:
                 for entry in files:
@@ -153,7 +190,8 @@ class Restore:
                 return
             if not folder and COMPLETE in snapshot.tags and cluster.lacks_files(name):
                 storage.mark_unfinished()
-            add_entries(storage, source, missing)
+            with without_writers:
+                add_entries(storage, source, missing)
         storage.clean_staging(TEMPORARY_PREFIX)
         if argosy("account", "quota", "list", f"--storage={name}")["quotas"]:
             argosy("account", "quota", "rescan", f"--storage={name}")

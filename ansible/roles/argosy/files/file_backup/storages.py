@@ -266,7 +266,7 @@ class Bucket:
         with open(source, "rb") as content:
             if stored.digest() != hashlib.file_digest(content, "sha256").digest():
                 raise Failure("Garage has stored other content; check its disks")
-        # Garage has no conditional writes. The copy moves no content, so it follows the check closely.
+        # A client may have taken the name before the nodes were drained.
         if not self.has(entry.path):
             self.s3.copy_object(Bucket=self.bucket, Key=key, CopySource=temporary)
         self.s3.delete_object(**temporary)
