@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::support::{Account, Login, shared_cluster};
+use crate::support::{Account, Login, shared_cluster, temp_dir};
 
 #[test]
 fn applying_a_file_again_keeps_a_revocation() {
@@ -38,6 +38,17 @@ fn applying_a_file_again_keeps_a_revocation() {
     assert!(!Login::new(&shared, &account, 2).with_password().succeeds());
     apply(&["--overwrite", "--wait"]).assert_ok();
     assert!(Login::new(&shared, &account, 2).with_password().succeeds());
+
+    // Another file of the same name is not a version of the first.
+    let folder = temp_dir();
+    let other = folder.path().join(format!("{name}.json")).display().to_string();
+    let mut revocation: serde_json::Value = serde_json::from_str(&write(7)).unwrap();
+    revocation["spec"]["enabled"] = json!(false);
+    std::fs::write(&other, revocation.to_string()).unwrap();
+    let force = ["apply", "-f", &other, "--force-conflicts", "--wait"];
+    shared.cli(0, &force, b"").assert_ok();
+    apply(&["--wait"]).assert_ok();
+    assert!(!Login::new(&shared, &account, 2).with_password().succeeds());
 
     shared.cli(0, &["account", "delete", name, "--yes"], b"").assert_ok();
     let with_folders = format!(r#"{{"objects": [{}], "folders": {{"{name}": ["/in"]}}}}"#, write(7));

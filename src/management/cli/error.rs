@@ -202,7 +202,7 @@ impl CliError {
             }
             (ProblemCode::Conflict, _) => {
                 "put the current values into the file, or let it replace them with --force-conflicts; \
-                 for a renamed file, give its earlier name with --source"
+                 for a file that has moved, pass --source with the name that `show` prints"
                     .to_owned()
             }
             (ProblemCode::ReasonRequired, _) => "run the command again with --reason 'TEXT'".to_owned(),

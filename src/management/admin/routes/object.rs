@@ -75,7 +75,7 @@ fn add_status(view: &View, object: &mut objects::Object) {
         .last_applied
         .get(&ObjectKey::new(object.kind, &object.name));
     let mut sources = records.into_iter().flat_map(|records| &records.sources);
-    let named = sources.find(|record| record.source != UNNAMED_SOURCE);
+    let named = sources.find(|record| record.source.split('#').next() != Some(UNNAMED_SOURCE));
     object.managed_by = named.map(|record| record.source.clone());
     if object.kind == Kind::Account {
         let day = view.last_used.get(&object.name);

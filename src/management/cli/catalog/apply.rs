@@ -15,6 +15,7 @@ use argosy_model::catalog::Kind;
 use argosy_model::catalog::limits::MAX_TRANSACTION_STEPS;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
+use argosy_util::crypto::sha256;
 use argosy_util::text::excerpt;
 use clap::Args;
 use serde::Deserialize;
@@ -37,7 +38,7 @@ pub struct ApplyArgs {
     /// Read the passphrase of an encrypted export from this file, instead of prompting for it
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
-    /// Name under which the cluster remembers what was applied; by default the file's name without its folder
+    /// Name under which the cluster remembers what was applied; by default the file's path
     #[arg(long, value_name = "NAME")]
     source: Option<String>,
     /// Use the file's value where it conflicts with another change
@@ -71,14 +72,26 @@ struct Manifest {
 type Folders = BTreeMap<Name, Vec<VirtualPath>>;
 
 impl ApplyArgs {
+    /// Names the source so that different documents do not count as versions of one, which could undo each other.
+    fn default_source(&self, manifest: &Manifest) -> String {
+        let short_hash = |text: &str| hex::encode(&sha256(text.as_bytes())[..4]);
+        if self.file.as_os_str() == "-" || !self.file.is_file() {
+            let keys: BTreeSet<_> = manifest.objects.iter().map(key_of).collect();
+            return format!("{UNNAMED_SOURCE}#{}", short_hash(&json!(keys).to_string()));
+        }
+        let path = std::path::absolute(&self.file).unwrap_or_else(|_| self.file.clone());
+        let path = path.to_string_lossy();
+        if excerpt(&path, MAX_SOURCE_CHARS) == path {
+            return path.into_owned();
+        }
+        let suffix = format!("#{}", short_hash(&path));
+        let name = self.file.file_name().unwrap_or_default().to_string_lossy();
+        excerpt(&name, MAX_SOURCE_CHARS - suffix.len()) + suffix.as_str()
+    }
+
     /// Returns the members of the request that say how the objects are merged with the current ones.
     fn merging(&self, manifest: &Manifest) -> Value {
-        let name = self.file.file_name().unwrap_or_default().to_string_lossy();
-        let default = if name != "-" && self.file.is_file() {
-            excerpt(&name, MAX_SOURCE_CHARS)
-        } else {
-            UNNAMED_SOURCE.to_owned()
-        };
+        let default = self.default_source(manifest);
         let mut body = json!({});
         body[field!(ApplyDocument, source)] = json!(self.source.as_ref().unwrap_or(&default));
         body[field!(ApplyDocument, force_conflicts)] = json!(self.force_conflicts);
