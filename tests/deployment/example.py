@@ -45,7 +45,10 @@ class SeparateDisks(Site):
 
 
 class Example(Scenario):
-    STAGES = ["prepare", "install", "examine", "firewall", "journal", "upload", "revoke", "change_address", "back_up", "replace", "restore", "compare"]
+    STAGES = [
+        "prepare", "install", "examine", "firewall", "journal", "upload", "revoke", "change_address",
+        "back_up", "replace", "restore", "compare", "undelete",
+    ]
 
     def __init__(self, arguments):
         super().__init__(arguments)
@@ -368,6 +371,20 @@ class Example(Scenario):
         self.check_ports()
         self.wait_for_doctor()
         self.check_disk(node)
+
+    def undelete(self):
+        """The restored cluster makes a backup in the sandbox of the timer's unit, and a deleted file returns from it."""
+        node = self.nodes[1]
+        added = self.uploaded / "before/tiny"
+        self.sftp("bob", f"put {added} /added")
+        # The next backup is not due yet.
+        unit = node.run("cat", "/etc/systemd/system/argosy-file-backup.service").replace(" --if-due", "")
+        node.run("tee", "/run/systemd/system/backup-now.service", input=unit)
+        node.run("systemctl", "start", "backup-now")
+        self.sftp("bob", "rm /added")
+        self.playbook("restore_files", argosy_file_backup_folder="second:/home/bob").succeeds()
+        self.sftp("bob", f"get /added {self.folder}/added")
+        run("cmp", added, self.folder / "added")
 
 
 if __name__ == "__main__":
