@@ -291,7 +291,7 @@ async fn handler_starts_at_its_creation_and_keeps_its_position_until_deleted() {
     node.world.apply(UnixMillis(0), |transaction| {
         transaction.deletes.push(ObjectKey { kind, name })
     });
-    assert_eq!(node.world.view().operational, Default::default());
+    assert_eq!(node.world.view().operational.handlers, Default::default());
     node.record("between");
     node.put(json!({}));
     node.record("d");
