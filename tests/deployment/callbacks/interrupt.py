@@ -20,7 +20,7 @@ class CallbackModule(CallbackBase):
     has_changed = False
 
     def v2_runner_on_ok(self, result):
-        self.has_changed |= result.is_changed()
+        self.has_changed |= result.is_changed() and not self.task.check_mode
 
     def v2_playbook_on_task_start(self, task, is_conditional):
         """The previous task has ended on all hosts, and this one has no worker yet."""
