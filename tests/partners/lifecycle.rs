@@ -47,7 +47,8 @@ fn run(cluster: &Cluster, line: &str) -> String {
 /// Returns the configuration without its revision.
 fn export(cluster: &Cluster) -> String {
     let text = run(cluster, "export");
-    Vec::from_iter(text.lines().filter(|line| !line.starts_with("revision:"))).join("\n")
+    let is_metadata = |line: &str| line.starts_with("revision:") || line.starts_with("origin:");
+    Vec::from_iter(text.lines().filter(|line| !is_metadata(line))).join("\n")
 }
 
 struct Cli<'a>(&'a Cluster);
