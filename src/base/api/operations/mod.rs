@@ -22,8 +22,8 @@ pub mod reports;
 pub mod rotation;
 pub mod schedules;
 pub mod status;
-pub mod support;
 pub mod storage_files;
+pub mod support;
 pub mod transfers;
 pub mod usage;
 
