@@ -382,8 +382,8 @@ class Example(Scenario):
         node.run("tee", "/run/systemd/system/backup-now.service", input=unit)
         node.run("systemctl", "start", "backup-now")
         self.sftp("bob", "rm /added")
-        self.playbook("restore_files", argosy_file_backup_folder="second:/home/bob", argosy_allow_outage=True).succeeds()
-        eventually("the load balancers", lambda: self.sftp("bob", f"get /added {self.folder}/added") is None)
+        self.playbook("restore_files", argosy_file_backup_folder="second:/home/bob").succeeds()
+        self.sftp("bob", f"get /added {self.folder}/added")
         run("cmp", added, self.folder / "added")
 
 

@@ -3,6 +3,7 @@
 Usage: file_backup.py PROGRAM TOOLS FOLDER. It runs in its own namespaces, so nothing outlives it.
 """
 
+import http.client
 import json
 import os
 import resource
@@ -19,6 +20,7 @@ SOURCE = Path(__file__).resolve().parents[2] / "ansible/roles/argosy/files/file_
 sys.path.insert(0, str(SOURCE))
 
 import backup
+import bucket_writer
 import repository
 import storages
 
@@ -181,6 +183,52 @@ def check_replacement_during_backup():
     bucket.s3.delete_objects(Bucket="bucket", Delete={"Objects": many})
 
 
+def may_write(name):
+    bucket = storages.Bucket(spec(name))
+    try:
+        bucket.s3.put_object(Bucket=name, Key=f"{storages.STAGING}/probe")
+    except storages.ClientError as error:
+        assert error.response["Error"]["Code"] == "AccessDenied"
+        return False
+    return True
+
+
+def check_writes_during_restore():
+    """A write wins, before whichever request of the restore it is made, and also if it was under way before the first."""
+    client = storages.Bucket(spec("bucket"))
+    target = {"Bucket": "bucket", "Key": "large"}
+    entry = storages.Entry("large", False, (WORK / "tree/large").stat().st_size, 0)
+    newer = os.urandom(3 << 20)
+    client.s3.put_object(Bucket="bucket", Key="newer", Body=newer)
+
+    def restore_file(before=None, write=None):
+        writer = bucket_writer.BucketWriter(storages.Bucket(spec("bucket")), WORK / "tree")
+        writer.s3.meta.events.register(f"before-parameter-build.s3.{before}", lambda **_: write())
+        writer.reserve(entry)
+        writer.add(entry)
+
+    def check_and_delete():
+        assert client.s3.get_object(**target)["Body"].read() == newer
+        client.s3.delete_object(**target)
+
+    for request in ("CreateMultipartUpload", "HeadObject", "UploadPart", "UploadPartCopy", "CompleteMultipartUpload"):
+        for write in (lambda: client.s3.put_object(**target, Body=newer), lambda: client.s3.copy_object(**target, CopySource="bucket/newer")):
+            restore_file(request, write)
+            check_and_delete()
+
+    slow = http.client.HTTPConnection("127.0.0.1", 3900)
+    url = client.s3.generate_presigned_url("put_object", target).removeprefix(storages.GARAGE_ENDPOINT)
+    slow.request("PUT", url, newer[:-1], {"Content-Length": len(newer)})
+    eventually("the write", lambda: storages.garage("InspectObject", {"bucketId": client.id, "key": "large"})["versions"][-1]["uploading"])
+    try:
+        restore_file()
+        raise AssertionError("the write was not noticed")
+    except storages.Failure:
+        slow.send(newer[-1:])
+    assert slow.getresponse().status == 200
+    check_and_delete()
+
+
 def back_up_empty_storages():
     tool("run", fails="restic snapshots")
     assert "has failed" in argosy("status", check=False)
@@ -208,7 +256,7 @@ def back_up():
     run("umount", "--lazy", SITE / "folder")
     bucket.s3.delete_object(Bucket="bucket", Key="late")
     assert "--incomplete" in tool("restore", "bucket:/late", fails="this backup has no")
-    tool("restore", "bucket:/late", "--incomplete", "--allow-outage")
+    tool("restore", "bucket:/late", "--incomplete")
     assert bucket.has("late")
 
 
@@ -222,11 +270,10 @@ def restore(expected, odd):
     tool("run", fails="have not been restored")
 
     interrupted = subprocess.Popen([SOURCE / "main.py", "--settings", WORK / "settings.json", "restore"])
-    eventually("the first files", lambda: storages.Bucket(spec("bucket")).has("home/tree/-dash"))
+    eventually("the fence", lambda: not may_write("bucket"), 300)
     interrupted.kill()
-    assert json.loads(argosy("status -o json", check=False))["nodes"][0]["drained"]
     tool("restore")
-    assert not json.loads(argosy("node job list -o json"))["pause"]
+    assert may_write("bucket") and len(storages.garage("ListKeys")) == 1
     for name in STORAGES:
         assert download(name) == expected, name
     assert odd.stat().st_mtime == 1000 and os.getxattr(odd, "user.argosy.dav") == b"properties"
@@ -240,12 +287,14 @@ def restore(expected, odd):
 def undo_deletions(expected):
     before = datetime.now().astimezone().isoformat()
     sftp("sealed-bucket", "rm tree/large", "rm tree/out/delivered")
+    sftp("bucket", "rm tree/zero")
     shutil.rmtree(SITE / "sealed-folder/home")
     assert tool("restore").count("left unchanged") == len(STORAGES)
     tool("run")
     assert "would restore 'home/tree/large'" in tool("restore", "sealed-bucket:/", "--dry-run", "--as-of", before)
-    tool("restore", "sealed-bucket:/home/tree/out", "--as-of", before, fails="--allow-outage")
-    tool("restore", "sealed-bucket:/home/tree/out", "--as-of", before, "--allow-outage")
+    assert "1 empty files" in tool("restore", "bucket:/home/tree/zero", "--as-of", before)
+    assert "would restore" in tool("restore", "bucket:/home/tree/zero", "--as-of", before, "--allow-outage", "--dry-run")
+    tool("restore", "sealed-bucket:/home/tree/out", "--as-of", before)
     assert expected.keys() - download("sealed-bucket").keys() == {Path("large")}
     tool("restore", "sealed-folder:/home", fails="choose an earlier one")
 
@@ -274,6 +323,7 @@ def main():
     with Site("init"):
         back_up_empty_storages()
         expected, odd = fill()
+        check_writes_during_restore()
         check_replacement_during_backup()
         argosy(f"backup create {WORK}/outdated.backup --backup-passphrase-file -", input=PASSPHRASE)
         argosy("storage rotate-key sealed-folder")

@@ -19,7 +19,10 @@ class Gateways(Scenario):
         self.nodes = self.nodes[:1]
         self.balancers = [Machine(self.site, f"dmz-{number}", 10 + number) for number in (1, 2)]
 
-    def playbook(self, name, *options):
+    def playbook(self, name, *options, **variables):
+        if variables:
+            return super().playbook(name, *options, **variables)
+
         def hosts(machines):
             return {"hosts": {machine.name: {"ansible_host": machine.address} for machine in machines}}
 
@@ -59,6 +62,7 @@ class Gateways(Scenario):
         (self.folder / "known_hosts").write_text(run("ssh-keyscan", "-T", "60", "-p", "2022", VIRTUAL_ADDRESS))
         self.client.check_all_protocols()
         assert open_ports(clients.ADDRESSES["sftp"], VIRTUAL_ADDRESS, [22, 443, 7500]) == {443}
+        self.check_copy_is_refused("argosy_gateway", self.balancers[0])
 
     def fail_over(self):
         first = self.active_balancer()

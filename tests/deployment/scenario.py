@@ -357,6 +357,16 @@ class Scenario:
         shutil.copy(node.root / "var/lib/argosy/cluster/ca.crt", self.folder)
         (self.folder / "expected.json").write_text(json.dumps({"token": token, **self.state(node)}))
         self.playbook("restore", argosy_backup_file="cluster.backup").refuses("cannot restore over")
+        self.check_copy_is_refused("argosy_haproxy", self.balancers[0])
+
+    def check_copy_is_refused(self, group, machine):
+        """Rehearses a restore with an inventory that still has a machine of the running cluster."""
+        boot(self.spare)
+        hosts = {"argosy": self.spare, group: machine}
+        inventory = {name: {"hosts": {host.name: {"ansible_host": host.address}}} for name, host in hosts.items()}
+        (self.folder / "inventory/copy.json").write_text(json.dumps(inventory))
+        self.playbook("restore", inventory="copy.json", argosy_backup_file="cluster.backup").refuses("serves another cluster")
+        self.destroy(self.spare)
 
     def recover(self):
         *lost, survivor = self.nodes

@@ -221,7 +221,7 @@ argument_specs:
       argosy_file_backup_as_of: *as_of
       argosy_file_backup_give_to: *give_to
       argosy_allow_outage:
-        description: Drain every node and pause the jobs during the restore, as Garage requires.
+        description: Restore empty files to Garage too, which refuses other writes meanwhile.
         type: bool
         default: false
 

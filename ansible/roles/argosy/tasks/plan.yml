@@ -35,6 +35,12 @@
   when: argosy_plan.error != ''
   run_once: true # noqa: run-once[task]
 
+- name: Refuse to take over the hosts of another cluster
+  argosy.cluster.unused_host:
+  delegate_to: "{{ item }}"
+  loop: "{{ ['argosy_haproxy', 'argosy_gateway', 'argosy_prometheus'] | select('in', groups) | map('extract', groups) | flatten | unique }}"
+  when: inventory_hostname in argosy_plan.create
+
 - name: Prepare the machines
   ansible.builtin.import_tasks: machine.yml
   when: argosy_action in ['install', 'add_node', 'replace_node', 'change_address', 'restore']

@@ -37,7 +37,7 @@ def parse_arguments():
     restore.add_argument("folder", nargs="?", metavar="STORAGE:/FOLDER", help="default: the storages that a restored cluster lacks")
     restore.add_argument("--dry-run", action="store_true", help="only list them")
     restore.add_argument("--incomplete", action="store_true", help="use the last backup even if it lacks files")
-    restore.add_argument("--allow-outage", action="store_true", help="drain every node and pause the jobs meanwhile, as Garage requires")
+    restore.add_argument("--allow-outage", action="store_true", help="restore empty files to Garage too, which refuses other writes meanwhile")
     restore.add_argument("--give-to", default="", metavar="KIND/NAME,...", help="objects that changed after the backup, and may have its files")
     for command in (fetch, restore):
         command.add_argument("--as-of", type=timestamp, metavar="TIME", help="use the last backup that began by this time")
@@ -71,7 +71,7 @@ def main(arguments):
     settings = read_settings(arguments.settings)
     repository = Repository(settings)
     if arguments.command == "restore":
-        # One restore would end the outage of another. The lock lasts as long as the process.
+        # One restore would remove the staged files of another. The lock lasts as long as the process.
         fcntl.flock(os.open(arguments.settings, os.O_RDONLY), fcntl.LOCK_EX)
     if arguments.command == "init":
         if repository.create():

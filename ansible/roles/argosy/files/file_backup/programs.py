@@ -41,6 +41,11 @@ def argosy(*arguments, **options):
     return json.loads(result.stdout)
 
 
+def garage(operation, request=None):
+    """Calls the admin API of this host's Garage."""
+    return json.loads(run(["garage", "json-api", operation, "-"], stdin=json.dumps(request)).stdout)
+
+
 def wait_until(condition, timeout, interval=POLL_INTERVAL):
     """Returns whether `condition()` became true in time."""
     deadline = time.monotonic() + timeout

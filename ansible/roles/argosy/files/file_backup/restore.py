@@ -1,6 +1,5 @@
 """Adds the files of a snapshot that a storage lacks. Nothing is replaced or deleted, so it can be repeated."""
 
-import contextlib
 import os
 import re
 import sys
@@ -8,14 +7,15 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import PurePath
 
 import cluster
+import fence
 import owners
-from outage import outage
+from bucket_writer import BucketWriter
 from programs import Failure, argosy, wait_until
 from repository import COMPLETE, complete
-from storages import STAGING, TEMPORARY_PREFIX, UNFINISHED, open_storage, walk
+from storages import STAGING, TEMPORARY_PREFIX, UNFINISHED, Bucket, open_storage, walk
 
 PARALLEL_FILES = 4
-BATCH_FILES = 100
+BATCH_FILES = 10_000
 # Seconds that a new cluster gets to find the files that a storage already has.
 SEARCH_TIMEOUT = 30
 
@@ -76,24 +76,53 @@ def missing_entries(storage, source, folder):
     return [entry for entry in wanted if not storage.has(entry.path)]
 
 
-def add_entries(storage, source, entries):
-    """Continues after a failure, so that one file or folder does not hold back the others."""
+def batches(entries):
+    return [entries[start : start + BATCH_FILES] for start in range(0, len(entries), BATCH_FILES)]
 
-    def add(entry):
+
+def try_each(step, entries, threads=PARALLEL_FILES):
+    """Returns the entries for which `step` has succeeded. One file or folder must not hold back the others."""
+
+    def attempt(entry):
         try:
-            storage.add(source / entry.path, entry)
+            step(entry)
         except cluster.ERRORS as error:
             print(f"error: {entry.path!a} was not restored: {error}", file=sys.stderr)
-            return False
-        return True
+            return None
+        return entry
 
-    failures = [add(entry) for entry in entries if entry.is_folder].count(False)
-    files = [entry for entry in entries if not entry.is_folder]
-    with ThreadPoolExecutor(PARALLEL_FILES) as pool:
-        for start in range(0, len(files), BATCH_FILES):
-            failures += list(pool.map(add, files[start : start + BATCH_FILES])).count(False)
-    if failures:
-        raise Failure(f"{failures} files were not restored; correct the cause and repeat the restore")
+    with ThreadPoolExecutor(threads) as pool:
+        return [entry for batch in batches(entries) for entry in pool.map(attempt, batch) if entry]
+
+
+def add_to_folder(storage, source, folders, files):
+    """Returns the entries that exist afterwards."""
+
+    def add(entry):
+        storage.add(source / entry.path, entry)
+
+    return try_each(add, folders, threads=1) + try_each(add, files)
+
+
+def add_to_bucket(bucket, source, folders, files):
+    """Returns the entries that exist afterwards."""
+    writer = BucketWriter(bucket, source)
+    added = try_each(writer.add_folder, folders)
+    for batch in batches([entry for entry in files if entry.size]):
+        reserved = try_each(writer.reserve, batch)
+        writer.settle()
+        added += try_each(writer.add, reserved)
+    if reserved := try_each(writer.reserve, [entry for entry in files if not entry.size]):
+        print("the storage refuses writes while empty files are restored; if this is interrupted, repeat the restore")
+        with writer.fenced():
+            writer.settle()
+            added += try_each(writer.add, reserved)
+    return added
+
+
+def wait_for_health(name):
+    if not wait_until(lambda: cluster.storage_state(name) == "healthy", cluster.PROBE_TIMEOUT, 1):
+        raise Failure(f"storage {name} is not healthy on this node; see `argosy storage show {name}`")
 
 
 class Restore:
@@ -137,8 +166,9 @@ class Restore:
     def open(self, name):
         if name not in self.specs:
             raise Failure(f"{name} is not a writable storage on Garage or on a file system")
-        if not wait_until(lambda: cluster.storage_state(name) == "healthy", cluster.PROBE_TIMEOUT, 1):
-            raise Failure(f"storage {name} is not healthy on this node; see `argosy storage show {name}`")
+        if self.specs[name]["type"] == "s3" and not self.is_dry_run:
+            fence.remove(Bucket(self.specs[name]).id)
+        wait_for_health(name)
         return open_storage(self.specs[name])
 
     def refuse(self, reason):
@@ -162,13 +192,16 @@ class Restore:
                 "if they may have the files, add them to --give-to (argosy_file_backup_give_to); otherwise give them other folders"
             )
 
-    def without_writers(self, name, storage, entries):
-        if self.specs[name]["type"] == "posix":
-            return contextlib.nullcontext()
-        # A cluster that waits for its files is not in service yet.
-        if entries and not (self.allows_outage or cluster.lacks_files(name) or storage.has(f"{STAGING}/{UNFINISHED}")):
-            self.refuse("a restore to Garage drains every node until it ends; allow that with --allow-outage (argosy_allow_outage=true)")
-        return contextlib.nullcontext() if self.is_dry_run else outage(storage, bool(entries))
+    def allowed_entries(self, name, storage, entries):
+        """Leaves out the files that need an outage, unless that is allowed or the cluster still waits for its files."""
+        if not isinstance(storage, Bucket) or self.allows_outage or cluster.lacks_files(name) or storage.has(f"{STAGING}/{UNFINISHED}"):
+            return entries
+        if empty := [entry.path for entry in entries if not entry.is_folder and not entry.size]:
+            print(
+                f"warning: {len(empty)} empty files, such as {empty[0]!a}, are left out, because Garage would have to refuse "
+                "all other writes for about a minute; allow that with --allow-outage (argosy_allow_outage=true)"
+            )
+        return [entry for entry in entries if entry.is_folder or entry.size]
 
     def restore_folder(self, name, folder):
         snapshot = self.choose(name)
@@ -176,13 +209,13 @@ class Restore:
         if not self.is_dry_run:
             storage.clean_staging(TEMPORARY_PREFIX)
         with self.repository.opened(snapshot.id) as source:
-            missing = missing_entries(storage, source, folder)
+            missing = self.allowed_entries(name, storage, missing_entries(storage, source, folder))
+            folders = [entry for entry in missing if entry.is_folder]
             files = [entry for entry in missing if not entry.is_folder]
             size = sum(entry.size for entry in files)
             if size + reserve_bytes(self.specs[name]) > storage.free_bytes():
                 raise Failure(f"storage {name} has no room for {size} bytes besides its reserve")
             self.check_owners(name, snapshot, missing)
-            without_writers = self.without_writers(name, storage, missing)
             pause_transfers(name, files, self.is_dry_run)
             if self.is_dry_run:
                 for entry in files:
@@ -190,8 +223,10 @@ class Restore:
                 return
             if not folder and COMPLETE in snapshot.tags and cluster.lacks_files(name):
                 storage.mark_unfinished()
-            with without_writers:
-                add_entries(storage, source, missing)
+            add = add_to_bucket if isinstance(storage, Bucket) else add_to_folder
+            if failures := len(missing) - len(add(storage, source, folders, files)):
+                raise Failure(f"{failures} files were not restored; correct the cause and repeat the restore")
+        wait_for_health(name)
         storage.clean_staging(TEMPORARY_PREFIX)
         if argosy("account", "quota", "list", f"--storage={name}")["quotas"]:
             argosy("account", "quota", "rescan", f"--storage={name}")

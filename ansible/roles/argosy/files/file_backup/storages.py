@@ -2,8 +2,6 @@
 
 import contextlib
 import errno
-import hashlib
-import json
 import os
 import secrets
 import shutil
@@ -14,7 +12,7 @@ from pathlib import Path
 import boto3
 from botocore.config import Config
 from botocore.exceptions import ClientError
-from programs import Failure, mount, run
+from programs import Failure, garage, mount
 
 # Has only unfinished uploads, probes and the identity of the folder, none of which may be restored.
 STAGING = ".argosy-staging"
@@ -169,10 +167,6 @@ class Folder:
             os.fsync(parent)
 
 
-def garage(operation, request=None):
-    return json.loads(run(["garage", "json-api", operation, "-"], stdin=json.dumps(request)).stdout)
-
-
 class Bucket:
     """A storage on Garage. A folder is a common prefix, or an empty object whose key ends with a slash."""
 
@@ -183,12 +177,13 @@ class Bucket:
     def __init__(self, spec):
         self.bucket = spec["bucket"]
         self.prefix = f"{spec.get('prefix') or ''}/".lstrip("/").replace("//", "/")
-        key = spec["access_key_id"]
-        secret = garage("GetKeyInfo", {"id": key, "showSecretKey": True})["secretAccessKey"]
-        self.s3 = boto3.client(
-            "s3", spec["region"], endpoint_url=GARAGE_ENDPOINT, aws_access_key_id=key, aws_secret_access_key=secret,
-            config=Config(proxies={})
-        )
+        self.region = spec["region"]
+        key = garage("GetKeyInfo", {"id": spec["access_key_id"], "showSecretKey": True})
+        ids = [item["id"] for item in key["buckets"] if self.bucket in item["globalAliases"] + item["localAliases"]]
+        if not ids:
+            raise Failure(f"the storage's key has no access to the bucket {self.bucket}")
+        self.id = ids[0]
+        self.s3 = self.client(key)
         self.environment = {
             "NO_PROXY": "*",
             "AWS_CA_BUNDLE": "",
@@ -196,13 +191,17 @@ class Bucket:
             "RCLONE_S3_PROVIDER": "Other",
             "RCLONE_S3_ENDPOINT": GARAGE_ENDPOINT,
             "RCLONE_S3_REGION": spec["region"],
-            "RCLONE_S3_ACCESS_KEY_ID": key,
-            "RCLONE_S3_SECRET_ACCESS_KEY": secret,
+            "RCLONE_S3_ACCESS_KEY_ID": key["accessKeyId"],
+            "RCLONE_S3_SECRET_ACCESS_KEY": key["secretAccessKey"],
             "RCLONE_S3_LIST_VERSION": "2",
             "RCLONE_S3_LIST_URL_ENCODE": "true",
             # This is rclone's internal encoding, so that it converts no name.
             "RCLONE_S3_ENCODING": "Slash,Del,Ctl,Dot",
         }
+
+    def client(self, key):
+        credentials = {"aws_access_key_id": key["accessKeyId"], "aws_secret_access_key": key["secretAccessKey"]}
+        return boto3.client("s3", self.region, endpoint_url=GARAGE_ENDPOINT, config=Config(proxies={}), **credentials)
 
     def opened(self):
         # restic refuses a folder that has no entry.
@@ -248,25 +247,3 @@ class Bucket:
         uploads = self.s3.list_multipart_uploads(Bucket=self.bucket, Prefix=f"{self.prefix}{STAGING}/{prefix}")
         for upload in uploads.get("Uploads", []):
             self.s3.abort_multipart_upload(Bucket=self.bucket, Key=upload["Key"], UploadId=upload["UploadId"])
-
-    def add(self, source, entry):
-        """Creates an entry, complete or not at all, unless its name is taken."""
-        key = self.prefix + entry.path
-        if entry.is_folder:
-            self.s3.put_object(Bucket=self.bucket, Key=f"{key}/")
-            return
-        if source.is_symlink():
-            raise Failure("a bucket cannot hold a symbolic link")
-        temporary = {"Bucket": self.bucket, "Key": f"{self.prefix}{STAGING}/{TEMPORARY_PREFIX}{secrets.token_hex(8)}"}
-        self.s3.upload_file(str(source), **temporary)
-        # Garage acknowledges a block that it has failed to write.
-        stored = hashlib.sha256()
-        for chunk in self.s3.get_object(**temporary)["Body"].iter_chunks(1 << 20):
-            stored.update(chunk)
-        with open(source, "rb") as content:
-            if stored.digest() != hashlib.file_digest(content, "sha256").digest():
-                raise Failure("Garage has stored other content; check its disks")
-        # A client may have taken the name before the nodes were drained.
-        if not self.has(entry.path):
-            self.s3.copy_object(Bucket=self.bucket, Key=key, CopySource=temporary)
-        self.s3.delete_object(**temporary)
