@@ -29,7 +29,7 @@ pub enum BackupCommand {
     Verify(BackupFileArgs),
     /// Create a one-node cluster from a backup, in an empty data directory
     ///
-    /// Host keys, API tokens and the cluster CA stay valid. Jobs are paused until `argosy node job resume`.
+    /// Host keys, API tokens and the cluster CA stay valid. Jobs and gateways wait for `argosy node job resume`.
     Restore(Box<RestoreArgs>),
 }
 

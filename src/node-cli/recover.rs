@@ -202,11 +202,8 @@ async fn start_epoch(
         storage,
         change: MigrationOp::Start(MigrationMode::Check),
     });
-    let expected = if operation == "restore" {
-        own_storages(&view)
-    } else {
-        Vec::new()
-    };
+    let is_restore = operation == "restore";
+    let expected = if is_restore { own_storages(&view) } else { Vec::new() };
     let expectations = expected.into_iter().map(|storage| OperationalOp::Files {
         storage,
         change: FilesOp::Expect,
@@ -216,7 +213,7 @@ async fn start_epoch(
         from: None,
         at: Clock::system().now(),
         transaction: Transaction {
-            puts: if operation == "restore" {
+            puts: if is_restore {
                 view.mark_keys_backed_up(&view)
                     .into_iter()
                     .flat_map(|change| change.puts)
@@ -228,7 +225,7 @@ async fn start_epoch(
             operational: expectations
                 .chain(checks)
                 .take(MAX_OPERATIONAL_OPS - 1)
-                .chain([OperationalOp::Reset { reason }])
+                .chain([OperationalOp::Reset { reason, is_restore }])
                 .collect(),
             ..Transaction::default()
         },

@@ -175,6 +175,35 @@ fn publish<'a>(cluster: &'a Cluster, kind: &str) -> Service<'a> {
 }
 
 #[test]
+fn restored_cluster_leaves_the_gateways_alone_until_it_is_resumed() {
+    let _guard = concurrent_guard();
+    let original = Cluster::start(1);
+    let gateway = Gateway::start(&original, "dmz-1");
+    let file = original.path("argosy.backup");
+    let passphrase = b"the passphrase of the backup";
+    let flags = [file.to_str().unwrap(), "--backup-passphrase-file=-"];
+    original
+        .cli(0, &[["backup", "create"], flags].concat(), passphrase)
+        .assert_ok();
+
+    let mut copy = Cluster::empty();
+    let node = copy.next_node();
+    let mut restore = argosy();
+    restore.args(["backup", "restore"]).args(flags);
+    node.add_flags(&mut restore);
+    process::run(restore, passphrase).assert_ok();
+    node.start();
+    copy.token.clone_from(&original.token);
+    copy.nodes.push(node);
+    copy.wait_ready(0);
+    await_output(&copy, "status", "a restored cluster does not connect");
+    gateway.await_metric("argosy_gateway_ready_nodes 1");
+
+    cli(&copy, "node job resume").assert_ok();
+    gateway.await_state(&copy, "healthy");
+}
+
+#[test]
 fn clients_of_every_protocol_keep_their_addresses() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

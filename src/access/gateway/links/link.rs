@@ -41,6 +41,10 @@ pub(super) enum LinkError {
     OtherIdentity,
     #[error("the gateway has no valid token; get a new one with `argosy gateway rotate`")]
     NoToken,
+    #[error(
+        "a restored cluster does not connect to it yet; if the original cluster is down, run `argosy node job resume`"
+    )]
+    Restored,
     #[error("this node cannot decrypt its key for the gateway")]
     Key,
     #[error("failed to store the gateway's key: {0}")]
@@ -126,6 +130,10 @@ impl Link {
 
     /// Opens a connection and sends its first message.
     pub(super) async fn open(&self, request: &Request) -> Result<Tunnel, LinkError> {
+        // The gateway cannot tell a copy from the original, and would give it a share of the clients.
+        if self.node.view().operational.may_be_copy() {
+            return Err(LinkError::Restored);
+        }
         let keys = self.keys()?;
         let config = self.tls.get_or_try_init(async || {
             let context = Secret::context(Kind::Gateway, &self.gateway.name);

@@ -278,6 +278,7 @@ async fn handler_starts_at_its_creation_and_keeps_its_position_until_deleted() {
     node.record("b c");
     until("backlog", || node.report().backlog == 2).await;
     node.operate(OperationalOp::Reset {
+        is_restore: true,
         reason: "restored".to_owned(),
     });
     node.put(json!({ "max_attempts": 9 }));

@@ -103,6 +103,9 @@ pub struct Pause {
     pub reason: String,
     /// The time at which the jobs were paused.
     pub since: UnixMillis,
+    /// Whether a restore has paused them. The original cluster may still be running, so no node connects to a gateway.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_restore: bool,
 }
 
 impl Row for Pause {
@@ -205,7 +208,7 @@ pub enum OperationalOp {
     /// Lets jobs run again.
     Resume,
     /// Revokes all leases and pauses all jobs, because the cluster continues from a state that may be out of date.
-    Reset { reason: String },
+    Reset { reason: String, is_restore: bool },
     /// Records a checkpoint or the expiry of a part of a journal.
     Journal { journal: String, change: JournalOp },
     /// Uses a code or replaces the recovery codes of the `totp` object `name`, whose secret must be `id`.
@@ -256,6 +259,11 @@ impl OperationalOp {
 }
 
 impl OperationalState {
+    /// Returns whether the cluster was restored from a backup, and its jobs have not been resumed since.
+    pub fn may_be_copy(&self) -> bool {
+        self.pause.as_ref().is_some_and(|pause| pause.is_restore)
+    }
+
     /// Applies `operation` at log index `revision`, and appends the changed rows to `changes`.
     pub(crate) fn apply(
         &mut self,
@@ -274,6 +282,7 @@ impl OperationalState {
         let pause = |reason: &String| Pause {
             reason: reason.clone(),
             since: at,
+            is_restore: false,
         };
         match operation {
             OperationalOp::Assign { job, token, node } => {
@@ -311,11 +320,13 @@ impl OperationalState {
                 changes.push(self.set_pause(Some(pause)));
             }
             OperationalOp::Resume => changes.push(self.set_pause(None)),
-            OperationalOp::Reset { reason } => {
+            OperationalOp::Reset { reason, is_restore } => {
                 for (job, lease) in self.leases.clone().iter() {
                     changes.push(self.leases.put(job.clone(), assigned(None, Some(lease))));
                 }
-                changes.push(self.set_pause(Some(pause(reason))));
+                let mut pause = pause(reason);
+                pause.is_restore = *is_restore || self.may_be_copy();
+                changes.push(self.set_pause(Some(pause)));
                 self.journals.reset(changes);
                 self.shares.reset(changes);
             }

@@ -74,7 +74,10 @@ fn reset_revokes_leases_pauses_jobs_and_keeps_their_state() {
     fixture.apply_as_root(only(store(token, "1")));
     let reason = "restored".to_owned();
     assert_eq!(
-        fixture.apply_as_root(only(OperationalOp::Reset { reason })),
+        fixture.apply_as_root(only(OperationalOp::Reset {
+            reason,
+            is_restore: false
+        })),
         Outcome::Applied
     );
     assert_ne!(fixture.apply_as_root(only(store(token, "2"))), Outcome::Applied);

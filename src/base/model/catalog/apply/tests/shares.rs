@@ -76,7 +76,13 @@ fn deleting_the_owner_or_recovering_removes_links() {
         deletes: vec![key(Kind::Account, "alice")],
         ..Transaction::default()
     };
-    for removal in [delete, only(OperationalOp::Reset { reason: String::new() })] {
+    for removal in [
+        delete,
+        only(OperationalOp::Reset {
+            reason: String::new(),
+            is_restore: true,
+        }),
+    ] {
         let mut fixture = Fixture::new();
         let create = only(OperationalOp::Share(create("a", 200)));
         for transaction in [put("alice", account("files")), create, removal] {
