@@ -104,7 +104,8 @@ class Site:
                 location |= {"access_key_id": key["accessKeyId"], "secret_access_key": key["secretAccessKey"]}
                 location |= {"prefix": "some/prefix"} if "sealed" in name else {}
             item = {"kind": "storage", "name": name, "spec": {**location, "encryption": {"enabled": "sealed" in name}}}
-            argosy("apply --file -", input=json.dumps([item]))
+            # A restored node changes the storage too, when it encrypts the secrets again.
+            eventually("the storage", lambda item=item: argosy("apply --file - -o json", input=json.dumps([item])))
 
     def __enter__(self):
         pass
