@@ -224,6 +224,12 @@ fn small_files_take_few_requests_and_move_between_storages() {
         assert_eq!(count_requests(&relay) / 40, expected, "{line}");
     }
 
+    for number in 0..40 {
+        files.put(&site.key(&format!("in/{number}")), b"content");
+    }
+    site.login(0).sftp("rm in/*").assert_ok();
+    assert_eq!(count_requests(&relay) / 40, 2, "a wildcard");
+
     // `alias` is the same bucket at another address.
     cluster.create_storage("disk", "strict");
     cluster

@@ -79,6 +79,11 @@ pub const CLOCK_JUMP_GRACE_PERIOD: Duration = Duration::from_secs(3 * 24 * 3600)
 /// How long the services wait at startup for leftover staged uploads to be cleaned up.
 pub const STARTUP_CLEANUP_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// How long after its start the listing of a bucket answers the `lstat` calls of its client.
+pub const LISTING_TTL: Duration = Duration::from_secs(1);
+/// Maximum number of entries that are kept for that.
+pub const MAX_REMEMBERED_ENTRIES: usize = 4096;
+
 /// Maximum number of files that keep their tracking IDs when their folder is renamed.
 pub const MAX_MOVED_FILES: usize = 10_000;
 

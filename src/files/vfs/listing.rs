@@ -1,7 +1,7 @@
 //! Lists a folder in batches, merging the mounts in it with the entries on its storage.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use argosy_events::FileVerb;
 use argosy_model::access::Access;
@@ -12,9 +12,11 @@ use argosy_session::Session;
 use argosy_storage::names::is_reserved;
 use argosy_storage::{Backend, Folder, MountedPath, Policy};
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use super::context::{MountRelation, OpContext, authorize, is_mounted, mount_relation};
 use super::handle_limits::OpenSlot;
+use super::latest_listing::ListedEntries;
 use super::limits::MAX_BATCH_ENTRIES;
 use super::{Attributes, Entry, Vfs, VfsError};
 
@@ -25,6 +27,8 @@ pub struct Listing {
     mounts: BTreeMap<Bytes, Attributes>,
     /// `None` for a virtual folder.
     stored: Option<StoredFolder>,
+    /// Receives a copy of the entries that are returned.
+    pub(super) remembered: Weak<Mutex<ListedEntries>>,
 }
 
 struct StoredFolder {
@@ -67,6 +71,7 @@ impl Listing {
             context: context.clone(),
             mounts: mount_names(&access, path, context.inner.clock.now()),
             stored: None,
+            remembered: Weak::new(),
         };
         let Some(mounted) = context.locate(path)? else {
             return if relation == MountRelation::Ordinary {
@@ -94,6 +99,11 @@ impl Listing {
             _slot: slot,
         });
         Ok(listing)
+    }
+
+    /// Returns where the folder is stored, unless it is virtual.
+    pub(super) fn mounted(&self) -> Option<&MountedPath> {
+        self.stored.as_ref().map(|stored| &stored.mounted)
     }
 
     /// Gives the mounts their real attributes if they are on the storage of the listed folder.
@@ -145,6 +155,9 @@ impl Listing {
             if is_end || !entries.is_empty() {
                 break;
             }
+        }
+        if let Some(remembered) = self.remembered.upgrade() {
+            remembered.lock().add(&entries);
         }
         Ok(entries)
     }

@@ -15,6 +15,7 @@ mod fixture;
 mod handles;
 mod hash_copy;
 mod inspection;
+mod latest_listing;
 mod links;
 mod listing;
 mod mixed;

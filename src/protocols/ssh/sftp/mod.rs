@@ -139,6 +139,7 @@ pub async fn serve<O: ReplySink>(channel: SftpChannel<O>) -> SftpExit {
         session: channel.session.clone(),
         clock: channel.clock.clone(),
         link_first: channel.link_first,
+        latest_listing: Arc::default(),
     };
     let inbox = channel.inbox.clone();
     let mut worker = Worker {

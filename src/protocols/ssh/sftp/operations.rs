@@ -8,7 +8,7 @@ use argosy_protocol_core::error_log;
 use argosy_protocol_core::space::Space;
 use argosy_session::Session;
 use argosy_util::error::Explain;
-use argosy_vfs::{FsStats, OpenFile, OpenOptions, Vfs, VfsError};
+use argosy_vfs::{FsStats, LatestListing, OpenFile, OpenOptions, Vfs, VfsError};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use tokio::sync::Mutex;
@@ -54,6 +54,7 @@ pub(super) struct SftpContext {
     pub(super) session: Arc<Session>,
     pub(super) clock: Clock,
     pub(super) link_first: bool,
+    pub(super) latest_listing: Arc<LatestListing>,
 }
 
 pub(super) type RequestResult = Result<RequestOutcome, VfsError>;
@@ -66,6 +67,11 @@ pub(super) async fn execute(
     handles: RequestHandles,
     read_guard: Option<ReadGuard>,
 ) -> RequestOutcome {
+    let keeps_listing = match request {
+        Request::Opendir { .. } | Request::Readdir { .. } | Request::Lstat { .. } => true,
+        Request::Close { .. } => matches!(handles.primary, Some(OpenHandle::Folder(_))),
+        _ => false,
+    };
     let result = if let Err(reason) = context.session.check() {
         Err(VfsError::Revoked(reason))
     } else {
@@ -83,6 +89,9 @@ pub(super) async fn execute(
         }
     };
     drop(read_guard);
+    if !keeps_listing {
+        context.latest_listing.forget();
+    }
     result.unwrap_or_else(|error| RequestOutcome::Reply(error_reply(id, &error, &context)))
 }
 
@@ -235,7 +244,7 @@ async fn execute_path_request(context: &SftpContext, id: u32, request: Request) 
         }
         Request::Opendir { path } => {
             let path = parse_path(context, &path)?;
-            let listing = vfs.list(session, &path).await?;
+            let listing = context.latest_listing.list(vfs, session, &path).await?;
             let attributes = vfs.attributes(session, &path, true).await?;
             let folder = listing::FolderReader::new(listing, &attributes, session.account(), context.clock.now());
             Ok(RequestOutcome::Opened(
@@ -307,7 +316,14 @@ async fn execute_path_change(context: &SftpContext, request: Request) -> Result<
 
 async fn stat(context: &SftpContext, id: u32, path: &Bytes, follow: bool) -> RequestResult {
     let path = parse_path(context, path)?;
-    let attributes = context.vfs.attributes(&context.session, &path, follow).await?;
+    let attributes = if follow {
+        context.vfs.attributes(&context.session, &path, true).await?
+    } else {
+        context
+            .latest_listing
+            .lstat(&context.vfs, &context.session, &path)
+            .await?
+    };
     Ok(RequestOutcome::Reply(wire::attributes(
         id,
         &listing::to_wire(&attributes),
