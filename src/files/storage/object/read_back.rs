@@ -26,11 +26,17 @@ fn read_request(key: &str, range: &Range<u64>) -> RawRequest {
 }
 
 impl Client {
-    /// Fails unless the store can return `range` of the object at `key`.
+    /// Fails unless the store can return `range`, which ends where the object at `key` does.
     pub async fn read_back(&self, key: &str, range: Range<u64>) -> Result<(), ObjectError> {
         for start in range.clone().step_by(MAX_READ_BYTES as usize) {
             let piece = start..range.end.min(start + MAX_READ_BYTES);
-            let request = read_request(key, &piece).retry_for(READ_BACK_RETRY_TIMEOUT);
+            // For a range, Garage first fetches the list of blocks from another site.
+            let request = if piece == (0..range.end) {
+                RawRequest::new(Method::GET, key)
+            } else {
+                read_request(key, &piece)
+            };
+            let request = request.retry_for(READ_BACK_RETRY_TIMEOUT);
             let cause = match self.send_direct(&request).await {
                 Ok(response) if response.body.len() as u64 == piece.end - start => continue,
                 Ok(_) => "the content is too short".to_owned(),

@@ -52,8 +52,9 @@ async fn content_that_the_store_has_lost_replaces_no_file() {
     let server = ObjectServer::start(Flavor::Garage);
     let [node, _] = nodes_of(&server.bucket());
     let any_size = 1..u64::MAX;
-    // One request, a whole part, and a last part that is too small to be copied.
+    // One block, one request, a whole part, and a last part that is too small to be copied.
     for (size, lost) in [
+        (10_000, any_size.clone()),
         (2 * MIB + 1, any_size.clone()),
         (PART, any_size),
         (PART + 100, 100..101),
