@@ -119,7 +119,9 @@ impl Client {
     ) -> Result<(Option<Node>, Option<Node>), ObjectError> {
         let mut keys = [self.key_of(from)?, self.key_of(to)?];
         keys.sort();
-        if keys[1].strip_prefix(&keys[0]).is_none_or(|suffix| suffix.contains('/')) {
+        // On Garage, a source that is listed must be looked up anyway.
+        let is_coordinated = self.coordination.get() == Some(&Coordination::Cluster);
+        if is_coordinated || keys[1].strip_prefix(&keys[0]).is_none_or(|suffix| suffix.contains('/')) {
             return tokio::try_join!(self.lookup(from), self.lookup_target(to));
         }
         let page = self.list_names(&keys[0]).await?;
