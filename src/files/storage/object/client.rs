@@ -24,6 +24,7 @@ use object_store::azure::AzureCredentialProvider;
 use object_store::gcp::GcpCredentialProvider;
 
 use super::cache::Cache;
+use super::conditions::EarlyClaim;
 use super::limits::{MAX_KEY_BYTES, MAX_NAME_BYTES, RETRY_TIMEOUT};
 use super::request::{Claiming, Condition, RawRequest, RawResponse};
 use super::space::{Buffered, FreeSpace, InFlight, SpaceError};
@@ -422,6 +423,16 @@ impl Client {
 
     /// Deletes `object` unless its key holds another version by now. Returns whether the key is free.
     pub async fn delete_if_unchanged(&self, object: &ObjectVersion, claiming: Claiming) -> Result<bool, ObjectError> {
+        self.delete_with_claim(object, claiming, None).await
+    }
+
+    /// Like [`delete_if_unchanged`](Self::delete_if_unchanged), for a caller that may have the claim already.
+    pub async fn delete_with_claim(
+        &self,
+        object: &ObjectVersion,
+        claiming: Claiming,
+        claim: Option<EarlyClaim>,
+    ) -> Result<bool, ObjectError> {
         let modified = (!object.key.ends_with('/')).then_some(object.modified);
         let version = match self.coordination(RETRY_TIMEOUT).await? {
             Coordination::Cluster => Condition::Version(object.etag.clone()),
@@ -438,6 +449,7 @@ impl Client {
             .only_if(&version)
             .claiming(claiming);
         request.modified = modified;
+        request.claim = claim;
         match self.send(request).await {
             Ok(_) | Err(ObjectError::NotFound) => Ok(true),
             Err(ObjectError::Precondition) => Ok(false),

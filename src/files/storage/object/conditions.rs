@@ -5,6 +5,8 @@
 //! claim in cluster time. So wherever the node or its request is delayed, the store refuses the change once the claim has
 //! ended. No claim is granted while these clocks differ by more than its margin covers.
 
+use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_model::clock::UnixMillis;
@@ -15,6 +17,7 @@ use argosy_util::error::Message;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use http::{Method, StatusCode};
+use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use super::ClaimError;
@@ -41,6 +44,29 @@ const MAX_CONDITIONAL_BODY_BYTES: u64 = 16 * 1024;
 
 /// Runs under the claim, just before each attempt of a change. The argument says whether an object is at the key.
 pub type BeforeChange<'a> = &'a (dyn Fn(bool) -> BoxFuture<'a, Result<(), ObjectError>> + Sync);
+
+/// A claim that was acquired ahead of its change, which takes it over. An unused one is released with its last clone.
+#[derive(Clone)]
+pub struct EarlyClaim {
+    guard: Arc<Mutex<Option<KeyGuard>>>,
+    /// The time until which the store may accept the change.
+    expires: UnixMillis,
+}
+
+impl fmt::Debug for EarlyClaim {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("EarlyClaim").finish_non_exhaustive()
+    }
+}
+
+/// The claims with which the rename of a file starts. The copy and the deletion acquire those that are missing.
+#[derive(Default)]
+pub(super) struct RenameClaims {
+    /// Makes other renames of the source wait, so that only one of them finds it.
+    _rename: Option<KeyGuard>,
+    pub(super) target: Option<EarlyClaim>,
+    pub(super) source: Option<EarlyClaim>,
+}
 
 pub fn random_id() -> Result<u64, ObjectError> {
     random()
@@ -174,7 +200,7 @@ impl Client {
         request: &'a RawRequest,
         before: Option<BeforeChange<'b>>,
     ) -> Result<Change<'a, 'b>, ObjectError> {
-        Ok(Change {
+        let mut change = Change {
             client: self,
             request,
             before,
@@ -183,20 +209,60 @@ impl Client {
             ttl: SIGNATURE_TTL,
             was_sent: false,
             purpose: Purpose::Change,
-        })
+            early_expiry: None,
+        };
+        if let Some(claim) = &request.claim
+            && let Some(guard) = claim.guard.lock().take()
+        {
+            change.guard = guard;
+            change.early_expiry = Some(claim.expires);
+        }
+        Ok(change)
     }
 
-    /// Makes other renames of the object at `key` wait until the guard is dropped, so that only one of them finds it.
-    pub(super) async fn claim_rename(&self, key: &str) -> Result<Option<KeyGuard>, ObjectError> {
+    /// Makes one attempt to claim `key`.
+    async fn try_claim(&self, key: &str, purpose: Purpose) -> Option<EarlyClaim> {
+        if !self.coordinator.has_quorum() {
+            return None;
+        }
+        let request = RawRequest::new(Method::HEAD, key);
+        let mut change = self.begin(&request, None).ok()?;
+        change.purpose = purpose;
+        let now = self.transport.clock.now();
+        let expires = self.transport.store_time() + change.ttl;
+        change.claim(now).await.ok()?;
+        let guard = Arc::new(Mutex::new(Some(change.guard)));
+        Some(EarlyClaim { guard, expires })
+    }
+
+    /// Waits for other renames of `source`. Requests the claims on both keys at the same time, which saves two commits.
+    pub(super) async fn claim_rename(&self, source: &str, target: &str) -> Result<RenameClaims, ObjectError> {
         if !self.is_coordinated().await? {
-            return Ok(None);
+            return Ok(RenameClaims::default());
         }
         // No file has this key, so two renames in opposite directions do not wait for each other.
-        let request = RawRequest::new(Method::HEAD, &format!("{key}\0")).claiming(Claiming::IfPossible);
+        let mut request = RawRequest::new(Method::HEAD, &format!("{source}\0")).claiming(Claiming::IfPossible);
+        let (rename, mut target, mut source) = tokio::join!(
+            self.try_claim(&request.key, Purpose::Rename),
+            self.try_claim(target, Purpose::Change),
+            self.try_claim(source, Purpose::Change),
+        );
+        // Waiting for a claim while holding that of a later step could deadlock.
+        if rename.is_none() {
+            target = None;
+        }
+        if target.is_none() {
+            source = None;
+        }
+        request.claim = rename;
         let mut change = self.begin(&request, None)?;
         change.purpose = Purpose::Rename;
         change.wait_for_key().await?;
-        Ok(Some(change.guard))
+        Ok(RenameClaims {
+            _rename: Some(change.guard),
+            target,
+            source,
+        })
     }
 
     /// Sends a change while nothing conflicts with it, and checks its condition before each attempt.
@@ -233,6 +299,8 @@ struct Change<'a, 'b> {
     purpose: Purpose,
     retry: Retry,
     ttl: Duration,
+    /// The expiry that an [`EarlyClaim`] allows for the first attempt.
+    early_expiry: Option<UnixMillis>,
     /// Whether an attempt may have taken effect.
     was_sent: bool,
 }
@@ -240,6 +308,12 @@ struct Change<'a, 'b> {
 impl Change<'_, '_> {
     /// Waits until the key may be changed, and returns the time until which the store may accept the change.
     async fn wait_for_key(&mut self) -> Result<UnixMillis, ClaimError> {
+        if let Some(expires) = self.early_expiry.take()
+            && self.client.transport.store_time() + DATE_ERROR < expires
+            && self.client.check_clock().is_ok()
+        {
+            return Ok(expires);
+        }
         let claiming = self.request.claiming;
         let mut failures = 0;
         loop {

@@ -21,21 +21,22 @@ const CONTENT_HEADERS: [&str; 5] = [
     "content-type",
 ];
 
+/// Returns the request for [`Client::copy_if`] that copies to the key `target`.
+pub fn copy_request(target: &str, replace: bool) -> RawRequest {
+    let condition = if replace { Condition::Any } else { Condition::Absent };
+    // Under a claim, nobody removes the copy before it is verified, which would repeat it.
+    RawRequest::new(Method::PUT, target)
+        .claiming(Claiming::IfPossible)
+        .only_if(&condition)
+}
+
 impl Client {
     /// Copies `source` to the key `target`, where it appears atomically. Returns the entity tag of the copy.
     ///
     /// # Errors
     /// Returns [`ObjectError::Precondition`] if the source has changed, or if the target exists and `replace` is false.
     pub async fn copy(&self, source: &ObjectVersion, target: &str, replace: bool) -> Result<String, ObjectError> {
-        let condition = if replace { Condition::Any } else { Condition::Absent };
-        // Under a claim, nobody removes the copy before it is verified, which would repeat it.
-        self.copy_if(
-            source,
-            RawRequest::new(Method::PUT, target)
-                .claiming(Claiming::IfPossible)
-                .only_if(&condition),
-        )
-        .await
+        self.copy_if(source, copy_request(target, replace)).await
     }
 
     /// Like [`copy`](Self::copy), with the target and the condition of `put`.

@@ -6,9 +6,10 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use argosy_util::error::Message;
-use futures_util::{StreamExt, stream};
+use futures_util::{FutureExt, StreamExt, stream};
 
 use super::client::{Client, ListQuery, ObjectError, ObjectVersion, folder_prefix};
+use super::copy::copy_request;
 use super::limits::{CONCURRENT_RENAMES, MAX_KEY_BYTES, MAX_RENAMED_OBJECTS, PAGE_KEYS};
 use super::request::Claiming;
 use super::tree::parent;
@@ -17,14 +18,16 @@ use crate::StorageError;
 impl Client {
     /// Moves a file. If it is replaced meanwhile, the new version stays under the old name.
     pub async fn rename_file(&self, source: &ObjectVersion, target: &str, replace: bool) -> Result<(), StorageError> {
-        let _claim = self.claim_rename(&source.key).await?;
+        let mut claims = self.claim_rename(&source.key, target).boxed().await?;
+        let mut put = copy_request(target, replace);
+        put.claim = claims.target.take();
         let keep_parent = async {
             if parent(&source.key) == parent(target) {
                 return Ok(());
             }
             self.keep_parent(&source.key).await
         };
-        let (copied, kept) = tokio::join!(self.copy(source, target, replace), keep_parent);
+        let (copied, kept) = tokio::join!(self.copy_if(source, put), keep_parent);
         match copied {
             Err(ObjectError::Precondition) if !replace && self.head(target).await?.is_some() => {
                 return Err(StorageError::Exists);
@@ -32,7 +35,8 @@ impl Client {
             result => result?,
         };
         kept?;
-        self.delete_if_unchanged(source, Claiming::IfPossible).await?;
+        self.delete_with_claim(source, Claiming::IfPossible, claims.source.take())
+            .await?;
         Ok(())
     }
 

@@ -11,6 +11,7 @@ use http::{HeaderMap, Method};
 use object_store::client::HttpRequestBody;
 
 use super::client::{ObjectError, malformed};
+use super::conditions::EarlyClaim;
 use super::limits::RETRY_TIMEOUT;
 use super::wire;
 
@@ -60,6 +61,8 @@ pub struct RawRequest {
     /// Adds a time to the condition where the cluster checks it. Another upload of the same content has the same entity tag.
     pub modified: Option<UnixMillis>,
     pub claiming: Claiming,
+    /// The claim on `key`, if the caller has it already.
+    pub claim: Option<EarlyClaim>,
     /// A header, and the value that the object has there once this request has taken effect.
     pub result_header: Option<(&'static str, String)>,
     /// Zero for a single attempt.
@@ -82,6 +85,7 @@ impl RawRequest {
             condition: Condition::Any,
             modified: None,
             claiming: Claiming::Never,
+            claim: None,
             result_header: None,
             retry_timeout: RETRY_TIMEOUT,
             accepts_own_conflict: false,

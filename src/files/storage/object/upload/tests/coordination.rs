@@ -331,3 +331,39 @@ async fn conflict_after_a_lost_response_is_an_unknown_outcome() {
         node.assert_content("log", b"abc");
     }
 }
+
+#[tokio::test]
+#[ignore = "needs Garage"]
+async fn rename_holds_no_claim_on_its_source_while_it_waits_for_its_target() {
+    let [node, _] = nodes(Flavor::Garage);
+    let client = node.backend.client().await.unwrap();
+    let first = client.claim_rename("a", "b").await.unwrap();
+    assert!(first.target.is_some() && first.source.is_some());
+    let second = client.claim_rename("c", "b").await.unwrap();
+    assert!(second.target.is_none() && second.source.is_none());
+    assert!(client.claim_rename("d", "c").await.unwrap().target.is_some());
+    drop(first);
+    assert!(client.claim_rename("b", "a").await.unwrap().source.is_some());
+}
+
+#[tokio::test]
+#[ignore = "full: waits for a claim to expire"]
+async fn paused_rename_spares_a_source_that_was_replaced_after_its_claim() {
+    let [node, other] = nodes(Flavor::Garage);
+    let source = node.at("file");
+    let target = node.at("renamed").mounted;
+    node.bucket.put("file", b"old");
+    let (arrival, release) = hold(&node, |request| {
+        request.method == "DELETE" && request.target.contains("/file?")
+    });
+    let mut rename = node.backend.rename(&source, &target, true);
+    tokio::select! {
+        _ = &mut rename => panic!("the request was not held"),
+        _ = arrival => {}
+    }
+    publish(other.start("file", "ct", 0, b"new").await).await.unwrap();
+    drop(release);
+    assert!(rename.await.is_ok());
+    node.assert_content("file", b"new");
+    node.assert_content("renamed", b"old");
+}
