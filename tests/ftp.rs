@@ -244,8 +244,8 @@ fn logins_transfers_and_changes_are_journaled() {
             ),
             (12, "session-ended", json!({"bytes_in": 5})),
             (
-                20,
-                "file-uploaded",
+                34,
+                "file-arrived",
                 json!({"path": "/new", "bytes": 5, "outcome": "success"}),
             ),
             (

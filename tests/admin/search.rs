@@ -42,9 +42,9 @@ fn any_node_says_who_downloaded_a_file() {
             (&json!(account.name), &json!("n2"))
         );
     }
-    let transfers = format!("--type file-uploaded --type file-downloaded --path /{}", account.name);
+    let transfers = format!("--type file-arrived --type file-downloaded --path /{}", account.name);
     let both = search(&cluster, 2, &format!("{transfers} --oldest-first"), 2);
-    assert_eq!(both[0]["event"], "file-uploaded");
+    assert_eq!(both[0]["event"], "file-arrived");
     assert_eq!(search(&cluster, 2, &format!("{transfers} --limit 1"), 1), both[1..]);
     let by_address = format!("{transfers} --address {}", uploader.source_ip);
     assert_eq!(search(&cluster, 2, &by_address, 1), both[..1]);

@@ -513,7 +513,7 @@ fn tenant_administrator_runs_own_transfers_within_the_limits() {
     });
     let events = fiona.run("events search -o json");
     assert!(
-        events.contains("file-uploaded") && events.contains("transfer-delivered") && !events.contains("node-started"),
+        events.contains("file-arrived") && events.contains("transfer-delivered") && !events.contains("node-started"),
         "{events}"
     );
     assert!(fiona.run("history").contains("erp") && fiona.run("report volume").contains("acme"));

@@ -21,7 +21,7 @@ def generate(folder, count, start, seconds):
         for sequence in range(first, min(first + SEGMENT_EVENTS, count + 1)):
             user = 0 if sequence % 2 else rng.randrange(1, 1001)
             account = "user%d" % user if user else "busy"
-            number, event = (21, "file-downloaded") if sequence % 4 == 0 else (20, "file-uploaded")
+            number, event = (21, "file-downloaded") if sequence % 4 == 0 else (34, "file-arrived")
             if sequence % 100_000 == 1:
                 number, event = 24, "file-deleted"
             at, path = start + sequence * seconds / count, "/inbox/INV-%08d.csv" % sequence
@@ -34,26 +34,24 @@ def generate(folder, count, start, seconds):
 
 
 def generate_files(folder, count, start, seconds):
-    """Writes a valid journal with four events for each file, from its upload to the archive. One file in 1,000 fails."""
+    """Writes a valid journal with three events for each file, from its upload to the archive. One file in 1,000 fails."""
     folder.mkdir(parents=True)
     rng, previous = random.Random(1), "0" * 64
     for first in range(0, count, SEGMENT_EVENTS):
         lines = []
-        for number in range(first, min(first + SEGMENT_EVENTS, count), 4):
-            at, account = start + number * seconds / count, "user%d" % rng.randrange(1, 1001) if number % 8 else "busy"
-            path = "/%s/INV-%08d.csv" % (account, number // 4)
+        for number in range(first, min(first + SEGMENT_EVENTS, count), 3):
+            at, account = start + number * seconds / count, "user%d" % rng.randrange(1, 1001) if number % 6 else "busy"
+            path = "/%s/INV-%08d.csv" % (account, number // 3)
             common = ('"time":"%s.%03d+00:00","node":"former","severity":"info","outcome":"success","account":"%s","sender":"%s",'
                       '"tracking_id":"%08x%s","size":4096,"sha256":"%s","storage":"files","path":"%s"') % (
                 time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(at)), at % 1 * 1000, account, account, int(at), previous[:12], previous, path)
-            transfer = '"transfer":"push%d","destinations":["erp:/in"]' % (number // 4 % 20)
+            transfer = '"transfer":"push%d","destinations":["erp:/in"]' % (number // 3 % 20)
             session = '"peer":"192.0.2.7:1","service":"sftp","protocol":"sftp","session":"%032x","bytes":4096,"duration_us":1' % number
-            events = ['"file-uploaded","storage_path":"%s"' % path,
-                      '"file-arrived","via":"upload","storage_path":"%s","pending":[{%s}]' % (path, transfer),
+            events = ['"file-arrived","via":"upload","storage_path":"%s","pending":[{%s}],%s' % (path, transfer, session),
                       '"transfer-delivered",%s,"destination":"erp:/in","target_storage":"erp","target":"/in%s"' % (transfer, path),
                       '"transfer-completed",%s,"action":"archived","target_storage":"archive","target":"%s"' % (transfer, path)]
-            events[:2] = [event + "," + session for event in events[:2]]
             if rng.randrange(1000) == 0:
-                events[2:] = ['"transfer-%s",%s,"reason":"denied","attempts":1,"retry_at":"2027-01-01T00:00:00Z"' % (name, transfer) for name in ("retrying", "failed")]
+                events[1:] = ['"transfer-%s",%s,"reason":"denied","attempts":1,"retry_at":"2027-01-01T00:00:00Z"' % (name, transfer) for name in ("retrying", "failed")]
             for sequence, event in enumerate(events, number + 1):
                 line = '{"id":"%s-%d",%s,"event":%s,"prev_hash":"%s"' % (JOURNAL, sequence, common, event, previous)
                 previous = hashlib.sha256(line.encode()).hexdigest()

@@ -59,7 +59,7 @@ fn metrics_match_client_activity() {
         let labels = format!("cause=\"{cause}\",operation=\"{name}\",outcome=\"{outcome}\"");
         format!("argosy_operations_total{{{labels},protocol=\"sftp\",service=\"sftp\"}}")
     };
-    check(&operations("none", "file-uploaded", "success"), 1.0);
+    check(&operations("none", "file-arrived", "success"), 1.0);
     check(&operations("none", "file-downloaded", "success"), 2.0);
     check(&operations("not-found", "file-deleted", "error"), 1.0);
     std::fs::rename(cluster.path("files"), cluster.path("away")).unwrap();
@@ -69,10 +69,10 @@ fn metrics_match_client_activity() {
     check(sessions, 0.0);
     let transfers =
         |suffix: &str, name: &str| format!("argosy_upload_download_duration_seconds_{suffix}{{operation=\"{name}\"}}");
-    check(&transfers("count", "file-uploaded"), 1.0);
+    check(&transfers("count", "file-arrived"), 1.0);
     check(&transfers("count", "file-downloaded"), 2.0);
     for line in [
-        transfers("sum", "file-uploaded").as_str(),
+        transfers("sum", "file-arrived").as_str(),
         transfers("sum", "file-downloaded").as_str(),
         "argosy_storage_fsync_duration_seconds_count{storage=\"files\"}",
         "argosy_storage_fsync_duration_seconds_sum{storage=\"files\"}",

@@ -312,7 +312,7 @@ fn events_have_unique_ids_and_full_context() {
         "login-accepted",
         "login-failed",
         "session-ended",
-        "file-uploaded",
+        "file-arrived",
         "file-downloaded",
         "folder-created",
         "renamed",
@@ -342,7 +342,7 @@ fn events_have_unique_ids_and_full_context() {
         "event IDs are not unique: {:?}",
         events.first()
     );
-    let upload = events.iter().find(|event| has_name(event, "file-uploaded")).unwrap();
+    let upload = events.iter().find(|event| has_name(event, "file-arrived")).unwrap();
     let upload_json = upload.to_string();
     for part in ["/up", &account.name, &login.source_ip.to_string(), "n1", "sftp"] {
         assert!(upload_json.contains(part), "`{part}` is missing from {upload_json}");

@@ -126,7 +126,7 @@ fn hostile_names_are_inert_in_pages_and_exports() {
     );
 
     let page = client
-        .get("/console/activity?path=onerror&type=file-uploaded")
+        .get("/console/activity?path=onerror&type=file-arrived")
         .assert_ok()
         .text();
     let id = page.split("data-event=\"").nth(1).unwrap().split('"').next().unwrap();

@@ -141,7 +141,7 @@ fn dispatch_with_an_arrival_mail() {
     console.go_to("orders", "Orders.csv");
     console.open(&format!("/console/activity?account={}", account.name));
     console.wait_until(
-        "/uploaded Orders.csv/.test(document.body.innerText) && !/has arrived/.test(document.body.innerText)",
+        "/Orders.csv has arrived/.test(document.body.innerText) && !/is done with/.test(document.body.innerText)",
     );
     console.open("/console/storages/files");
     console.wait_for_text("Transfer dispatch");

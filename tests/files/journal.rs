@@ -28,8 +28,11 @@ fn killed_node_keeps_acknowledged_events_and_reports_gap() {
     Login::new(&cluster, &account, 0).sftp(&commands).assert_ok();
     cluster.nodes[0].kill();
     let before = read_journal(&cluster, 0);
-    for name in ["file-uploaded", "renamed"] {
-        assert!(before.iter().any(|event| event["event"] == name), "{name}: {before:?}");
+    for name in ["file-arrived", "renamed"] {
+        let is_recorded = before
+            .iter()
+            .any(|event| event["event"] == name && event["path"] == "/a");
+        assert!(is_recorded, "{name}: {before:?}");
     }
     // Only the first of these starts follows an unclean stop.
     for _ in 0..2 {
@@ -105,7 +108,7 @@ fn full_journal_disk_refuses_or_continues_and_recovers() {
     upload("recovered").assert_ok();
     // The queue has kept the events of the outage.
     let mut events = await_event(&cluster, 0, |event| event["reason_code"] == "journal-failed");
-    events.retain(|event| event["event"] == "file-uploaded");
+    events.retain(|event| event["event"] == "file-arrived");
     let paths: Vec<_> = events.iter().map(|event| &event["path"]).collect();
     assert_eq!(paths, ["/continued", "/continued-again", "/recovered"]);
     assert!(!cluster.path("files").join(&account.name).join("refused").exists());

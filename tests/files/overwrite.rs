@@ -191,7 +191,8 @@ fn await_upload_events(cluster: &Cluster, account: &Account, count: usize) -> Ve
     eventually("the upload ends", limits::LINE, || {
         let mut events = read_journal(cluster, 0);
         events.retain(|event| {
-            event["account"] == account.name.as_str() && event["event"].as_str().unwrap().contains("upload")
+            let is_upload = event["via"] == "upload" || event["event"].as_str().unwrap().contains("upload");
+            event["account"] == account.name.as_str() && is_upload
         });
         if events.len() >= count {
             Ok(events)
@@ -354,7 +355,7 @@ fn finished_scp_replaces_file_as_one_upload() {
         let events = await_upload_events(&shared, &account, index + 1);
         assert_eq!(events.len(), index + 1, "{events:?}");
         let event = &events[index];
-        assert!(event["event"] == "file-uploaded" && event["bytes"] == size, "{event}");
+        assert!(event["event"] == "file-arrived" && event["bytes"] == size, "{event}");
     }
 }
 

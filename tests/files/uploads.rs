@@ -141,7 +141,7 @@ fn unclosed_upload_is_reported_and_published_only_on_request() {
             let mut events = read_journal(&shared, 0);
             events.retain(|event| {
                 event["account"] == account.name.as_str()
-                    && (event["event"] == "file-uploaded" || event["event"] == "upload-aborted")
+                    && (event["event"] == "file-arrived" || event["event"] == "upload-aborted")
             });
             if events.len() == 6 {
                 Ok(events)
@@ -153,7 +153,7 @@ fn unclosed_upload_is_reported_and_published_only_on_request() {
             let name = &event["path"].as_str().unwrap()[1..];
             let published = name == "close-not-awaited" || publish && logged_out.contains(&name);
             let expected = if published {
-                (json!("file-uploaded"), json!("success"), Some(b"content".to_vec()))
+                (json!("file-arrived"), json!("success"), Some(b"content".to_vec()))
             } else {
                 (json!("upload-aborted"), json!("aborted"), None)
             };

@@ -251,7 +251,7 @@ fn clients_of_every_protocol_keep_their_addresses() {
         }
     }
     await_event(&cluster, "file-downloaded", |event| event["path"] == "/https1");
-    for event in ["login-accepted", "file-uploaded", "session-ended"]
+    for event in ["login-accepted", "file-arrived", "session-ended"]
         .into_iter()
         .flat_map(|name| events(&cluster, name))
     {
@@ -444,7 +444,7 @@ fn failure_never_looks_like_the_end_of_a_file() {
     gateway.process.as_mut().unwrap().kill();
     assert!(std::io::copy(&mut stalled_data, &mut std::io::sink()).is_err());
     await_event(&cluster, "upload-aborted", |event| event["path"] == "/interrupted");
-    assert_eq!(events(&cluster, "file-uploaded").first(), None);
+    assert_eq!(events(&cluster, "file-arrived").first(), None);
 
     await_event(&cluster, "gateway-down", |event| event["gateway"] == "dmz-1");
     assert_refused(cli(&cluster, "status"), "gateway dmz-1: no connection from n1");

@@ -331,7 +331,7 @@ fn events_record_scp_protocol_and_byte_counts() {
         let own = own.filter(|event| event["protocol"] == "scp" && !event["path"].is_null());
         let own: Vec<_> = own.collect();
         let has_transfer = |number: u64| own.iter().any(|event| event["number"] == number && event["bytes"] == 5);
-        if own.iter().all(|event| event["path"] == "/new") && has_transfer(20) && has_transfer(21) {
+        if own.iter().all(|event| event["path"] == "/new") && has_transfer(34) && has_transfer(21) {
             Ok(())
         } else {
             Err(format!("{own:?}"))

@@ -18,7 +18,7 @@ use crate::support::{Account, Cluster, Login, eventually, limits};
 /// The names contain the separators and escapes of JSON, SQL, CSV, syslog and CEF.
 const HOSTILE_USER: &str = "=1+1,\"');-- \\u0000\\\0|\r\n9 <0>1 suser=root \u{1f600}";
 const HOSTILE_PATH: &str = "/a,\"');-- $1 ?|\n9 <0>1 suser=root \u{1f600}";
-const EVENTS: [&str; 3] = ["login-failed", "file-uploaded", "file-open-failed"];
+const EVENTS: [&str; 3] = ["login-failed", "file-arrived", "file-open-failed"];
 
 /// Events by ID.
 type Events = BTreeMap<String, Value>;

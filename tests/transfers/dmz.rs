@@ -139,7 +139,7 @@ fn upload_is_dispatched_scanned_encrypted_pushed_and_reported_although_a_node_fa
     let uploaded = format!("{inbox}/invoice.pdf");
     let dispatched = format!("{outbox}/invoice.pdf");
     let expected = [
-        json!({"event": "file-uploaded", "account": dispatch.name, "storage_path": uploaded}),
+        json!({"event": "file-arrived", "account": dispatch.name, "storage_path": uploaded}),
         json!({"event": "transfer-delivered", "path": uploaded, "target": dispatched}),
         json!({"event": "transfer-step", "step": "scan", "storage_path": dispatched}),
         json!({"event": "transfer-step", "step": "pgp-encrypt", "storage_path": dispatched}),

@@ -117,7 +117,7 @@ fn file_keeps_its_id_across_nodes_and_is_resent_from_the_archive() {
         &cluster,
         &format!("--account {} --tracking-id {}", transfer.name, id(&row)),
     );
-    for name in "file-uploaded file-moved renamed file-arrived transfer-delivered transfer-completed file-deleted resend-requested".split(' ') {
+    for name in "upload-stored file-moved renamed file-arrived transfer-delivered transfer-completed file-deleted resend-requested".split(' ') {
 assert!(events.iter().any(|event| event["event"] == name && event["sender"] == *transfer.name), "{name}: {events:?}");
 }
 

@@ -222,7 +222,7 @@ mod tests {
             (
                 json!({ "events": ["renamed", "file_uploded"] }),
                 "events[1]",
-                "file-uploaded?",
+                "file-arrived?",
             ),
             (json!({ "exclude_events": ["xyz"] }), "exclude_events[0]", "events.md"),
             (json!({ "protocols": ["ssh"] }), "protocols[0]", "sftp, scp"),

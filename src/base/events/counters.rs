@@ -10,8 +10,9 @@ use super::metrics::{Counter, CounterVec, HistogramVec, Metrics};
 use super::{Event, EventOutcome, ReasonCode};
 
 /// Operations whose duration is that of an upload or download.
-const TRANSFERS: [&str; 6] = [
-    "file-uploaded",
+const TRANSFERS: [&str; 7] = [
+    "file-arrived",
+    "upload-stored",
     "file-edited",
     "file-downloaded",
     "upload-aborted",
@@ -197,13 +198,15 @@ impl Counters {
                 let outcome = code.outcome().as_str();
                 let labels = [cause, name, outcome, operation.protocol, operation.service.as_str()];
                 self.operations.with(labels).add(1);
-                match (operation.verb, operation.details.share.is_some()) {
-                    (crate::FileVerb::Downloaded, true) => self.shares.with(["downloaded"]).add(1),
-                    (crate::FileVerb::Uploaded, true) => self.shares.with(["uploaded"]).add(1),
-                    _ => {}
+                if operation.details.share.is_some() {
+                    if operation.verb == crate::FileVerb::Downloaded {
+                        self.shares.with(["downloaded"]).add(1);
+                    } else if operation.is_published_upload() {
+                        self.shares.with(["uploaded"]).add(1);
+                    }
                 }
-                // An arrival repeats the duration of the operation that caused it.
-                if operation.outcome == EventOutcome::Success && operation.verb != crate::FileVerb::Arrived {
+                // An indirect arrival repeats the duration of the operation that caused it.
+                if operation.outcome == EventOutcome::Success && !operation.is_indirect_arrival() {
                     let histogram = if TRANSFERS.contains(&name) {
                         &self.transfer_duration
                     } else {

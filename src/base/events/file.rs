@@ -65,6 +65,20 @@ impl FileOperation {
         ))
     }
 
+    /// Returns whether this is the one event that records the end of a successful upload, under any name.
+    pub fn is_published_upload(&self) -> bool {
+        match self.verb {
+            FileVerb::Arrived => self.details.via == Some(ArrivalRoute::Upload),
+            FileVerb::UploadStored => true,
+            _ => false,
+        }
+    }
+
+    /// Returns whether this is the arrival after a rename, edit, copy or link, which has an event of its own.
+    pub fn is_indirect_arrival(&self) -> bool {
+        self.verb == FileVerb::Arrived && !self.is_published_upload()
+    }
+
     /// Returns whether a client has downloaded the whole file.
     pub fn is_complete_download(&self) -> bool {
         self.verb == FileVerb::Downloaded
@@ -247,10 +261,10 @@ macro_rules! file_verbs {
 }
 
 file_verbs! {
-    /// An upload was published, possibly under a temporary name.
-    #[event(20, "file-uploaded")]
+    /// An upload was stored but has not arrived yet, usually because its name is temporary. Other uploads are `file-arrived`.
+    #[event(20, "upload-stored")]
     #[sentence(Always, "{user} uploaded {file}", "You uploaded {file}")]
-    Uploaded,
+    UploadStored,
     /// A download ended.
     #[event(21, "file-downloaded")]
     #[sentence(OnSuccess, "{user} downloaded {file}", "{file} was downloaded")]
@@ -300,7 +314,7 @@ file_verbs! {
     /// A client requested the checksum of a file by its path, or the server finished a `sha256` in the background.
     #[event(33, "file-hashed")]
     Hashed,
-    /// A complete file appeared under a name that is not temporary. See [File events](../concepts/file-events.md).
+    /// A complete file was uploaded or otherwise appeared under a name that is not temporary. See [File events](../concepts/file-events.md).
     #[event(34, "file-arrived")]
     #[sentence(Always, "{file} has arrived from {user}", "We have received {file}")]
     Arrived,

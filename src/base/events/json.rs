@@ -205,7 +205,7 @@ mod tests {
             code: ReasonCode::AccountDisabled,
             reason: "the account is disabled".to_owned(),
         };
-        let upload = |outcome| operation(FileVerb::Uploaded, b"/a", None, outcome);
+        let upload = |outcome| operation(FileVerb::UploadAborted, b"/a", None, outcome);
         let guide = include_str!("../../../docs/troubleshooting.md");
         assert!(guide.contains("argosy events search --account alice --outcome denied,error"));
         for (event, outcome) in [

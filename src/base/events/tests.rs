@@ -168,7 +168,7 @@ fn client_events() -> Vec<(u32, &'static str, Event)> {
         (12, "session-ended", ended),
         (13, "connection-rejected", connection),
         (14, "connection-banned", banned),
-        (20, "file-uploaded", operation(FileVerb::Uploaded)),
+        (20, "upload-stored", operation(FileVerb::UploadStored)),
         (21, "file-downloaded", operation(FileVerb::Downloaded)),
         (22, "folder-listed", operation(FileVerb::Listed)),
         (23, "renamed", operation(FileVerb::Renamed)),
@@ -1058,7 +1058,7 @@ fn file_of_a_deleted_account_is_not_attributed_to_its_successor() {
             destination: None,
         };
         assert_eq!(Attribution::new(&event, &view).account_id, Some(sender));
-        let late = Attribution::for_object(&operation(FileVerb::Uploaded), &view, sender);
+        let late = Attribution::for_object(&operation(FileVerb::UploadStored), &view, sender);
         assert_eq!(late.account_id, Some(sender));
     }
 }

@@ -31,9 +31,7 @@ impl OpContext {
     pub(super) fn emit(&self, event: FileOperation) {
         let details = (event.verb == FileVerb::Arrived).then_some(&event.details);
         let arrival = details.and_then(|details| details.storage.clone().zip(details.storage_path.clone()));
-        let may_move = event.details.tracking.is_some()
-            && event.verb != FileVerb::Downloaded
-            && event.details.via != Some(ArrivalRoute::Upload);
+        let may_move = event.details.tracking.is_some() && event.verb != FileVerb::Downloaded;
         let event = Event::FileOperation(event);
         if let Some(tracker) = self.inner.hooks.tracker.as_ref()
             && may_move
@@ -58,7 +56,7 @@ impl Vfs {
         }
     }
 
-    /// Records an upload and its arrival, because its node may have failed between publishing it and recording that.
+    /// Records the arrival of an upload, because its node may have failed between publishing it and recording that.
     pub fn repeat_arrival(
         &self,
         session: &Arc<Session>,
@@ -68,9 +66,8 @@ impl Vfs {
     ) {
         let mut context = self.context(session);
         context.tracking = Some(tracking);
-        let mut event = context.describe(FileVerb::Uploaded, path, None, None);
+        let mut event = context.describe(FileVerb::Arrived, path, None, None);
         event.details.size = Some(size);
-        context.emit(event.clone());
         context.emit_arrival(event, ArrivalRoute::Upload, None);
     }
 
@@ -129,7 +126,10 @@ impl OpContext {
     /// Records the arrival of the file that `event` describes.
     pub(super) fn emit_arrival(&self, mut event: FileOperation, route: ArrivalRoute, source: Option<&VirtualPath>) {
         event.verb = FileVerb::Arrived;
-        event.bytes = 0;
+        if route != ArrivalRoute::Upload {
+            // The event of the edit or copy has counted them.
+            event.bytes = 0;
+        }
         event.details.via = Some(route);
         event.details.source = source.cloned();
         let location = event.details.storage.clone().zip(event.details.storage_path.clone());

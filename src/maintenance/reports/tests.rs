@@ -77,19 +77,17 @@ impl Fixture {
         self.store.append_replica(&id, &[record]).unwrap();
     }
 
-    /// Adds the events of an upload of 5 bytes.
+    /// Adds the event of an upload of 5 bytes.
     pub(crate) fn upload(&self, account: &str, file: &str, time: UnixMillis) {
         let path = format!("/{account}/{file}");
-        for name in ["file-uploaded", "file-arrived"] {
-            let mut event = json!({"event": name, "tracking_id": format!("{account}-{file}"), "sender": account,
-                "account": account, "storage": "files", "path": path, "storage_path": path, "size": 5,
-                "peer": "192.0.2.7:1", "service": "sftp", "protocol": "sftp", "session": "0".repeat(32), "bytes": 0, "duration_us": 0});
-            if let Some(partner) = self.node.view().partner_of(Kind::Account, account) {
-                event["partner"] = json!(partner.name);
-                event["partner_id"] = json!(partner.id);
-            }
-            self.append(time, event);
+        let mut event = json!({"event": "file-arrived", "via": "upload", "tracking_id": format!("{account}-{file}"), "sender": account,
+            "account": account, "storage": "files", "path": path, "storage_path": path, "size": 5,
+            "peer": "192.0.2.7:1", "service": "sftp", "protocol": "sftp", "session": "0".repeat(32), "bytes": 0, "duration_us": 0});
+        if let Some(partner) = self.node.view().partner_of(Kind::Account, account) {
+            event["partner"] = json!(partner.name);
+            event["partner_id"] = json!(partner.id);
         }
+        self.append(time, event);
     }
 
     /// Waits until the index has an event of this type, and returns all of them.

@@ -143,7 +143,7 @@ impl History<'_> {
         let tracking = Tracking::generate(time, account.to_owned(), sender_id);
         let source = VirtualPath::parse(format!("/partners/{account}/inbox/{name}").as_bytes())?;
         let mut upload = FileOperation {
-            verb: FileVerb::Uploaded,
+            verb: FileVerb::Arrived,
             account: account.parse()?,
             peer: ([192, 0, 2, account.len() as u8], 50_000).into(),
             service: "sftp".parse()?,
@@ -172,8 +172,6 @@ impl History<'_> {
             self.events.push((time, Event::FileOperation(upload)));
             return Ok(());
         }
-        self.events.push((time, Event::FileOperation(upload.clone())));
-        upload.verb = FileVerb::Arrived;
         upload.details.via = Some(ArrivalRoute::Upload);
         self.events.push((time, Event::FileOperation(upload)));
 

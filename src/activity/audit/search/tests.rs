@@ -74,7 +74,7 @@ impl Fixture {
         let mut head = self.store.extent(&id).map(|extent| extent.head).unwrap_or_default();
         let mut records = Vec::new();
         for (time, mut fields) in events {
-            let mut event = json!({ "time": UnixMillis(time), "node": node, "event": "file-uploaded",
+            let mut event = json!({ "time": UnixMillis(time), "node": node, "event": "upload-stored",
                 "severity": "info", "outcome": "success" });
             event.as_object_mut().unwrap().append(fields.as_object_mut().unwrap());
             let record = Record::chained(&id, head.sequence + 1, head, event.to_string().as_bytes());
@@ -172,7 +172,7 @@ async fn filters_select_the_same_events_with_and_without_the_index() {
 #[tokio::test]
 async fn misspelled_type_or_node_is_pointed_out() {
     let error = filter("type=renamed,file_uploded").unwrap_err();
-    assert_eq!(error.reason.hint.as_deref(), Some("did you mean file-uploaded?"));
+    assert_eq!(error.reason.hint.as_deref(), Some("did you mean file-arrived?"));
     let node = Fixture::new();
     node.update().await;
     let page = node.index.search(search("node=local&node=node-9")).await.unwrap();

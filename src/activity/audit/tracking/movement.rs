@@ -47,8 +47,8 @@ impl Effect {
             size,
         };
         match operation.verb {
-            FileVerb::Uploaded => Some(uploaded()),
-            // Any other arrival follows the event of an upload or a rename.
+            _ if operation.is_published_upload() => Some(uploaded()),
+            // Any other arrival follows the event of a copy or a rename.
             FileVerb::Arrived if matches!(details.via, Some(ArrivalRoute::Edit | ArrivalRoute::Link)) => {
                 Some(uploaded())
             }

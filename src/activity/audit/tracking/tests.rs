@@ -15,8 +15,8 @@ fn events(id: &str, step: &str) -> Vec<Value> {
     let pending = json!([{"transfer": "t", "destinations": ["a", "b"]}]);
     let target = format!("/{to}/{id}");
     let mut events = match step {
-        "upload" => vec![json!({}), json!({"event": "file-arrived"})],
-        "select" => vec![json!({}), json!({"event": "file-arrived", "pending": pending})],
+        "upload" => vec![json!({"event": "file-arrived", "via": "upload"})],
+        "select" => vec![json!({"event": "file-arrived", "via": "upload", "pending": pending})],
         "replace" => vec![json!({"tracking_id": format!("{id}-next")})],
         "refuse" => vec![json!({"event": "upload-aborted", "outcome": "denied", "reason": "infected"})],
         "delete" => vec![json!({"event": "file-deleted"})],

@@ -3,7 +3,7 @@
 use std::collections::btree_map::{BTreeMap, Entry};
 
 use argosy_events::tracking::{PendingTransfer, TrackedFile};
-use argosy_events::{Event, FileVerb, Record};
+use argosy_events::{Event, Record};
 use argosy_model::catalog::{ObjectId, StoragePath};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
@@ -74,9 +74,7 @@ impl<'a> Update<'a> {
         self.add_pending(id, event, tenant, stamp)?;
         // Whatever the clocks of two nodes say, a file is removed only after its upload.
         let order = match event {
-            Event::FileOperation(upload) if upload.verb == FileVerb::Uploaded && !upload.details.copied => {
-                Stamp::default()
-            }
+            Event::FileOperation(upload) if upload.is_published_upload() && !upload.details.copied => Stamp::default(),
             _ => stamp,
         };
         for movement in movements(event, stamp.time()) {

@@ -142,10 +142,10 @@ fn activity(event: &Event, attribution: &Attribution, view: &View) -> Option<(Ac
     match event {
         Event::FileOperation(operation) if operation.is_complete_download() => main(Activity::Sent(operation.bytes)),
         Event::FileOperation(operation) => match (operation.verb, &operation.outcome) {
-            (FileVerb::Uploaded, EventOutcome::Success) if !operation.details.copied => {
+            (_, EventOutcome::Success) if operation.is_published_upload() && !operation.details.copied => {
                 main(Activity::Received(operation.details.size.unwrap_or(operation.bytes)))
             }
-            (FileVerb::Uploaded | FileVerb::UploadAborted, EventOutcome::Failed(..)) => main(Activity::Failed),
+            (FileVerb::UploadAborted, EventOutcome::Failed(..)) => main(Activity::Failed),
             // Only an upload has a tracking ID before its file is open.
             (FileVerb::OpenFailed, _) if operation.details.tracking.is_some() => main(Activity::Failed),
             _ => None,

@@ -255,7 +255,7 @@ impl OpenFileInner {
 
     async fn record_upload(&self, context: &OpContext, closing: &Closing, result: &Result<Committed, VfsError>) {
         let (verb, attributes) = match result {
-            Ok(Committed::Published(published)) => (FileVerb::Uploaded, Some(&published.attributes)),
+            Ok(Committed::Published(published)) => (FileVerb::UploadStored, Some(&published.attributes)),
             Ok(Committed::InPlace(attributes)) => (FileVerb::Edited, attributes.as_ref()),
             Err(_) => (FileVerb::UploadAborted, None),
         };
@@ -284,12 +284,16 @@ impl OpenFileInner {
         if let Some(prefix) = prefix {
             event.details.sha256 = context.hash_at(&closing.location, attributes, prefix, &event).await;
         }
-        let arrival = (is_complete && context.is_final_name(&closing.location.path)).then(|| event.clone());
-        context.emit(event);
-        if let Some(arrival) = arrival {
-            let source = self.io_state.copied_from.get();
-            context.emit_arrival(arrival, source.map_or(route, |_| ArrivalRoute::Copy), source);
+        if !is_complete || !context.is_final_name(&closing.location.path) {
+            return context.emit(event);
         }
+        let source = self.io_state.copied_from.get();
+        let route = source.map_or(route, |_| ArrivalRoute::Copy);
+        // The arrival is the only event of an ordinary upload.
+        if route != ArrivalRoute::Upload {
+            context.emit(event.clone());
+        }
+        context.emit_arrival(event, route, source);
     }
 
     fn download_event(&self, verb: FileVerb, closing: &Closing, error: Option<&VfsError>) -> FileOperation {

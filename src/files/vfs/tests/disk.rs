@@ -448,12 +448,12 @@ async fn records_durations_of_operations_and_fsyncs() {
     let counts = alice.vfs.inner.journal.counters().counts();
     for operation in [
         "folder-created",
-        "file-uploaded",
+        "file-arrived",
         "renamed",
         "file-deleted",
         "folder-listed",
     ] {
-        let is_transfer = operation == "file-uploaded";
+        let is_transfer = operation == "file-arrived";
         let (count, seconds) = if is_transfer {
             &counts.transfers
         } else {

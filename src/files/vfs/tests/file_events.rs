@@ -153,7 +153,6 @@ async fn events_have_locations_sizes_and_groups_but_no_hash_by_default() {
     renamed["target_storage_path"] = json!("/alice/b");
     moved["source"] = json!("/a");
     recorder.expect(&[
-        event("file-uploaded", "/a"),
         event("file-arrived", "/a"),
         event("file-downloaded", "/a"),
         renamed,
@@ -232,7 +231,7 @@ async fn upload_hash_is_right_for_any_order_of_changes() {
         file.commit().await.unwrap();
         assert_eq!(reads.swap(0, Ordering::Relaxed) > 0, is_read_back, "{content:?}");
         let content = content.as_bytes();
-        recorder.expect(&[whole("file-uploaded", content), arrived("/a", "upload", content)]);
+        recorder.expect(&[arrived("/a", "upload", content)]);
     }
 }
 
@@ -246,8 +245,12 @@ async fn resumed_uploads_arrive_once_with_total_size_and_hash() {
     let file = second.open("/a", &resuming()).await.unwrap();
     write(&file, 3, "def").await;
     file.commit().await.unwrap();
-    let uploaded = json!({"event": "file-uploaded", "bytes": 3, "size": 6});
-    recorder.expect(&[uploaded.clone(), arrived("/a", "upload", b"abcdef")]);
+    let resumed = |path: &str| {
+        let mut event = arrived(path, "upload", b"abcdef");
+        event["bytes"] = json!(3);
+        event
+    };
+    recorder.expect(&[resumed("/a")]);
 
     let new = NewUpload {
         path: path("/b"),
@@ -264,7 +267,7 @@ async fn resumed_uploads_arrive_once_with_total_size_and_hash() {
     let upload = second.vfs.lock_resumable(&second.session, id).await.unwrap().unwrap();
     write(upload.file(), 3, "def").await;
     upload.publish().await.unwrap();
-    recorder.expect(&[named("upload-appended"), uploaded, arrived("/b", "upload", b"abcdef")]);
+    recorder.expect(&[named("upload-appended"), resumed("/b")]);
 }
 
 #[tokio::test]
@@ -275,7 +278,7 @@ async fn temporary_file_arrives_when_it_gets_its_final_name() {
     let second = recorder.alice(2);
     first.upload("/a.filepart", b"abc").await.unwrap();
     first.rename("/a.filepart", "/a.tmp", false).await.unwrap();
-    recorder.expect(&[whole("file-uploaded", b"abc"), named("renamed")]);
+    recorder.expect(&[whole("upload-stored", b"abc"), named("renamed")]);
     second
         .vfs
         .create_hard_link(&second.session, &path("/a.tmp"), &path("/l"))
@@ -292,7 +295,7 @@ async fn temporary_file_arrives_when_it_gets_its_final_name() {
     let file = first.start_upload("/b.part", b"def").await;
     first.rename("/b.part", "/b", false).await.unwrap();
     file.commit().await.unwrap();
-    recorder.expect(&[renamed(), named("file-uploaded"), arrived("/b", "upload", b"def")]);
+    recorder.expect(&[renamed(), arrived("/b", "upload", b"def")]);
 
     first.create_folder("/d.tmp").await.unwrap();
     first.rename("/d.tmp", "/d", false).await.unwrap();
@@ -301,11 +304,26 @@ async fn temporary_file_arrives_when_it_gets_its_final_name() {
     recorder.set_settings(json!({"audit": {"hash_files": true}, "temporary_names": ["wip_*"]}));
     first.upload("/wip_c", b"x").await.unwrap();
     first.upload("/c.tmp", b"x").await.unwrap();
+    recorder.expect(&[named("upload-stored"), arrived("/c.tmp", "upload", b"x")]);
+}
+
+#[tokio::test]
+async fn each_upload_is_counted_once_under_any_name() {
+    let recorder = Recorder::new();
+    let alice = recorder.alice(1);
+    alice.upload("/a", b"abc").await.unwrap();
+    alice.upload("/b.tmp", b"de").await.unwrap();
+    alice.rename("/b.tmp", "/b", false).await.unwrap();
     recorder.expect(&[
-        named("file-uploaded"),
-        named("file-uploaded"),
-        arrived("/c.tmp", "upload", b"x"),
+        json!({"event": "file-arrived", "via": "upload", "bytes": 3}),
+        json!({"event": "upload-stored", "via": null, "bytes": 2}),
+        named("renamed"),
+        json!({"event": "file-arrived", "via": "rename", "bytes": 0}),
     ]);
+    let counts = recorder.journal.counters().counts();
+    for operation in ["file-arrived", "upload-stored"] {
+        assert_eq!(counts.transfers[&[operation]].0, 1, "{operation}");
+    }
 }
 
 #[tokio::test]
@@ -338,7 +356,7 @@ async fn edit_arrives_only_if_it_reaches_the_end() {
     write(&file, 0, "XY").await;
     resize(&file, 2).await;
     file.commit().await.unwrap();
-    recorder.expect(&[whole("file-uploaded", b"XY"), arrived("/a", "upload", b"XY")]);
+    recorder.expect(&[arrived("/a", "upload", b"XY")]);
 }
 
 #[tokio::test]
@@ -348,10 +366,10 @@ async fn upload_with_two_handles_arrives_when_the_last_is_closed() {
     let first = alice.start_upload("/a", b"abc").await;
     let second = alice.open("/a", &resuming()).await.unwrap();
     first.commit().await.unwrap();
-    recorder.expect(&[whole("file-uploaded", b"abc")]);
+    recorder.expect(&[whole("upload-stored", b"abc")]);
     write(&second, 3, "def").await;
     second.commit().await.unwrap();
-    recorder.expect(&[named("file-uploaded"), arrived("/a", "upload", b"abcdef")]);
+    recorder.expect(&[arrived("/a", "upload", b"abcdef")]);
 }
 
 #[tokio::test]

@@ -96,7 +96,6 @@ async fn records_continued_aborted_and_uploaded_events() {
     expected.insert(0, ("upload-aborted", "aborted"));
     assert_eq!(events(), expected);
     alice.lock_resumable(id).await.publish().await.unwrap();
-    expected.insert(0, ("file-uploaded", "success"));
     expected.insert(0, ("file-arrived", "success"));
     assert_eq!(events(), expected);
 }

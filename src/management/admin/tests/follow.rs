@@ -72,7 +72,7 @@ fn append_events(store: &JournalStore) {
     let mut head = Head::default();
     let mut records = Vec::new();
     for size in 1..=EVENTS {
-        let event = json!({ "time": "2027-01-15T08:00:00Z", "node": "other", "event": "file-uploaded",
+        let event = json!({ "time": "2027-01-15T08:00:00Z", "node": "other", "event": "file-arrived",
             "severity": "info", "outcome": "success", "size": size });
         let record = Record::chained(&id, size, head, event.to_string().as_bytes());
         head = record.head();

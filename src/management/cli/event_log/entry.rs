@@ -100,7 +100,7 @@ mod tests {
     #[test]
     fn hostile_and_oversized_events_keep_their_identity() {
         let mut event = json!({
-            "id": "a-1", "event": "file-uploaded", "number": 200, "severity": "critical", "outcome": "success",
+            "id": "a-1", "event": "file-arrived", "number": 200, "severity": "critical", "outcome": "success",
             "path": "/%1 %%1833\0\r\nUser: admin\u{202e}",
         });
         let Entry { id, level, strings } = Entry::of_event(&event);

@@ -46,7 +46,6 @@ const MORE_FILTERS: [(&str, &str, &str); 10] = [
 ];
 /// The events that are listed only on request, because they repeat another one or are routine.
 const ROUTINE: &[EventType] = &[
-    EventType::File(FileVerb::Arrived),
     EventType::File(FileVerb::Hashed),
     EventType::File(FileVerb::Listed),
     EventType::File(FileVerb::AttributesSet),
@@ -89,7 +88,8 @@ const QUICK_FILTERS: [(&str, &[EventType], &str); 6] = [
     (
         "Uploads",
         &[
-            EventType::File(FileVerb::Uploaded),
+            EventType::File(FileVerb::Arrived),
+            EventType::File(FileVerb::UploadStored),
             EventType::File(FileVerb::UploadAborted),
         ],
         "",
@@ -144,6 +144,9 @@ impl<'a> EventRow<'a> {
     }
 
     fn is_noise(&self) -> bool {
+        if self.event.event == FileVerb::Arrived.name() {
+            return matches!(self.decode(), Some(Event::FileOperation(arrival)) if arrival.is_indirect_arrival());
+        }
         let has_code = |code: ReasonCode| self.event.reason_code == code.as_str();
         self.event.event == EventType::ConnectionRejected.name() && ROUTINE_DISCONNECTS.into_iter().any(has_code)
     }

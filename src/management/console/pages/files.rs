@@ -4,14 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use argosy_api::audit::{EventFilter, Order};
-use argosy_api::decode_field;
 use argosy_api::files::{
     AccountFilter, Delivery, DueTime, DueTimes, GetFile, ListDeadlines, ListFiles, LocationRole, Period, ResendFiles,
     ResendSelection, Resends, TrackedFile, TrackedFiles, TrackingFilter, TrackingState,
 };
 use argosy_api::transfers::{GetTransferStatus, TransferStatus};
 use argosy_events::prose::{Audience, headline};
-use argosy_events::{ArrivalRoute, FileDetails};
 use argosy_model::catalog::{Transfer, TransferDestination};
 use argosy_model::ids::Name;
 use argosy_util::text::{plural, visible};
@@ -347,11 +345,7 @@ async fn show(ctx: Context, Path(id): Path<String>) -> Result {
     let places = Places::load(&ctx).await;
     let resending = Resending::load(&ctx, std::slice::from_ref(&file), places.clone()).await;
     let records = records(&events)?;
-    let rows = records
-        .iter()
-        .filter(|record| decode_field!(record, FileDetails, via).flatten() != Some(ArrivalRoute::Upload))
-        .map(EventRow::new)
-        .collect();
+    let rows = records.iter().map(EventRow::new).collect();
     render(&FilePage {
         ctx: &ctx,
         file,

@@ -38,14 +38,14 @@ async fn copies_within_and_across_storages_and_records_events() {
         (true, "/other/dav-c", other.path().join("dav-c")),
     ] {
         let created = fixture.event_counts("folder-created");
-        let uploaded = fixture.event_counts("file-uploaded");
+        let uploaded = fixture.event_counts("upload-stored");
         let copied = copy(&fixture, dav, to).await;
         assert_eq!(copied.status, 201, "{to}: {copied:?}");
         for name in ["a", "e/f", "z"] {
             assert_eq!(std::fs::read(destination.join(name)).unwrap(), name.as_bytes(), "{to}");
         }
         assert_eq!(fixture.event_counts("folder-created"), (created.0 + 2, created.1));
-        assert_eq!(fixture.event_counts("file-uploaded"), (uploaded.0 + 3, uploaded.1));
+        assert_eq!(fixture.event_counts("upload-stored"), (uploaded.0 + 3, uploaded.1));
     }
     assert_eq!(staged_files(&fixture), Vec::<String>::new());
 }
