@@ -7,11 +7,11 @@ use argosy_model::catalog::{Object, Operation, Storage};
 use argosy_model::path::VirtualPath;
 use async_trait::async_trait;
 
-use super::cache::Lookup;
+use super::cache::{Found, Lookup};
 use super::client::{Client, ObjectError, folder_prefix};
 use super::connect::Connector;
 use super::download::{Download, Reader, accept_attributes};
-use super::limits::TIME_RESOLUTION;
+use super::limits::{MIN_READ_BYTES, TIME_RESOLUTION};
 use super::listing::Listing;
 use super::probe::{Probe, remove_abandoned_markers};
 use super::rename::exists;
@@ -73,7 +73,8 @@ impl ObjectBackend {
         let client = self.client().await?;
         let buffers = &self.environment.buffers;
         if !request.mounted.path_in_mount().is_empty()
-            && let Some(reader) = Reader::open(client, &client.key_of(&request.mounted)?, buffers).await?
+            && let Some(reader) =
+                Reader::open(client, &request.caller, &client.key_of(&request.mounted)?, buffers).await?
         {
             return Ok(reader);
         }
@@ -135,14 +136,19 @@ impl Backend for ObjectBackend {
         {
             return Ok(object.attributes());
         }
-        let (node, partial) = if follow && client.cache.expects_miss(caller) {
+        let (node, partial) = if follow && client.cache.expects(caller, Found::Nothing) {
             tokio::join!(client.lookup_target(&request.mounted), self.partial(request))
         } else if let Some(object) = client.head(&key).await? {
             (client.classify(&key, Some(object)).await, Err(StorageError::NotFound))
         } else {
             tokio::join!(client.classify(&key, None), self.partial(request))
         };
-        client.cache.put_miss(caller, matches!(node, Ok(None)));
+        let found = match &node {
+            Ok(None) => Found::Nothing,
+            Ok(Some(Node::File(object))) if object.size <= MIN_READ_BYTES => Found::SmallFile,
+            _ => Found::Other,
+        };
+        client.cache.put_found(caller, found);
         let Some(node) = node? else {
             client.cache.put_lookup(caller, &key, Lookup::Missing);
             return partial;

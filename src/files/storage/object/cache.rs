@@ -19,8 +19,8 @@ const MAX_ENTRIES: usize = 1024;
 #[derive(Default)]
 pub struct Cache {
     lookups: Mutex<HashMap<String, (ClientId, Instant, Lookup)>>,
-    /// Whether the latest `stat` of each client has found nothing.
-    misses: Mutex<HashMap<Option<ClientId>, bool>>,
+    /// What the latest `stat` of each client has found.
+    latest: Mutex<HashMap<Option<ClientId>, Found>>,
     folders: Mutex<HashMap<String, KnownFolder>>,
 }
 
@@ -28,6 +28,14 @@ pub struct Cache {
 pub enum Lookup {
     File(ObjectVersion),
     Missing,
+}
+
+/// Selects the requests of a client's next call, and never its result.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Found {
+    Nothing,
+    SmallFile,
+    Other,
 }
 
 /// A folder that was found to exist.
@@ -56,13 +64,13 @@ impl Cache {
         (Some(client) == caller.client && found_at.elapsed() < LOOKUP_TTL).then_some(lookup)
     }
 
-    /// Returns whether the next `stat` will probably find nothing, as when a client checks each name before its upload.
-    pub fn expects_miss(&self, caller: &Caller) -> bool {
-        caller.client.is_some() && self.misses.lock().get(&caller.client) == Some(&true)
+    /// Returns whether the next call will probably find this, as when a client checks each name before it opens it.
+    pub fn expects(&self, caller: &Caller, found: Found) -> bool {
+        caller.client.is_some() && self.latest.lock().get(&caller.client) == Some(&found)
     }
 
-    pub fn put_miss(&self, caller: &Caller, is_miss: bool) {
-        insert(&mut self.misses.lock(), caller.client, is_miss);
+    pub fn put_found(&self, caller: &Caller, found: Found) {
+        insert(&mut self.latest.lock(), caller.client, found);
     }
 
     /// Drops the lookups that a change to `key` affects.

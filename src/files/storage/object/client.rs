@@ -328,6 +328,20 @@ impl Client {
     pub async fn get(&self, key: &str, range: Range<u64>) -> Result<(ObjectVersion, Bytes), ObjectError> {
         let request =
             RawRequest::new(Method::GET, key).header("range", &format!("bytes={}-{}", range.start, range.end - 1));
+        self.get_with(request, range).await
+    }
+
+    /// Like [`get`](Self::get) from the start, for an object that is probably no longer than `length`.
+    ///
+    /// It sends no range, for which Garage would first fetch the list of blocks from another site.
+    pub async fn get_small(&self, key: &str, length: u64) -> Result<(ObjectVersion, Bytes), ObjectError> {
+        let mut request = RawRequest::new(Method::GET, key);
+        request.wanted_bytes = length as usize;
+        self.get_with(request, 0..length).await
+    }
+
+    async fn get_with(&self, request: RawRequest, range: Range<u64>) -> Result<(ObjectVersion, Bytes), ObjectError> {
+        let key = request.key.clone();
         let response = match self.send(request).await {
             Err(ObjectError::Status {
                 status: StatusCode::RANGE_NOT_SATISFIABLE,
@@ -345,12 +359,7 @@ impl Client {
             None if range.start == 0 => response.header("content-length"),
             None => return Err(malformed()),
         };
-        let object = ObjectVersion::parse(
-            key.to_owned(),
-            size,
-            response.header("last-modified"),
-            response.header("etag"),
-        );
+        let object = ObjectVersion::parse(key, size, response.header("last-modified"), response.header("etag"));
         let object = object.filter(|object| range.start + response.body.len() as u64 == range.end.min(object.size));
         Ok((object.ok_or_else(malformed)?, response.body))
     }

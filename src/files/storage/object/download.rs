@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 
 use super::budget::MemoryPermit;
+use super::cache::Found;
 use super::client::{Client, ObjectError, ObjectVersion};
 use super::limits::{MAX_READ_AHEAD_BYTES, MAX_READ_BYTES, MIN_READ_BYTES, READ_BEHIND_BYTES};
 use crate::{
@@ -64,11 +65,21 @@ impl Reader {
     }
 
     /// Looks up a file and reads its start with one request. Returns `None` if there is no content at `key`, or no memory.
-    pub async fn open(client: &Arc<Client>, key: &str, buffers: &Arc<BufferPool>) -> Result<Option<Self>, ObjectError> {
+    pub async fn open(
+        client: &Arc<Client>,
+        caller: &Caller,
+        key: &str,
+        buffers: &Arc<BufferPool>,
+    ) -> Result<Option<Self>, ObjectError> {
         let Some(mut memory) = client.budget.try_acquire_spare(MIN_READ_BYTES) else {
             return Ok(None);
         };
-        let (object, data) = match client.get(key, 0..MIN_READ_BYTES).await {
+        let found = if client.cache.expects(caller, Found::SmallFile) {
+            client.get_small(key, MIN_READ_BYTES).await
+        } else {
+            client.get(key, 0..MIN_READ_BYTES).await
+        };
+        let (object, data) = match found {
             Err(ObjectError::NotFound) => return Ok(None),
             found => found?,
         };

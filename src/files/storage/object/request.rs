@@ -65,6 +65,8 @@ pub struct RawRequest {
     pub claim: Option<EarlyClaim>,
     /// A header, and the value that the object has there once this request has taken effect.
     pub result_header: Option<(&'static str, String)>,
+    /// How much of the body of the response is read.
+    pub wanted_bytes: usize,
     /// Zero for a single attempt.
     pub retry_timeout: Duration,
     pub accepts_own_conflict: bool,
@@ -87,6 +89,7 @@ impl RawRequest {
             claiming: Claiming::Never,
             claim: None,
             result_header: None,
+            wanted_bytes: usize::MAX,
             retry_timeout: RETRY_TIMEOUT,
             accepts_own_conflict: false,
             doubt: None,

@@ -169,7 +169,7 @@ impl Client {
         }
         let response = tokio::select! {
             biased;
-            response = transport.exchange(endpoint, signed, limit) => response,
+            response = transport.exchange(endpoint, signed, limit, request.wanted_bytes) => response,
             () = self.wait_for_silence(endpoint, silence) => Err(timed_out()),
         };
         let label = match response.as_ref().map(|(status, _)| status.as_u16()) {
@@ -236,7 +236,10 @@ impl Client {
         if !endpoint.has_failed() && self.transport.can_fail_over() {
             request.headers_mut().remove(http::header::AUTHORIZATION);
         }
-        if let Ok((status, response)) = self.transport.exchange(endpoint, request, RESPONSE_TIMEOUT).await
+        if let Ok((status, response)) = self
+            .transport
+            .exchange(endpoint, request, RESPONSE_TIMEOUT, usize::MAX)
+            .await
             && !refusal(status, &response).is_of_endpoint()
         {
             *endpoint.failed_at.lock() = None;

@@ -476,3 +476,23 @@ async fn s3_requests_encryption_for_every_new_object() {
         );
     }
 }
+
+#[tokio::test]
+#[ignore = "needs MinIO"]
+async fn download_gets_a_file_that_has_replaced_a_small_one_after_its_stat() {
+    let fixture = Fixture::new(Flavor::Minio);
+    let mut request = fixture.at("a");
+    request.caller.client = Some(ClientId(1, 1));
+    for size in [0, 5, 256 * 1024, 3_000_000] {
+        fixture.bucket.put("p/a", b"old");
+        fixture.backend.stat(&request, true).await.unwrap();
+        let content = Vec::from_iter((0..size).map(|index: usize| (index % 251) as u8));
+        fixture.bucket.put("p/a", &content);
+        let file = fixture.backend.open(&request, &OpenOptions::reading()).await.unwrap();
+        assert_eq!(file.attributes().await.unwrap().size, size as u64);
+        for (index, piece) in content.chunks(100_000).enumerate() {
+            let read = file.read_at(index as u64 * 100_000, piece.len()).await.unwrap();
+            assert!(read.as_ref() == piece, "{size}");
+        }
+    }
+}

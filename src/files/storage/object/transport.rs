@@ -116,11 +116,13 @@ impl Transport {
 
     /// Sends a request once and reads the whole response, so that a connection that breaks in a body is retried like any
     /// other. `limit` is the time allowed for the head, after that for sending, and for each piece of the body.
+    /// The body is cut off after `wanted_bytes`.
     pub async fn exchange(
         &self,
         endpoint: &Endpoint,
         request: HttpRequest,
         limit: Duration,
+        wanted_bytes: usize,
     ) -> Result<(StatusCode, RawResponse), HttpError> {
         let sending = Duration::from_secs((request.body().content_length() / MIN_SEND_BYTES_PER_SECOND) as u64);
         let is_head = request.method() == Method::HEAD;
@@ -153,17 +155,16 @@ impl Transport {
         let mut content = Vec::with_capacity(
             length
                 .filter(|length| !is_head && *length <= MAX_RESPONSE_BYTES)
-                .unwrap_or(0),
+                .map_or(0, |length| wanted_bytes.min(length)),
         );
         let mut body = body.bytes_stream();
-        loop {
+        while content.len() <= wanted_bytes {
             if !head.status.is_server_error() {
                 *endpoint.responded_at.lock() = Instant::now();
             }
             let piece = timeout(limit, body.try_next()).await.map_err(|_| timed_out())?;
             let Some(piece) = piece.map_err(|error| HttpError::new(HttpErrorKind::Interrupted, error))? else {
-                response.body = content.into();
-                return Ok((head.status, response));
+                break;
             };
             if content.len() + piece.len() > MAX_RESPONSE_BYTES {
                 let error = io::Error::other("the response is too large");
@@ -171,6 +172,9 @@ impl Transport {
             }
             content.extend_from_slice(&piece);
         }
+        content.truncate(wanted_bytes);
+        response.body = content.into();
+        Ok((head.status, response))
     }
 }
 

@@ -63,7 +63,7 @@ class BucketWriter:
         versions = garage("InspectObject", {"bucketId": self.bucket.id, "key": key})["versions"]
         oldest = time.time() - MAX_WRITE_TIME
         writes = {item["uuid"] for item in versions if item["uploading"] and datetime.fromisoformat(item["timestamp"]).timestamp() > oldest}
-        # Argosy makes multipart uploads only in the staging folder, so these are reservations.
+        # On Garage, Argosy completes multipart uploads only in the staging folder, so these publish nothing.
         listed = self.s3.list_multipart_uploads(Bucket=self.bucket.bucket, Prefix=key).get("Uploads", [])
         if self.bucket.has(path):
             return False

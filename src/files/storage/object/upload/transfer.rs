@@ -144,12 +144,10 @@ impl Client {
             }
             .boxed()
         };
-        self.coordinate(
-            &request.only_if(condition).claiming(Claiming::Always),
-            Some(&note_attempt),
-        )
-        .await?
-        .etag()?;
+        let request = request.only_if(condition).claiming(Claiming::Always);
+        let response = self.coordinate(&request, Some(&note_attempt)).await;
+        self.cache.forget(&request.key);
+        response?.etag()?;
         self.abort_multipart(upload).await
     }
 
