@@ -5,6 +5,7 @@
 mod database;
 mod follow;
 pub(crate) mod limits;
+mod load;
 mod query;
 pub(crate) mod terms;
 #[cfg(test)]
@@ -14,7 +15,7 @@ use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use argosy_events::filter::Filter;
 use argosy_events::metrics::{Counter, Metrics};
@@ -136,7 +137,7 @@ impl AuditIndex {
                     self.is_postponed.store(false, Ordering::SeqCst);
                     let collect = async {
                         let _ = timeout(limits::EXPIRY_INTERVAL, changes.changed()).await;
-                        let _ = timeout(limits::MAX_POSTPONEMENT, self.wait_while_busy()).await;
+                        let _ = timeout(limits::MAX_POSTPONEMENT, self.wait_while_busy(load::cpu_time_per_core)).await;
                     };
                     tokio::select! {
                         () = collect => {}
@@ -149,14 +150,17 @@ impl AuditIndex {
         }
     }
 
-    /// Lets records accumulate: for one interval, or while they arrive quickly. Clients then have the CPU during a burst,
-    /// and a large transaction costs less for each record.
-    async fn wait_while_busy(&self) {
+    /// Lets records accumulate: for one interval, or while they arrive quickly or the node's cores are in use. Clients then
+    /// have the CPU, and a large transaction costs less for each record.
+    async fn wait_while_busy(&self, mut cpu_time_per_core: impl FnMut() -> Duration) {
         let mut before = 0;
         loop {
+            let used_before = cpu_time_per_core();
             tokio::time::sleep(limits::INDEX_INTERVAL).await;
+            let used = cpu_time_per_core().saturating_sub(used_before);
             let waiting = total_lag(&self.store.journals(), self.positions.borrow().as_ref());
-            if waiting < before + limits::BUSY_RECORDS || waiting >= limits::MAX_POSTPONED_RECORDS {
+            let is_busy = used >= limits::BUSY_CPU_TIME || waiting >= before + limits::BUSY_RECORDS;
+            if !is_busy || waiting >= limits::MAX_POSTPONED_RECORDS {
                 return;
             }
             self.is_postponed.store(true, Ordering::SeqCst);
@@ -256,10 +260,17 @@ impl AuditIndex {
             };
             positions.is_some() && journals.iter().all(is_done)
         };
-        if self.is_postponed.load(Ordering::SeqCst) {
-            self.urgent.notify_one();
+        let mut positions = self.positions.subscribe();
+        // A postponement can also start during the wait.
+        loop {
+            if self.is_postponed.load(Ordering::SeqCst) {
+                self.urgent.notify_one();
+            }
+            let indexed = timeout(limits::INDEX_INTERVAL, positions.wait_for(is_indexed));
+            if indexed.await.is_ok() {
+                return;
+            }
         }
-        let _ = self.positions.subscribe().wait_for(is_indexed).await;
     }
 
     /// Runs a short query, or gives up soon.

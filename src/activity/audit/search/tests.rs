@@ -1,7 +1,5 @@
 //! Tests of the index and of searches, on real journals.
 
-use std::time::Duration;
-
 use argosy_events::filter::{Filter, FilterError};
 use argosy_events::{Journal, JournalId, Record};
 use argosy_model::clock::{Clock, UnixMillis};
@@ -431,19 +429,24 @@ fn only_early_expiry_concerns_a_period_without_a_start() {
 }
 
 #[tokio::test]
-async fn burst_postpones_indexing_up_to_a_bound() {
+async fn load_postpones_indexing_up_to_a_bound() {
     let node = Fixture::new();
     node.update().await;
     let is_postponed = || node.index.is_postponed.load(Ordering::SeqCst);
     let append = |count| node.append("a", (0..count).map(|_| (NOW, json!({}))));
-    for (count, expected) in [
-        (limits::BUSY_RECORDS - 1, false),
-        (limits::MAX_POSTPONED_RECORDS, false),
-        (limits::BUSY_RECORDS, true),
+    for (count, cpu_time, expected) in [
+        (limits::BUSY_RECORDS - 1, limits::BUSY_CPU_TIME / 2, false),
+        (limits::MAX_POSTPONED_RECORDS, limits::BUSY_CPU_TIME, false),
+        (limits::BUSY_RECORDS, Duration::ZERO, true),
+        (1, limits::BUSY_CPU_TIME, true),
     ] {
         node.update().await;
         append(count);
-        node.index.wait_while_busy().await;
+        node.index.is_postponed.store(false, Ordering::SeqCst);
+        let mut reading = Duration::ZERO;
+        node.index
+            .wait_while_busy(|| std::mem::replace(&mut reading, cpu_time))
+            .await;
         assert_eq!(is_postponed(), expected, "{count}");
     }
     // Every kind of query ends the postponement.
@@ -451,4 +454,17 @@ async fn burst_postpones_indexing_up_to_a_bound() {
     let urgent = node.index.urgent.notified();
     query.await.unwrap();
     assert!(timeout(Duration::ZERO, urgent).await.is_ok());
+}
+
+#[tokio::test]
+async fn catching_up_ends_a_postponement_that_starts_later() {
+    let node = Fixture::new();
+    node.append("a", [(NOW, json!({}))]);
+    let mut caught_up = std::pin::pin!(node.index.catch_up());
+    assert!(timeout(Duration::ZERO, &mut caught_up).await.is_err());
+    node.index.is_postponed.store(true, Ordering::SeqCst);
+    tokio::select! {
+        () = caught_up => panic!("nothing has been indexed"),
+        urgent = timeout(limits::MAX_POSTPONEMENT, node.index.urgent.notified()) => urgent.unwrap(),
+    }
 }
