@@ -3,6 +3,7 @@
 Each server has its own address, and all use the same certificate. The caller must stop the servers that it starts.
 """
 
+import ctypes
 import json
 import os
 import pathlib
@@ -17,6 +18,7 @@ FTPS_PORT, FTP_PORT, IMPLICIT_PORT = 7621, 7622, 7623
 USER, PASSWORD = "bench", "a password for measurements only"
 # An unprivileged user whose home directory exists, because vsftpd first changes into it.
 OWNER = "daemon"
+PR_SET_CHILD_SUBREAPER = 36
 PROGRAMS = {"vsftpd": os.environ.get("VSFTPD", "/usr/sbin/vsftpd"), "ProFTPD": "/usr/sbin/proftpd",
             "nginx": "/usr/sbin/nginx"}
 INSTALL = "apt-get install --no-install-recommends "
@@ -132,10 +134,20 @@ class Vsftpd(Server):
             "anon_root=%s" % self.root, "write_enable=YES", "anon_upload_enable=YES", "anon_other_write_enable=YES",
             "anon_world_readable_only=NO", "anon_umask=022", "secure_chroot_dir=%s" % (self.folder / "empty"),
             "seccomp_sandbox=NO", "pasv_min_port=40000", "pasv_max_port=40999", "max_clients=%d" % connections,
-            "max_per_ip=%d" % connections, "idle_session_timeout=3600", "xferlog_enable=NO",
+            "max_per_ip=%d" % connections, "idle_session_timeout=3600", "xferlog_enable=NO", "isolate=NO",
             "ssl_enable=YES", "allow_anon_ssl=YES", "require_ssl_reuse=NO", "ssl_ciphers=HIGH",
             "rsa_cert_file=%s" % certificate[0], "rsa_private_key_file=%s" % certificate[1], ""]))
+        # The process that moves a session's data can outlive its parent. Its CPU time is lost unless this one adopts it.
+        ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
+        self.orphans_cpu = 0
         self.start(PROGRAMS["vsftpd"], config)
+
+    def cpu(self):
+        while True:
+            pid, _, usage = os.wait4(-1, os.WNOHANG)
+            if not pid:
+                return super().cpu() + self.orphans_cpu
+            self.orphans_cpu += usage.ru_utime + usage.ru_stime
 
     def credentials(self, _durability):
         return "anonymous", "bench"
