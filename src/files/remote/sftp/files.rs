@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -12,8 +13,8 @@ use super::session::{Pending, Session};
 use super::wire::{Reply, Request, kind, violation};
 use crate::client::{Listing, Reader, RemoteEntry, RemoteError, Writer};
 
-/// Read-ahead at the start of a download. It grows by each byte that the caller takes.
-const INITIAL_READ_AHEAD_BYTES: u64 = 1 << 20;
+/// Read-ahead at the start of a download. It equals the channel window of OpenSSH's client.
+const INITIAL_READ_AHEAD_BYTES: u64 = 2 << 20;
 /// Maximum read-ahead, which allows 320 MiB/s at a round trip of 50 ms.
 const MAX_READ_AHEAD_BYTES: u64 = 16 << 20;
 /// Maximum amount of written data that the server has not acknowledged.
@@ -37,10 +38,13 @@ pub struct OpenHandle {
     /// CLOSE tells the server that a transfer is complete. Where that has an effect, an incomplete transfer ends the
     /// connection instead.
     close_completes: bool,
+    /// How long the server took to return the handle.
+    open_latency: Duration,
 }
 
 impl OpenHandle {
     pub async fn open(session: &Arc<Session>, request: Request, close_completes: bool) -> Result<Self, RemoteError> {
+        let sent_at = Instant::now();
         let handle = session.call(request).await?.string();
         let handle = handle.ok().filter(|handle| handle.len() <= MAX_HANDLE_BYTES);
         Ok(Self {
@@ -48,6 +52,7 @@ impl OpenHandle {
             handle: handle.ok_or_else(|| session.fail(violation("an invalid handle")))?,
             is_closed: false,
             close_completes,
+            open_latency: sent_at.elapsed(),
         })
     }
 
@@ -133,6 +138,31 @@ impl Listing for SftpListing {
     }
 }
 
+/// Sizes the read-ahead to twice the bandwidth-delay product.
+///
+/// Any more would queue up on the server. OpenSSH copies its whole queue whenever that grows, which takes seconds for 16 MiB.
+struct ReadAhead {
+    bytes: u64,
+    /// The shortest latency of any request.
+    round_trip: Duration,
+}
+
+impl ReadAhead {
+    fn new(round_trip: Duration) -> Self {
+        Self {
+            bytes: INITIAL_READ_AHEAD_BYTES,
+            round_trip,
+        }
+    }
+
+    /// Records that the caller has taken `bytes` during the `latency` of one read.
+    fn record(&mut self, bytes: u64, latency: Duration) {
+        self.round_trip = self.round_trip.min(latency);
+        let per_round_trip = bytes as f64 * self.round_trip.div_duration_f64(latency);
+        self.bytes = (2 * per_round_trip as u64).clamp(self.bytes, MAX_READ_AHEAD_BYTES);
+    }
+}
+
 /// A download.
 pub struct SftpReader {
     file: OpenHandle,
@@ -144,7 +174,7 @@ pub struct SftpReader {
     /// Where the file is expected to end. It only shapes the requests: the server's EOF decides.
     expected_size: Option<u64>,
     read_bytes: u32,
-    read_ahead: u64,
+    read_ahead: ReadAhead,
     max_in_flight: usize,
     failure: Option<RemoteError>,
 }
@@ -152,19 +182,22 @@ pub struct SftpReader {
 struct Read {
     length: u32,
     pending: Pending,
+    sent_at: Instant,
+    /// The position of the caller at that time.
+    position: u64,
 }
 
 impl SftpReader {
     /// Starts at `offset`. With `sequential`, each request is sent only after the reply to the previous one.
     pub fn new(file: OpenHandle, offset: u64, expected_size: Option<u64>, read_bytes: u32, sequential: bool) -> Self {
         Self {
+            read_ahead: ReadAhead::new(file.open_latency),
             file,
             in_flight: VecDeque::new(),
             position: offset,
             requested: offset,
             expected_size,
             read_bytes,
-            read_ahead: INITIAL_READ_AHEAD_BYTES,
             max_in_flight: if sequential { 1 } else { MAX_IN_FLIGHT },
             failure: None,
         }
@@ -172,13 +205,18 @@ impl SftpReader {
 
     fn request(&self, offset: u64, length: u32) -> Read {
         let pending = self.file.session.send(Request::read(&self.file.handle, offset, length));
-        Read { length, pending }
+        Read {
+            length,
+            pending,
+            sent_at: Instant::now(),
+            position: self.position,
+        }
     }
 
     /// Requests up to the expected end and once beyond it, so that a small file and its EOF take one round trip.
     fn fill_pipeline(&mut self) {
         self.expected_size = self.expected_size.filter(|size| *size >= self.position);
-        while self.in_flight.len() < self.max_in_flight && self.requested - self.position < self.read_ahead {
+        while self.in_flight.len() < self.max_in_flight && self.requested - self.position < self.read_ahead.bytes {
             let length = match self.expected_size.map(|size| size.checked_sub(self.requested)) {
                 Some(None) => break,
                 Some(Some(remaining @ 1..)) => remaining.min(self.read_bytes.into()) as u32,
@@ -200,7 +238,7 @@ impl SftpReader {
         let read = self.in_flight.front_mut().ok_or_else(closed)?;
         let length = read.length;
         let reply = self.file.wait(&mut read.pending).await;
-        self.in_flight.pop_front();
+        let read = self.in_flight.pop_front().ok_or_else(closed)?;
         let Some(mut fields) = reply? else {
             self.in_flight.clear();
             let mut close = self.file.close();
@@ -217,7 +255,8 @@ impl SftpReader {
             return Err(self.file.session.fail(violation(what)));
         }
         self.position += u64::from(received);
-        self.read_ahead = (self.read_ahead + u64::from(received)).min(MAX_READ_AHEAD_BYTES);
+        self.read_ahead
+            .record(self.position - read.position, read.sent_at.elapsed());
         if received < length {
             self.read_bytes = self.read_bytes.min(received.max(MIN_READ_BYTES));
             self.in_flight
@@ -308,5 +347,30 @@ impl Writer for SftpWriter {
             self.file.wait(&mut close).await.map(drop)
         };
         session.fail_if_cancelled(confirm).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn read_ahead_grows_only_while_the_round_trip_limits_the_rate() {
+        // The latency of OPEN and the round trip in milliseconds, the rate in MiB/s, and the read-ahead in MiB.
+        for (open, round_trip, rate, expected) in [
+            (0, 0, 400, 2),
+            (1, 1, 400, 2),
+            (50, 50, 1, 2),
+            (50, 50, 65, 6),
+            (900, 50, 65, 6),
+            (50, 50, 400, 16),
+        ] {
+            let mut ahead = ReadAhead::new(Duration::from_millis(open));
+            for _ in 0..10 {
+                let transmission = Duration::from_secs(ahead.bytes) / (rate * 1024 * 1024);
+                ahead.record(ahead.bytes, transmission.max(Duration::from_millis(round_trip)));
+            }
+            assert_eq!(ahead.bytes >> 20, expected, "{round_trip} ms, {rate} MiB/s");
+        }
     }
 }
