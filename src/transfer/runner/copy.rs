@@ -70,6 +70,8 @@ pub struct Content {
     origin: Origin,
     /// Whether this is the copy of a remote file, to whose download the bandwidth limit has applied.
     is_download: bool,
+    /// The SHA-256 in hexadecimal, if it was computed while this copy was written.
+    sha256: Option<String>,
 }
 
 type LocalRead = dyn Fn(u64) -> BoxStream<'static, io::Result<Bytes>> + Send + Sync;
@@ -91,6 +93,7 @@ impl Content {
             size,
             origin,
             is_download: false,
+            sha256: None,
         }
     }
 
@@ -101,6 +104,7 @@ impl Content {
             size,
             origin,
             is_download: false,
+            sha256: None,
         }
     }
 
@@ -212,13 +216,17 @@ impl Content {
                 Err(error) => return Err(file.explain(error).await),
             },
         };
+        // A resumed part can come from an earlier download.
+        let sha256 = if hash.length() == 0 { self.sha256.clone() } else { None };
         Ok(Reader {
             content: self.clone(),
             chunks: Some(chunks),
             max_size: self.size,
+            position: hash.length(),
             opened_at: hash.length(),
             checks_version: true,
-            hash,
+            hash: sha256.is_none().then_some(hash),
+            sha256: sha256.unwrap_or_default(),
         })
     }
 }
@@ -254,13 +262,17 @@ pub(crate) struct Reader {
     opened_at: u64,
     /// Whether the end of a stored file is an error unless the file is unchanged.
     checks_version: bool,
-    hash: PrefixHash,
+    /// The offset of the next byte.
+    position: u64,
+    /// `None` once `sha256` is known.
+    hash: Option<PrefixHash>,
+    sha256: String,
 }
 
 impl Reader {
-    /// Returns the SHA-256 of what has been read, in hexadecimal.
+    /// Returns the SHA-256 in hexadecimal. The content must have been read to its end.
     pub(crate) fn sha256(&self) -> String {
-        self.hash.finish()
+        self.sha256.clone()
     }
 
     /// Copies the content to `file`, which is in `folder`, and returns the copy. After a failed read, the file keeps what came before.
@@ -295,8 +307,9 @@ impl Reader {
         }
         file.flush().await.map_err(failed)?;
         next?;
-        let mut copy = Content::in_file(file.into_std().await, cipher, self.hash.length());
+        let mut copy = Content::in_file(file.into_std().await, cipher, self.position);
         copy.is_download = self.content.is_download || self.content.is_remote();
+        copy.sha256 = Some(self.sha256());
         Ok(copy)
     }
 
@@ -306,7 +319,7 @@ impl Reader {
             Err(fault) => fault,
             data => return data,
         };
-        let position = self.hash.length();
+        let position = self.position;
         let is_partial = self.opened_at < position && position < self.content.size;
         let may_continue = is_partial && self.content.is_remote() && fault.kind != FaultKind::Changed;
         let Some(file) = self.content.file() else {
@@ -338,8 +351,11 @@ impl Reader {
             ))
         };
         let error = match chunks.next().await {
-            Some(Ok(data)) if has_any_size || self.hash.length() + data.len() as u64 <= self.max_size => {
-                self.hash.extend(&data);
+            Some(Ok(data)) if has_any_size || self.position + data.len() as u64 <= self.max_size => {
+                if let Some(hash) = &mut self.hash {
+                    hash.extend(&data);
+                }
+                self.position += data.len() as u64;
                 self.chunks = Some(chunks);
                 let mut unpaid = data.len();
                 while let Some(file) = file
@@ -350,14 +366,19 @@ impl Reader {
                 }
                 return Ok(Some(data));
             }
-            None if has_any_size || self.hash.length() == size => None,
+            None if has_any_size || self.position == size => None,
             Some(Err(error)) => Some(error),
             _ => Some(wrong_size()),
         };
         drop(chunks);
+        if error.is_none()
+            && let Some(hash) = self.hash.take()
+        {
+            self.sha256 = hash.finish();
+        }
         match (error, file) {
             (None, Some(file)) if self.checks_version => {
-                file.finish_read(self.hash.finish()).boxed().await.map(|()| None)
+                file.finish_read(self.sha256.clone()).boxed().await.map(|()| None)
             }
             (None, _) => Ok(None),
             (Some(error), Some(file)) => Err(file.explain(error).boxed().await),
@@ -386,7 +407,7 @@ pub(crate) async fn copy(
     throttle: Option<&Throttle>,
     progress: &AtomicU64,
 ) -> Result<String, CopyError> {
-    let mut position = reader.hash.length();
+    let mut position = reader.position;
     let start = writer.resumed_size();
     progress.store(start, Ordering::Relaxed);
     let mut next = reader.next().await.map_err(CopyError::Read)?;
@@ -407,7 +428,7 @@ pub(crate) async fn copy(
         let read = async { reader.next().await.map_err(CopyError::Read) };
         next = tokio::try_join!(write, read)?.1;
     }
-    Ok(reader.hash.finish())
+    Ok(reader.sha256)
 }
 
 /// Hashes the first `limit` bytes of a stream, or all of it if it is shorter.

@@ -254,7 +254,15 @@ async fn check_publication(fixture: &mut Fixture, when_collected: Probe) {
         assert_eq!(fixture.publish(&handle).await, Ok(Completion::Published));
         assert_eq!(fixture.publish(&handle).await, Err(FaultKind::Failed));
         assert_eq!(fixture.probe(&handle).await, Probe::Published);
-        assert!(fixture.get(target).await == Some(data), "{target}");
+        let content = fixture.content(target).await.unwrap();
+        assert!(read(&content).await == Ok(data), "{target}");
+        // The copy of a remote file has the hash of its download.
+        let copy = fixture
+            .write(&fixture.reserve("/out/copy").await, &content)
+            .await
+            .unwrap();
+        assert_eq!(copy.sha256, handle.sha256);
+        fixture.run.discard(&fixture.endpoint, &copy).await.unwrap();
         fixture.collect(target).await;
         assert_eq!(fixture.publish(&handle).await, Err(FaultKind::Failed));
         assert_eq!(fixture.get(target).await, None);
