@@ -22,6 +22,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::time::Instant;
 
 use crate::endpoint::StoredFile;
+use crate::hasher::Hasher;
 
 /// Size of one read from a spool file.
 const SPOOL_READ_BYTES: u64 = 256 * 1024;
@@ -225,7 +226,7 @@ impl Content {
             position: hash.length(),
             opened_at: hash.length(),
             checks_version: true,
-            hash: sha256.is_none().then_some(hash),
+            hash: sha256.is_none().then(|| Hasher::new(hash)),
             sha256: sha256.unwrap_or_default(),
         })
     }
@@ -265,7 +266,7 @@ pub(crate) struct Reader {
     /// The offset of the next byte.
     position: u64,
     /// `None` once `sha256` is known.
-    hash: Option<PrefixHash>,
+    hash: Option<Hasher>,
     sha256: String,
 }
 
@@ -353,7 +354,7 @@ impl Reader {
         let error = match chunks.next().await {
             Some(Ok(data)) if has_any_size || self.position + data.len() as u64 <= self.max_size => {
                 if let Some(hash) = &mut self.hash {
-                    hash.extend(&data);
+                    hash.extend(&data).await?;
                 }
                 self.position += data.len() as u64;
                 self.chunks = Some(chunks);
@@ -374,7 +375,7 @@ impl Reader {
         if error.is_none()
             && let Some(hash) = self.hash.take()
         {
-            self.sha256 = hash.finish();
+            self.sha256 = hash.finish().await?;
         }
         match (error, file) {
             (None, Some(file)) if self.checks_version => {

@@ -4,6 +4,7 @@ pub mod copy;
 pub mod deadline;
 pub mod endpoint;
 pub mod engine;
+mod hasher;
 pub mod job;
 pub mod schedule;
 pub mod select;
