@@ -24,8 +24,8 @@ use tokio::time::Instant;
 use crate::endpoint::StoredFile;
 use crate::hasher::Hasher;
 
-/// Size of one read from a spool file.
-const SPOOL_READ_BYTES: u64 = 256 * 1024;
+/// Size of one read from a spool file. It equals that of a write to a file system, so that each read overlaps a write.
+const SPOOL_READ_BYTES: u64 = 1 << 20;
 /// How far beyond its reported size a file is spooled, in case its server does not give it out again.
 const MAX_EXCESS_BYTES: u64 = 64 << 20;
 /// How much unused time of a bandwidth limit can be used later.

@@ -1,6 +1,7 @@
 //! The operations of transfers. A temporary object is a file in the staging folder.
 
 use std::fs;
+use std::num::NonZeroU64;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
@@ -9,7 +10,7 @@ use argosy_model::clock::UnixMillis;
 use argosy_util::error::Explain;
 use async_trait::async_trait;
 use bytes::Bytes;
-use rustix::fs::{AtFlags, Mode, OFlags, RenameFlags};
+use rustix::fs::{Advice, AtFlags, Mode, OFlags, RenameFlags};
 use rustix::io::Errno;
 
 use super::PosixSettings;
@@ -17,6 +18,7 @@ use super::backend::PosixBackend;
 use super::open::FILE_MODE;
 use super::resolve::OpContext;
 use super::sys::{self, FaultPoint, check_reserve, map_errno, rename_no_replace, stat_uncached};
+use crate::limits::STRICT_WRITEBACK_BYTES;
 use crate::names::{STAGING_FOLDER, join};
 use crate::transfer::{MAX_LISTED_TEMPORARIES, TEMPORARY_FOLDER, stream_chunks, stream_file};
 use crate::{
@@ -114,6 +116,10 @@ impl TemporaryFile {
         written.map_err(|error| io_error("writing the file", &error))?;
         if is_last || checkpoint(end + 1) == end {
             context.posix.sync_file(&storage.name, &self.file)?;
+        } else if end.is_multiple_of(STRICT_WRITEBACK_BYTES) {
+            // Starts writeback, so that the disk does not idle until the next checkpoint.
+            let start = end.saturating_sub(STRICT_WRITEBACK_BYTES);
+            let _ = rustix::fs::fadvise(&self.file, start, NonZeroU64::new(end - start), Advice::DontNeed);
         }
         if is_last {
             // Otherwise the file could be gone after a power failure, and count as published.
