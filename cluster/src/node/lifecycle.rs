@@ -19,6 +19,7 @@ use super::join::check_peer_address;
 use super::leader_contact::LeaderContact;
 use super::orphans::OrphanTracker;
 use super::raft_transport::RaftTransport;
+use super::read_rounds::ReadRounds;
 use super::serve::{AppDispatcher, RpcServer};
 use super::{InitOptions, PeerService, StartOptions, keys, limits, membership};
 use crate::error::NodeError;
@@ -83,6 +84,8 @@ pub(super) struct Node<M: StateMachine> {
     pub(super) stopping: AtomicBool,
     /// Proposals being forwarded to the leader.
     pub(super) forwards: Mutex<ForwardQueues>,
+    /// The requests that concurrent linearizable reads share.
+    pub(super) read_rounds: ReadRounds,
     /// Limits the number of concurrent backups.
     pub(super) backup_slots: Arc<Semaphore>,
     /// The peer that reports having started a new epoch without this node.
@@ -239,6 +242,7 @@ impl<M: StateMachine> RunningNode<M> {
             removed: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
             forwards: Mutex::default(),
+            read_rounds: ReadRounds::default(),
             backup_slots: Arc::new(Semaphore::new(limits::MAX_CONCURRENT_BACKUPS)),
             superseded_by: Mutex::default(),
             runtime: Handle::current(),

@@ -12,6 +12,8 @@ pub const MAX_FORWARD_BYTES: usize = 1024 * 1024;
 pub const MAX_FORWARDS_IN_FLIGHT: usize = 2;
 /// Timeout for a ping on a LAN.
 pub const PING_TIMEOUT: Duration = Duration::from_millis(300);
+/// Maximum time for which a linearizable read waits to share the request of another one, before it sends its own.
+pub const MAX_READ_ROUND_WAIT: Duration = Duration::from_millis(50);
 /// Delay between attempts to find the leader.
 pub const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Maximum time that a request waits for a majority to respond to a new leader, which they do only after an fsync.

@@ -21,6 +21,7 @@ mod orphans;
 mod peer_log;
 mod raft_transport;
 mod read;
+mod read_rounds;
 pub(crate) mod recovery;
 mod replication;
 mod rows;

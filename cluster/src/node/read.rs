@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use tokio::time::{Instant, timeout_at};
 
 use super::find_leader::LeaderSearch;
@@ -35,6 +36,13 @@ impl<M: StateMachine> Node<M> {
     pub(super) async fn linearize(&self, timeout: Duration) -> Result<u64, ReadError> {
         // One round trip to the leader, and up to two for its heartbeat.
         let deadline = Instant::now() + timeout + self.core.longest_round_trip(self.core.status().voters) * 3;
+        let index = self.read_rounds.join(self.request_read_index(deadline).boxed()).await?;
+        self.wait_applied(index, deadline).await?;
+        Ok(index)
+    }
+
+    /// Finds the leader and returns its commit index, confirmed by a quorum.
+    async fn request_read_index(&self, deadline: Instant) -> Result<u64, ReadError> {
         let mut search = LeaderSearch::default();
         loop {
             let leader = self
@@ -45,10 +53,7 @@ impl<M: StateMachine> Node<M> {
                 })?;
             search.avoid = Some(leader);
             let reason = match self.read_index(leader, deadline).await {
-                Ok(ReadReplyV1::Index(index)) => {
-                    self.wait_applied(index, deadline).await?;
-                    return Ok(index);
-                }
+                Ok(ReadReplyV1::Index(index)) => return Ok(index),
                 Ok(ReadReplyV1::NotLeader(hint)) => {
                     search.hint = hint;
                     "a leader change is in progress".to_owned()
