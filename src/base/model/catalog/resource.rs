@@ -425,6 +425,14 @@ impl Spec {
 
     /// Returns the objects that this spec refers to through [`Ref`](super::Ref) fields.
     pub fn references(&self) -> Vec<ObjectKey> {
+        match self {
+            // Most objects are accounts, so they skip the conversion to JSON.
+            Self::Account(account) => account.references(),
+            _ => self.references_by_schema(),
+        }
+    }
+
+    pub(super) fn references_by_schema(&self) -> Vec<ObjectKey> {
         let mut found = Vec::new();
         if !self.kind().referenced_kinds().is_empty() {
             schema::walk(self.kind().schema(), &self.to_value(), &mut |schema, value| {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use argosy_model::catalog::{Kind, Secret, Spec};
+use argosy_model::catalog::{Kind, Secret};
 use argosy_model::schema::{member, variant};
 use serde::Deserialize;
 use serde_json::Value;
@@ -64,16 +64,27 @@ impl Place {
     }
 }
 
-/// Returns the paths of the concealed values that differ. `is_shown` tells whether the diff already has a name.
-pub(super) fn changed(kind: Kind, specs: [Option<&Spec>; 2], is_shown: &dyn Fn(&str) -> bool) -> Vec<String> {
-    let [before, after] = specs.map(|spec| {
-        let stored = spec.map(Spec::to_value).unwrap_or_default();
+/// The concealed values of one spec.
+pub(super) struct Concealed(BTreeSet<(Place, String)>);
+
+impl Concealed {
+    /// Finds them in the `stored` form of a spec, which is null if the object does not exist.
+    pub(super) fn find(kind: Kind, stored: &Value) -> Self {
         let mut found = BTreeSet::new();
-        collect(Some(kind.schema()), &stored, Place::default(), &mut found);
-        found
-    });
+        collect(Some(kind.schema()), stored, Place::default(), &mut found);
+        Self(found)
+    }
+}
+
+/// Returns the paths of the concealed values that differ. `is_shown` tells whether the diff already has a name.
+pub(super) fn changed(
+    kind: Kind,
+    before: &Concealed,
+    after: &Concealed,
+    is_shown: &dyn Fn(&str) -> bool,
+) -> Vec<String> {
     let mut paths = Vec::new();
-    for (place, _) in before.symmetric_difference(&after) {
+    for (place, _) in before.0.symmetric_difference(&after.0) {
         let is_covered = SHOWN_AS.iter().any(|(owner, fields, name)| {
             *owner == kind && fields.split(' ').any(|field| place.is_within(field)) && is_shown(name)
         });
@@ -97,7 +108,9 @@ fn collect(schema: Option<&Value>, value: &Value, place: Place, found: &mut BTre
         (Value::Object(members), schema) => {
             for (name, value) in members {
                 let field = schema.and_then(|schema| member(schema, name));
-                collect(field, value, place.field(name), found);
+                if field.is_none() || value.is_object() || value.is_array() {
+                    collect(field, value, place.field(name), found);
+                }
             }
         }
         (Value::Array(items), Some(schema)) => {

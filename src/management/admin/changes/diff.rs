@@ -7,7 +7,7 @@ use argosy_model::catalog::{Administrator, ApiToken, ObjectKey, Spec, Step, USER
 use argosy_model::schema::retain;
 use serde_json::{Value, json};
 
-use super::concealed;
+use super::concealed::{self, Concealed};
 use crate::dto;
 
 /// Compares two specs. `None` means that the object does not exist.
@@ -16,15 +16,22 @@ pub fn between(key: ObjectKey, before: Option<&Spec>, after: Option<&Spec>) -> O
     let mut secrets = BTreeSet::new();
     if before != after {
         let is_update = before.is_some() && after.is_some();
-        let [old, new] = [before, after].map(|spec| match spec {
-            Some(spec) if is_update => dto::spec_to_json(spec),
-            Some(spec) => chosen_fields(spec),
-            None => json!({}),
-        });
+        let split = |spec: Option<&Spec>| {
+            let stored = spec.map(Spec::to_value).unwrap_or_default();
+            let concealed = Concealed::find(key.kind, &stored);
+            let shown = match spec {
+                Some(spec) if is_update => dto::stored_to_json(spec, stored),
+                Some(spec) => chosen_fields(spec),
+                None => json!({}),
+            };
+            (shown, concealed)
+        };
+        let (old, old_concealed) = split(before);
+        let (new, new_concealed) = split(after);
         compare("spec", &old, &new, &mut fields);
         secrets = credentials_changed(before, after);
         let is_shown = |name: &str| old[name] != new[name] || secrets.contains(name);
-        let others = concealed::changed(key.kind, [before, after], &is_shown);
+        let others = concealed::changed(key.kind, &old_concealed, &new_concealed, &is_shown);
         secrets.extend(others);
     }
     let warnings = after.map(|after| warnings(before, after)).unwrap_or_default();
@@ -239,8 +246,9 @@ fn compare(path: &str, before: &Value, after: &Value, changes: &mut Vec<FieldDif
     };
     let names: BTreeSet<_> = old.keys().chain(new.keys()).collect();
     for name in names {
-        let field = |map: &serde_json::Map<String, Value>| map.get(name).cloned().unwrap_or(Value::Null);
-        compare(&format!("{path}.{name}"), &field(old), &field(new), changes);
+        if before[name] != after[name] {
+            compare(&format!("{path}.{name}"), &before[name], &after[name], changes);
+        }
     }
 }
 

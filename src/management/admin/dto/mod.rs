@@ -460,9 +460,9 @@ fn fill_defaults(value: &mut Value, defaults: Value) {
     }
 }
 
-/// Returns the fields that the schema describes, with secrets still sealed, and the computed fields.
-fn visible_fields(spec: &Spec) -> Value {
-    let mut value = spec.to_value();
+/// Returns the fields that the schema describes, with secrets still sealed, and the computed fields. `value` is
+/// `spec` as JSON.
+fn visible_fields(spec: &Spec, mut value: Value) -> Value {
     retain(spec.kind().schema(), &mut value, &|schema, _| schema.is_some());
     if let (Value::Object(fields), Value::Object(computed)) = (&mut value, (api(spec.kind()).computed)(spec)) {
         fields.extend(computed);
@@ -472,7 +472,12 @@ fn visible_fields(spec: &Spec) -> Value {
 
 /// Returns a spec in response form, with every field except secrets and hashes.
 pub fn spec_to_json(spec: &Spec) -> Value {
-    let mut value = visible_fields(spec);
+    stored_to_json(spec, spec.to_value())
+}
+
+/// Like [`spec_to_json`], for a caller that already has the result of [`Spec::to_value`].
+pub(crate) fn stored_to_json(spec: &Spec, stored: Value) -> Value {
+    let mut value = visible_fields(spec, stored);
     if api(spec.kind()).has_secrets {
         secrets::redact(spec.kind().schema(), &mut value);
     }
@@ -503,7 +508,7 @@ pub fn describe(object: &Object<Spec>) -> objects::Object {
 /// Returns a spec in the form of a request, without the fields that have their default value.
 pub fn export(spec: &Spec, with_credentials: bool) -> Export {
     let kind = spec.kind();
-    let mut value = visible_fields(spec);
+    let mut value = visible_fields(spec, spec.to_value());
     let omitted = if with_credentials {
         Vec::new()
     } else {

@@ -461,6 +461,25 @@ fn finds_and_replaces_all_secrets() {
 }
 
 #[test]
+fn account_lists_every_reference_of_its_schema() {
+    let fields = serde_json::json!({
+        "groups": ["a"],
+        "home": { "scanner": "b", "storage": "c", "folder": "/" },
+        "mounts": [{ "scanner": "d", "storage": "e", "folder": "/", "path": "/shared" }],
+        "partner": "f",
+        "tenant": "g",
+    });
+    let spec = Kind::Account.deserialize_spec(&fields).unwrap();
+    assert_eq!(spec.references(), spec.references_by_schema());
+    let declared = Kind::Account.schema().to_string().matches("\"x-ref\"").count();
+    assert_eq!(
+        spec.references().len(),
+        declared,
+        "add the field above and to `Account::references`"
+    );
+}
+
+#[test]
 fn export_order_puts_referenced_kinds_first() {
     let order = Kind::export_order();
     let position = |kind: &Kind| order.iter().position(|other| other == kind).unwrap();

@@ -10,9 +10,9 @@ use crate::catalog::limits::{
     MAX_TEXT_BYTES,
 };
 use crate::catalog::{
-    AccountToken, AdminRole, AllowList, BoxedDefault, CredentialKind, FieldError, Grant, Group, KindMetadata, Mount,
-    Network, Partner, PasswordHash, Ref, Resource, Restrictions, Sharing, TemporaryCredential, Tenant,
-    USERNAME_PLACEHOLDER,
+    AccountToken, AdminRole, AllowList, BoxedDefault, CredentialKind, FieldError, Grant, Group, Kind, KindMetadata,
+    Mount, Network, ObjectKey, Partner, PasswordHash, Ref, Resource, Restrictions, Sharing, TemporaryCredential,
+    Tenant, USERNAME_PLACEHOLDER,
 };
 use crate::clock::UnixMillis;
 use crate::credential::Credential;
@@ -116,6 +116,22 @@ pub struct Account {
 }
 
 impl Account {
+    /// Returns the objects that the account refers to. A test compares this with the schema.
+    pub(in crate::catalog) fn references(&self) -> Vec<ObjectKey> {
+        let mut found = Vec::from_iter(
+            self.groups
+                .iter()
+                .map(|group| ObjectKey::new(Kind::Group, group.name())),
+        );
+        for mount in self.home.iter().chain(&self.mounts) {
+            found.extend(mount.scanner.as_deref().map(|name| ObjectKey::new(Kind::Scanner, name)));
+            found.push(ObjectKey::new(Kind::Storage, mount.storage.name()));
+        }
+        found.extend(self.partner.as_deref().map(|name| ObjectKey::new(Kind::Partner, name)));
+        found.extend(self.tenant.as_deref().map(|name| ObjectKey::new(Kind::Tenant, name)));
+        found
+    }
+
     /// Returns whether the password of `previous` was changed or removed. Replacing an imported hash is not a change.
     pub fn ends_password_of(&self, previous: &Self) -> bool {
         let is_rehash = self.password.is_some() && self.password_state == previous.password_state;
