@@ -47,6 +47,14 @@ argosy_objects:
       after: delete
 """
 
+# Prints TCP_NODELAY of each of Garage's TCP sockets, which `ss` does not show. System call 438 is pidfd_getfd.
+PRINT_NODELAY = """
+import ctypes, os, re, socket, subprocess
+for pid, descriptor in re.findall('"garage",pid=([0-9]+),fd=([0-9]+)', subprocess.getoutput("ss -Htanp")):
+    with socket.socket(fileno=ctypes.CDLL(None).syscall(438, os.pidfd_open(int(pid)), int(descriptor), 0)) as copy:
+        print(copy.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY))
+"""
+
 
 def digest(contents):
     return hashlib.sha256(contents).hexdigest()
@@ -156,6 +164,9 @@ class Datacenters(Scenario):
         missing = {name for name in names if name.startswith(f"{SMALL}-")} - stored
         assert names and not missing, f"{machine.name} lacks {len(missing)} of {len(names)} files"
 
+    def check_nodelay(self, machine):
+        eventually("TCP_NODELAY on Garage's sockets", lambda: set(machine.run("python3", "-c", PRINT_NODELAY).split()) == {"1"})
+
     def check_secrets(self, machine):
         key = self.garage_api(machine, "GetKeyInfo", {"search": "argosy", "showSecretKey": True})["secretAccessKey"]
         secrets = [key, machine.run("cat", "/etc/garage.secret"), machine.run("base64", "-w0", "/etc/garage.secret")]
@@ -192,6 +203,7 @@ class Datacenters(Scenario):
         assert admin == {"admin_endpoints": ["http://127.0.0.1:3903"], "admin_token_set": True}, admin
         round_trips = re.findall(r"minrtt:([\d.]+)", first.run("ss", "-tin", "dst", self.nodes[1].address))
         assert min(map(float, round_trips)) >= 50, round_trips
+        self.check_nodelay(first)
 
         (self.folder / "files.crt").write_text(argosy(first, "certificate", "show", "files")["spec"]["chain"])
         keys = run("ssh-keyscan", "-T", "60", "-p", "2022", first.address)
@@ -239,6 +251,7 @@ class Datacenters(Scenario):
             # Fails if the folder is not empty.
             machine.run("mv", "--no-target-directory", "/srv/disk", folder)
             start()
+        self.check_nodelay(machine)
 
     def interrupt(self):
         """A site whose link fails for a moment reconnects automatically."""
@@ -250,6 +263,7 @@ class Datacenters(Scenario):
         start = time.monotonic()
         eventually("Garage to reconnect", lambda: all(self.garage_nodes_up(node) == 3 for node in self.nodes))
         print(f"  Garage reconnected after {time.monotonic() - start:.1f} s")
+        self.check_nodelay(machine)
         uploads.wait_for_progress(self.nodes)
         uploads.stop(others)
         start = time.monotonic()

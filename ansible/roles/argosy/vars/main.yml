@@ -20,4 +20,6 @@ argosy_garage_files:
   /etc/systemd/system/garage.service: "{{ lookup('file', 'garage.service', rstrip=false) }}"
   /etc/systemd/system/garage-disk.service: "{{ lookup('file', 'garage-disk.service', rstrip=false) }}"
   /etc/systemd/system/garage-links.service: "{{ lookup('file', 'garage-links.service', rstrip=false) }}"
+  /etc/systemd/system/garage-nodelay.service: "{{ lookup('file', 'garage-nodelay.service', rstrip=false) }}"
   /etc/systemd/system/garage-sync.service: "{{ lookup('file', 'garage-sync.service', rstrip=false) }}"
+  /usr/local/lib/garage_nodelay.py: "{{ lookup('file', 'garage_nodelay.py', rstrip=false) }}"
