@@ -52,13 +52,13 @@ class Argosy:
         self.folder, self.processes = folder, []
         self.addresses = ["%s.%d" % (network, index) for index in range(1, nodes + 1)]
         self.round_trip, self.relays = round_trip, {}
-        init = run(ARGOSY, "init", *self.node_flags(0), "--sftp-port", SFTP_PORT)
+        init = self.create_node(0, "init", "--sftp-port", SFTP_PORT)
         self.token = next(line[7:].strip() for line in init.stdout.splitlines() if line.startswith("token: "))
         self.processes.append(self.start_node(0))
         self.wait_until_up(0)
         for index in range(1, nodes):
             join_token = run(ARGOSY, "node", "join-token", "create", "--data", self.data_dir(0)).stdout.split()[-1]
-            run(ARGOSY, "join", *self.node_flags(index), "--token-stdin", input=join_token)
+            self.create_node(index, "join", "--token-stdin", input=join_token)
             self.processes.append(self.start_node(index))
             self.wait_until_up(index)
         wait_until("all voters", lambda: sum(
@@ -75,6 +75,9 @@ class Argosy:
         return ["--data", self.data_dir(index), "--name", "n%d" % (index + 1),
                 "--peer", "%s:%d" % (address, peer_port), "--service-address", address,
                 "--admin", "%s:%d" % (address, ADMIN_PORT)]
+
+    def create_node(self, index, *arguments, **options):
+        return run(ARGOSY, *arguments, *self.node_flags(index), **options)
 
     def start_node(self, index):
         # The relay starts only now, because `init` and `join` check that the peer address is free.
