@@ -8,6 +8,7 @@ mod data;
 pub mod limits;
 pub mod listing;
 mod login;
+mod resume;
 pub mod state;
 pub mod status;
 mod transfer;

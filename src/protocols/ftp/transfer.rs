@@ -28,6 +28,7 @@ use super::limits::{
     MIN_COPIED_TAIL_BYTES, READ_AHEAD_CHUNKS, SENDFILE_BYTES, SENDFILE_WAIT_BYTES, TRANSFER_CHUNK_BYTES,
 };
 use super::listing::{ListFormat, ListingReader};
+use super::resume::start_of_overlap;
 use super::state::{Transfer, TransferKind};
 use super::status;
 use super::verbs::CommandContext;
@@ -246,10 +247,12 @@ async fn store(
     let connection = data::connect(endpoint).await?;
     let options = upload_options(append, task.transfer.offset);
     let context = &task.context;
+    let overlap_start = start_of_overlap(context, &path, append, task.transfer.offset).await?;
     let opened = context.vfs.open(&context.session, &path, &options).await;
     let file = opened.map_err(|error| task.vfs_error_reply(&error))?;
-    let offset = task.transfer.offset;
-    if offset > 0 {
+    let offset = overlap_start.unwrap_or(task.transfer.offset);
+    let mut overlap = 0;
+    if offset > 0 || overlap_start.is_some() {
         let size = file
             .attributes()
             .await
@@ -261,7 +264,12 @@ async fn store(
                 format!("Restart offset {offset} is beyond the end of the file ({size} bytes)."),
             ));
         }
-        let resumed = file.resume_at(offset).await;
+        if overlap_start.is_some() {
+            overlap = size - offset;
+        }
+    }
+    if task.transfer.offset > 0 {
+        let resumed = file.resume_at(offset + overlap).await;
         if let Err(VfsError::Interrupted(size)) = &resumed {
             *task.refused_resume.lock() = Some((path.clone(), *size));
         }
@@ -270,7 +278,7 @@ async fn store(
     task.send_opening_reply("").await;
     let refused = task.refused_resume.lock().take();
     let starts_again = options.truncate;
-    let outcome = receive(task, file, connection, b"").await?;
+    let outcome = receive(task, file, connection, overlap, b"").await?;
     // When lftp 4.9.2 starts again, it can send a part of the file as if it were all.
     if let (Some((earlier, size)), TransferOutcome::Received(upload)) = (refused, &outcome)
         && starts_again
@@ -278,12 +286,16 @@ async fn store(
         && !upload.has_announced_size
         && upload.file.bytes_transferred().1 < size
     {
-        return Err(Reply::new(
-            550,
-            "The file is shorter than its interrupted upload, and was not stored; send it again.",
-        ));
+        return Err(shorter_than_partial_upload());
     }
     Ok(outcome)
+}
+
+fn shorter_than_partial_upload() -> Reply {
+    Reply::new(
+        550,
+        "The file is shorter than its interrupted upload, and was not stored; send it again.",
+    )
 }
 
 /// Stores a file under the `requested` path if that is unused, and otherwise with a random suffix. `folder` is the
@@ -317,7 +329,7 @@ async fn store_unique(
                 // The reply format required by RFC 1123, section 4.1.2.9.
                 let name_suffix = [b" FILE: ", path.relative_to(folder).unwrap_or(path.as_bytes())].concat();
                 let _ = task.reply_tx.send(Reply::new(150, &name_suffix[1..])).await;
-                return receive(task, file, connection, &name_suffix).await;
+                return receive(task, file, connection, 0, &name_suffix).await;
             }
         }
     }
@@ -331,23 +343,29 @@ fn with_random_suffix(path: &VirtualPath) -> Option<VirtualPath> {
     path.parent().unwrap_or_else(VirtualPath::root).join(&name).ok()
 }
 
-/// Receives a complete upload without publishing it.
+/// Receives a complete upload without publishing it. The file has its first `overlap` bytes already.
 async fn receive(
     task: TransferContext,
     file: OpenFile,
     connection: PendingConnection,
+    overlap: u64,
     name_suffix: &[u8],
 ) -> Result<TransferOutcome, Reply> {
     let mut stream = prepare_stream(&task, connection, Direction::Upload).await?;
     let offset = task.transfer.offset;
-    let mut upload = Upload::new(&file, task.buffers.clone(), offset, task.transfer.ascii);
+    let mut upload = Upload::new(&file, task.buffers.clone(), offset + overlap, task.transfer.ascii);
+    upload.overlap = overlap;
     let received = upload.receive_all(&mut stream, task.allow_missing_close_notify).await;
     let duration = upload.first_byte_at.map(|at| at.elapsed()).unwrap_or_default();
+    let is_too_short = upload.overlap > 0;
     drop(upload);
     let UploadSummary {
         bytes: received,
         got_close_notify,
     } = received.map_err(|error| make_permanent(task.error_reply(&error)))?;
+    if is_too_short {
+        return Err(shorter_than_partial_upload());
+    }
     if let Some(announced) = task.transfer.announced_size
         && !got_close_notify
         && announced != received
@@ -557,6 +575,8 @@ struct Upload<'a> {
     buffers: Arc<BufferPool>,
     /// File offset of the next write.
     offset: u64,
+    /// Number of further bytes to skip, because the file has them already.
+    overlap: u64,
     received: u64,
     first_byte_at: Option<Instant>,
     writes: FuturesOrdered<PendingWrite<'a>>,
@@ -601,6 +621,7 @@ impl<'a> Upload<'a> {
             file,
             buffers,
             offset,
+            overlap: 0,
             received: 0,
             first_byte_at: None,
             writes: FuturesOrdered::new(),
@@ -683,6 +704,9 @@ impl<'a> Upload<'a> {
     }
 
     async fn queue_write(&mut self, bytes: Bytes) -> Result<(), VfsError> {
+        let skipped = self.overlap.min(bytes.len() as u64);
+        self.overlap -= skipped;
+        let bytes = bytes.slice(skipped as usize..);
         if bytes.is_empty() {
             return Ok(());
         }

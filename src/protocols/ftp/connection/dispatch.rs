@@ -274,6 +274,7 @@ impl Connection {
             vfs: self.service.node.vfs.clone(),
             session: registered.session().clone(),
             clock: self.service.node.clock.clone(),
+            reported_size: self.reported_size.clone(),
         })
     }
 

@@ -94,6 +94,7 @@ struct Connection {
     /// Limits the data connections that are waiting for the client to close them.
     linger_slots: Arc<Semaphore>,
     refused_resume: super::transfer::RefusedResume,
+    reported_size: super::resume::ReportedSize,
     /// The passive port reserved for the next transfer.
     data_endpoint: Option<DataEndpoint>,
     registered: Option<RegisteredSession>,
@@ -197,6 +198,7 @@ impl Connection {
             job: None,
             linger_slots: Arc::new(Semaphore::new(MAX_LINGERING_CONNECTIONS)),
             refused_resume: Arc::default(),
+            reported_size: Arc::default(),
             data_endpoint: None,
             registered: None,
             permit: Some(accepted.permit),

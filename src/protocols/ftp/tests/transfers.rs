@@ -88,13 +88,41 @@ async fn interrupted_upload_can_be_resumed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn upload_that_was_interrupted_after_its_last_byte_does_not_look_complete() {
+    let fixture = Fixture::plain();
+    for name in ["append", "restart", "published"] {
+        let mut first = fixture.alice().await;
+        let mut stream = first.start_transfer(&format!("STOR {name}")).await;
+        stream.write_all(b"0123456789").await.unwrap();
+        fixture
+            .wait_until("all received data is written", |fixture| fixture.staged_sizes() == [10])
+            .await;
+        assert_eq!(first.command("ABOR").await.0, 426);
+        assert_eq!(first.reply().await.0, 226);
+        assert_eq!(first.command(&format!("SIZE {name}")).await.1, "213 9");
+
+        let mut second = fixture.alice().await;
+        let append = format!("APPE {name}");
+        assert_eq!(second.upload(&append, b"9").await, 550);
+        if name != "append" {
+            assert_eq!(second.code("REST 9").await, 350);
+            assert_eq!(second.upload(&format!("STOR {name}"), b"9").await, 226);
+        }
+        if name != "restart" {
+            assert_eq!(first.upload(&append, b"9").await, 226);
+        }
+        assert_eq!(fixture.read_file(name).unwrap(), b"0123456789");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn command_after_abor_finds_upload_interrupted() {
     let fixture = Fixture::plain();
     let mut client = fixture.alice().await;
     for round in 1..=20 {
         let mut stream = client.start_transfer("APPE f").await;
-        stream.write_all(&content(100_000)).await.unwrap();
-        let is_written = |fixture: &Fixture| fixture.staged_sizes() == [round * 100_000];
+        stream.write_all(&content(100_001)).await.unwrap();
+        let is_written = |fixture: &Fixture| fixture.staged_sizes() == [round * 100_000 + 1];
         fixture.wait_until("all received data is written", is_written).await;
         client.send("ABOR\r\nSTAT /\r\nSIZE f").await;
         assert_eq!((client.reply().await.0, client.reply().await.0), (426, 226));

@@ -7,6 +7,7 @@ use super::features::hash_name;
 use super::{CommandContext, TaskResult, paths};
 use crate::limits::MAX_STAT_LISTING_BYTES;
 use crate::listing::{self, ListFormat, ListingReader};
+use crate::resume::reported_attributes;
 use crate::state::VfsTask;
 use crate::wire::command::ListOptions;
 use crate::wire::{Reply, time};
@@ -17,7 +18,7 @@ pub(super) async fn run_task(context: &CommandContext, task: VfsTask) -> TaskRes
     let session = &context.session;
     match task {
         VfsTask::Size(path) => {
-            let attributes = vfs.attributes(session, &path, true).await?;
+            let attributes = reported_attributes(context, &path).await?;
             match attributes.file_type {
                 FileType::File => Ok(Reply::new(213, attributes.size.to_string()).into()),
                 FileType::Folder => Err(VfsError::IsFolder),
@@ -32,7 +33,7 @@ pub(super) async fn run_task(context: &CommandContext, task: VfsTask) -> TaskRes
             (attributes, _) => Ok(Reply::new(213, time::format(attributes?.modified)).into()),
         },
         VfsTask::Mlst(path, facts) => {
-            let attributes = vfs.attributes(session, &path, true).await?;
+            let attributes = reported_attributes(context, &path).await?;
             let perm = if facts.has_perm() {
                 listing::perm_fact(&vfs.permissions(session)?, &attributes, &path)
             } else {

@@ -27,6 +27,7 @@ pub(super) struct CommandContext {
     pub(super) vfs: Vfs,
     pub(super) session: Arc<Session>,
     pub(super) clock: Clock,
+    pub(super) reported_size: crate::resume::ReportedSize,
 }
 
 impl CommandContext {
