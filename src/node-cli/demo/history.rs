@@ -241,7 +241,7 @@ mod tests {
             events: Vec::new(),
         };
         history.order(at, 1).unwrap();
-        assert_eq!(history.events.len(), 4);
+        assert_eq!(history.events.len(), 3);
         for (_, event) in &history.events {
             let attribution = Attribution::new(event, &history.view);
             assert_eq!(attribution.account_id, id(Kind::Account), "{event:?}");

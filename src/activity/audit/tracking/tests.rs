@@ -304,7 +304,7 @@ async fn file_between_partners_is_found_and_counted_under_both() {
         event["partner_id"] = json!(id(1));
         event["sender_id"] = json!(id(9));
     }
-    history[2]["related_partners"] = json!([{"id": id(2), "name": "bank", "role": "recipient"}]);
+    history[1]["related_partners"] = json!([{"id": id(2), "name": "bank", "role": "recipient"}]);
     node.append("a", Vec::from_iter((NOW..).zip(history)));
     node.update().await;
     for (partner, count) in [
