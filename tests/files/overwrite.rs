@@ -355,7 +355,7 @@ fn finished_scp_replaces_file_as_one_upload() {
         let events = await_upload_events(&shared, &account, index + 1);
         assert_eq!(events.len(), index + 1, "{events:?}");
         let event = &events[index];
-        assert!(event["event"] == "file-arrived" && event["bytes"] == size, "{event}");
+        assert!(event["event"] == "upload-stored" && event["bytes"] == size, "{event}");
     }
 }
 
