@@ -32,6 +32,8 @@ fn status_without_a_quorum_reports_that_garage_has_failed() {
     let _guard = concurrent_guard();
     let server = ObjectServer::start(Flavor::Garage);
     let cluster = bucket::start_cluster(3, &server.bucket().spec());
+    // Only a storage that is in use affects readiness.
+    bucket::create_account(&cluster);
     cluster.nodes[1].kill();
     cluster.nodes[2].kill();
     drop(server);

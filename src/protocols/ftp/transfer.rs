@@ -353,7 +353,9 @@ async fn receive(
 ) -> Result<TransferOutcome, Reply> {
     let mut stream = prepare_stream(&task, connection, Direction::Upload).await?;
     let offset = task.transfer.offset;
-    let mut upload = Upload::new(&file, task.buffers.clone(), offset + overlap, task.transfer.ascii);
+    // Without REST, the offsets of an append count from the end of the file.
+    let first_write = if offset == 0 { 0 } else { offset + overlap };
+    let mut upload = Upload::new(&file, task.buffers.clone(), first_write, task.transfer.ascii);
     upload.overlap = overlap;
     let received = upload.receive_all(&mut stream, task.allow_missing_close_notify).await;
     let duration = upload.first_byte_at.map(|at| at.elapsed()).unwrap_or_default();
