@@ -77,7 +77,7 @@ impl Drop for BulkTransfer<'_> {
 
 /// Reads a socket in batches while an upload is in progress, and directly otherwise.
 #[derive(Debug, Default)]
-pub struct BulkReader {
+pub(super) struct BulkReader {
     pub(super) transfers: Arc<BulkTransfers>,
     /// The unread part of the latest batch. Its memory is freed as soon as it is empty.
     batch: Bytes,
@@ -88,16 +88,7 @@ pub struct BulkReader {
 }
 
 impl BulkReader {
-    /// Creates a reader for a peer that sends until it closes the connection. It waits briefly for each batch, and reads
-    /// into the caller's buffer.
-    pub fn until_closed() -> Self {
-        let reader = Self::default();
-        reader.transfers.expected_bytes.store(u64::MAX, Ordering::Relaxed);
-        reader
-    }
-
-    /// Reads from `socket`, which must be the same in every call.
-    pub fn poll_read(
+    pub(super) fn poll_read(
         &mut self,
         socket: &mut TcpStream,
         context: &mut Context<'_>,
@@ -220,19 +211,6 @@ mod tests {
         assert_eq!(fixture.read().await, b"ent");
         assert_eq!(fixture.read().await, b"next");
         assert!(fixture.reader.batch.is_empty());
-    }
-
-    #[tokio::test]
-    async fn upload_of_unknown_size_yields_a_partial_batch_and_its_end() {
-        let (mut fixture, _) = Fixture::new().await;
-        fixture.reader = BulkReader::until_closed();
-        for _ in 0..2 {
-            assert_eq!(fixture.next_watermark().await, READ_BATCH_BYTES);
-        }
-        fixture.peer.write_all(b"end").await.unwrap();
-        fixture.peer.shutdown().await.unwrap();
-        assert_eq!(fixture.read().await, b"end");
-        assert!(fixture.read().await.is_empty());
     }
 
     #[tokio::test]

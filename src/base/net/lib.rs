@@ -36,7 +36,7 @@ pub use admission::contains;
 use argosy_events::Journal;
 use argosy_model::catalog::{AllowList, Network};
 use argosy_model::ids::Name;
-pub use bulk::{BulkReader, BulkTransfer, BulkTransfers};
+pub use bulk::{BulkTransfer, BulkTransfers};
 use drain::Connections;
 pub use drain::Drain;
 use ipnet::IpNet;

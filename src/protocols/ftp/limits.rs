@@ -49,8 +49,6 @@ pub const SENDFILE_WAIT_BYTES: usize = 4096;
 pub const INITIAL_READ_BUFFER_BYTES: usize = 16 * 1024;
 /// Number of concurrent file reads once a read has had to wait for the storage.
 pub const READ_AHEAD_CHUNKS: usize = 6;
-/// Number of bytes after which an unencrypted upload is received in batches.
-pub const BULK_UPLOAD_BYTES: u64 = 1024 * 1024;
 /// Maximum number of uploaded bytes waiting to be written.
 pub const MAX_WRITE_BEHIND_BYTES: usize = 4 * 1024 * 1024;
 /// Number of buffered upload bytes that justifies writing a partial chunk when no more input is ready.

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 
-use argosy_net::{BulkReader, Socket};
+use argosy_net::Socket;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use crate::limits::{BULK_UPLOAD_BYTES, INITIAL_READ_BUFFER_BYTES, TRANSFER_CHUNK_BYTES};
+use crate::limits::{INITIAL_READ_BUFFER_BYTES, TRANSFER_CHUNK_BYTES};
 
 /// Tracks how many bytes a transfer has moved and whether it is waiting for the peer.
 #[derive(Debug, Default)]
@@ -62,8 +62,6 @@ pub struct BufferedSocket {
     filled: usize,
     /// Fill `read_buffer` with large reads, because the layer above (TLS) issues small ones.
     buffer_reads: bool,
-    /// Reads a large unencrypted upload, which would otherwise wake this task for each of the client's writes.
-    bulk: Option<Box<BulkReader>>,
     /// Data that has been written but not sent yet.
     unsent: Vec<u8>,
     /// Determines when written data is sent.
@@ -87,7 +85,6 @@ impl BufferedSocket {
             consumed: 0,
             filled,
             buffer_reads,
-            bulk: None,
             unsent: Vec::new(),
             send_policy: SendPolicy::Immediate,
             progress,
@@ -132,17 +129,6 @@ impl AsyncRead for BufferedSocket {
             if this.send_policy == SendPolicy::BeforeRead {
                 ready!(this.poll_unsent(context))?;
                 ready!(Pin::new(&mut this.socket).poll_flush(context))?;
-            }
-            if !this.buffer_reads
-                && this.progress.bytes() >= BULK_UPLOAD_BYTES
-                && let Socket::Direct(socket) = &mut this.socket
-            {
-                let bulk = this.bulk.get_or_insert_with(|| Box::new(BulkReader::until_closed()));
-                let before = buffer.filled().len();
-                let polled = bulk.poll_read(socket, context, buffer);
-                this.progress
-                    .record(polled.is_ready().then(|| buffer.filled().len() - before));
-                return polled;
             }
             if !this.buffer_reads || buffer.remaining() >= TRANSFER_CHUNK_BYTES {
                 return Self::poll_socket(&mut this.socket, &this.progress, context, buffer);

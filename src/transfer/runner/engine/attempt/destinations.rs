@@ -195,7 +195,6 @@ impl Attempt<'_> {
 
     /// Runs the steps of the transfer, after putting the files of a batch into their archive.
     async fn run_common_steps(&self, content: Content<'_>) -> Result<StepOutputs, Fault> {
-        self.record_before_download().await?;
         // The slot is kept for as long as the outputs take space on the node's disk.
         self.slot.take().await?;
         self.check_available(&Dependency::Steps)?;
@@ -235,7 +234,6 @@ impl Attempt<'_> {
     }
 
     async fn hash(&self, content: &copy::Content) -> Result<PrefixHash, Fault> {
-        self.record_before_download().await?;
         self.slot.take().await?;
         let extend = async |mut hash: PrefixHash, data: Bytes| {
             hash.extend(&data);

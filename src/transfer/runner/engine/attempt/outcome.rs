@@ -33,6 +33,10 @@ impl Attempt<'_> {
     pub async fn start(&self) -> Result<Outcome, Fenced> {
         let version = encode_version(self.file.version);
         self.show();
+        // Only a record tells a successor where the only copy is.
+        if self.is_file() && self.source.endpoint().is_remote() {
+            self.save(Some(&Record::new(&version))).await?;
+        }
         self.protocol().start(&version).await
     }
 

@@ -1,13 +1,13 @@
 //! The record of a file during an attempt: what was last committed, and the details that the next commit adds.
 
-use argosy_delivery::{Fault, FaultKind, Fenced, Progress, Record, Records, Stage};
+use argosy_delivery::{Fenced, Progress, Record, Records, Stage};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use parking_lot::Mutex;
 
 use super::Attempt;
-use crate::endpoint::{Handle, encode_version};
+use crate::endpoint::Handle;
 use crate::engine::ledger::{FileDetails, FileRow, Published, json_length};
 
 /// The bytes of a record that the list for the script after the delivery may take.
@@ -106,19 +106,6 @@ impl FileRecord {
 }
 
 impl Attempt<'_> {
-    /// Commits a record for a remote file that has none, because only that tells a successor where the only copy is.
-    ///
-    /// It must precede every read outside the writing of an output, which the protocol commits first.
-    pub(super) async fn record_before_download(&self) -> Result<(), Fault> {
-        if !self.is_file() || !self.source.endpoint().is_remote() || self.record.stage().is_some() {
-            return Ok(());
-        }
-        let record = Record::new(&encode_version(self.file.version));
-        // The ledger ends the run after a failure, and accepts no further commit.
-        let saved = self.save(Some(&record)).await;
-        saved.map_err(|fenced| Fault::new(FaultKind::Outage, fenced.to_string()))
-    }
-
     /// Returns what is stored for `record`.
     fn row(&self, record: &Record<Handle>) -> FileRow {
         let mut file = self.record.details.lock().clone();

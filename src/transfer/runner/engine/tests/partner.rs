@@ -126,29 +126,6 @@ fn pull_from_mailbox(settings: Value) -> (Server, Fixture) {
 }
 
 #[tokio::test]
-async fn no_file_is_downloaded_before_it_has_a_record() {
-    for fields in [
-        json!({}),
-        json!({"steps": [{"type": "zip"}]}),
-        json!({"destination": {"steps": [{"type": "zip"}]}}),
-        json!({"destination": {"overwrite": "skip"}}),
-        json!({"destination": {"temporary_name": "none"}}),
-    ] {
-        let from = Server::default();
-        let to = Server::default();
-        from.create("in/a", "1");
-        to.create("out/a", "1");
-        let mut fixture = between_servers(&from, &to, fields.clone());
-        let (_run, work) = fixture.start_with(Box::new(|changes| {
-            let has_record = changes.iter().any(|change| change.0.starts_with("file/"));
-            if has_record { Commit::Fails } else { Commit::Succeeds }
-        }));
-        work.await.unwrap().unwrap_err();
-        assert_eq!(from.disk().downloads, 0, "{fields}");
-    }
-}
-
-#[tokio::test]
 async fn only_copy_of_a_file_survives_a_failover() {
     for case in ["read once", "ordinary", "too large for the node"] {
         let (mailbox, mut fixture) = pull_from_mailbox(json!({"read_once": case == "read once"}));
