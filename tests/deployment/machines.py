@@ -138,6 +138,8 @@ class Machine:
         group = CGROUPS / self.name
         group.mkdir()
         options = ["--boot", "--register=no", "--keep-unit", "--console=passive", "--resolv-conf=off", "--link-journal=no"]
+        # A real machine allows this call, which garage-nodelay.service needs.
+        options.append("--system-call-filter=pidfd_getfd")
         with open(self.folder / "nspawn.log", "wb") as log:
             subprocess.Popen(
                 ["systemd-nspawn", *options, f"--directory={self.root}", f"--machine={self.name}"]
