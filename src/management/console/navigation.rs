@@ -112,7 +112,7 @@ pub const SETTINGS: &[Section] = &[
             .about("Blocked addresses and accounts"),
         page("Virus scanners", "/resources/scanners", "how-to/virus-scanning", "antivirus malware clamav icap quarantine")
             .about("Check uploads before they become visible"),
-        page("Vault servers", "/resources/vault-servers", "how-to/vault", "openbao kms transit")
+        page("Vault servers", "/resources/vault-servers", "how-to/encryption", "openbao kms transit")
             .about("Protect storage keys outside the cluster"),
     ] },
     Section { heading: "Administration", pages: &[
@@ -126,9 +126,9 @@ pub const SETTINGS: &[Section] = &[
             .about("Access for your own programs"),
     ] },
     Section { heading: "Automation", pages: &[
-        page("Event handlers", "/handlers", "how-to/email-on-arrival", "email e-mail notification alert webhook siem syslog splunk")
+        page("Event handlers", "/handlers", "how-to/notifications", "email e-mail notification alert webhook siem syslog splunk")
             .about("Send e-mail, webhooks or logs when something happens"),
-        page("Mail servers", "/resources/smtp-servers", "how-to/email-on-arrival", "email e-mail smtp")
+        page("Mail servers", "/resources/smtp-servers", "how-to/notifications", "email e-mail smtp")
             .about("For notifications, invitations and reports"),
         page("Scripts", "/resources/scripts", "how-to/run-scripts", "command hook")
             .about("Your own programs for events and transfers"),
@@ -144,7 +144,7 @@ const UNLISTED: &[Page] = &[
     page("Certificates", "/resources/certificates", "how-to/acme", "tls ssl acme let's encrypt"),
     page("Authorities", "/resources/authorities", "concepts/tls", "ca crl client certificates"),
     page("Host keys", "/resources/host-keys", "reference/sftp", "ssh fingerprint"),
-    page("OpenPGP keys", "/resources/pgp-keys", "how-to/pgp-keys", "gpg encryption"),
+    page("OpenPGP keys", "/resources/pgp-keys", "how-to/transfer-steps", "gpg encryption"),
     page("Storage keys", "/resources/storage-keys", "how-to/encryption", "encryption at rest rotate"),
 ];
 

@@ -191,7 +191,7 @@ fn check_distinct(facts: &Facts, found: &mut Findings, service: &Object<Service>
             let summary = format!("service `{name}` has the same passive address and ports as on {other}");
             let fix = format!(
                 "run `argosy service override {name} {node} --passive-ports FIRST-LAST`, and forward that range to the \
-                 node; see docs/how-to/ftp-load-balancer.md"
+                 node; see docs/how-to/load-balancer.md"
             );
             found.error(Some(node), &summary, &fix);
         }

@@ -47,6 +47,6 @@ impl EventLogCommand {
     #[cfg(not(windows))]
     pub fn run(self, _: &GlobalArgs) -> Result<(), CliError> {
         Err(CliError::usage("this command runs only on Windows")
-            .with_hint("use argosy.exe there; see docs/how-to/windows-event-log.md"))
+            .with_hint("use argosy.exe there; see docs/how-to/windows.md"))
     }
 }
