@@ -494,13 +494,13 @@ tests:
   - name: ArgosyIdentityProviderDown
     interval: 1m
     input_series:
-      - {series: 'argosy_identity_provider_up{job="argosy", instance="n1", name="corp"}', values: 0x90}
-      - {series: 'argosy_identity_provider_up{job="argosy", instance="n1", name="portal"}', values: 1x90}
+      - {series: 'argosy_identity_provider_up{job="argosy", instance="n1", provider="corp"}', values: 0x90}
+      - {series: 'argosy_identity_provider_up{job="argosy", instance="n1", provider="portal"}', values: 1x90}
     alert_rule_test:
       - alertname: ArgosyIdentityProviderDown
         eval_time: 60m
         exp_alerts:
-          - exp_labels: {job: argosy, instance: n1, name: corp, severity: critical}
+          - exp_labels: {job: argosy, instance: n1, provider: corp, severity: critical}
             exp_annotations:
               summary: Identity provider corp is unavailable on n1.
               runbook: docs/operations/runbooks.md#argosyidentityproviderdown
@@ -508,13 +508,13 @@ tests:
   - name: ArgosyScannerFailing
     interval: 1m
     input_series:
-      - {series: 'argosy_scanner_failing{job="argosy", instance="n1", name="clamav"}', values: 1x90}
-      - {series: 'argosy_scanner_failing{job="argosy", instance="n2", name="clamav"}', values: 0x90}
+      - {series: 'argosy_scanner_failing{job="argosy", instance="n1", scanner="clamav"}', values: 1x90}
+      - {series: 'argosy_scanner_failing{job="argosy", instance="n2", scanner="clamav"}', values: 0x90}
     alert_rule_test:
       - alertname: ArgosyScannerFailing
         eval_time: 60m
         exp_alerts:
-          - exp_labels: {job: argosy, instance: n1, name: clamav, severity: critical}
+          - exp_labels: {job: argosy, instance: n1, scanner: clamav, severity: critical}
             exp_annotations:
               summary: Scanner clamav is failing on n1.
               runbook: docs/operations/runbooks.md#argosyscannerfailing
@@ -522,13 +522,13 @@ tests:
   - name: ArgosyHandlerFailing
     interval: 1m
     input_series:
-      - {series: 'argosy_handler_failing{job="argosy", instance="n1", name="erp"}', values: 1x90}
-      - {series: 'argosy_handler_failing{job="argosy", instance="n1", name="siem"}', values: 0x90}
+      - {series: 'argosy_handler_failing{job="argosy", instance="n1", handler="erp"}', values: 1x90}
+      - {series: 'argosy_handler_failing{job="argosy", instance="n1", handler="siem"}', values: 0x90}
     alert_rule_test:
       - alertname: ArgosyHandlerFailing
         eval_time: 60m
         exp_alerts:
-          - exp_labels: {job: argosy, instance: n1, name: erp, severity: warning}
+          - exp_labels: {job: argosy, instance: n1, handler: erp, severity: warning}
             exp_annotations:
               summary: Event handler erp is failing on n1.
               runbook: docs/operations/runbooks.md#argosyhandlerfailing
@@ -536,13 +536,13 @@ tests:
   - name: ArgosyHandlerLagging
     interval: 1m
     input_series:
-      - {series: 'argosy_handler_lag_seconds{job="argosy", instance="n1", name="erp"}', values: 0+60x90}
-      - {series: 'argosy_handler_lag_seconds{job="argosy", instance="n1", name="siem"}', values: 5x90}
+      - {series: 'argosy_handler_lag_seconds{job="argosy", instance="n1", handler="erp"}', values: 0+60x90}
+      - {series: 'argosy_handler_lag_seconds{job="argosy", instance="n1", handler="siem"}', values: 5x90}
     alert_rule_test:
       - alertname: ArgosyHandlerLagging
         eval_time: 60m
         exp_alerts:
-          - exp_labels: {job: argosy, instance: n1, name: erp, severity: warning}
+          - exp_labels: {job: argosy, instance: n1, handler: erp, severity: warning}
             exp_annotations:
               summary: Event handler erp is more than 15 minutes behind on n1.
               runbook: docs/operations/runbooks.md#argosyhandlerlagging
@@ -550,13 +550,13 @@ tests:
   - name: ArgosyHandlerDeadLetters
     interval: 1m
     input_series:
-      - {series: 'argosy_handler_dead_letters{job="argosy", instance="n1", name="erp"}', values: 2x90}
-      - {series: 'argosy_handler_dead_letters{job="argosy", instance="n1", name="siem"}', values: 0x90}
+      - {series: 'argosy_handler_dead_letters{job="argosy", instance="n1", handler="erp"}', values: 2x90}
+      - {series: 'argosy_handler_dead_letters{job="argosy", instance="n1", handler="siem"}', values: 0x90}
     alert_rule_test:
       - alertname: ArgosyHandlerDeadLetters
         eval_time: 60m
         exp_alerts:
-          - exp_labels: {job: argosy, name: erp, severity: warning}
+          - exp_labels: {job: argosy, handler: erp, severity: warning}
             exp_annotations:
               summary: Event handler erp has dead letters.
               runbook: docs/operations/runbooks.md#argosyhandlerdeadletters
@@ -564,13 +564,13 @@ tests:
   - name: ArgosyHandlerEventsExpired
     interval: 1m
     input_series:
-      - {series: 'argosy_handler_expired_total{job="argosy", instance="n1", name="erp"}', values: 0x30 7x60}
-      - {series: 'argosy_handler_expired_total{job="argosy", instance="n1", name="siem"}', values: 0x90}
+      - {series: 'argosy_handler_expired_total{job="argosy", instance="n1", handler="erp"}', values: 0x30 7x60}
+      - {series: 'argosy_handler_expired_total{job="argosy", instance="n1", handler="siem"}', values: 0x90}
     alert_rule_test:
       - alertname: ArgosyHandlerEventsExpired
         eval_time: 60m
         exp_alerts:
-          - exp_labels: {job: argosy, instance: n1, name: erp, severity: critical}
+          - exp_labels: {job: argosy, instance: n1, handler: erp, severity: critical}
             exp_annotations:
               summary: Events expired before event handler erp delivered them.
               runbook: docs/operations/runbooks.md#argosyhandlereventsexpired

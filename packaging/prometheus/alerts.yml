@@ -282,7 +282,7 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: Identity provider {{ $labels.name }} is unavailable on {{ $labels.instance }}.
+          summary: Identity provider {{ $labels.provider }} is unavailable on {{ $labels.instance }}.
           runbook: docs/operations/runbooks.md#argosyidentityproviderdown
 
       - alert: ArgosyScannerFailing
@@ -290,7 +290,7 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: Scanner {{ $labels.name }} is failing on {{ $labels.instance }}.
+          summary: Scanner {{ $labels.scanner }} is failing on {{ $labels.instance }}.
           runbook: docs/operations/runbooks.md#argosyscannerfailing
 
       - alert: ArgosyHandlerFailing
@@ -298,7 +298,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: Event handler {{ $labels.name }} is failing on {{ $labels.instance }}.
+          summary: Event handler {{ $labels.handler }} is failing on {{ $labels.instance }}.
           runbook: docs/operations/runbooks.md#argosyhandlerfailing
 
       - alert: ArgosyHandlerLagging
@@ -306,7 +306,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: Event handler {{ $labels.name }} is more than 15 minutes behind on {{ $labels.instance }}.
+          summary: Event handler {{ $labels.handler }} is more than 15 minutes behind on {{ $labels.instance }}.
           runbook: docs/operations/runbooks.md#argosyhandlerlagging
 
       - alert: ArgosyHandlerDeadLetters
@@ -314,14 +314,14 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: Event handler {{ $labels.name }} has dead letters.
+          summary: Event handler {{ $labels.handler }} has dead letters.
           runbook: docs/operations/runbooks.md#argosyhandlerdeadletters
 
       - alert: ArgosyHandlerEventsExpired
         expr: increase(argosy_handler_expired_total[1h]) > 0
         labels: {severity: critical}
         annotations:
-          summary: Events expired before event handler {{ $labels.name }} delivered them.
+          summary: Events expired before event handler {{ $labels.handler }} delivered them.
           runbook: docs/operations/runbooks.md#argosyhandlereventsexpired
 
       - alert: ArgosyTransferBlocked

@@ -80,7 +80,7 @@ fn outage_is_reported_and_lockout_covers_directory_users() {
             if text.contains(expected) { Ok(()) } else { Err(text) }
         });
     };
-    awaits("/metrics", "argosy_identity_provider_up{name=\"corp\"} 0");
+    awaits("/metrics", "argosy_identity_provider_up{provider=\"corp\"} 0");
     slapd.restart();
     assert!(
         login_as(&cluster, &alice, "alice").succeeds(),

@@ -277,7 +277,7 @@ fn icap_scans_with_tls_and_fails_closed() {
     assert!(!cluster.path("files/scanned/http").exists());
     assert_contains(&cli(&cluster, "status").combined(), "scanner av is failing");
     let metrics = cluster.api(0).get("/metrics").text();
-    assert_contains(&metrics, "argosy_scanner_failing{name=\"av\"} 1");
+    assert_contains(&metrics, "argosy_scanner_failing{scanner=\"av\"} 1");
     assert_contains(&metrics, "argosy_scans_total{scanner=\"av\",verdict=\"not-scanned\"} 5");
     spec["on_failure"] = json!("accept");
     put(&cluster, "scanners/av", &spec);

@@ -39,12 +39,12 @@ impl ProviderMonitor {
             calls: metrics.counter_vec(
                 "argosy_identity_provider_calls_total",
                 "Calls to identity providers by result: ok, denied, challenge, unknown-user, unavailable or not-sent.",
-                ["name", "result"],
+                ["provider", "result"],
             ),
             durations: metrics.histogram_vec(
                 "argosy_identity_provider_call_duration_seconds",
                 "Duration of calls to identity providers.",
-                ["name"],
+                ["provider"],
             ),
             health: Mutex::default(),
         })
@@ -126,7 +126,7 @@ impl ProviderMonitor {
             samples.gauge(
                 "argosy_identity_provider_up",
                 "0 if this node's latest call to the identity provider found it unavailable.",
-                &[("name", provider.name.as_str())],
+                &[("provider", provider.name.as_str())],
                 !self.is_down(&provider.name),
             );
         }

@@ -93,43 +93,43 @@ impl Engine {
             samples.gauge(
                 "argosy_handler_failing",
                 "1 if the event handler's latest attempt on this node failed.",
-                &[("name", name.as_str())],
+                &[("handler", name.as_str())],
                 report.failing_since.is_some(),
             );
             samples.gauge(
                 "argosy_handler_lag_seconds",
                 "How long the oldest event that this node has to deliver is overdue.",
-                &[("name", name.as_str())],
+                &[("handler", name.as_str())],
                 report.lag_seconds as f64,
             );
             samples.gauge(
                 "argosy_handler_backlog_events",
                 "Events that this node has neither delivered nor skipped yet.",
-                &[("name", name.as_str())],
+                &[("handler", name.as_str())],
                 report.backlog as f64,
             );
             samples.gauge(
                 "argosy_handler_dead_letters",
                 "Events in the handler's dead-letter list. Every node reports the same value.",
-                &[("name", name.as_str())],
+                &[("handler", name.as_str())],
                 view.operational.handlers.dead_letters(&name).len() as f64,
             );
             samples.counter(
                 "argosy_handler_delivered_total",
                 "Events that the handler's target has accepted from this node.",
-                &[("name", name.as_str())],
+                &[("handler", name.as_str())],
                 report.delivered as f64,
             );
             samples.counter(
                 "argosy_handler_failures_total",
                 "Failed attempts of the event handler.",
-                &[("name", name.as_str())],
+                &[("handler", name.as_str())],
                 report.failures as f64,
             );
             samples.counter(
                 "argosy_handler_expired_total",
                 "Events that expired from the audit log before the handler reached them.",
-                &[("name", name.as_str())],
+                &[("handler", name.as_str())],
                 report.expired as f64,
             );
         }

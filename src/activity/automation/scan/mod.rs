@@ -200,7 +200,7 @@ impl Scanners {
             samples.gauge(
                 "argosy_scanner_failing",
                 "1 if this node's latest scan failed within the last 5 minutes, for a reason other than the file.",
-                &[("name", name.as_str())],
+                &[("scanner", name.as_str())],
                 u8::from(failures.iter().any(|(failed, _)| failed == name)),
             );
         }
