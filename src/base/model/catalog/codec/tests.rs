@@ -578,8 +578,7 @@ fn stored_pattern_over_compile_limit_stays_readable() {
     assert_eq!(decode_row(Kind::Account, &row_of(&object)).unwrap(), object);
 }
 
-/// Defaults are not stored, so changing one would change existing objects. Fields that are not pinned yet are ignored;
-/// the failure message has the complete list, for updating the file before a release.
+/// Defaults are not stored, so changing one would change existing objects.
 #[test]
 fn pinned_default_values_are_unchanged() {
     fn collect(node: &serde_json::Value, path: &str, found: &mut serde_json::Map<String, serde_json::Value>) {
@@ -602,12 +601,11 @@ fn pinned_default_values_are_unchanged() {
     for kind in Kind::ALL {
         collect(kind.schema(), kind.as_str(), &mut current);
     }
-    let current = serde_json::Value::Object(current);
     let pinned: serde_json::Map<_, _> = serde_json::from_str(include_str!("defaults.json")).unwrap();
-    assert!(!pinned.is_empty(), "{current}");
     for (path, default) in &pinned {
-        assert_eq!(current.get(path), Some(default), "{path} in {current}");
+        assert_eq!(current.remove(path).as_ref(), Some(default), "{path}");
     }
+    assert!(current.is_empty(), "add to defaults.json: {}", serde_json::Value::Object(current));
 }
 
 /// Pins the stored names. Adding a field with a default keeps this test passing; renaming one does not.
