@@ -27,7 +27,7 @@ fn find_files(paths: &[&str], extensions: &[&str]) -> Vec<PathBuf> {
         }
     }
     // The CLI reference is generated from the help texts, and contains usage lines.
-    files.retain(|path| !path.ends_with("reference/cli.md"));
+    files.retain(|path| !path.ends_with("reference/cli.md") && !path.starts_with(root.join("docs/reference/cli")));
     files
 }
 

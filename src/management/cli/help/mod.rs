@@ -68,7 +68,7 @@ fn is_root(command: &Command) -> bool {
 }
 
 /// Returns the subcommands of `command` in the order of its help, each with its heading.
-fn subcommands(command: &Command) -> Vec<(&'static str, &Command)> {
+pub fn subcommands(command: &Command) -> Vec<(&'static str, &Command)> {
     let subjects = if is_root(command) { SUBJECTS } else { &[] };
     let listed: Vec<_> = subjects
         .iter()

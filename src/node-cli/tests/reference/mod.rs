@@ -1,12 +1,12 @@
 //! Generates `docs/reference` from the definitions of the commands, resources, events and metrics.
 
+mod cli;
 mod events;
 mod metrics;
 mod resources;
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-
-use argosy_cli::help;
 
 const UPDATE_COMMAND: &str = "ARGOSY_UPDATE_DOCS=1 cargo test --workspace -- reference_is_current";
 
@@ -30,36 +30,40 @@ fn code_list(names: impl IntoIterator<Item = impl std::fmt::Display>) -> String 
     spans.join(", ")
 }
 
-fn cli_page() -> String {
-    let mut page =
-        "# Command line\n\nThe output of `--help` for every command. `argosy generate man DIR` writes man pages.\n"
-            .to_owned();
+/// Returns the text of each generated page by its path.
+fn pages() -> BTreeMap<PathBuf, String> {
+    let path = |name: &str| repository_path(&format!("docs/reference/{name}.md"));
     let root = super::command_tree();
-    for command in help::descendants(&root) {
-        let name = help::full_name(command);
-        let level = if name.matches(' ').count() < 2 { "##" } else { "###" };
-        let screen = help::render(command, 110);
-        // The last paragraph only points to other help screens.
-        let (screen, _) = screen.rsplit_once("\n\n").unwrap();
-        page += &format!("\n{level} {name}\n\n```text\n{screen}\n```\n");
+    let mut pages = BTreeMap::from([
+        (path("cli"), cli::index(&root)),
+        (path("resources"), resources::page()),
+        (path("events"), events::page()),
+        (path("metrics"), metrics::page()),
+    ]);
+    for command in root.get_subcommands() {
+        pages.insert(path(&format!("cli/{}", command.get_name())), cli::page(command));
     }
-    page
+    pages
 }
 
 #[test]
 fn reference_is_current() {
-    for (name, page) in [
-        ("cli", cli_page()),
-        ("resources", resources::page()),
-        ("events", events::page()),
-        ("metrics", metrics::page()),
-    ] {
-        let path = repository_path(&format!("docs/reference/{name}.md"));
+    let is_update = std::env::var_os("ARGOSY_UPDATE_DOCS").is_some();
+    let pages = pages();
+    for (path, page) in &pages {
         let page = format!("<!-- Generated; do not edit. Update with: {UPDATE_COMMAND} -->\n\n{page}");
-        if std::env::var_os("ARGOSY_UPDATE_DOCS").is_some() {
-            std::fs::write(&path, &page).unwrap();
+        if is_update {
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(path, &page).unwrap();
         }
-        let is_current = std::fs::read_to_string(&path).is_ok_and(|text| text == page);
+        let is_current = std::fs::read_to_string(path).is_ok_and(|text| text == page);
         assert!(is_current, "{} is stale; run `{UPDATE_COMMAND}`", path.display());
+    }
+    for entry in std::fs::read_dir(repository_path("docs/reference/cli")).unwrap() {
+        let path = entry.unwrap().path();
+        if path.extension().is_some_and(|extension| extension == "md") && !pages.contains_key(&path) {
+            assert!(is_update, "{} has no command; run `{UPDATE_COMMAND}`", path.display());
+            std::fs::remove_file(path).unwrap();
+        }
     }
 }
