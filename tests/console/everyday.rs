@@ -50,6 +50,21 @@ fn search_knows_the_usual_words_and_ignores_case() {
 }
 
 #[test]
+fn help_shows_screenshots_after_sign_in() {
+    let cluster = shared_cluster();
+    let client = Client::sign_in(&cluster, "viewer");
+    let page = client.get("/console/docs/how-to/console.md").assert_ok().text();
+    assert!(page.contains(r#"<img src="../images/console-overview.png""#), "{page}");
+    let path = "/console/docs/images/console-overview.png";
+    let image = client.get(path);
+    assert_eq!(image.header("content-type"), Some("image/png"));
+    assert!(image.body.starts_with(b"\x89PNG"));
+    assert_eq!(client.get("/console/docs/images/missing.png").status, 404);
+    let anonymous = client.api.request("GET", path, &[], b"").unwrap();
+    assert_eq!(anonymous.status, 303);
+}
+
+#[test]
 #[ignore = "full: a browser and a mail server"]
 fn dispatch_with_an_arrival_mail() {
     let _guard = concurrent_guard();
