@@ -279,7 +279,9 @@ impl Connection {
                         0 => Ok((entries.len() <= search.max_entries.into()).then_some(entries)),
                         code::SIZE_LIMIT_EXCEEDED => Ok(None),
                         _ => {
-                            let operation = format!("the search in \"{}\"", search.base);
+                            // The base can come from an earlier response.
+                            let base = excerpt(search.base, MAX_MESSAGE_CHARS);
+                            let operation = format!("the search in \"{base}\"");
                             Err(LdapError::Rejected { operation, outcome })
                         }
                     };

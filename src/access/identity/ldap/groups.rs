@@ -13,6 +13,8 @@ use super::lookup::{Lookup, User};
 const MAX_GROUPS: u16 = 1_000;
 /// Maximum number of levels of groups in an OpenLDAP directory.
 const MAX_DEPTH: usize = 10;
+/// Maximum size of the DNs on all levels, each of which can take 24 times as much memory when it is parsed.
+const MAX_TOTAL_DN_BYTES: usize = 1 << 20;
 /// A group can deny access, so a login with only some of the user's groups is not safe.
 const TOO_MANY: Refusal = (
     ReasonCode::Limit,
@@ -98,8 +100,13 @@ impl Lookup<'_> {
                 return Ok(groups);
             }
             filter = level.iter().map(|group| containing(&group.dn)).collect();
-            groups.extend(level);
-            if groups.len() > MAX_GROUPS.into() {
+            // Only the DNs are needed, so the attributes of all levels do not accumulate.
+            groups.extend(level.into_iter().map(|group| Entry {
+                dn: group.dn,
+                attributes: Vec::new(),
+            }));
+            let dn_bytes: usize = groups.iter().map(|group| group.dn.len()).sum();
+            if groups.len() > MAX_GROUPS.into() || dn_bytes > MAX_TOTAL_DN_BYTES {
                 break;
             }
         }

@@ -196,9 +196,8 @@ impl<'a> Lookup<'a> {
             [name] => name.to_owned(),
             // Of several names, the one in the DN is canonical.
             ref names => {
-                let is_in_dn = |name: &&&str| {
-                    Dn::parse(&entry.dn).starts_with(&Dn::parse(&format!("{attribute}={}", dn_escape(**name))))
-                };
+                let dn = Dn::parse(&entry.dn);
+                let is_in_dn = |name: &&&str| dn.starts_with(&Dn::parse(&format!("{attribute}={}", dn_escape(**name))));
                 let name = names.iter().find(is_in_dn);
                 let name =
                     name.ok_or_else(|| invalid_name(format!("the entry must have one readable value of {attribute}")))?;

@@ -3,15 +3,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use argosy_auth::provider::ReasonCode;
-use argosy_model::catalog::{LdapPreset, LdapServer, LdapTransport};
-use argosy_model::clock::UnixMillis;
+use argosy_auth::provider::{DirectoryEntry, ProviderError, ReasonCode, Trace};
+use argosy_model::catalog::{
+    AllowList, IdentityProvider, LdapPreset, LdapProvider, LdapServer, LdapTransport, ProviderSource,
+};
+use argosy_model::clock::{Clock, UnixMillis};
+use argosy_model::ids::Name;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::account;
 use super::connection::{Connection, Entry, LdapError, Search, encode};
 use super::dn::Dn;
+use super::lookup::Lookup;
 use super::pool::{Purpose, Server};
+use super::{Failure, LdapClient, Request, account};
+use crate::ProviderContext;
 
 fn message(id: u8, operation: u8, body: &[u8]) -> Vec<u8> {
     encode(0x30, &[&[2, 1, id][..], &encode(operation, body)].concat())
@@ -201,4 +206,153 @@ fn account_state_is_read_from_attributes() {
         let policies: Vec<_> = durations.iter().map(policy).collect();
         assert_eq!(account::is_locked("20191231230000Z", &policies, now), is_locked);
     }
+}
+
+/// Logs in without a service account, so that one connection carries all operations.
+async fn log_in(preset: LdapPreset, login: &str, responses: &[u8]) -> Result<DirectoryEntry, Failure> {
+    let spec = LdapProvider {
+        preset,
+        servers: vec!["ldap://127.0.0.1".to_owned()],
+        start_tls: Some(false),
+        base_dn: "dc=a".to_owned(),
+        bind_template: Some("uid={username},dc=a".to_owned()),
+        ..LdapProvider::default()
+    };
+    let context = ProviderContext {
+        name: Name::parse("corp").unwrap(),
+        spec: IdentityProvider {
+            allowed_groups: AllowList::Only(vec!["ops".to_owned()]),
+            source: ProviderSource::Ldap(spec.clone()),
+            ..IdentityProvider::default()
+        },
+        clock: Clock::system(),
+        secrets: Vec::new(),
+    };
+    let client = LdapClient::new(&context, &spec).unwrap();
+    let trace = Trace::default();
+    let mut lookup = Lookup {
+        client: &client,
+        server: &client.servers[0],
+        connection: replying(responses),
+        trace: &trace,
+    };
+    let password = Some("secret");
+    lookup.run(Request { login, password }).await
+}
+
+/// Encodes one response for each part of `input`, so that a mutation leaves the lengths and IDs valid.
+///
+/// A part is `B` (bind) or `S` (search) with a result code and a message, `E` with an entry, or else raw bytes.
+fn encode_responses(input: &[u8]) -> Vec<u8> {
+    let mut id = 1;
+    let mut responses = Vec::new();
+    for part in argosy_fuzz::parts(input) {
+        match part {
+            [kind @ (b'B' | b'S'), code, text @ ..] => {
+                let operation = if *kind == b'B' { 0x61 } else { 0x65 };
+                let body = [vec![0x0a, 1, *code, 4, 0], encode(4, text)].concat();
+                responses.extend(message(id, operation, &body));
+                id = id % 127 + 1;
+            }
+            [b'E', text @ ..] => responses.extend(message(id, 0x64, &encode_entry(text))),
+            raw => responses.extend_from_slice(raw),
+        }
+    }
+    responses
+}
+
+/// Encodes a line with a DN, and lines of the form `attribute|value|value`.
+fn encode_entry(text: &[u8]) -> Vec<u8> {
+    let mut lines = text.split(|byte| *byte == b'\n');
+    let dn = encode(4, lines.next().unwrap());
+    let mut attributes = Vec::new();
+    for line in lines {
+        let mut fields = line.split(|byte| *byte == b'|').map(|field| encode(4, field));
+        let name = fields.next().unwrap();
+        let values = encode(0x31, &Vec::from_iter(fields.flatten()));
+        attributes.extend(encode(0x30, &[name, values].concat()));
+    }
+    [dn, encode(0x30, &attributes)].concat()
+}
+
+/// Returns the content of a BER element that must have `tag`, and the bytes after it.
+fn split_element(tag: u8, bytes: &[u8]) -> (&[u8], &[u8]) {
+    assert_eq!(bytes[0], tag);
+    let (digits, rest) = match bytes[1] {
+        0..=0x7f => bytes[1..].split_at(1),
+        form => bytes[2..].split_at(usize::from(form - 0x80)),
+    };
+    rest.split_at(
+        digits
+            .iter()
+            .fold(0, |length, digit| length * 256 + usize::from(*digit)),
+    )
+}
+
+#[tokio::test]
+async fn many_names_with_a_long_dn_take_linear_time() {
+    let dn = ",".repeat(100_000);
+    let names = "|a".repeat(50_000);
+    let responses = encode_responses(format!("B\0\n~\nE{dn}\nuid{names}\n~\nS\0").as_bytes());
+    let result = log_in(LdapPreset::Openldap, "alice", &responses).await;
+    assert!(matches!(
+        result,
+        Err(Failure::Refused(ProviderError::Denied {
+            code: ReasonCode::InvalidName,
+            ..
+        }))
+    ));
+}
+
+#[tokio::test]
+async fn size_of_nested_groups_is_limited() {
+    let nested = |length: usize| {
+        let mut input = "B\0\n~\nEuid=alice,dc=a\nuid|alice\n~\nS\0".to_owned();
+        for dn in [
+            "a".repeat(length / 10),
+            "b".repeat(length),
+            "cn=ops,ou=groups,dc=a".to_owned(),
+        ] {
+            input += &format!("\n~\nE{dn}\n~\nS\0");
+        }
+        input += "\n~\nS\0";
+        encode_responses(input.as_bytes())
+    };
+    let result = log_in(LdapPreset::Openldap, "alice", &nested(100)).await;
+    assert_eq!(result.unwrap().identity.groups, ["ops"]);
+    let result = log_in(LdapPreset::Openldap, "alice", &nested(1_000_000)).await;
+    assert!(matches!(
+        result,
+        Err(Failure::Refused(ProviderError::Denied {
+            code: ReasonCode::Limit,
+            ..
+        }))
+    ));
+}
+
+#[test]
+fn fuzz_ldap_replies() {
+    let runtime = argosy_fuzz::runtime();
+    argosy_fuzz::run("ldap_replies", |input| {
+        let responses = encode_responses(input);
+        for (preset, login) in [
+            (LdapPreset::Openldap, "alice"),
+            (LdapPreset::ActiveDirectory, "alice"),
+            (LdapPreset::ActiveDirectory, "corp\\alice"),
+        ] {
+            match runtime.block_on(log_in(preset, login, &responses)) {
+                Ok(_) => {
+                    let (first, _) = split_element(0x30, &responses);
+                    let (id, operation) = split_element(2, first);
+                    let (outcome, _) = split_element(0x61, operation);
+                    let (code, _) = split_element(0x0a, outcome);
+                    assert_eq!(id.last(), Some(&1));
+                    assert_eq!(code.iter().max(), Some(&0), "the bind has failed");
+                }
+                Err(Failure::Ldap(LdapError::Filter(filter))) => panic!("a value is not escaped in {filter:?}"),
+                Err(Failure::Ldap(error)) => assert!(!error.to_string().contains(char::is_control), "{error:?}"),
+                Err(Failure::Refused(_)) => {}
+            }
+        }
+    });
 }

@@ -631,4 +631,83 @@ mod tests {
             assert!(error.starts_with(expected), "{error}");
         }
     }
+
+    /// Returns the first digit of each complete reply.
+    fn reply_classes(replies: &[u8]) -> Vec<u8> {
+        let lines = replies.split_inclusive(|byte| *byte == b'\n');
+        let last_lines = lines.filter(|line| line.ends_with(b"\n") && line.get(3) != Some(&b'-'));
+        last_lines.map(|line| line[0]).collect()
+    }
+
+    /// Sends a message to two recipients, through a server that sends `replies` and closes.
+    async fn check_submission(listener: &TcpListener, mailer: &Mailer, replies: &[u8]) {
+        let to = vec!["a@example.org".to_owned(), "b@example.org".to_owned()];
+        let mail = Mail { to, ..mail() };
+        let serve = async {
+            let (mut socket, _) = listener.accept().await.unwrap();
+            let mut received = Vec::new();
+            let _ = socket.write_all(replies).await;
+            let _ = socket.shutdown().await;
+            let _ = socket.read_to_end(&mut received).await;
+            received
+        };
+        let (result, received) = tokio::join!(mailer.send(&mail), serve);
+        if mailer.tls.is_some() {
+            let received = String::from_utf8_lossy(&received);
+            assert!(result.is_err());
+            assert!(!received.contains("\r\nAUTH ") && !received.contains("\r\nMAIL "));
+        }
+        if let Err(error) = &result {
+            assert!(!error.to_string().contains(char::is_control), "{error:?}");
+        }
+        let expected = match result {
+            Ok(()) => 2,
+            Err(MailError::Partial(_)) => 1,
+            Err(_) => return,
+        };
+        let classes = reply_classes(replies);
+        // The greeting, EHLO, and AUTH PLAIN or AUTH LOGIN.
+        let rest = match mailer.password {
+            Some(_) => classes.strip_prefix(b"2232").or_else(|| classes.strip_prefix(b"22332")),
+            None => classes.strip_prefix(b"22"),
+        };
+        // The sender, the recipients, DATA and the message.
+        let Some(&[b'2', first, second, b'3', b'2', ..]) = rest else {
+            panic!("the server has not accepted the message");
+        };
+        assert_eq!(u8::from(first == b'2') + u8::from(second == b'2'), expected);
+    }
+
+    async fn check_token_login(replies: &[u8]) {
+        let mut session = Session(BufReader::new(tokio::io::join(replies, tokio::io::sink())));
+        let extensions = ["AUTH XOAUTH2".to_owned()];
+        if session.present_token(&extensions, "mft", "token").await.is_ok() {
+            assert!(matches!(reply_classes(replies)[..], [b'2', ..] | [b'3', b'2', ..]));
+        }
+    }
+
+    /// The first byte selects a password (`p`), STARTTLS (`s`), a token (`t`) or no login.
+    #[test]
+    fn fuzz_smtp_replies() {
+        let runtime = argosy_fuzz::runtime();
+        let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let anonymous = mailer(port, SmtpSecurity::None);
+        let with_password = Mailer {
+            password: Some(Zeroizing::new(b"secret".to_vec())),
+            ..mailer(port, SmtpSecurity::None)
+        };
+        let with_tls = Mailer {
+            password: with_password.password.clone(),
+            tls: Some(Arc::new(argosy_net::outbound::plain_config().unwrap()).into()),
+            ..mailer(port, SmtpSecurity::Starttls)
+        };
+        argosy_fuzz::run("smtp_replies", |input| match input {
+            [b'p', replies @ ..] => runtime.block_on(check_submission(&listener, &with_password, replies)),
+            [b's', replies @ ..] => runtime.block_on(check_submission(&listener, &with_tls, replies)),
+            [b't', replies @ ..] => runtime.block_on(check_token_login(replies)),
+            [_, replies @ ..] => runtime.block_on(check_submission(&listener, &anonymous, replies)),
+            [] => {}
+        });
+    }
 }

@@ -93,7 +93,10 @@ pub(super) async fn receive(reader: impl AsyncRead + Unpin) -> Result<Verdict, S
         return found(threat);
     }
     let has_http_response = header("Encapsulated").is_some_and(|parts| parts.starts_with("res-hdr=0"));
-    let has_violations = header("X-Violations-Found").is_some_and(|count| count != "0");
+    let has_violations = lines
+        .iter()
+        .filter_map(|line| line.split_once(':'))
+        .any(|(name, count)| name.eq_ignore_ascii_case("X-Violations-Found") && count.trim() != "0");
     match status {
         _ if has_violations => found(""),
         "204" => Ok(Verdict::Clean),

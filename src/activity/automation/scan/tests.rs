@@ -118,3 +118,40 @@ async fn incomplete_scans_have_no_verdict_and_only_outages_are_reported() {
     scanner.spec.timeout = TimeSpan(Duration::from_millis(50));
     assert_eq!(scan(&scanner, 0, stream::empty().boxed()).await, "Timeout");
 }
+
+/// Returns whether a scan found nothing, and checks the text that it would otherwise record.
+fn is_clean(result: Result<Verdict, ScanError>) -> bool {
+    if let Ok(Verdict::Infected(text)) | Err(ScanError::Response(text) | ScanError::Unsupported(text)) = &result {
+        assert!(text.chars().count() <= MAX_QUOTED_CHARS, "{text:?}");
+        assert!(!text.contains(char::is_control), "{text:?}");
+    }
+    matches!(result, Ok(Verdict::Clean))
+}
+
+#[test]
+fn fuzz_clamd_replies() {
+    let runtime = argosy_fuzz::runtime();
+    argosy_fuzz::run("clamd_replies", |input| {
+        let result = runtime.block_on(clamd::receive(input));
+        assert_eq!(is_clean(result), input.starts_with(b"stream: OK\0"));
+    });
+}
+
+#[test]
+fn fuzz_icap_replies() {
+    let runtime = argosy_fuzz::runtime();
+    argosy_fuzz::run("icap_replies", |input| {
+        if !is_clean(runtime.block_on(icap::receive(input))) {
+            return;
+        }
+        let text = String::from_utf8_lossy(input).to_ascii_lowercase();
+        assert_eq!(Vec::from_iter(text.split_whitespace().take(2)), ["icap/1.0", "204"]);
+        let lines = Vec::from_iter(text.split_inclusive('\n'));
+        let end = lines.iter().position(|line| line.trim_start_matches('\r') == "\n");
+        let head = &lines[..end.expect("the response is incomplete")];
+        for (name, value) in head.iter().filter_map(|line| line.split_once(':')) {
+            assert!(!["x-infection-found", "x-virus-id", "x-virus-name"].contains(&name));
+            assert!(name != "x-violations-found" || value.trim() == "0");
+        }
+    });
+}
