@@ -99,3 +99,10 @@ fn compose_file_forms_a_cluster() {
     let _guard = exclusive_guard();
     run_isolated("compose.py");
 }
+
+#[test]
+#[ignore = "full: starts the demo twice"]
+fn demo_container_serves_its_published_ports() {
+    let _guard = concurrent_guard();
+    run_isolated("demo_container.py");
+}
