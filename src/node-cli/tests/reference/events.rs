@@ -31,7 +31,7 @@ These fields have the same meaning in every event that has them, and are omitted
 | `reason` | A human-readable explanation. Its wording may change. |
 | `peer` | The client's address and port. Behind a load balancer, it is taken from the PROXY header. |
 | `tenant` | The [tenant](../how-to/tenants.md) of the account, transfer or other object that the event is about. |
-| `partner`, `partner_id` | The [partner](../how-to/check-a-partner.md#what-counts-for-a-partner) that the event belongs to, and its ID. |
+| `partner`, `partner_id` | The [partner](partners.md#what-counts-for-a-partner) that the event belongs to, and its ID. |
 | `related_partners` | The `name`, `id` and `role` (`sender`, `recipient` or `other`) of the partners on a file's route, or of several that one change affects. |
 | `account` | The account that a client used. |
 | `tenant_id`, `account_id`, `object_id` | The IDs of the tenant, the account, and the transfer or other object. Unlike names, they are never reused. |
