@@ -52,7 +52,7 @@ pub const ENTRIES: &[Section] = &[
     ] },
     Section { heading: "Files", pages: &[
         page("Files", "/files", "how-to/files", "tracking resend delivered"),
-        page("Expected files", "/expected", "how-to/files", "deadline sla late missing"),
+        page("Expected files", "/expected", "how-to/transfer-schedules", "deadline sla late missing"),
     ] },
     Section { heading: "Partners", pages: &[
         page("Partners", "/partners", "how-to/check-a-partner", "company customer supplier contacts as2 edi mdn receipt trading"),
@@ -112,7 +112,7 @@ pub const SETTINGS: &[Section] = &[
             .about("Blocked addresses and accounts"),
         page("Virus scanners", "/resources/scanners", "how-to/virus-scanning", "antivirus malware clamav icap quarantine")
             .about("Check uploads before they become visible"),
-        page("Vault servers", "/resources/vault-servers", "how-to/encryption", "openbao kms transit")
+        page("Vault servers", "/resources/vault-servers", "reference/encryption", "openbao kms transit")
             .about("Protect storage keys outside the cluster"),
     ] },
     Section { heading: "Administration", pages: &[
@@ -141,9 +141,9 @@ pub const SETTINGS: &[Section] = &[
 #[rustfmt::skip]
 const UNLISTED: &[Page] = &[
     page("Cluster settings", "/resources/settings", "operations/production-checklist", ""),
-    page("Certificates", "/resources/certificates", "how-to/acme", "tls ssl acme let's encrypt"),
+    page("Certificates", "/resources/certificates", "how-to/replace-a-certificate", "tls ssl acme let's encrypt"),
     page("Authorities", "/resources/authorities", "concepts/tls", "ca crl client certificates"),
-    page("Host keys", "/resources/host-keys", "reference/sftp", "ssh fingerprint"),
+    page("Host keys", "/resources/host-keys", "how-to/rotate-a-host-key", "ssh fingerprint"),
     page("OpenPGP keys", "/resources/pgp-keys", "how-to/transfer-steps", "gpg encryption"),
     page("Storage keys", "/resources/storage-keys", "how-to/encryption", "encryption at rest rotate"),
 ];
