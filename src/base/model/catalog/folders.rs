@@ -98,6 +98,41 @@ pub fn physical_key(view: &View, folder: &StoragePath) -> Option<Vec<u8>> {
     Some(key)
 }
 
+/// Returns `mount`, followed by the folders of other storages that hold the same files. For a storage whose root is below the
+/// folder, that is the root. The folders of other storages are case-folded.
+pub(crate) fn aliases(view: &View, mount: &Mount) -> Vec<Mount> {
+    let mut found = vec![mount.clone()];
+    let Some(own) = view.storages.get(mount.storage.name()) else {
+        return found;
+    };
+    let location = own.spec.location();
+    for other in view.storages.values().filter(|other| other.name != own.name) {
+        if let Some(folder) = translate(&mount.folder, location, other.spec.location()) {
+            found.push(Mount {
+                storage: other.name.clone().into(),
+                folder,
+                ..mount.clone()
+            });
+        }
+    }
+    found
+}
+
+/// Returns the highest folder of the storage at `to` that is within `folder` of the storage at `from`.
+fn translate(folder: &VirtualPath, from: StorageLocation<'_>, to: StorageLocation<'_>) -> Option<VirtualPath> {
+    if (StorageLocation { path: to.path, ..from }) != to {
+        return None;
+    }
+    let top = VirtualPath::root();
+    let from_root = VirtualPath::resolve(&top, from.path.as_bytes()).ok()?;
+    let to_root = VirtualPath::resolve(&top, to.path.as_bytes()).ok()?.fold_case();
+    let stored = folder.rebase(&top, &from_root)?.fold_case();
+    if to_root.is_within(&stored) {
+        return Some(top);
+    }
+    stored.rebase(&to_root, &top)
+}
+
 /// Returns the folders that `spec` itself mounts, or that its transfer uses. Placeholders are not expanded.
 pub(crate) fn own_locations(spec: &Spec) -> Vec<StoragePath> {
     match spec {
@@ -108,6 +143,13 @@ pub(crate) fn own_locations(spec: &Spec) -> Vec<StoragePath> {
 
 /// Returns an account or identity provider other than `owner` whose home the folder of `mount` is or contains.
 pub fn home_within(view: &View, mount: &Mount, owner: &ObjectKey) -> Option<ObjectKey> {
+    let aliases = aliases(view, mount);
+    aliases
+        .iter()
+        .find_map(|alias| home_on_same_storage(view, alias, owner))
+}
+
+fn home_on_same_storage(view: &View, mount: &Mount, owner: &ObjectKey) -> Option<ObjectKey> {
     let key = |kind, name: &Name| ObjectKey {
         kind,
         name: name.clone(),

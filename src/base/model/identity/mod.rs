@@ -256,7 +256,8 @@ impl ExternalIdentity {
             return Err(NoAccount::AmbiguousName);
         }
         let mount = mount.for_user(&self.username).ok_or(NoAccount::UnsafeName)?;
-        match self.occupant(view, provider, &mount) {
+        let aliases = folders::aliases(view, &mount);
+        match aliases.iter().find_map(|alias| self.occupant(view, provider, alias)) {
             Some((kind, name)) => Err(NoAccount::FolderTaken(ObjectKey {
                 kind,
                 name: name.clone(),

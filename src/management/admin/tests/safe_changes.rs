@@ -191,6 +191,35 @@ async fn home_contains_another_only_if_allowed() {
 }
 
 #[tokio::test]
+async fn homes_do_not_nest_through_overlapping_storages() {
+    for (root, folder) in [
+        ("/srv", "/files/acme/in"),
+        ("/srv/files", "/acme/in"),
+        ("/srv/files/acme", "/in"),
+        ("/srv/files/acme/in", "/"),
+    ] {
+        let mut changes = [
+            ("accounts/outer", home("files", "/acme")),
+            ("accounts/inner", home("other", folder)),
+            ("storages/other", json!({ "root": root })),
+        ];
+        // Whichever change comes last is refused.
+        for _ in 0..changes.len() {
+            let node = TestNode::new();
+            node.put("storages/files", json!({ "root": "/srv/files" })).await;
+            node.put("storages/other", json!({ "root": "/mnt/other" })).await;
+            node.put("accounts/beside", home("files", "/acme-2")).await;
+            let [earlier @ .., (path, fields)] = &changes;
+            for (path, fields) in earlier {
+                node.put(path, fields.clone()).await;
+            }
+            assert_refused(&try_put(&node, path, fields).await, "nested");
+            changes.rotate_left(1);
+        }
+    }
+}
+
+#[tokio::test]
 async fn removing_the_last_grant_or_omitting_the_networks_gives_a_warning() {
     let node = TestNode::new();
     node.put("storages/files", json!({ "root": "/srv/files" })).await;

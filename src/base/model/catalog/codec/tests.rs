@@ -605,7 +605,11 @@ fn pinned_default_values_are_unchanged() {
     for (path, default) in &pinned {
         assert_eq!(current.remove(path).as_ref(), Some(default), "{path}");
     }
-    assert!(current.is_empty(), "add to defaults.json: {}", serde_json::Value::Object(current));
+    assert!(
+        current.is_empty(),
+        "add to defaults.json: {}",
+        serde_json::Value::Object(current)
+    );
 }
 
 /// Pins the stored names. Adding a field with a default keeps this test passing; renaming one does not.

@@ -175,24 +175,40 @@ fn with_mount<'a>(
 
 /// Checks that no account's home contains another home, unless it allows that or is an entire storage.
 fn check_homes(view: &View, touched: &Touched) -> Result<(), Violation> {
+    for put in touched.values().flatten() {
+        let name = &put.object.name;
+        check_home(view, name, &put.object.spec)?;
+        // A new root moves the homes of a storage, possibly into or around those of another one.
+        let overlaps = |other: &Name| other != name && folders::storages_overlap(view, name, other);
+        if put.object.spec.kind() == Kind::Storage && view.storages.keys().any(overlaps) {
+            for kind in [Kind::Account, Kind::IdentityProvider] {
+                for object in view.objects(kind).mentioning(name.as_str()) {
+                    check_home(view, &object.name, &object.spec)?;
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Compares the home of one object with the homes on all storages that reach its files.
+fn check_home(view: &View, name: &Name, spec: &Spec) -> Result<(), Violation> {
     let nested = |outer: &Name, kind, inner: &Name| {
-        let outer = outer.clone();
-        let name = inner.clone();
         Err(Violation::NestedHomes {
-            outer,
-            inner: ObjectKey { kind, name },
+            outer: outer.clone(),
+            inner: ObjectKey::new(kind, inner),
         })
     };
-    for (key, put) in touched {
-        let (home, may_contain) = match put.as_ref().map(|put| &put.object.spec) {
-            Some(Spec::Account(account)) => (&account.home, account.allow_nested_homes),
-            Some(Spec::IdentityProvider(provider)) => (&provider.home, true),
-            _ => continue,
-        };
-        let Some(home) = home.as_ref().filter(|home| !home.folder.is_root()) else {
-            continue;
-        };
-        let mut ancestor = home.clone();
+    let (home, may_contain) = match spec {
+        Spec::Account(account) => (&account.home, account.allow_nested_homes),
+        Spec::IdentityProvider(provider) => (&provider.home, true),
+        _ => return Ok(()),
+    };
+    let Some(home) = home else {
+        return Ok(());
+    };
+    for alias in folders::aliases(view, home) {
+        let mut ancestor = alias.clone();
         while let Some(folder) = ancestor.folder.parent().filter(|folder| !folder.is_root()) {
             ancestor.folder = folder;
             let mut outer = view
@@ -200,20 +216,26 @@ fn check_homes(view: &View, touched: &Touched) -> Result<(), Violation> {
                 .with_home(&ancestor)
                 .filter_map(|name| view.accounts.get(name));
             if let Some(outer) = outer.find(|outer| !outer.spec.allow_nested_homes) {
-                return nested(&outer.name, key.kind, &key.name);
+                return nested(&outer.name, spec.kind(), name);
             }
         }
-        if may_contain {
+        if may_contain || home.folder.is_root() {
             continue;
         }
-        if let Some(inner) = view.accounts.with_home_below(home) {
-            return nested(&key.name, Kind::Account, inner);
+        if let Some(inner) = view.accounts.with_home_below(&alias) {
+            return nested(name, Kind::Account, inner);
         }
-        let mut providers = view.identity_providers.values();
-        if let Some(inner) =
-            providers.find(|provider| provider.spec.home.iter().any(|inner| folders::contains(home, inner)))
+        // The home can contain an entire storage, which is another account's home.
+        if alias.folder.is_root()
+            && folders::overlap(view, &alias, home.storage.name(), &home.folder) == Some(Overlap::Inside)
+            && let Some(inner) = view.accounts.with_home(&alias).next()
         {
-            return nested(&key.name, Kind::IdentityProvider, &inner.name);
+            return nested(name, Kind::Account, inner);
+        }
+        for provider in view.identity_providers.values() {
+            if provider.spec.home.iter().any(|inner| folders::contains(&alias, inner)) {
+                return nested(name, Kind::IdentityProvider, &provider.name);
+            }
         }
     }
     Ok(())
