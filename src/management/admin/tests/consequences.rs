@@ -188,6 +188,39 @@ async fn edit_that_exposes_or_removes_more_says_so() {
 }
 
 #[tokio::test]
+async fn deleted_account_leaves_its_files_unless_its_partner_is_deleted_too() {
+    let node = site().await;
+    let before = node.cluster.view();
+    let mut after = View::clone(&before);
+    let mut changed = Vec::new();
+    for (kind, expected) in [(Kind::Account, Some(false)), (Kind::Partner, None)] {
+        let key = ObjectKey::new(kind, &Name::parse("acme").unwrap());
+        plan::substitute(&mut after, &key, None).unwrap();
+        changed.push(key);
+        let views = [before.clone(), Arc::new(after.clone())];
+        let impact = consequences::review(&node.api, views, changed.clone()).await.unwrap();
+        let found = impact.consequences;
+        let notice = found
+            .iter()
+            .find(|one| one.text.starts_with("files:/acme will not be emptied"));
+        assert_eq!(notice.map(|one| one.breaks), expected, "{found:?}");
+    }
+}
+
+#[tokio::test]
+async fn prepared_certificate_reports_the_names_that_it_lacks() {
+    let node = site().await;
+    for (name, is_lost) in [("a.example", false), ("b.example", true)] {
+        let url = "/api/v1/certificates/web/rotation?dry_run=true";
+        let body = json!({ "key": { "names": [name] } }).to_string();
+        let response = node.request("POST", url, &[], &body).await;
+        assert_eq!(response.status, 200, "{}", response.text);
+        let is_said = response.text.contains("as a.example after the switch");
+        assert_eq!(is_said, is_lost, "{}", response.text);
+    }
+}
+
+#[tokio::test]
 async fn destroying_a_storage_key_is_irreversible() {
     let node = TestNode::new();
     let key = ObjectKey::new(Kind::StorageKey, &Name::parse("a").unwrap());

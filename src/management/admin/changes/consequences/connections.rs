@@ -163,6 +163,9 @@ impl Report<'_> {
     }
 
     pub(super) fn certificate(&mut self, key: &ObjectKey, old: &Certificate, new: Option<&Certificate>) {
+        if let Some(new) = new.filter(|new| new.fingerprint() == old.fingerprint()) {
+            self.prepared_certificate(key, new);
+        }
         let Some(new) = new.filter(|new| old.issued.is_some() && new.fingerprint() != old.fingerprint()) else {
             return;
         };
@@ -176,6 +179,28 @@ impl Report<'_> {
                     }
                 }
                 _ => {}
+            }
+        }
+    }
+
+    /// Reports the names that a rotation will lose, because a scheduled switch has no review.
+    fn prepared_certificate(&mut self, key: &ObjectKey, current: &Certificate) {
+        let Some(next) = current.rotation.next.as_deref().and_then(Certificate::metadata) else {
+            return;
+        };
+        for name in self.services_using(key) {
+            let Some(service) = running(self.after, &name) else {
+                continue;
+            };
+            let old = presented_certificates(self.after, service);
+            let mut new = old.clone();
+            new.retain(|leaf| Some(*leaf) != current.metadata());
+            new.push(next);
+            if let Some(lost) = lost_names(&old, &new) {
+                self.refuse(
+                    &name,
+                    &format!("as {lost} after the switch to the prepared certificate"),
+                );
             }
         }
     }
@@ -226,6 +251,9 @@ impl Report<'_> {
     }
 
     pub(super) fn account(&mut self, name: &Name, old: &Account, new: Option<&Account>) {
+        if new.is_none() {
+            self.remaining_home(old);
+        }
         let Some(new) = new.filter(|new| old.enabled && new.enabled) else {
             return;
         };
@@ -242,6 +270,19 @@ impl Report<'_> {
                 (old.email.is_some() && new.email.is_none(), "no longer get mail"),
             ],
         );
+    }
+
+    /// Says that the files of a deleted account stay. The deletion of a partner has its own list of folders.
+    fn remaining_home(&mut self, account: &Account) {
+        let Some(home) = &account.home else { return };
+        let partner = account.partner.as_ref();
+        if partner.is_none_or(|partner| self.after.contains(Kind::Partner, partner.name())) {
+            self.say(
+                Severity::Notice,
+                [Subject::Proper(home.location().to_string())],
+                "not be emptied, so a new account with the same home gets the files",
+            );
+        }
     }
 
     pub(super) fn api_token(&mut self, name: &Name, old: &ApiToken, new: Option<&ApiToken>) {
