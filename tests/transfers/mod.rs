@@ -42,7 +42,7 @@ impl<'a> Fixture<'a> {
             fs::create_dir_all(account.home.join(folder)).unwrap();
         }
         let spec = json!({
-            "source": {"storage": "files", "path": format!("/{name}/in"), "linger": "0s"},
+            "source": {"storage": "files", "path": format!("/{name}/in"), "stable_for": "5s", "linger": "0s"},
             "destinations": [{"storage": "files", "path": format!("/{name}/out")}],
             "after": "delete",
         });

@@ -119,7 +119,9 @@ impl<'a> Exchange<'a> {
             spec,
         };
         exchange.put(json!({}));
-        let line = format!("transfer create {name} --from files:/{name}/in --to as2:{name} --after delete --wait");
+        let line = format!(
+            "transfer create {name} --from files:/{name}/in --to as2:{name} --stable-for 5s --after delete --wait"
+        );
         cluster.cli(0, &words(&line), b"").assert_ok();
         exchange.transfer.put(json!({"destinations": [{"as2_partner": name}]}));
         exchange

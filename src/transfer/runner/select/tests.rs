@@ -89,6 +89,9 @@ fn transfer(mut fields: Value) -> Transfer {
     if fields["source"]["path"].is_null() {
         fields["source"]["path"] = "/in".into();
     }
+    if fields["source"]["stable_for"].is_null() {
+        fields["source"]["stable_for"] = "5s".into();
+    }
     fields["after"] = "delete".into();
     serde_json::from_value(fields).unwrap()
 }

@@ -64,7 +64,7 @@ pub struct TransferSource {
     pub stable_for: TimeSpan,
     /// The time after its arrival for which a file stays in the source, so that its client can check it or set its
     /// attributes. It does not delay the delivery.
-    #[serde(default = "default_stable_for")]
+    #[serde(default = "default_linger")]
     #[schemars(extend("x-max" = "1m", "x-label" = "Minimum time in the source"))]
     pub linger: TimeSpan,
     /// Take a file only when this file exists next to it: `{name}.done`, `{stem}.ok`, or a fixed name such as `READY`
@@ -80,7 +80,12 @@ pub struct TransferSource {
     pub strict_order: bool,
 }
 
+/// A sender that stalls for longer looks finished, and a few TCP retransmissions take more than 10 seconds.
 fn default_stable_for() -> TimeSpan {
+    TimeSpan::secs(30)
+}
+
+fn default_linger() -> TimeSpan {
     TimeSpan::secs(5)
 }
 
