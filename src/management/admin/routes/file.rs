@@ -13,7 +13,7 @@ use argosy_events::filter::Filter;
 use argosy_events::partners::PartnerFilter;
 use argosy_events::prose::format_time;
 use argosy_events::{Allowance, Event, FileOrigin};
-use argosy_model::catalog::Kind;
+use argosy_model::catalog::{Kind, OverwriteRule, StoragePath};
 use argosy_model::clock::UnixMillis;
 use argosy_model::health::Finding;
 use argosy_model::ids::Name;
@@ -130,16 +130,75 @@ async fn show(call: Call, GetFile { id }: GetFile) -> Result<TrackedFile, Proble
 async fn resend(call: Call, ResendFiles { selection }: ResendFiles) -> Result<Resends, Problem> {
     call.confirm_role().await?;
     let ids = BTreeSet::from_iter(selection.ids.iter().map(|id| id.to_lowercase()));
+    let mut replacements = Vec::new();
+    if ids.len() > 1 {
+        let lookups: Vec<_> = ids.iter().map(|id| find(&call, id).boxed()).collect();
+        let files: Vec<_> = stream::iter(lookups).buffered(CONCURRENT_RESENDS).collect().await;
+        // `resend_one` reports the errors.
+        for file in files.into_iter().flatten() {
+            replacements.extend(list_replacements(&call, &file, &selection));
+        }
+    }
     let requests: Vec<_> = ids
         .into_iter()
-        .map(|id| resend_one(&call, &selection, id).boxed())
+        .map(|id| resend_one(&call, &selection, &replacements, id).boxed())
         .collect();
     Ok(Resends {
         files: stream::iter(requests).buffered(CONCURRENT_RESENDS).collect().await,
     })
 }
 
-async fn resend_one(call: &Call, selection: &ResendSelection, id: String) -> Resend {
+/// A delivery of the file `id` that a request would repeat with `overwrite: replace`.
+struct Replacement {
+    id: String,
+    arrived_at: UnixMillis,
+    target: StoragePath,
+}
+
+fn list_replacements(call: &Call, file: &TrackedFile, selection: &ResendSelection) -> Vec<Replacement> {
+    let view = call.view();
+    let transfers = resending_transfers(file, selection).unwrap_or_default();
+    let mut replacements = Vec::new();
+    for delivery in &file.deliveries {
+        if transfers.contains(&delivery.transfer)
+            && selection
+                .destination
+                .as_ref()
+                .is_none_or(|name| *name == delivery.destination)
+            && let Some(target) = &delivery.target
+            && let Ok(transfer) = options::find(&view.transfers, &delivery.transfer)
+            && transfer
+                .spec
+                .destinations
+                .iter()
+                .any(|to| to.overwrite == OverwriteRule::Replace && to.label() == delivery.destination)
+        {
+            replacements.push(Replacement {
+                id: file.id.clone(),
+                arrived_at: file.arrived_at,
+                target: target.clone(),
+            });
+        }
+    }
+    replacements
+}
+
+/// Refuses the file `id` if a later file of the request has the same target, because they are delivered in any order.
+fn check_replacements(replacements: &[Replacement], id: &str) -> Result<(), Problem> {
+    for own in replacements.iter().filter(|own| own.id == id) {
+        let later = replacements
+            .iter()
+            .find(|other| other.target == own.target && (other.arrived_at, &other.id) > (own.arrived_at, &own.id));
+        if let Some(later) = later {
+            let detail = format!("the file could replace the later file {} at {}", later.id, later.target);
+            return Err(Problem::new(ProblemCode::PreconditionFailed, detail)
+                .with_hint("send it separately once that has been moved away"));
+        }
+    }
+    Ok(())
+}
+
+async fn resend_one(call: &Call, selection: &ResendSelection, replacements: &[Replacement], id: String) -> Resend {
     let mut reply = Resend {
         id: id.clone(),
         name: id.clone(),
@@ -156,6 +215,7 @@ async fn resend_one(call: &Call, selection: &ResendSelection, id: String) -> Res
         let file = find(call, &id).await?;
         reply.name = file.name.clone();
         tracking = Some(file.tracking());
+        check_replacements(replacements, &file.id)?;
         let mut results = Vec::new();
         for transfer in resending_transfers(&file, selection)? {
             let command = TransferCommand::Resend {
@@ -323,4 +383,24 @@ pub(super) async fn warnings(api: &AdminApi) -> Vec<Finding> {
         Some(Finding::about(Kind::ExpectedFile, &object.name, message))
     });
     overdue.chain(unmounted).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_the_latest_file_of_a_target_is_resent() {
+        let files = [("new", 2, "/a"), ("old", 1, "/a"), ("other", 0, "/b")];
+        let replacements = files.map(|(id, time, path)| Replacement {
+            id: id.to_owned(),
+            arrived_at: UnixMillis(time),
+            target: serde_json::from_value(json!({ "storage": "files", "path": path })).unwrap(),
+        });
+        for (id, is_sent) in [("new", true), ("old", false), ("other", true), ("unlisted", true)] {
+            assert_eq!(check_replacements(&replacements, id).is_ok(), is_sent, "{id}");
+        }
+    }
 }
