@@ -7,7 +7,7 @@ use argosy_model::catalog::Kind;
 use clap::{Args, Subcommand};
 use serde_json::Value;
 
-use super::rotation::RotateArgs;
+use super::rotation::{RotateArgs, hide_unused_flag};
 use crate::error::CliError;
 use crate::resource::{Fields, ToPatch, put};
 use crate::{Context, Run, input};
@@ -62,6 +62,7 @@ pub enum HostKeyCommand {
     /// Replace a host key that partners have pinned, on a date
     ///
     /// Prepares a new one, and shows who uses the old one and the text to send them. Nothing changes for them until the switch.
+    #[command(mut_args(|arg| hide_unused_flag(Kind::HostKey, arg)))]
     Rotate(Box<RotateArgs>),
 }
 

@@ -8,7 +8,7 @@ use argosy_model::catalog::{Kind, PgpKey};
 use clap::{Args, Subcommand};
 use serde_json::Value;
 
-use super::rotation::RotateArgs;
+use super::rotation::{RotateArgs, hide_unused_flag};
 use crate::error::CliError;
 use crate::resource::{CustomFlags, CustomVerbs, Extension, Fields, NameArg, ToPatch, put, read};
 use crate::{Context, Run, input};
@@ -82,6 +82,7 @@ pub enum PgpKeyCommand {
     /// Replace a key of ours that partners have pinned, on a date
     ///
     /// Prepares a new one, and shows who uses the old one and the text to send them. Nothing changes for them until the switch.
+    #[command(mut_args(|arg| hide_unused_flag(Kind::PgpKey, arg)))]
     Rotate(Box<RotateArgs>),
 }
 

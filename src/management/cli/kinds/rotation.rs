@@ -10,7 +10,7 @@ use argosy_model::ids::Name;
 use argosy_model::units::TimeSpan;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use clap::Args;
+use clap::{Arg, Args};
 
 use crate::error::CliError;
 use crate::output::{Format, describe, format_time, one_line};
@@ -71,6 +71,16 @@ struct NewKeyArgs {
     /// File containing the passphrase of the PKCS#12 file or the OpenPGP key; `-` reads standard input
     #[arg(long, value_name = "FILE", help_heading = NEW_KEY)]
     passphrase_file: Option<PathBuf>,
+}
+
+/// Hides `arg` from the help if it does not apply to a new key of `kind`.
+pub(super) fn hide_unused_flag(kind: Kind, arg: Arg) -> Arg {
+    let is_unused = match arg.get_long() {
+        Some("name" | "chain" | "pkcs12") => kind != Kind::Certificate,
+        Some("subject" | "valid-for" | "passphrase-file") => kind == Kind::HostKey,
+        _ => false,
+    };
+    if is_unused { arg.hide(true) } else { arg }
 }
 
 fn parse_time(text: &str) -> Result<UnixMillis, ValueError> {
@@ -191,5 +201,30 @@ fn render(kind: Kind, name: &Name, status: &RotationStatus) -> String {
     match &status.announcement {
         Some(text) => format!("{}\n\nText to send:\n\n{text}", facts.trim_end()),
         None => facts.trim_end().to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Arg, Command, Subcommand};
+
+    use super::NEW_KEY;
+    use crate::kinds::host_key::HostKeyCommand;
+    use crate::kinds::pgp_key::PgpKeyCommand;
+
+    fn new_key_flags<S: Subcommand>() -> String {
+        let command = S::augment_subcommands(Command::new("kind"));
+        let args = command.find_subcommand("rotate").unwrap().get_arguments();
+        let shown = args.filter(|arg| arg.get_help_heading() == Some(NEW_KEY) && !arg.is_hide_set());
+        Vec::from_iter(shown.filter_map(Arg::get_long)).join(" ")
+    }
+
+    #[test]
+    fn help_lists_only_the_flags_of_the_kind() {
+        assert_eq!(new_key_flags::<HostKeyCommand>(), "algorithm private-key-file");
+        assert_eq!(
+            new_key_flags::<PgpKeyCommand>(),
+            "algorithm subject valid-for private-key-file passphrase-file"
+        );
     }
 }

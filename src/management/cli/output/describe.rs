@@ -18,8 +18,8 @@ const FIRST: &[&str] = &[
 const LAST: &[&str] = &["last_change", "revision"];
 /// Words that are not written in lowercase in a label.
 const ACRONYMS: &[&str] = &[
-    "ACME", "API", "CRL", "CRLs", "CSR", "DSA", "EAB", "FTP", "HSTS", "HTTP", "IDs", "MACs", "SAN", "SSH", "TLS",
-    "URL", "WebDAV",
+    "ACME", "API", "AS2", "CA", "CRL", "CRLs", "CSR", "DSA", "EAB", "FTP", "HSTS", "HTTP", "IDs", "MACs", "SAN", "SSH",
+    "TLS", "URL", "WebDAV",
 ];
 const INDENT: &str = "  ";
 
@@ -137,6 +137,13 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn labels_keep_the_case_of_acronyms() {
+        assert_eq!(label("as2"), "AS2");
+        assert_eq!(label("ca_certificates"), "CA certificates");
+        assert_eq!(label("case_insensitive"), "Case insensitive");
+    }
 
     #[test]
     fn renders_labels_sections_and_tables_without_empty_fields() {
