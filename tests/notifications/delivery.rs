@@ -92,7 +92,10 @@ fn events_wait_for_the_target_and_rejected_ones_can_be_retried() {
     let status = fixture.cli(0, "status").assert_ok().combined();
     assert!(status.contains("event handler erp is failing"), "{status}");
     let metrics = fixture.cluster.api(0).get("/metrics").text();
-    assert!(metrics.contains("argosy_handler_failing{handler=\"erp\"} 1"), "{metrics}");
+    assert!(
+        metrics.contains("argosy_handler_failing{handler=\"erp\"} 1"),
+        "{metrics}"
+    );
     fixture.cli(0, "event-handler test erp").assert_failed();
 
     let mut target = fixture.target(true);
