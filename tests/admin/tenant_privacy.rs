@@ -16,7 +16,7 @@ fn create_account(cluster: &Cluster, tenant: &str) -> Account {
 }
 
 fn transfer(tenant: Option<&str>, from: &str, to: &str, name: &str) -> Value {
-    json!({"tenant": tenant, "source": {"storage": "files", "path": from}, "after": "delete",
+    json!({"tenant": tenant, "source": {"storage": "files", "stable_for": "5s", "path": from}, "after": "delete",
         "destinations": [{"storage": "files", "path": to, "name": name}]})
 }
 

@@ -18,7 +18,7 @@ fn find_who_downloaded_a_file() {
     let name = format!("prices-{}.csv", sender.name);
     let transfer = format!("/api/v1/transfers/{}", sender.name);
     let spec = json!({
-        "source": { "storage": "files", "path": format!("/{}", sender.name), "include": ["*.csv"] },
+        "source": { "storage": "files", "stable_for": "5s", "path": format!("/{}", sender.name), "include": ["*.csv"] },
         "destinations": [{ "storage": "files", "path": format!("/{}", receiver.name), "name": "new-{name}" }],
         "trigger": { "interval": "500ms" },
         "after": "delete",

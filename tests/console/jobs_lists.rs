@@ -21,7 +21,7 @@ fn find_why_a_file_of_yesterday_failed_and_send_it_again() {
     let sender = Account::create(&cluster);
     let bank = Account::create(&cluster);
     let spec = json!({
-        "source": { "storage": "files", "path": format!("/{}", sender.name), "linger": "0s" },
+        "source": { "storage": "files", "stable_for": "5s", "path": format!("/{}", sender.name), "linger": "0s" },
         "destinations": [{ "storage": "files", "path": format!("/{}", bank.name) }],
         "after": "delete",
         "retry": { "max_attempts": 1 },

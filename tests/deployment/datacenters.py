@@ -40,7 +40,7 @@ argosy_objects:
   - kind: transfer
     name: dispatch
     spec:
-      source: {storage: replicated, path: /alice}
+      source: {storage: replicated, path: /alice, stable_for: 5s}
       # A second delivery would get another name.
       destinations: [{storage: replicated, path: /alice/out, overwrite: rename}]
       parallel: 16

@@ -157,7 +157,7 @@ def fill():
         eventually("the upload", lambda name=name: sftp(name, f"put -r {tree}"))
     argosy("account set folder --quota-size 1GiB")
     for name, path in (("affected", "/home/tree/out"), ("unaffected", "/home/tree/empty")):
-        route = {"source": {"storage": "bucket", "path": path}, "destinations": [{"storage": "folder", "path": "/sent"}]}
+        route = {"source": {"storage": "bucket", "stable_for": "5s", "path": path}, "destinations": [{"storage": "folder", "path": "/sent"}]}
         apply(("transfer", name, {**route, "after": "keep"}))
     eventually("the delivery", (SITE / "folder/sent/delivered").exists)
     odd = SITE / "folder" / os.fsdecode(b"not\xfftext\n")

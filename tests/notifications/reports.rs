@@ -145,7 +145,7 @@ fn mail_to_the_sender_has_its_own_name_for_the_file() {
         .assert_enforced();
     for (transfer, from, to) in [("first", "a", "b"), ("second", "b", "c")] {
         std::fs::create_dir_all(fixture.account.home.join(from)).unwrap();
-        let spec = json!({"source": {"storage": "files", "path": format!("/{name}/{from}")}, "destinations": [{"storage": "files", "path": format!("/{name}/{to}"), "name": "secret-{name}"}], "after": "delete"});
+        let spec = json!({"source": {"storage": "files", "stable_for": "5s", "path": format!("/{name}/{from}")}, "destinations": [{"storage": "files", "path": format!("/{name}/{to}"), "name": "secret-{name}"}], "after": "delete"});
         api.put(&format!("/api/v1/transfers/{transfer}?wait=enforced"), &spec)
             .assert_enforced();
     }

@@ -32,7 +32,7 @@ OBJECTS = [
     ("account", "alice", {"password": PASSWORD, "groups": ["partners"], "home": {"storage": "files", "folder": "/alice", "grants": EVERYTHING}}),
     ("calendar", "holidays", {"dates": ["12-25"]}),
     ("event-handler", "arrivals", {"filter": {"events": ["file-arrived"]}, "action": {"type": "file", "format": "csv"}}),
-    ("transfer", "copy", {"source": {"storage": "files", "path": "/alice", "include": ["*.pdf"]}, "after": "keep",
+    ("transfer", "copy", {"source": {"storage": "files", "stable_for": "5s", "path": "/alice", "include": ["*.pdf"]}, "after": "keep",
                           "destinations": [{"storage": "files", "path": "/out", "overwrite": "rename"}]}),
 ]
 # A limit that a later release may only loosen, and the test for that.

@@ -19,7 +19,7 @@ CURL = ["curl", "-fsS", "--noproxy", "*", "--insecure", "--max-time", "100", "--
 def objects(root):
     """Returns an account that uploads to a transfer."""
     home = {"storage": "files", "folder": "/alice", "grants": [{"allow": ["all"], "deny": ["links"]}]}
-    transfer = {"source": {"storage": "files", "path": "/alice/in"}, "destinations": [{"storage": "files", "path": "/out", "overwrite": "rename"}], "after": "delete"}
+    transfer = {"source": {"storage": "files", "stable_for": "5s", "path": "/alice/in"}, "destinations": [{"storage": "files", "path": "/out", "overwrite": "rename"}], "after": "delete"}
     specs = [("storage", "files", {"root": root, "reserve": 0}), ("account", "alice", {"password": PASSWORD, "home": home}), ("transfer", "dispatch", transfer)]
     return [{"kind": kind, "name": name, "spec": spec} for kind, name, spec in specs]
 
