@@ -239,6 +239,7 @@ pub fn assert_lifecycle(cluster: &Cluster, interface: &mut dyn Interface) {
     let mut companies = Companies::start();
     let before = export(cluster);
     companies.onboard(interface);
+    run(cluster, "transfer set bank-out --stable-for 0s --wait");
     companies.connect(interface);
     companies.exchange_files(&site);
     for (name, file) in PARTNERS {
