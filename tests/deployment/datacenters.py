@@ -147,7 +147,8 @@ class Datacenters(Scenario):
         """Checks that every acknowledged file was delivered once, and that every delivered file is intact."""
         eventually("the transfer", lambda: not self.list_files(machine, ""), PLAYBOOK_TIMEOUT)
         delivered, client = self.list_files(machine, "out/"), self.client_of(machine)
-        assert not (missing := set(os.listdir(self.acknowledged)) - delivered), f"lost: {missing}"
+        acknowledged = set(os.listdir(self.acknowledged))
+        assert acknowledged <= delivered, f"missing: {acknowledged - delivered}; other files: {delivered - acknowledged}"
         downloads = self.folder / "downloads"
         options = ["--parallel", "--parallel-max", "8", "--remote-name-all", "--create-dirs", "--output-dir", downloads]
         run(*client.curl(GATEWAY), *options, *(client.url("https", f"out/{name}") for name in delivered))

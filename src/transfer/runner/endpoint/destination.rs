@@ -78,7 +78,8 @@ impl EndpointContext {
         endpoint.discard(&handle.path, name).or_fault(endpoint).await
     }
 
-    fn release_name(&self, handle: &Handle) {
+    /// Lets another output choose the final name of `handle`.
+    pub(crate) fn release_name(&self, handle: &Handle) {
         let name = (handle.storage.clone(), handle.path.clone());
         self.reserved.lock().remove(&name);
     }

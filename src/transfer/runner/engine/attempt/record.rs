@@ -136,8 +136,14 @@ impl Records<Handle> for Attempt<'_> {
         let row = record.map(|record| self.row(record));
         let saved = self.run.save_file(self.key, row.as_ref()).await;
         saved.map_err(|error| Fenced(error.to_string()))?;
-        *self.record.committed.lock() = row.map(|row| row.record);
+        let previous = std::mem::replace(&mut *self.record.committed.lock(), row.map(|row| row.record));
         if record.is_none() {
+            // Otherwise the next attempt would find the file's own name taken, and choose another.
+            for progress in previous.iter().flat_map(|previous| previous.destinations.values()) {
+                if let Some(step) = &progress.step {
+                    self.run.endpoints.release_name(step.handle());
+                }
+            }
             self.source.copies().discard_download();
         }
         Ok(())

@@ -467,6 +467,22 @@ async fn kept_files_share_commits_and_are_not_sent_again() {
 }
 
 #[tokio::test]
+async fn edit_does_not_rename_a_file_that_waits_for_its_turn() {
+    let destinations = json!([{"storage": "files", "path": "/out", "overwrite": "rename"}]);
+    let mut fixture = Fixture::new(json!({"destinations": destinations, "parallel": 1}));
+    let (run, _work) = fixture.start();
+    eventually("the start", || run.config.lock().is_some()).await;
+    let slots = run.config.lock().as_ref().unwrap().slots.clone();
+    let _only_slot = slots.acquire().await.unwrap();
+    fixture.write("files/in/a", "1");
+    run.announce(vec![path("/in/a")]);
+    eventually("the choice of the name", || fixture.records() == 1).await;
+    fixture.edit(json!({"parallel": 2}));
+    eventually("the delivery", || fixture.count("transfer-completed") == 1).await;
+    assert_eq!(fixture.read("files/out"), ["a=1"]);
+}
+
+#[tokio::test]
 async fn outage_of_one_destination_costs_no_attempt_and_delays_no_other() {
     let destinations = json!([{"storage": "other", "path": "/out"}, {"storage": "files", "path": "/out"}]);
     let mut fixture = Fixture::new(json!({"destinations": destinations}));
