@@ -362,11 +362,12 @@ impl Connection {
     /// Publishes an upload unless the client has aborted it or appears to have crashed.
     ///
     /// An aborting client sends ABOR just before it closes the data connection, so pending control input is read first.
-    /// A killed client closes both connections, so the upload is not published if the control connection closed without
-    /// QUIT and no close_notify confirmed the end of the data.
+    /// A killed client closes both connections, so unless close_notify or ALLO has confirmed the end of the data, the
+    /// client must still be connected. QUIT confirms nothing, because it can be sent before the data.
     async fn publish(&mut self, received: ReceivedUpload) -> Result<(), ConnectionEndError> {
         let mut deadline = Instant::now();
-        if !received.got_close_notify && !received.has_announced_size {
+        let is_confirmed = received.got_close_notify || received.has_announced_size;
+        if !is_confirmed {
             deadline += self
                 .uploads
                 .next_wait(received.file.bytes_transferred().1, received.duration);
@@ -388,7 +389,7 @@ impl Connection {
                 // On a busy node, the timer can fire before the runtime has seen the input.
                 continue;
             };
-            // Treat a read error as EOF. The client may have sent QUIT before it.
+            // Treat a read error as EOF. A confirmed upload is still published.
             self.on_read(read.or(Ok(0))).await?;
         }
         let is_abor = |line: &Line| matches!(line, Line::Valid(line) if command::parse(line) == Ok(Command::Abor));
@@ -397,9 +398,19 @@ impl Connection {
             self.send_reply(&Reply::new(426, "Transfer aborted.")).await?;
             return self.close_if_draining().await;
         }
-        if !received.got_close_notify && self.peer_closed && !self.quit_received {
+        if !is_confirmed && self.peer_closed {
             drop(received);
             return Err(ConnectionEndError::DisconnectedBeforePublish);
+        }
+        // A full queue hides whether the client is still connected.
+        if !is_confirmed && self.queued_lines.len() >= MAX_QUEUED_LINES {
+            drop(received);
+            let reply = Reply::new(
+                426,
+                "Too many commands during the upload. Wait for its reply, or send ALLO.",
+            );
+            self.send_reply(&reply).await?;
+            return self.close_if_draining().await;
         }
         let Some(context) = self.context() else { return Ok(()) };
         self.job = Some(Job::new(JobKind::Publish, async move {

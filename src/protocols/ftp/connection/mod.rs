@@ -113,7 +113,7 @@ struct Connection {
     failed_logins: u32,
     bad_lines: u32,
     uploads: settle::UploadHistory,
-    /// The client has sent QUIT, so it may disconnect at any time.
+    /// The client has sent QUIT, so a transfer continues after the control connection has closed.
     quit_received: bool,
     /// The client has closed its side of the connection.
     peer_closed: bool,

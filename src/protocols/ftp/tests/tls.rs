@@ -251,9 +251,10 @@ async fn killed_client_publishes_nothing_without_close_notify() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn publishes_upload_after_quit_and_disconnect() {
+async fn publishes_announced_upload_after_quit_and_disconnect() {
     let fixture = explicit(|service| service.ftp.allow_missing_close_notify = true);
     let mut client = fixture.secure_alice().await;
+    assert!(client.code("ALLO 7").await < 300);
     let mut stream = client.start_transfer("STOR f").await;
     stream.write_all(b"content").await.unwrap();
     stream.flush().await.unwrap();
@@ -264,6 +265,31 @@ async fn publishes_upload_after_quit_and_disconnect() {
         .wait_until("the upload is published", |fixture| fixture.read_file("f").is_some())
         .await;
     assert_eq!(fixture.read_file("f").unwrap(), b"content");
+}
+
+/// Single-threaded, so that the server sees both connections close simultaneously.
+#[tokio::test]
+async fn early_quit_publishes_unconfirmed_upload_only_if_client_stays() {
+    for is_killed in [false, true] {
+        let fixture = Fixture::plain();
+        let mut client = fixture.alice().await;
+        let mut stream = client.start_transfer("STOR f").await;
+        client.send("QUIT").await;
+        stream.write_all(b"data").await.unwrap();
+        fixture
+            .wait_until("all received data is written", |fixture| fixture.staged_sizes() == [4])
+            .await;
+        drop(stream);
+        if !is_killed {
+            assert_eq!(client.reply().await.0, 226);
+            assert_eq!(client.reply().await.0, 221);
+        }
+        drop(client);
+        fixture
+            .wait_until("the session ends", |fixture| fixture.registry.count() == 0)
+            .await;
+        assert_eq!(fixture.read_file("f").is_none(), is_killed);
+    }
 }
 
 /// An on-path attacker could append QUIT to AUTH. Single-threaded, so that the server sees both connections close
