@@ -1,7 +1,9 @@
 //! Tests for interrupted uploads that were replacing a file. Resuming must never append the end of the new file to the
 //! old one.
 
-use std::time::Duration;
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
+use std::time::{Duration, SystemTime};
 
 use argosy_model::clock::{Clock, UnixMillis};
 use bytes::Bytes;
@@ -66,6 +68,45 @@ async fn rejects_resuming_into_old_file_on_any_node() {
             assert_eq!(error, Some(VfsError::Interrupted(5)), "{options:?}");
         }
         assert_eq!(user.download("/big").await.unwrap(), OLD);
+    }
+}
+
+#[tokio::test]
+async fn new_mode_and_times_of_old_file_do_not_allow_resuming() {
+    for mode in [0o644, 0o444] {
+        let fixture = Fixture::new();
+        let alice = User::alice(&fixture);
+        alice.upload("/big", OLD).await.unwrap();
+        let old = std::fs::File::open(fixture.on_disk("big")).unwrap();
+        old.set_permissions(Permissions::from_mode(mode)).unwrap();
+        let file = alice.start_upload("/big", b"12345").await;
+        alice.interrupt(file).await;
+        tick().await;
+        old.set_permissions(Permissions::from_mode(0o600)).unwrap();
+        old.set_modified(SystemTime::now()).unwrap();
+        let other = User::new(&fixture, &fixture.node(2), "alice");
+        for options in [resuming(), appending()] {
+            assert_eq!(resume_at_end(&other, &options).await, Err(VfsError::Interrupted(5)));
+        }
+    }
+}
+
+#[tokio::test]
+async fn can_append_to_file_replaced_by_another_program() {
+    let replacements: [fn(&Fixture); 3] = [
+        // The size is the same, and the inode number may be reused.
+        |fixture| {
+            std::fs::remove_file(fixture.on_disk("big")).unwrap();
+            fixture.write_file("big", OLD);
+        },
+        |fixture| std::fs::rename(fixture.on_disk("older"), fixture.on_disk("big")).unwrap(),
+        |fixture| fixture.write_file("big", b"in place"),
+    ];
+    for replace in replacements {
+        let (fixture, _) = interrupted_replace().await;
+        replace(&fixture);
+        let content = fixture.read_file("big").unwrap();
+        assert_appendable(&fixture, &content).await;
     }
 }
 

@@ -8,6 +8,7 @@
 pub(super) mod clean;
 mod interrupt;
 mod name;
+mod original;
 pub(super) mod parent_rename;
 pub(super) mod partial;
 mod publish;
@@ -227,6 +228,7 @@ impl StagedUpload {
             undo();
             return Err(cross_device_error());
         }
+        original::record(&file, &resolved);
         let reserved = if exclusive {
             Some(reserve(&resolved, mode, &file).inspect_err(|_| undo())?)
         } else {
@@ -470,6 +472,7 @@ impl StagedUpload {
         state.check_not_sealed()?;
         let name = state.name.with_target(target_of(&to), to.name());
         self.rename_staged(&state.name, &name)?;
+        original::record(&self.file, &to);
         self.release_reservation(&context.posix, &mut state);
         context.posix.uploads.remove(self, &state);
         state.name = name;

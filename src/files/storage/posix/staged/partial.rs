@@ -160,8 +160,11 @@ pub(crate) fn hidden_by(
     };
     let mut hidden = all_visible_at(context, resolved, &folder)?;
     hidden.retain(|staged| !staged.name.rewrite || staged.metadata.attributes.size > 0);
-    // A file that was created or changed after the upload's last write is not the one that the upload was to replace.
-    hidden.retain(|staged| staged.last_write() >= existing.ctime);
+    // The upload was to replace a file that is unchanged since its last write. A later ctime may only mean new
+    // attributes, so the record decides in that case.
+    hidden.retain(|staged| {
+        staged.last_write() >= existing.ctime || super::original::is_recorded(&folder, &staged.name, existing)
+    });
     let last = hidden
         .iter()
         .max_by_key(|staged| (!staged.name.rewrite, staged.last_write()));

@@ -113,6 +113,10 @@ impl StagedUpload {
         }
         context.posix.faults.check(FaultPoint::Replace)?;
         let staged_name = state.name.to_bytes();
+        if state.replaced.is_some() {
+            // Doing this after the rename would change the version tag of a visible file.
+            super::original::forget(&self.file);
+        }
         let written = self.attributes()?;
         if self.leaves_mark() {
             self.check_not_taken_over(state)?;
