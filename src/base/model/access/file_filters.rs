@@ -6,6 +6,7 @@
 use std::cell::LazyCell;
 
 use super::Access;
+use super::path_match::Case;
 use crate::catalog::{GrantScope, Pattern, Restrictions};
 use crate::ids::Name;
 use crate::path::{VirtualPath, fold_case, windows};
@@ -63,13 +64,14 @@ impl Access {
     ) -> Result<(), FileFilterError> {
         let Some(name) = path.file_name() else { return Ok(()) };
         // Evaluated only if there are patterns to match.
-        let folded_name = LazyCell::new(|| {
-            let (_, match_path) = self.locate(path);
-            match_path.case_insensitive().then(|| fold_case(name))
-        });
-        let matches = |pattern: &Pattern, denies: bool| match &*folded_name {
-            Some(name) => pattern.matches_folded(name, denies),
-            None => pattern.matches(name),
+        let match_path = LazyCell::new(|| self.locate(path).1);
+        let folded_name = LazyCell::new(|| fold_case(name));
+        let matches = |pattern: &Pattern, denies: bool| {
+            if match_path.assuming(Case::for_rule(denies)).case_insensitive() {
+                pattern.matches_folded(folded_name.as_slice(), denies)
+            } else {
+                pattern.matches(name)
+            }
         };
         // Windows, where the file may end up, ignores final dots and spaces, and the name of a stream.
         let on_windows = LazyCell::new(|| {

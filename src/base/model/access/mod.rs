@@ -32,7 +32,8 @@
 //!
 //! # Case sensitivity
 //!
-//! On a case-insensitive storage, paths are compared with grants and token scopes without regard to case.
+//! On a case-insensitive storage, paths are compared with grants and token scopes without regard to case. On a remote
+//! storage, only denials are.
 
 mod explain;
 mod file_filters;

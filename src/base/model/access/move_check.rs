@@ -15,12 +15,14 @@
 //! - The default denial counts too. `/in/*` allows renaming a folder in `/in`, but not its contents. Those contents
 //!   must not be moved to or from a location where their permissions differ.
 //!
-//! Both ends must have the same case sensitivity, and names are compared accordingly.
+//! Both ends must have the same case sensitivity, and names are compared accordingly. On a remote storage, the move
+//! must be safe whether or not the server ignores case.
 //!
 //! The relative paths that a pattern can match are determined from its automaton. If the automaton grows too large, the
 //! move is denied.
 
 use super::limits::{MAX_MOVE_PATTERNS, MOVE_CHECK_DEPTH};
+use super::path_match::{Case, states_below};
 use super::{Access, Decision, EffectiveMount, Grant, MatchPath, MountOrigin, PLACEHOLDER_NAME};
 use crate::catalog::{GrantScope, Operation, Operations};
 use crate::path::VirtualPath;
@@ -35,6 +37,7 @@ pub fn may_move_folder(access: &Access, from: &VirtualPath, to: &VirtualPath) ->
     if paths[0].case_insensitive() != paths[1].case_insensitive() {
         return false;
     }
+    let paths = paths.map(|path| path.assuming(Case::Insensitive));
     let mut pattern_count = 0;
     let mut is_bypassed = |is_account_grant: bool, covers_both: bool, grant: &Grant| {
         if grant.deny == Operations::NONE {
@@ -52,10 +55,7 @@ pub fn may_move_folder(access: &Access, from: &VirtualPath, to: &VirtualPath) ->
         if pattern_count > MAX_MOVE_PATTERNS {
             return true;
         }
-        let prefixes = paths.map(|path| path.descendant_prefix());
-        let Some([source_state, target_state]) =
-            pattern.states_after([&prefixes[0], &prefixes[1]], paths[0].case_insensitive())
-        else {
+        let Some([source_state, target_state]) = states_below(pattern, paths) else {
             return true;
         };
         if source_state.is_none() && target_state.is_none() {
@@ -63,6 +63,7 @@ pub fn may_move_folder(access: &Access, from: &VirtualPath, to: &VirtualPath) ->
         }
         let applies_equally = source_state == target_state
             && covers_both
+            && paths[0].case_insensitive() == paths[1].case_insensitive()
             && (is_account_grant || !access.account_grant_may_allow(target, grant.deny, paths[1]));
         !applies_equally
     };
@@ -91,7 +92,11 @@ pub fn may_move_folder(access: &Access, from: &VirtualPath, to: &VirtualPath) ->
         || access
             .global_group_grants()
             .any(|grant| is_bypassed(false, true, grant));
-    access.is_valid && !bypassed && access.preserves_default_denials(from, to) && access.contents_gain_nothing(from, to)
+    let gains_nothing = |case| access.contents_gain_nothing(from, to, case);
+    access.is_valid
+        && !bypassed
+        && access.preserves_default_denials(from, to)
+        && Case::ALL.into_iter().all(gains_nothing)
 }
 
 impl Access {
@@ -135,10 +140,7 @@ impl Access {
                     let path = target_path.spelled_like(granted);
                     granted.is_within(&path) || path.is_within(granted)
                 }
-                GrantScope::Matching(pattern) => {
-                    pattern.states_after([&target_path.descendant_prefix()], target_path.case_insensitive())
-                        != Some([None])
-                }
+                GrantScope::Matching(pattern) => states_below(pattern, [target_path]) != Some([None]),
             })
     }
 }

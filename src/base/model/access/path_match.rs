@@ -3,13 +3,16 @@
 //! Paths are compared byte for byte unless their storage is case-insensitive. In that case every spelling of a file has
 //! the same permissions, and denying one spelling denies all of them.
 //!
+//! A remote server may or may not ignore case. There, a denial covers every spelling and an allowance only its own.
+//!
 //! Mount paths are the exception and must be spelled exactly. Otherwise a client could use another spelling to reach
 //! files that the mount shadows.
 
 use std::borrow::Cow;
 
 use super::{Access, EffectiveMount};
-use crate::catalog::{GrantScope, Mount};
+use crate::catalog::fields::pattern::MatchState;
+use crate::catalog::{GrantScope, Mount, Pattern};
 use crate::path::VirtualPath;
 
 /// A requested path, together with the case sensitivity with which it is matched.
@@ -18,9 +21,48 @@ pub(super) struct MatchPath<'a> {
     path: &'a VirtualPath,
     /// The mount path, if the mount is case-insensitive. Components up to the mount path are still compared exactly.
     case_insensitive_below: Option<&'a VirtualPath>,
+    /// The mount path, if the mount is case-insensitive or may be.
+    maybe_insensitive_below: Option<&'a VirtualPath>,
+}
+
+/// What to assume about a storage whose case sensitivity is unknown.
+#[derive(Clone, Copy)]
+pub(super) enum Case {
+    Sensitive,
+    Insensitive,
+}
+
+impl Case {
+    pub(super) const ALL: [Self; 2] = [Self::Sensitive, Self::Insensitive];
+
+    /// Returns the assumption under which a rule permits less.
+    pub(super) fn for_rule(denies: bool) -> Self {
+        if denies { Self::Insensitive } else { Self::Sensitive }
+    }
+}
+
+/// Returns the states of `pattern` below each folder, as [`Pattern::states_after`] does. Ignores case if any folder does.
+pub(super) fn states_below<const N: usize>(
+    pattern: &Pattern,
+    folders: [MatchPath<'_>; N],
+) -> Option<[Option<MatchState>; N]> {
+    let ignore_case = folders.iter().any(MatchPath::case_insensitive);
+    let prefixes = folders.map(|folder| folder.descendant_prefix(ignore_case));
+    pattern.states_after(prefixes.each_ref().map(Vec::as_slice), ignore_case)
 }
 
 impl<'a> MatchPath<'a> {
+    /// Returns the path as it is matched under an assumption. A path that already ignores case continues to.
+    pub(super) fn assuming(self, case: Case) -> Self {
+        match case {
+            Case::Sensitive => self,
+            Case::Insensitive => Self {
+                case_insensitive_below: self.maybe_insensitive_below,
+                ..self
+            },
+        }
+    }
+
     /// Returns the path with the spelling of `other` for the leading components that refer to the same entries.
     pub(super) fn spelled_like(&self, other: &VirtualPath) -> Cow<'a, VirtualPath> {
         let ignore_case = self.case_insensitive_below.is_some_and(|mount| other.is_within(mount));
@@ -30,9 +72,10 @@ impl<'a> MatchPath<'a> {
 
     /// Returns whether a grant with this scope covers the path. `denies` is true if the grant is a denial.
     pub(super) fn is_covered_by(&self, scope: &GrantScope, denies: bool) -> bool {
+        let path = self.assuming(Case::for_rule(denies));
         match scope {
-            GrantScope::Below(granted) => scope.contains(&self.spelled_like(granted)),
-            GrantScope::Matching(pattern) if self.case_insensitive() => {
+            GrantScope::Below(granted) => scope.contains(&path.spelled_like(granted)),
+            GrantScope::Matching(pattern) if path.case_insensitive() => {
                 pattern.matches_folded(self.path.fold_case().as_bytes(), denies)
             }
             GrantScope::Matching(_) => scope.contains(self.path),
@@ -45,8 +88,8 @@ impl<'a> MatchPath<'a> {
     }
 
     /// Returns the prefix of all paths below this one, in the form in which patterns match it.
-    pub(super) fn descendant_prefix(&self) -> Vec<u8> {
-        let mut prefix = if self.case_insensitive() {
+    fn descendant_prefix(&self, ignore_case: bool) -> Vec<u8> {
+        let mut prefix = if ignore_case {
             self.path.fold_case().as_bytes().to_vec()
         } else {
             self.path.as_bytes().to_vec()
@@ -66,17 +109,26 @@ impl Access {
         let mut match_path = MatchPath {
             path,
             case_insensitive_below: None,
+            maybe_insensitive_below: None,
         };
         // This runs once per decision. A case-sensitive mount needs no work beyond the lookup.
         let effective = self.innermost_mount(path);
-        let Some(insensitive) = effective.filter(|effective| self.case_insensitive(effective.mount)) else {
+        let Some(insensitive) = effective.filter(|effective| self.may_ignore_case(effective.mount)) else {
             return (effective, match_path);
         };
         if self.misspells_mount(insensitive, path) {
             return (None, match_path);
         }
-        match_path.case_insensitive_below = Some(&insensitive.mount.path);
+        match_path.maybe_insensitive_below = Some(&insensitive.mount.path);
+        if self.case_insensitive(insensitive.mount) {
+            match_path = match_path.assuming(Case::Insensitive);
+        }
         (effective, match_path)
+    }
+
+    fn may_ignore_case(&self, mount: &Mount) -> bool {
+        let storage = self.view.storages.get(mount.storage.name());
+        storage.is_some_and(|storage| storage.spec.remote().is_some()) || self.case_insensitive(mount)
     }
 
     /// Returns whether the mount's storage is case-insensitive, as configured or as detected by this node.

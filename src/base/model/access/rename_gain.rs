@@ -5,6 +5,7 @@
 //! and `append` unless a grant denies them.
 
 use super::limits::MAX_MOVE_PATTERNS;
+use super::path_match::{Case, states_below};
 use super::{Access, Decision};
 use crate::catalog::Operation::{self, Append, Delete, List, Overwrite, Read};
 use crate::catalog::fields::pattern::MatchState;
@@ -34,17 +35,17 @@ fn first_gain(
 impl Access {
     /// Returns a permission for the file's content that renaming it from `from` to `to` would gain.
     pub fn gained_by_rename(&self, from: &VirtualPath, to: &VirtualPath) -> Option<Operation> {
-        let evaluate = |path: &VirtualPath, operation| {
+        let evaluate = |path: &VirtualPath, operation, case| {
             let (effective, match_path) = self.locate(path);
             self.evaluate(effective?, operation, |scope, denies| {
-                match_path.is_covered_by(scope, denies)
+                match_path.assuming(case).is_covered_by(scope, denies)
             })
         };
-        first_gain(
-            FILE_OPERATIONS,
-            |operation| evaluate(from, operation),
-            |operation| evaluate(to, operation),
-        )
+        Case::ALL.into_iter().find_map(|case| {
+            let source = |operation| evaluate(from, operation, case);
+            let target = |operation| evaluate(to, operation, case);
+            first_gain(FILE_OPERATIONS, source, target)
+        })
     }
 
     /// Returns whether no possible entry of the folder `from` gains a permission when the folder is moved to `to`. The
@@ -53,9 +54,9 @@ impl Access {
     /// The folder is not scanned. A gain needs one grant that allows the operation at the target, so the paths and the
     /// patterns of the grants are tried one at a time. An entry that matches a pattern at the target is assumed not to
     /// match it at the source, unless the pattern matches the same entries at both ends.
-    pub(super) fn contents_gain_nothing(&self, from: &VirtualPath, to: &VirtualPath) -> bool {
+    pub(super) fn contents_gain_nothing(&self, from: &VirtualPath, to: &VirtualPath, case: Case) -> bool {
         let may_list = |folder| self.decide(List, folder) == Decision::Allow;
-        let Some(patterns) = self.pattern_states(from, to) else {
+        let Some(patterns) = self.pattern_states(from, to, case) else {
             return false;
         };
         let gains = |below: &[u8], assumed: Option<&Pattern>| {
@@ -63,7 +64,7 @@ impl Access {
                 let path = folder.join(below).ok()?;
                 let (effective, match_path) = self.locate(&path);
                 self.evaluate(effective?, operation, |scope, denies| match scope {
-                    GrantScope::Below(_) => match_path.is_covered_by(scope, denies),
+                    GrantScope::Below(_) => match_path.assuming(case).is_covered_by(scope, denies),
                     GrantScope::Matching(pattern) => patterns.iter().any(|(known, states)| {
                         let is_assumed = assumed == Some(pattern) && states[end] == states[TARGET];
                         *known == pattern && states[end].is_some_and(|state| state.matches_all || is_assumed)
@@ -74,7 +75,7 @@ impl Access {
             let target = |operation| evaluate(to, TARGET, operation);
             first_gain(FOLDER_OPERATIONS, source, target).is_some()
         };
-        let (_, target_path) = self.locate(to);
+        let target_path = self.locate(to).1.assuming(case);
         let mut granted_below = self.grants().filter_map(|grant| match &grant.scope {
             GrantScope::Below(granted) => granted.relative_to(&target_path.spelled_like(granted)),
             GrantScope::Matching(_) => None,
@@ -85,7 +86,7 @@ impl Access {
     }
 
     /// Returns the relevant patterns that can match below either folder, or `None` if they are too many or too complex.
-    fn pattern_states(&self, from: &VirtualPath, to: &VirtualPath) -> Option<Vec<PatternStates<'_>>> {
+    fn pattern_states(&self, from: &VirtualPath, to: &VirtualPath, case: Case) -> Option<Vec<PatternStates<'_>>> {
         let is_relevant = |grant: &&Grant| {
             let mut operations = FOLDER_OPERATIONS.iter();
             operations.any(|&operation| grant.allow.contains(operation) || grant.deny.contains(operation))
@@ -97,15 +98,14 @@ impl Access {
                 GrantScope::Below(_) => None,
                 GrantScope::Matching(pattern) => Some(pattern),
             });
-        let source = self.locate(from).1;
-        let target = self.locate(to).1;
-        let prefixes = [source.descendant_prefix(), target.descendant_prefix()];
+        let source = self.locate(from).1.assuming(case);
+        let target = self.locate(to).1.assuming(case);
         let mut found = Vec::new();
         for (index, pattern) in patterns.enumerate() {
             if index == MAX_MOVE_PATTERNS {
                 return None;
             }
-            let states = pattern.states_after([&prefixes[SOURCE], &prefixes[TARGET]], source.case_insensitive())?;
+            let states = states_below(pattern, [source, target])?;
             if states != [None, None] {
                 found.push((pattern, states));
             }

@@ -444,6 +444,50 @@ fn decision_is_fast() {
 }
 
 #[test]
+fn remote_storage_ignores_case_only_in_denials() {
+    use Decision::{Allow, Deny, NoMount};
+    let view = view(&serde_json::json!([
+        {"kind": "storage", "name": "remote", "spec": {"type": "webdav", "url": "https://files.example"}},
+        {"kind": "account", "name": "alice", "spec": {
+            "home": {"storage": "remote", "grants": [{"allow": ["rename"]}]},
+            "mounts": [{"path": "/pub/box", "storage": "remote", "folder": "/b", "grants": [{"allow": ["read"]}]}],
+            "grants": [{"path": "/pub", "allow": ["read"]}, {"path": "/pub/a/secret", "deny": ["all"]},
+                {"glob": "/pub/b/*.bak", "deny": ["all"]}],
+            "restrictions": {"files_denied": ["*.\u{c4}"]}}}]));
+    let alice = access(&view, "alice");
+    for (target, expected) in [
+        ("/pub/x", Allow),
+        ("/PUB/x", Deny),
+        ("/pub/a/SECRET/x", Deny),
+        ("/pub/B/x.BAK", Deny),
+        ("/pub/BOX/x", NoMount),
+    ] {
+        assert_eq!(alice.decide(Operation::Read, &path(target)), expected, "{target}");
+    }
+    for (from, expected) in [("/pub/A", false), ("/pub/B", false), ("/pub/C", true)] {
+        assert_eq!(
+            may_move_folder(&alice, &path(from), &path("/pub/d")),
+            expected,
+            "{from}"
+        );
+    }
+    assert!(alice.check_file_filters(&name("sftp"), &path("/x.\u{e4}")).is_err());
+}
+
+#[test]
+fn rename_on_remote_storage_gains_nothing_under_another_spelling() {
+    let view = view(&serde_json::json!([
+        {"kind": "storage", "name": "remote", "spec": {"type": "webdav", "url": "https://files.example"}},
+        {"kind": "account", "name": "alice", "spec": {
+            "home": {"storage": "remote", "grants": [{"allow": ["rename"]}, {"path": "/pub", "allow": ["read"]}]}}}]));
+    let alice = access(&view, "alice");
+    for (from, gain) in [("/in/x", Some(Operation::Read)), ("/PUB/x", None)] {
+        assert_eq!(alice.gained_by_rename(&path(from), &path("/PUB/y")), gain);
+        assert_eq!(may_move_folder(&alice, &path(from), &path("/PUB/y")), gain.is_none());
+    }
+}
+
+#[test]
 fn case_insensitive_storage_ignores_case_in_grants() {
     use Decision::{Allow, Deny, NoMount};
     let view = |case_insensitive: bool| {
