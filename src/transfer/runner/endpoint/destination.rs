@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use argosy_delivery::{Completion, Fault, FaultKind, Probe};
+use argosy_delivery::{Completion, Fault, FaultKind, Probe, Record};
 use argosy_model::catalog::{OverwriteRule, TransferDestination, Verification};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
@@ -78,10 +78,35 @@ impl EndpointContext {
         endpoint.discard(&handle.path, name).or_fault(endpoint).await
     }
 
-    /// Lets another output choose the final name of `handle`.
-    pub(crate) fn release_name(&self, handle: &Handle) {
+    /// Reserves a final name for the output with the temporary object `owner`. Returns `false` if it is reserved already.
+    fn reserve_name(&self, name: &(Name, VirtualPath), owner: Option<&str>) -> bool {
+        let mut reserved = self.reserved.lock();
+        if reserved.contains_key(name) {
+            return false;
+        }
+        reserved.insert(name.clone(), owner.map(str::to_owned));
+        true
+    }
+
+    /// Lets another output choose the final name of `handle`, unless the name has passed to another handle.
+    fn release_name(&self, handle: &Handle) {
         let name = (handle.storage.clone(), handle.path.clone());
-        self.reserved.lock().remove(&name);
+        let mut reserved = self.reserved.lock();
+        if reserved.get(&name) == Some(&handle.temporary) {
+            reserved.remove(&name);
+        }
+    }
+
+    /// Releases the final names of a dropped record. Otherwise the next file would find its name taken, and choose another.
+    pub(crate) fn release_names(&self, record: &Record<Handle>) {
+        for progress in record.destinations.values() {
+            if let Some(step) = &progress.step {
+                self.release_name(step.handle());
+            }
+        }
+        for handle in &record.garbage {
+            self.release_name(handle);
+        }
     }
 }
 
@@ -191,18 +216,6 @@ impl<'a> Destination<'a> {
         if let Some(previous) = previous.filter(|previous| previous.temporary.as_ref().is_some_and(is_resumable)) {
             return Ok(Some(previous.clone()));
         }
-        let path = match self.spec.overwrite {
-            OverwriteRule::Skip if self.is_taken(target).await? => return Ok(None),
-            // The publication checks this in any case, and a remote server is not asked twice.
-            OverwriteRule::Fail if !self.is_remote() && self.is_taken(target).await? => {
-                return Err(fault(self.endpoint, VfsError::Exists).await);
-            }
-            OverwriteRule::Rename => match previous {
-                Some(previous) if !self.is_taken(&previous.path).await? => previous.path.clone(),
-                _ => self.free_name(target).await?,
-            },
-            _ => target.clone(),
-        };
         let id = self.run.new_id()?;
         let temporary = if self.is_remote() {
             if self.endpoint.capabilities().atomic_rename {
@@ -212,6 +225,19 @@ impl<'a> Destination<'a> {
             }
         } else {
             Some(id)
+        };
+        let owner = temporary.as_deref();
+        let path = match self.spec.overwrite {
+            OverwriteRule::Skip if self.is_taken(target).await? => return Ok(None),
+            // The publication checks this in any case, and a remote server is not asked twice.
+            OverwriteRule::Fail if !self.is_remote() && self.is_taken(target).await? => {
+                return Err(fault(self.endpoint, VfsError::Exists).await);
+            }
+            OverwriteRule::Rename => match previous {
+                Some(previous) if self.reuse_name(previous, owner).await? => previous.path.clone(),
+                _ => self.free_name(target, owner).await?,
+            },
+            _ => target.clone(),
         };
         Ok(Some(Handle {
             storage: self.endpoint.storage().name.clone(),
@@ -224,12 +250,25 @@ impl<'a> Destination<'a> {
         }))
     }
 
-    /// Returns a name that neither a file nor another output of this run has.
-    async fn free_name(&self, target: &VirtualPath) -> Result<VirtualPath, Fault> {
+    /// Passes the final name of `previous` to `owner`. Returns `false` if a file or another output has that name.
+    async fn reuse_name(&self, previous: &Handle, owner: Option<&str>) -> Result<bool, Fault> {
+        let name = (self.endpoint.storage().name.clone(), previous.path.clone());
+        // The handle may be from an earlier run.
+        self.run.reserve_name(&name, previous.temporary.as_deref());
+        let is_own = self.run.reserved.lock().get(&name) == Some(&previous.temporary);
+        if !is_own || self.is_taken(&previous.path).await? {
+            return Ok(false);
+        }
+        self.run.reserved.lock().insert(name, owner.map(str::to_owned));
+        Ok(true)
+    }
+
+    /// Reserves a name for `owner` that neither a file nor another output of this run has.
+    async fn free_name(&self, target: &VirtualPath, owner: Option<&str>) -> Result<VirtualPath, Fault> {
         for attempt in 0..MAX_NAME_ATTEMPTS {
             let name = (self.endpoint.storage().name.clone(), numbered(target, attempt)?);
             // In this order, because a name is released only after its file exists.
-            if !self.run.reserved.lock().insert(name.clone()) {
+            if !self.run.reserve_name(&name, owner) {
                 continue;
             }
             let is_taken = self.is_taken(&name.1).await;
@@ -258,11 +297,8 @@ impl<'a> Destination<'a> {
             }
             None => {
                 // Some servers show a file only once it is complete.
-                let is_free = self
-                    .run
-                    .reserved
-                    .lock()
-                    .insert((handle.storage.clone(), handle.path.clone()));
+                let name = (handle.storage.clone(), handle.path.clone());
+                let is_free = self.run.reserve_name(&name, None);
                 if !is_free && self.spec.overwrite != OverwriteRule::Rename {
                     return Err(Fault::new(
                         FaultKind::Failed,

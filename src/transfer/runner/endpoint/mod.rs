@@ -10,7 +10,7 @@ mod stored;
 #[cfg(test)]
 mod tests;
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
@@ -61,7 +61,8 @@ pub struct EndpointContext {
     /// The temporary objects that this run has written a part of.
     resumable: Mutex<HashSet<String>>,
     /// The final names that `overwrite: rename` has chosen or that are being written directly, and that are not published yet.
-    reserved: Mutex<HashSet<(Name, VirtualPath)>>,
+    /// The value identifies the owner by its [`Handle::temporary`].
+    reserved: Mutex<HashMap<(Name, VirtualPath), Option<String>>>,
     /// The folders that this run has tried to create, and to which no upload has failed since.
     created_folders: Mutex<HashSet<(Name, VirtualPath)>>,
     outputs: Mutex<OutputPlaces>,

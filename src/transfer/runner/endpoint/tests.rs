@@ -709,3 +709,27 @@ async fn file_that_would_fill_the_disk_is_not_spooled() {
         "{fault}"
     );
 }
+
+#[tokio::test]
+async fn name_stays_reserved_across_a_retry_until_its_record_is_dropped() {
+    for fails_over in [false, true] {
+        let root = tempfile::tempdir().unwrap();
+        let mut fixture = Fixture::new(json!(Storage::in_folder(root.path())));
+        fixture.spec.overwrite = OverwriteRule::Rename;
+        let target = path("/out/a");
+        let first = fixture.prepare("/out/a", b"1").await;
+        if fails_over {
+            fixture.fail_over();
+        }
+        let destination = fixture.destination();
+        let retry = destination.reserve(&target, Some(&first)).await.unwrap().unwrap();
+        assert_eq!(retry.path, target);
+        fixture.run.discard(&fixture.endpoint, &first).await.unwrap();
+        assert_ne!(fixture.reserve("/out/a").await.path, target);
+
+        let mut record = argosy_delivery::Record::new("1");
+        record.garbage.push(retry);
+        fixture.run.release_names(&record);
+        assert_eq!(fixture.reserve("/out/a").await.path, target);
+    }
+}

@@ -159,6 +159,7 @@ impl<'a> Task<'a> {
         else {
             // The source was edited, and the previous storage has since been deleted.
             self.run.save_file(self.key, None).await?;
+            self.run.endpoints.release_names(&record);
             return Ok(None);
         };
         let version = decode_version(&record.version).unwrap_or(NO_VERSION);

@@ -138,11 +138,8 @@ impl Records<Handle> for Attempt<'_> {
         saved.map_err(|error| Fenced(error.to_string()))?;
         let previous = std::mem::replace(&mut *self.record.committed.lock(), row.map(|row| row.record));
         if record.is_none() {
-            // Otherwise the next attempt would find the file's own name taken, and choose another.
-            for progress in previous.iter().flat_map(|previous| previous.destinations.values()) {
-                if let Some(step) = &progress.step {
-                    self.run.endpoints.release_name(step.handle());
-                }
+            if let Some(previous) = &previous {
+                self.run.endpoints.release_names(previous);
             }
             self.source.copies().discard_download();
         }

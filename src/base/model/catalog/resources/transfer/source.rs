@@ -57,8 +57,8 @@ pub struct TransferSource {
     /// Only files of at least this size. 1 leaves out the empty files that some senders create first.
     #[serde(default)]
     pub min_size: Option<ByteSize>,
-    /// The time for which a file's size and modification time must stay the same. It does not delay a file that
-    /// arrives through Argosy.
+    /// The time for which a file's size and modification time must stay the same. A file that arrives through
+    /// Argosy waits for it only in a scheduled or manual run.
     #[serde(default = "default_stable_for")]
     #[schemars(extend("x-max" = "1d", "x-label" = "Unchanged for"))]
     pub stable_for: TimeSpan,
