@@ -3,6 +3,7 @@
 use argosy_auth::provider::{DirectoryEntry, ExternalIdentity, ProviderError, ReasonCode, Trace};
 use argosy_model::catalog::USERNAME_PLACEHOLDER;
 use argosy_model::ids::Name;
+use argosy_util::crypto::sha256;
 use ldap3::{dn_escape, ldap_escape};
 
 use super::account::{self, Refusal};
@@ -15,6 +16,8 @@ use super::{Failure, LdapClient, Request};
 const MAX_POLICIES: u16 = 100;
 /// Maximum length of an e-mail address (RFC 5321).
 const MAX_EMAIL_BYTES: usize = 254;
+/// Maximum length of a subject, as for `sub` in an ID token.
+const MAX_SUBJECT_BYTES: usize = 255;
 
 /// One request in progress.
 pub(super) struct Lookup<'a> {
@@ -81,7 +84,7 @@ impl<'a> Lookup<'a> {
         let subject = guid.or_else(|| entry.text("entryUUID").map(str::to_owned));
         let email = entry.text("mail").filter(|email| email.len() <= MAX_EMAIL_BYTES);
         let identity = ExternalIdentity {
-            subject: subject.unwrap_or_else(|| entry.dn.clone()),
+            subject: bounded_subject(subject.as_deref().unwrap_or(&entry.dn)),
             groups,
             email: email.map(str::to_owned),
             expires_at,
@@ -294,6 +297,14 @@ impl<'a> Lookup<'a> {
     }
 }
 
+/// Replaces a long identifier with its digest. Truncating it could give two users the same subject.
+fn bounded_subject(identifier: &str) -> String {
+    if identifier.len() <= MAX_SUBJECT_BYTES {
+        return identifier.to_owned();
+    }
+    format!("sha256:{}", hex::encode(sha256(identifier.as_bytes())))
+}
+
 fn first_text(entries: Option<Vec<Entry>>, attribute: &str) -> Option<String> {
     Some(entries?.first()?.text(attribute)?.to_owned())
 }
@@ -315,4 +326,18 @@ async fn bind(
     account::bind_refusal(&outcome)
         .map(Some)
         .ok_or(LdapError::Rejected { operation, outcome })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{MAX_SUBJECT_BYTES, bounded_subject};
+
+    #[test]
+    fn long_subjects_are_bounded_and_stay_distinct() {
+        let longest = "a".repeat(MAX_SUBJECT_BYTES);
+        assert_eq!(bounded_subject(&longest), longest);
+        let first = bounded_subject(&format!("{longest}1"));
+        assert!(first.len() <= MAX_SUBJECT_BYTES);
+        assert_ne!(first, bounded_subject(&format!("{longest}2")));
+    }
 }
