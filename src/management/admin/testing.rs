@@ -59,16 +59,21 @@ pub struct TestResponse {
 impl TestNode {
     /// Creates node-1 of a two-node cluster in which node-2 is unreachable.
     pub fn new() -> Self {
-        Self::with_cluster(FakeCluster::new())
+        Self::with_cluster(FakeCluster::new(), None)
+    }
+
+    /// Creates such a node with access to `files`.
+    pub fn with_files(files: Arc<dyn crate::AccountFiles>) -> Self {
+        Self::with_cluster(FakeCluster::new(), Some(files))
     }
 
     /// Returns a new node with the same catalog but an empty log of recent changes.
     #[must_use]
     pub fn restarted(self) -> Self {
-        Self::with_cluster(self.cluster)
+        Self::with_cluster(self.cluster, None)
     }
 
-    fn with_cluster(cluster: Arc<FakeCluster>) -> Self {
+    fn with_cluster(cluster: Arc<FakeCluster>, files: Option<Arc<dyn crate::AccountFiles>>) -> Self {
         let registry = Arc::new(Registry::default());
         let clock = Clock::fixed(UnixMillis(1_800_000_000_000));
         let report = EnforcementReport {
@@ -99,7 +104,7 @@ impl TestNode {
         let node = cluster.handle(clock.clone());
         let api = AdminApi::new(AdminApiDeps {
             scanners: Scanners::new(ScriptPolicy::default(), &Metrics::default()),
-            files: None,
+            files,
             as2_tester: Arc::new(|_| Box::pin(async { Default::default() })),
             storage_tester: Arc::new(|_, _| Box::pin(async { Default::default() })),
             node: node.clone(),

@@ -13,6 +13,7 @@ mod gateway_claims;
 mod hazards;
 pub mod history;
 pub mod merge;
+pub mod new_homes;
 pub mod partner_deletion;
 pub mod partner_files;
 pub mod partner_folders;

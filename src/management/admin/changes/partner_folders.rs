@@ -12,7 +12,7 @@ use super::hazards::Hazard;
 use crate::{AdminApi, limits};
 
 /// Number of folders that are listed or created at the same time.
-const CONCURRENT_FOLDERS: usize = 16;
+pub(super) const CONCURRENT_FOLDERS: usize = 16;
 
 /// The folders on our own storages that the new accounts and transfers of partners use.
 pub struct PartnerFolders {
@@ -109,7 +109,7 @@ impl PartnerFolders {
 }
 
 /// Runs `request` until `deadline`, and does not start it after that.
-async fn until<T>(deadline: Instant, request: BoxFuture<'_, io::Result<T>>) -> io::Result<T> {
+pub(super) async fn until<T>(deadline: Instant, request: BoxFuture<'_, io::Result<T>>) -> io::Result<T> {
     if Instant::now() >= deadline {
         return Err(ErrorKind::TimedOut.into());
     }

@@ -12,6 +12,7 @@ use argosy_model::clock::UnixMillis;
 use argosy_util::crypto::sha256;
 use futures_util::FutureExt;
 
+use super::new_homes::NewHomes;
 use super::partner_folders::PartnerFolders;
 use super::{consequences, hazards, propose};
 use crate::AdminApi;
@@ -157,7 +158,10 @@ pub async fn review(api: &AdminApi, caller: &Caller, transaction: Transaction) -
         .boxed()
         .await;
     add_warnings(&mut plan, observed);
-    add_warnings(&mut plan, folders.occupied(api).boxed().await);
+    let occupied = folders.occupied(api).boxed().await;
+    let homes = NewHomes::added_by(&view, &transaction).except(&occupied);
+    add_warnings(&mut plan, occupied);
+    add_warnings(&mut plan, homes.occupied(api).boxed().await);
     let recipients = super::pgp_recipients::hazards(after.clone(), &changed).await;
     add_warnings(&mut plan, recipients);
     Ok(Review {

@@ -18,6 +18,7 @@ use zeroize::Zeroizing;
 
 use super::enforced;
 use super::enforced::EnforcementTarget;
+use super::new_homes::NewHomes;
 use super::partner_folders::PartnerFolders;
 use crate::security::authn::Caller;
 use crate::security::{budgets, tenants};
@@ -235,12 +236,14 @@ pub async fn commit_and_respond(api: &Arc<AdminApi>, caller: &Caller, change: Ch
     }));
     let before = api.node.view();
     let folders = PartnerFolders::added_by(&before, &change.transaction);
+    let homes = NewHomes::added_by(&before, &change.transaction);
     let partners = super::partner_files::concerned(&before, &change.transaction);
     let waited_for = change.wait.map(|wait| (wait, change.transaction.clone()));
     let revision = propose(api, caller, change.transaction, change.request, change.will_retry)
         .boxed()
         .await
         .map_err(|problem| with_pending_secrets(&api.node.view(), &change.secrets, problem))?;
+    warnings.extend(homes.warnings(api).boxed().await);
     warnings.extend(folders.create(api).boxed().await);
     let view = api.node.view();
     let mut hazards = super::hazards::scripts(api, &caller.visible(view.clone()), &written)

@@ -16,6 +16,7 @@ use futures_util::FutureExt;
 
 use crate::changes::approval::{describe, issued_passwords};
 use crate::changes::enforced::{self, EnforcementTarget};
+use crate::changes::new_homes::NewHomes;
 use crate::changes::partner_folders::PartnerFolders;
 use crate::changes::{partner_files, plan, propose};
 use crate::request::dispatch::{Call, Route, route};
@@ -181,6 +182,8 @@ async fn approve(
         let _ = call.node.applied(revision, limits::READ_DEADLINE).await;
         changed.warnings = super::access::create_granted_folders(&call, name).await;
     }
+    let homes = NewHomes::added_by(&before, &transaction);
+    changed.warnings.extend(homes.warnings(&call).boxed().await);
     changed.warnings.extend(folders.create(&call).boxed().await);
     changed
         .warnings

@@ -9,6 +9,7 @@ mod follow;
 mod history;
 mod join_tokens;
 mod lists;
+mod new_homes;
 mod nodes;
 mod objects;
 mod partner_export;

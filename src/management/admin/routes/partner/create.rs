@@ -128,6 +128,8 @@ async fn create(
     };
     // The partner exists now, so no later failure may hide its password.
     let _ = call.node.applied(changed.revision, limits::READ_DEADLINE).await;
+    // The response already warns of the home.
+    occupied.retain(|(user, _)| user.kind != Kind::Account);
     changed
         .warnings
         .extend(occupied.into_iter().map(|(_, warning)| warning));
