@@ -615,7 +615,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: argosy, expected_file: orders, severity: warning}
             exp_annotations:
-              summary: The expected files orders are overdue.
+              summary: The files for orders are overdue.
               runbook: docs/operations/runbooks.md#argosyexpectedfileoverdue
 
   - name: ArgosyJobFailing

@@ -345,7 +345,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: The expected files {{ $labels.expected_file }} are overdue.
+          summary: The files for {{ $labels.expected_file }} are overdue.
           runbook: docs/operations/runbooks.md#argosyexpectedfileoverdue
 
       - alert: ArgosyJobFailing

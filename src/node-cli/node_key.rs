@@ -20,13 +20,13 @@ pub enum NodeKeyCommand {
     ///
     /// Run this on the node, while it is stopped.
     #[command(after_help = "\
-Prompts for the new passphrase unless --new-file or --new-stdin is given. If the key file is already sealed, the
-current passphrase is read from the same sources as in `argosy serve`.
+Prompts for the new passphrase unless --new-passphrase-file or --new-passphrase-stdin is given. If the key file
+is already sealed, the current passphrase is read from the same sources as in `argosy serve`.
 
 Provide the passphrase at every start in one of these ways:
   LoadCredential=argosy-node-key:/etc/argosy/unlock       in the systemd unit, or LoadCredentialEncrypted=
   passphrase_file = \"/etc/argosy/unlock\"                  in argosy.toml
-  argosy serve --unlock-prompt
+  argosy serve --passphrase-prompt
 
 Earlier copies of the key file, in backups or in free disk blocks, are not sealed by this command.")]
     Seal(SealArgs),
@@ -40,11 +40,11 @@ Earlier copies of the key file, in backups or in free disk blocks, are not seale
 #[derive(Debug, Args)]
 pub struct SealArgs {
     /// Read the new passphrase from this file, which must be accessible only to its owner
-    #[arg(long, value_name = "FILE", conflicts_with = "new_stdin")]
-    new_file: Option<PathBuf>,
-    /// Read the new passphrase from standard input (one line, after the line for --unlock-stdin)
+    #[arg(long, value_name = "FILE", conflicts_with = "new_passphrase_stdin")]
+    new_passphrase_file: Option<PathBuf>,
+    /// Read the new passphrase from standard input (one line, after the line for --passphrase-stdin)
     #[arg(long)]
-    new_stdin: bool,
+    new_passphrase_stdin: bool,
     #[command(flatten)]
     unlock: UnlockArgs,
 }
@@ -84,9 +84,11 @@ pub fn run(data: &Path, command: &NodeKeyCommand, format: Format) -> Result<(), 
 
 impl SealArgs {
     fn passphrase(&self) -> Result<Passphrase, CliError> {
-        match &self.new_file {
+        match &self.new_passphrase_file {
             Some(file) => unlock::read_private_file(file),
-            None => unlock::passphrase_from_text(input::read_new_password(self.new_stdin, "this node's key")?),
+            None => {
+                unlock::passphrase_from_text(input::read_new_password(self.new_passphrase_stdin, "this node's key")?)
+            }
         }
     }
 }

@@ -23,14 +23,14 @@ const PROMPT_LABEL: &str = "this node's key";
 pub struct UnlockArgs {
     /// Read the node key passphrase from this file, which must be accessible only to its owner [env:
     /// ARGOSY_PASSPHRASE_FILE]
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["unlock_prompt", "unlock_stdin"])]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["passphrase_prompt", "passphrase_stdin"])]
     passphrase_file: Option<PathBuf>,
     /// Prompt for the node key passphrase
-    #[arg(long, conflicts_with = "unlock_stdin")]
-    unlock_prompt: bool,
+    #[arg(long, conflicts_with = "passphrase_stdin")]
+    passphrase_prompt: bool,
     /// Read the node key passphrase from standard input (one line)
     #[arg(long)]
-    unlock_stdin: bool,
+    passphrase_stdin: bool,
 }
 
 impl UnlockArgs {
@@ -46,16 +46,16 @@ impl UnlockArgs {
     /// Reads the passphrase of an existing key file from the source that the flags select. Falls back to the systemd
     /// credential, then to the `configured` file.
     pub fn current_passphrase(&self, configured: Option<&Path>) -> Result<Option<Passphrase>, CliError> {
-        if self.unlock_prompt || self.unlock_stdin {
-            return passphrase_from_text(input::read_existing_password(self.unlock_stdin, PROMPT_LABEL)?).map(Some);
+        if self.passphrase_prompt || self.passphrase_stdin {
+            return passphrase_from_text(input::read_existing_password(self.passphrase_stdin, PROMPT_LABEL)?).map(Some);
         }
         self.read_non_interactive(configured)
     }
 
     /// Reads the passphrase for a new key file.
     pub fn initial_passphrase(&self) -> Result<Option<Passphrase>, CliError> {
-        if self.unlock_prompt || self.unlock_stdin {
-            return passphrase_from_text(input::read_new_password(self.unlock_stdin, PROMPT_LABEL)?).map(Some);
+        if self.passphrase_prompt || self.passphrase_stdin {
+            return passphrase_from_text(input::read_new_password(self.passphrase_stdin, PROMPT_LABEL)?).map(Some);
         }
         let configured = std::env::var_os("ARGOSY_PASSPHRASE_FILE").map(PathBuf::from);
         self.read_non_interactive(configured.as_deref())

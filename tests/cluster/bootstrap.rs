@@ -103,7 +103,7 @@ fn init_join_and_seal_support_json_output() {
     let joined = run(&["join", "--token-stdin"], &token);
     assert!(joined["node"] == node.name && joined["id"].is_u64(), "{joined}");
     assert_eq!(
-        run(&["node", "key", "seal", "--new-stdin"], "correct horse")["sealed"],
+        run(&["node", "key", "seal", "--new-passphrase-stdin"], "correct horse")["sealed"],
         true
     );
     std::fs::remove_dir_all(&node.data_dir).unwrap();

@@ -86,7 +86,7 @@ fn sealed_node_needs_passphrase_and_leaks_no_keys() {
     let correct = write_passphrase(&cluster, "right", "correct horse\n");
     let wrong = write_passphrase(&cluster, "wrong", "battery staple\n");
     let passphrase_path = correct.to_str().unwrap();
-    let seal = ["node", "key", "seal", "--new-file", passphrase_path];
+    let seal = ["node", "key", "seal", "--new-passphrase-file", passphrase_path];
     let while_running = cluster.cli(0, &seal, b"").assert_failed();
     assert!(
         while_running.stderr.contains("stop it first"),
@@ -139,7 +139,7 @@ fn sealed_node_needs_passphrase_and_leaks_no_keys() {
     node.stop();
 
     cluster.cli(0, &["node", "key", "unseal"], b"").assert_failed();
-    let unseal = ["node", "key", "unseal", "--unlock-stdin"];
+    let unseal = ["node", "key", "unseal", "--passphrase-stdin"];
     cluster.cli(0, &unseal, b"correct horse\n").assert_ok();
     let new_secrets = key_file_secrets(node);
     assert!(new_secrets.len() > old_secrets.len(), "no new data key was created");
@@ -163,7 +163,7 @@ fn init_and_join_can_seal_key_file() {
     let mut command = argosy();
     command.arg("join");
     node.add_flags(&mut command);
-    command.args(["--token-stdin", "--unlock-stdin"]);
+    command.args(["--token-stdin", "--passphrase-stdin"]);
     let input = format!("{}\ntwo\n", cluster.join_token(0));
     process::run(command, input.as_bytes()).assert_ok();
     assert!(is_sealed(&node));

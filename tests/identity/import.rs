@@ -94,7 +94,11 @@ fn imported_accounts_log_in_with_their_old_credentials() {
     let chroots = format!("--storage={storage}=/data");
     for (source, arguments, host_key) in [
         ("sftpplus", vec!["configuration/server.ini"], Some("plus_key")),
-        ("sftpgo", vec!["dump.json", "--host-key=go_key", &moved], Some("go_key")),
+        (
+            "sftpgo",
+            vec!["dump.json", "--host-key-file=go_key", &moved],
+            Some("go_key"),
+        ),
         (
             "openssh",
             vec!["--root=.", &chroots],

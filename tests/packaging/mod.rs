@@ -56,7 +56,7 @@ fn root_leaves_files_to_the_owner_of_the_data_directory() {
     for line in [
         format!("init --name n1 --peer {ip}:7400"),
         "node recover --yes".to_owned(),
-        format!("node key seal --new-file {passphrase}"),
+        format!("node key seal --new-passphrase-file {passphrase}"),
     ] {
         let mut command = argosy();
         command.args(line.split(' ')).arg("--data").arg(data.path());

@@ -268,8 +268,8 @@ fn read(dir: &Path, passphrase: Option<&Passphrase>) -> Result<(SecretsV1, Optio
     let passphrase = passphrase.ok_or_else(|| {
         to_error(&Message::hinted(
             "the file is sealed and no passphrase was given",
-            "provide it as the systemd credential `argosy-node-key` or with --passphrase-file, --unlock-prompt \
-                 or --unlock-stdin",
+            "provide it as the systemd credential `argosy-node-key` or with --passphrase-file, --passphrase-prompt \
+                 or --passphrase-stdin",
         ))
     })?;
     let (seal, plaintext) = SealingKey::decrypt(passphrase, body).map_err(|e| to_error(&e.to_string()))?;

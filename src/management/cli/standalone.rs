@@ -123,7 +123,7 @@ mod tests {
             "backup restore f",
             "gateway serve",
             "node recover",
-            "node key unseal --unlock-stdin",
+            "node key unseal --passphrase-stdin",
             "storage decrypt f --from a --to b",
         ] {
             let cli = Cli::try_parse_from(["argosy"].into_iter().chain(line.split(' '))).unwrap();

@@ -90,7 +90,7 @@ pub struct Options {
     #[arg(long = "storage", value_name = "NAME=DIR", value_parser = parse_storage)]
     storages: Vec<StorageRoot>,
     /// Also import the private SSH host key in this file
-    #[arg(long = "host-key", value_name = "FILE")]
+    #[arg(long = "host-key-file", value_name = "FILE")]
     host_keys: Vec<PathBuf>,
     /// Do not disable accounts because of this setting, although it will not be enforced
     #[arg(long, value_name = "SETTING")]

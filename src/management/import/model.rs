@@ -85,7 +85,7 @@ impl Import {
                 Effect::Skipped,
                 origin,
                 "host key",
-                "cannot be read; pass a copy with --host-key",
+                "cannot be read; pass a copy with --host-key-file",
             ),
         }
     }

@@ -386,7 +386,7 @@ fn sftpplus_host_keys_come_from_referenced_vault_items() {
     let found = import.host_keys.iter().map(|key| &key.public);
     assert!(found.eq(keys[..3].iter().map(|key| &key.public)), "{report}");
     assert!(
-        report.contains("--host-key") && !report.contains("hidden-content"),
+        report.contains("--host-key-file") && !report.contains("hidden-content"),
         "{report}"
     );
 }

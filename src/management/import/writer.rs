@@ -64,7 +64,7 @@ pub fn convert(mut import: Import, source: &str, options: &Options) -> Converted
         let advice = format!("present the old keys with `argosy service set sftp{flags}`");
         import.report(Effect::Note, "server", "host keys", advice);
     } else if source != "csv" {
-        let advice = "none found, so clients will warn about a changed key; pass the private keys with --host-key";
+        let advice = "none found, so clients will warn about a changed key; pass the private keys with --host-key-file";
         import.report(Effect::Skipped, "server", "host keys", advice);
     }
 

@@ -127,10 +127,10 @@ fn validates_arguments_before_sending() {
     check("argosy service host-key create main --algorithm rsa-3072", Ok(()));
     check("argosy serve --passphrase-file f", Ok(()));
     check(
-        "argosy serve --passphrase-file f --unlock-prompt",
+        "argosy serve --passphrase-file f --passphrase-prompt",
         Err("cannot be used with"),
     );
-    check("argosy node key seal --unlock-stdin --new-stdin", Ok(()));
+    check("argosy node key seal --passphrase-stdin --new-passphrase-stdin", Ok(()));
     check("argosy node key seal secret", Err("unexpected argument"));
     check("argosy service host-key create main --algorithm dsa", Err("ed25519"));
     check(

@@ -364,7 +364,7 @@ pub(super) async fn warnings(api: &AdminApi) -> Vec<Finding> {
             Kind::ExpectedFile,
             &due.deadline,
             format!(
-                "the expected files {} were due at {} and have not arrived",
+                "the files for {} were due at {} and have not arrived",
                 due.deadline,
                 format_time(due.due)
             ),
@@ -376,7 +376,7 @@ pub(super) async fn warnings(api: &AdminApi) -> Vec<Finding> {
         .filter(|object| object.spec.location(&view).is_none());
     let unmounted = unmounted.filter_map(|object| {
         let message = format!(
-            "the folder of the expected files {} is in no home or mount of account {}",
+            "the folder of the files expected for {} is in no home or mount of account {}",
             object.name,
             object.spec.account.as_ref()?
         );

@@ -7,7 +7,7 @@ use argosy_api::objects::{
     PgpKeyStatus, PutObject,
 };
 use argosy_api::options::{DryRun, WriteOptions};
-use argosy_api::{Problem, objects};
+use argosy_api::{Problem, ProblemCode, objects};
 use argosy_model::catalog::{JobId, Kind, ObjectKey, Precondition, Transaction, View};
 use axum::response::{IntoResponse, Response};
 use http::{StatusCode, header};
@@ -141,7 +141,16 @@ pub(super) async fn write(
     let mut retries = Retries::new(request, wait, precondition, max_attempts);
     loop {
         let objects = vec![(key.clone(), desired.clone(), "spec".to_owned())];
-        let built = build(call, &call.caller, objects, false).await?;
+        let built = build(call, &call.caller, objects, false).await;
+        // An object whose name is taken was built as a change to the existing one, which can be why it is invalid.
+        let is_invalid = built
+            .as_ref()
+            .is_err_and(|problem| problem.code == ProblemCode::Invalid);
+        if is_invalid && precondition == Some(Precondition::Absent) && call.view().contains(key.kind, &key.name) {
+            let problem = Problem::new(ProblemCode::PreconditionFailed, format!("{key} already exists"));
+            return Err(problem.with_object(key).with_exists(true));
+        }
+        let built = built?;
         let current_revision = built.first().and_then(|(_, _, current_revision)| *current_revision);
         let expected = match (&desired, precondition) {
             (DesiredSpec::Patch(_), None | Some(Precondition::Present)) => {

@@ -80,6 +80,36 @@ async fn get_response_can_be_put_back() {
 }
 
 #[tokio::test]
+async fn taken_name_is_reported_before_an_invalid_change() {
+    let node = TestNode::new();
+    let old = json!({ "type": "ftp", "host": "old.example.org", "username": "a", "password": "secret" });
+    node.put("storages/remote", old).await;
+    let body = spec(&json!({ "type": "ftp", "host": "new.example.org", "username": "a" }));
+    for path in ["/api/v1/storages/remote", "/api/v1/storages/remote?dry_run=true"] {
+        let response = node.request("PUT", path, &["if-none-match: *"], &body).await;
+        assert_problem(&response, 412, "precondition-failed", "already exists");
+    }
+}
+
+#[tokio::test]
+async fn partner_sheet_warns_of_services_that_no_gateway_publishes() {
+    let node = TestNode::new();
+    node.put("host-keys/k", json!({ "algorithm": "ed25519" })).await;
+    node.put("gateways/dmz", json!({ "address": "10.0.9.5:7500" })).await;
+    node.put("services/inner", json!({ "port": 2222, "host_keys": ["k"] }))
+        .await;
+    node.put("partners/acme", json!({})).await;
+    node.put("accounts/acme", json!({ "partner": "acme" })).await;
+    for (gateways, warns) in [(json!([]), false), (json!(["dmz"]), true)] {
+        let outer = json!({ "port": 22, "host_keys": ["k"], "gateways": gateways });
+        node.put("services/outer", outer).await;
+        let sheet = node.request("GET", "/api/v1/partners/acme/sheet", &[], "").await;
+        assert_eq!(sheet.text.contains("`inner`"), warns, "{}", sheet.text);
+        assert!(!sheet.text.contains("`outer`"), "{}", sheet.text);
+    }
+}
+
+#[tokio::test]
 async fn stale_precondition_changes_nothing() {
     let node = TestNode::new();
     node.put("accounts/alice", json!({})).await;

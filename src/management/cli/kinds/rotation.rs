@@ -68,7 +68,7 @@ struct NewKeyArgs {
     /// Import a certificate and its key from this PKCS#12 file (.p12, .pfx)
     #[arg(long, value_name = "FILE", help_heading = NEW_KEY)]
     pkcs12: Option<PathBuf>,
-    /// File containing the passphrase of the PKCS#12 file or the OpenPGP key; `-` reads standard input
+    /// File containing the passphrase of the imported key; `-` reads standard input
     #[arg(long, value_name = "FILE", help_heading = NEW_KEY)]
     passphrase_file: Option<PathBuf>,
 }

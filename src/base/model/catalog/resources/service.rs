@@ -676,9 +676,15 @@ impl HttpSettings {
             return Some(("image/svg+xml", logo.into()));
         }
         let (media_type, data) = logo.strip_prefix("data:")?.split_once(";base64,")?;
-        let mut known = ["image/png", "image/jpeg", "image/svg+xml"].into_iter();
         let data = STANDARD.decode(data.split_whitespace().collect::<String>()).ok()?;
-        Some((known.find(|known| *known == media_type)?, data))
+        // Browsers also recognize PNG and JPEG by content, whichever of the two is declared.
+        let media_type = match media_type {
+            "image/png" | "image/jpeg" if data.starts_with(b"\x89PNG\r\n\x1a\n") => "image/png",
+            "image/png" | "image/jpeg" if data.starts_with(b"\xff\xd8\xff") => "image/jpeg",
+            "image/svg+xml" if String::from_utf8_lossy(&data).contains("<svg") => "image/svg+xml",
+            _ => return None,
+        };
+        Some((media_type, data))
     }
 
     /// Returns the red, green and blue components of `brand_color`, if it is valid.
@@ -690,6 +696,24 @@ impl HttpSettings {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn logo_needs_the_signature_of_an_image() {
+        for (logo, expected) in [
+            ("data:image/png;base64,", None),
+            ("data:image/jpeg;base64,AAAA", None),
+            ("data:image/svg+xml;base64,", None),
+            ("data:image/png;base64,iVBORw0KGgoA", Some("image/png")),
+            ("data:image/png;base64,/9j/", Some("image/jpeg")),
+            ("data:image/svg+xml;base64,PHN2Zy8+", Some("image/svg+xml")),
+        ] {
+            let http = HttpSettings {
+                brand_logo: Some(logo.to_owned()),
+                ..HttpSettings::default()
+            };
+            assert_eq!(http.logo().map(|(media_type, _)| media_type), expected, "{logo}");
+        }
+    }
 
     #[test]
     fn connection_limits_grow_with_the_configured_ones() {

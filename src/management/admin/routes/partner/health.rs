@@ -289,7 +289,7 @@ impl Facts {
         let key = ObjectKey::new(Kind::ExpectedFile, name);
         let Some(overdue) = &self.overdue else {
             let detail =
-                format!("it is unknown whether the files `{name}` are late, because the audit log cannot be read");
+                format!("it is unknown whether the files for `{name}` are late, because the audit log cannot be read");
             return Some(Check::new(
                 &key,
                 Warning,
@@ -297,7 +297,7 @@ impl Facts {
             ));
         };
         let due = format_time(overdue.get(name)?.due);
-        let detail = format!("the files `{name}` were due at {due} and have not arrived");
+        let detail = format!("the files for `{name}` were due at {due} and have not arrived");
         Some(Check::new(&key, Failed, Message::hinted(detail, "ask their sender")))
     }
 

@@ -146,6 +146,7 @@ impl Writer<'_> {
             self.sheet.warnings.push(warning);
         }
         for endpoint in offered {
+            self.warn_if_unpublished(&endpoint.service);
             let mut section = SheetSection::new(&endpoint.protocol);
             section.add("Address", &endpoint.url);
             section.add("Host and port", &format!("{}, port {}", endpoint.host, endpoint.port));
@@ -154,6 +155,26 @@ impl Writer<'_> {
             }
             self.shows_host = true;
             self.add(section);
+        }
+    }
+
+    /// Warns if gateways publish other services, but not `name`. It stays on the sheet, because a firewall may forward
+    /// its port to the nodes.
+    fn warn_if_unpublished(&mut self, name: &Name) {
+        let services = &self.view.services;
+        let uses_gateways = services.values().any(|service| !service.spec.gateways.is_empty());
+        let is_published = services
+            .get(name)
+            .is_some_and(|service| !service.spec.gateways.is_empty());
+        if is_published || !uses_gateways {
+            return;
+        }
+        let warning = format!(
+            "the sheet lists the service `{name}`, which no gateway publishes; unless the partner reaches the nodes \
+             directly, an owner must publish it or limit it to other accounts"
+        );
+        if !self.sheet.warnings.contains(&warning) {
+            self.sheet.warnings.push(warning);
         }
     }
 
@@ -175,7 +196,8 @@ impl Writer<'_> {
             let warning = "only plain HTTP receives AS2, so messages can be recorded and withheld on the way";
             self.sheet.warnings.push(warning.to_owned());
         }
-        for (_, service) in services {
+        for (name, service) in services {
+            self.warn_if_unpublished(name);
             section.add("Our URL", &format!("{}/as2", endpoints::origin(service, self.host)));
             self.shows_host = true;
         }
@@ -240,7 +262,7 @@ impl Writer<'_> {
                 continue;
             };
             if let Some(metadata) = leaf.metadata() {
-                section.add("Fingerprint (SHA-256)", &hex::encode(metadata.fingerprint));
+                section.add("Fingerprint (SHA-256)", &certificate.fingerprint());
                 section.add("Expires", &date(metadata.not_after));
             }
             let content = pem::encode("CERTIFICATE", leaf.der());
