@@ -292,6 +292,18 @@ async fn early_quit_publishes_unconfirmed_upload_only_if_client_stays() {
     }
 }
 
+#[tokio::test]
+async fn refuses_unconfirmed_upload_behind_a_full_queue() {
+    let fixture = Fixture::plain();
+    let mut client = fixture.alice().await;
+    let mut stream = client.start_transfer("STOR f").await;
+    client.send(&["PWD"; 40].join("\r\n")).await;
+    stream.write_all(b"data").await.unwrap();
+    drop(stream);
+    assert_eq!(client.reply().await.0, 426);
+    assert!(fixture.read_file("f").is_none());
+}
+
 /// An on-path attacker could append QUIT to AUTH. Single-threaded, so that the server sees both connections close
 /// simultaneously.
 #[tokio::test]
