@@ -16,9 +16,15 @@ use crate::wire::Reply;
 /// The partial upload whose size a connection has reported last, and that size.
 pub(super) type ReportedSize = Arc<Mutex<Option<(VirtualPath, u64)>>>;
 
+/// Removes and returns the size that was reported for `path`.
+pub(super) fn forget_size(context: &CommandContext, path: &VirtualPath) -> Option<u64> {
+    let (_, size) = context.reported_size.lock().take_if(|(reported, _)| reported == path)?;
+    Some(size)
+}
+
 /// Returns the attributes for SIZE and MLST.
 pub(super) async fn reported_attributes(context: &CommandContext, path: &VirtualPath) -> Result<Attributes, VfsError> {
-    context.reported_size.lock().take_if(|(reported, _)| reported == path);
+    forget_size(context, path);
     let mut attributes = context.vfs.attributes(&context.session, path, true).await?;
     if attributes.partial {
         attributes.size = attributes.size.saturating_sub(1);
@@ -30,31 +36,34 @@ pub(super) async fn reported_attributes(context: &CommandContext, path: &Virtual
 /// Returns the offset at which the client's data starts, if it continues from the reported size of a partial upload.
 ///
 /// # Errors
-/// Refuses an APPE whose offset is unknown.
+/// Refuses an APPE whose offset is unknown, or refers to a partial upload that is gone.
 pub(super) async fn start_of_overlap(
     context: &CommandContext,
     path: &VirtualPath,
     append: bool,
     offset: u64,
 ) -> Result<Option<u64>, Reply> {
-    let reported = context.reported_size.lock().take_if(|(reported, _)| reported == path);
+    let reported = forget_size(context, path);
     if offset == 0 && !append {
         return Ok(None);
     }
-    // This also holds if the upload has grown or was published since.
-    if let (0, Some((_, size))) = (offset, reported) {
-        return Ok(Some(size));
-    }
     let stored = match context.vfs.attributes(&context.session, path, true).await {
-        Ok(attributes) if attributes.partial && attributes.size > 0 => attributes.size,
+        Ok(attributes) if attributes.partial => Some(attributes.size),
         Ok(_) | Err(VfsError::NotFound | VfsError::NotFolder | VfsError::Denied(_) | VfsError::OutOfTokenScope(_)) => {
-            return Ok(None);
+            None
         }
         Err(error) => return Err(status::log_and_reply(&error, &context.session)),
     };
-    if offset == 0 {
-        let text = "An upload of this file was interrupted; send SIZE before APPE to resume it, or delete it.";
-        return Err(Reply::new(550, text));
+    if offset > 0 {
+        let last_byte = stored.and_then(|size| size.checked_sub(1));
+        return Ok((last_byte == Some(offset)).then_some(offset));
     }
-    Ok((offset == stored - 1).then_some(offset))
+    let refusal = match (reported, stored) {
+        // The upload may have grown since, if its connection had not failed yet.
+        (Some(size), Some(_)) => return Ok(Some(size)),
+        (None, None | Some(0)) => return Ok(None),
+        (Some(_), None) => "The file has changed since its size was reported; send SIZE again.",
+        (None, Some(_)) => "An upload of this file was interrupted; send SIZE before APPE to resume it, or delete it.",
+    };
+    Err(Reply::new(550, refusal))
 }

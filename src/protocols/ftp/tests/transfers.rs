@@ -90,7 +90,7 @@ async fn interrupted_upload_can_be_resumed() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn upload_that_was_interrupted_after_its_last_byte_does_not_look_complete() {
     let fixture = Fixture::plain();
-    for name in ["append", "restart", "published"] {
+    for name in ["append", "restart", "published", "deleted"] {
         let mut first = fixture.alice().await;
         let mut stream = first.start_transfer(&format!("STOR {name}")).await;
         stream.write_all(b"0123456789").await.unwrap();
@@ -108,8 +108,14 @@ async fn upload_that_was_interrupted_after_its_last_byte_does_not_look_complete(
             assert_eq!(second.code("REST 9").await, 350);
             assert_eq!(second.upload(&format!("STOR {name}"), b"9").await, 226);
         }
-        if name != "restart" {
-            assert_eq!(first.upload(&append, b"9").await, 226);
+        match name {
+            "append" => assert_eq!(first.upload(&append, b"9").await, 226),
+            "published" => assert_eq!(first.upload(&append, b"other").await, 550),
+            "deleted" => {
+                assert_eq!(first.code("DELE deleted").await, 250);
+                assert_eq!(first.upload(&append, b"0123456789").await, 226);
+            }
+            _ => {}
         }
         assert_eq!(fixture.read_file(name).unwrap(), b"0123456789");
     }

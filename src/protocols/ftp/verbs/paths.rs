@@ -6,6 +6,7 @@ use argosy_model::path::VirtualPath;
 use argosy_vfs::{AttributeChange, FileType, VfsError};
 
 use super::{CommandContext, TaskOutput, TaskResult};
+use crate::resume::forget_size;
 use crate::state::{Action, SessionState, StateChange, VfsTask};
 use crate::wire::command::parse_time_and_path;
 use crate::wire::reply::quote_path;
@@ -94,6 +95,7 @@ pub(super) async fn run_task(context: &CommandContext, task: VfsTask) -> TaskRes
         }
         VfsTask::Delete(path) => {
             vfs.remove(session, &path).await?;
+            forget_size(context, &path);
             ok_reply(250, "File deleted.")
         }
         VfsTask::RenameFrom(path) => {
@@ -106,6 +108,7 @@ pub(super) async fn run_task(context: &CommandContext, task: VfsTask) -> TaskRes
         VfsTask::Rename { from, to } => {
             // As is customary for FTP servers, replace an existing target. The VFS checks the overwrite permission.
             vfs.rename_or_move(session, &from, &to, true).await?;
+            forget_size(context, &to);
             ok_reply(250, "Rename successful.")
         }
         VfsTask::SetMode(path, mode) => {
