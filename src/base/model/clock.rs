@@ -82,10 +82,14 @@ impl serde::Serialize for UnixMillis {
     }
 }
 
+/// Text may also be a date, which means the start of that day in UTC.
 impl<'de> serde::Deserialize<'de> for UnixMillis {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         if deserializer.is_human_readable() {
-            Self::from_rfc3339(&String::deserialize(deserializer)?).map_err(serde::de::Error::custom)
+            let text = String::deserialize(deserializer)?;
+            let start_of_day = |error| Self::from_rfc3339(&format!("{text}T00:00:00Z")).or(Err(error));
+            let parsed = Self::from_rfc3339(&text).or_else(start_of_day);
+            parsed.map_err(serde::de::Error::custom)
         } else {
             i64::deserialize(deserializer).map(Self)
         }
@@ -233,4 +237,17 @@ fn millis_since_boot() -> i64 {
 #[cfg(not(target_os = "linux"))]
 fn millis_since_boot() -> i64 {
     Clock::system().now().0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn date_means_the_start_of_its_day() {
+        let read = |text: &str| serde_json::from_value::<UnixMillis>(text.into());
+        assert_eq!(read("2030-12-31").unwrap(), read("2030-12-31T00:00:00Z").unwrap());
+        assert!(read("2030-12-32").unwrap_err().to_string().starts_with("`2030-12-32`"));
+        assert!(read("2030-12-31T12:00").is_err());
+    }
 }
