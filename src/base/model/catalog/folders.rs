@@ -100,13 +100,17 @@ pub fn physical_key(view: &View, folder: &StoragePath) -> Option<Vec<u8>> {
 
 /// Returns `mount`, followed by the folders of other storages that hold the same files. For a storage whose root is below the
 /// folder, that is the root. The folders of other storages are case-folded.
+///
+/// Only storages of the same tenant, or of none, are compared. A tenant can name any server and user without having
+/// access, and could otherwise discover or block the homes of others.
 pub(crate) fn aliases(view: &View, mount: &Mount) -> Vec<Mount> {
     let mut found = vec![mount.clone()];
     let Some(own) = view.storages.get(mount.storage.name()) else {
         return found;
     };
     let location = own.spec.location();
-    for other in view.storages.values().filter(|other| other.name != own.name) {
+    let others = view.storages.values().filter(|other| other.name != own.name);
+    for other in others.filter(|other| other.spec.tenant == own.spec.tenant) {
         if let Some(folder) = translate(&mount.folder, location, other.spec.location()) {
             found.push(Mount {
                 storage: other.name.clone().into(),

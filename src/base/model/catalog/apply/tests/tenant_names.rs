@@ -210,3 +210,27 @@ fn object_with_records_can_leave_a_tenant_but_enter_none() {
         assert_eq!(&fixture.apply_as_root(change), expected);
     }
 }
+
+#[test]
+fn storage_of_a_tenant_reveals_and_blocks_no_home_outside_it() {
+    let remote = |tenant: Option<&str>| {
+        let spec = json!({"type": "sftp", "tenant": tenant, "host": "same", "username": "user", "required": false});
+        Spec::Storage(serde_json::from_value(spec).unwrap())
+    };
+    let user = |tenant: Option<&str>, storage: &str, folder: &str| {
+        let spec = json!({"tenant": tenant, "home": {"storage": storage, "folder": folder}});
+        Spec::Account(serde_json::from_value(spec).unwrap())
+    };
+    let tenants = [None, Some("farm"), Some("sales")];
+    for first in tenants {
+        for second in tenants {
+            let mut fixture = with_tenants(vec![
+                put("first", remote(first)),
+                put("second", remote(second)),
+                put("outer", user(first, "first", "/acme")),
+            ]);
+            let outcome = fixture.apply_as_root(put("inner", user(second, "second", "/acme/in")));
+            assert_eq!(outcome == Outcome::Applied, first != second, "{first:?}, {second:?}");
+        }
+    }
+}
