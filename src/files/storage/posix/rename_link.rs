@@ -181,8 +181,8 @@ fn move_on_disk(
     }
     if is_folder(from) {
         parent_rename::retarget_uploads(context, from, to);
-    } else {
-        partial::remove_retained_at(context, to);
+    } else if let Some(moved) = &from.stat {
+        partial::remove_retained_at(context, to, &moved.metadata);
     }
     context.sync_parent(to)?;
     if from.parent() == to.parent() {

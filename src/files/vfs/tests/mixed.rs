@@ -120,6 +120,14 @@ async fn can_append_after_complete_upload() {
 }
 
 #[tokio::test]
+async fn renaming_old_file_away_and_back_does_not_allow_resuming() {
+    let (_fixture, alice) = interrupted_replace().await;
+    alice.rename("/big", "/away", true).await.unwrap();
+    alice.rename("/away", "/big", true).await.unwrap();
+    assert_eq!(resume_at_end(&alice, &resuming()).await, Err(VfsError::Interrupted(5)));
+}
+
+#[tokio::test]
 async fn can_append_to_file_renamed_into_place() {
     let (fixture, alice) = interrupted_replace().await;
     // It does not matter that the renamed file is older than the partial upload.

@@ -253,10 +253,16 @@ pub(super) fn remove_retained(folder: &OwnedFd, target: Target) {
 }
 
 /// Removes the retained partial uploads at a path that a file was renamed to. They would otherwise reappear once that
-/// file is removed.
-pub(crate) fn remove_retained_at(context: &OpContext, resolved: &ResolvedPath) {
-    if let Ok(Some(folder)) = staging_folder(&resolved.root, &context.caller.owner) {
-        remove_retained(&folder, target_of(resolved));
+/// file is removed. An upload that was to replace `moved` itself stays, because it prevents resuming into that file.
+pub(crate) fn remove_retained_at(context: &OpContext, resolved: &ResolvedPath, moved: &Metadata) {
+    let Ok(Some(folder)) = staging_folder(&resolved.root, &context.caller.owner) else {
+        return;
+    };
+    let target = target_of(resolved);
+    for name in names_in(&folder, |name| name.retained && name.target.matches(target)).unwrap_or_default() {
+        if !super::original::is_recorded(&folder, &name, moved) {
+            let _ = rustix::fs::unlinkat(&folder, name.to_bytes(), AtFlags::empty());
+        }
     }
 }
 
