@@ -16,7 +16,7 @@ use crate::{AdminApi, limits};
 /// Time allowed for checking all homes of a change.
 const MAX_WAIT: Duration = Duration::from_secs(3);
 /// Number of folders that are listed in one home.
-const MAX_LISTINGS: usize = 16;
+const MAX_LISTINGS: usize = 64;
 
 /// The homes that a change gives to accounts that did not have them.
 pub struct NewHomes {
@@ -101,7 +101,7 @@ async fn has_files(api: &AdminApi, home: &StoragePath, deadline: Instant) -> io:
     };
     let mut pending = vec![home.path.clone()];
     for _ in 0..MAX_LISTINGS {
-        let Some(folder) = pending.pop() else { return Ok(false) };
+        let Some(folder) = pending.pop() else { break };
         let listing = files.list(storage.clone(), folder.clone(), String::new());
         let listing = match until(deadline, listing).await {
             Err(error) if error.kind() == ErrorKind::NotFound && folder == home.path => return Ok(false),
@@ -113,6 +113,9 @@ async fn has_files(api: &AdminApi, home: &StoragePath, deadline: Instant) -> io:
             }
             pending.push(folder.join(entry.name.as_bytes()).map_err(io::Error::other)?);
         }
+    }
+    if pending.is_empty() {
+        return Ok(false);
     }
     Err(io::Error::other("the home has too many folders"))
 }

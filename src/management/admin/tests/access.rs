@@ -452,12 +452,14 @@ fn remote_storage_ignores_case_only_in_denials() {
             "home": {"storage": "remote", "grants": [{"allow": ["rename"]}]},
             "mounts": [{"path": "/pub/box", "storage": "remote", "folder": "/b", "grants": [{"allow": ["read"]}]}],
             "grants": [{"path": "/pub", "allow": ["read"]}, {"path": "/pub/a/secret", "deny": ["all"]},
-                {"glob": "/pub/b/*.bak", "deny": ["all"]}],
+                {"glob": "/pub/b/*.bak", "deny": ["all"]}, {"path": "/open", "allow": ["read"]}],
             "restrictions": {"files_denied": ["*.\u{c4}"]}}}]));
     let alice = access(&view, "alice");
     for (target, expected) in [
         ("/pub/x", Allow),
-        ("/PUB/x", Deny),
+        ("/PUB/x", NoMount),
+        ("/open/x", Allow),
+        ("/OPEN/x", Deny),
         ("/pub/a/SECRET/x", Deny),
         ("/pub/B/x.BAK", Deny),
         ("/pub/BOX/x", NoMount),

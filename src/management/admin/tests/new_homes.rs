@@ -27,6 +27,7 @@ impl crate::AccountFiles for FakeFiles {
             b"full" => Ok(vec![entry("old", Some(1))]),
             b"nested" => Ok(vec![entry("full", None), entry("empty", None)]),
             b"prepared" => Ok(vec![entry("empty", None)]),
+            b"at-limit" => Ok((0..63).map(|_| entry("empty", None)).collect()),
             b"endless" => Ok(vec![entry("endless", None)]),
             b"empty" => Ok(Vec::new()),
             b"broken" => Err(io::Error::other("/srv/files is not mounted")),
@@ -81,6 +82,7 @@ async fn dry_run_and_response_warn_of_files_in_a_new_home() {
         ("/nested", Some(HAS_FILES)),
         ("/missing", None),
         ("/prepared", None),
+        ("/at-limit", None),
         ("/endless", Some(UNCHECKED)),
         ("/broken", Some(UNCHECKED)),
     ] {
