@@ -81,7 +81,7 @@ pub(super) async fn receive(reader: impl AsyncRead + Unpin) -> Result<Verdict, S
     }
     let header = |wanted: &str| {
         let mut headers = lines.iter().filter_map(|line| line.split_once(':'));
-        headers.find_map(|(name, value)| name.eq_ignore_ascii_case(wanted).then_some(value.trim()))
+        headers.find_map(|(name, value)| name.trim().eq_ignore_ascii_case(wanted).then_some(value.trim()))
     };
     if let Some(infection) = header("X-Infection-Found") {
         let threat = infection
@@ -96,7 +96,7 @@ pub(super) async fn receive(reader: impl AsyncRead + Unpin) -> Result<Verdict, S
     let has_violations = lines
         .iter()
         .filter_map(|line| line.split_once(':'))
-        .any(|(name, count)| name.eq_ignore_ascii_case("X-Violations-Found") && count.trim() != "0");
+        .any(|(name, count)| name.trim().eq_ignore_ascii_case("X-Violations-Found") && count.trim() != "0");
     match status {
         _ if has_violations => found(""),
         "204" => Ok(Verdict::Clean),

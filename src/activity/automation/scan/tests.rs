@@ -47,6 +47,9 @@ async fn only_icap_status_204_is_clean() {
             "infected A.B",
         ),
         ("ICAP/1.0 204 OK\nx-virus-id: A B\n\n", "infected A B"),
+        ("ICAP/1.0 204 OK\nX-Infection-Found : Threat=E;\n\n", "infected E"),
+        ("ICAP/1.0 204 OK\n X-Virus-ID: E\n\n", "infected E"),
+        ("ICAP/1.0 204 OK\n\tX-Violations-Found : 1\n\n", "infected unknown"),
         (
             "ICAP/1.0 403 Forbidden\nX-Violations-Found: 1\n\t-\n\n",
             "infected unknown",
