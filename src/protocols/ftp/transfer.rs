@@ -368,10 +368,17 @@ async fn receive(
     if is_too_short {
         return Err(shorter_than_partial_upload());
     }
+    // In ASCII mode, the client may have added a CR to each line, so the announced size is only a minimum.
+    let is_plausible = |announced| {
+        if task.transfer.ascii {
+            announced <= offset + received
+        } else {
+            announced == received || announced == offset + received
+        }
+    };
     if let Some(announced) = task.transfer.announced_size
         && !got_close_notify
-        && announced != received
-        && announced != offset + received
+        && !is_plausible(announced)
     {
         let text = format!("Received {received} bytes, but ALLO announced {announced}; file not stored.");
         return Err(Reply::new(426, text));
@@ -384,7 +391,7 @@ async fn receive(
     Ok(TransferOutcome::Received(ReceivedUpload {
         file,
         got_close_notify,
-        has_announced_size: task.transfer.announced_size.is_some(),
+        has_announced_size: task.transfer.announced_size.is_some() && !task.transfer.ascii,
         duration,
         reply: Reply::new(226, [stored.as_bytes(), name_suffix].concat()),
     }))

@@ -293,6 +293,17 @@ async fn early_quit_publishes_unconfirmed_upload_only_if_client_stays() {
 }
 
 #[tokio::test]
+async fn announced_size_is_a_minimum_in_ascii_mode() {
+    let fixture = Fixture::plain();
+    let mut client = fixture.alice().await;
+    assert_eq!(client.code("TYPE A").await, 200);
+    for (announced, expected) in [(4, 426), (3, 226), (2, 226)] {
+        assert_eq!(client.code(&format!("ALLO {announced}")).await, 200);
+        assert_eq!(client.upload("STOR f", b"a\r\n").await, expected);
+    }
+}
+
+#[tokio::test]
 async fn refuses_unconfirmed_upload_behind_a_full_queue() {
     let fixture = Fixture::plain();
     let mut client = fixture.alice().await;

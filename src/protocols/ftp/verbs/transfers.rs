@@ -35,7 +35,7 @@ impl SessionState {
             data_mode: std::mem::replace(&mut self.data_mode, DataChannelMode::None),
             private: self.private,
             ascii: self.ascii,
-            announced_size: if self.ascii { None } else { announced_size },
+            announced_size,
         })
     }
 
