@@ -376,8 +376,9 @@ async fn receive(
             announced == received || announced == offset + received
         }
     };
+    // ALLO may reserve more than is sent, so close_notify overrides it. But a client that resumes can be wrong about the end.
     if let Some(announced) = task.transfer.announced_size
-        && !got_close_notify
+        && (!got_close_notify || offset > 0)
         && !is_plausible(announced)
     {
         let text = format!("Received {received} bytes, but ALLO announced {announced}; file not stored.");
@@ -391,7 +392,7 @@ async fn receive(
     Ok(TransferOutcome::Received(ReceivedUpload {
         file,
         got_close_notify,
-        has_announced_size: task.transfer.announced_size.is_some() && !task.transfer.ascii,
+        has_announced_size: task.transfer.announced_size.is_some_and(is_plausible) && !task.transfer.ascii,
         duration,
         reply: Reply::new(226, [stored.as_bytes(), name_suffix].concat()),
     }))

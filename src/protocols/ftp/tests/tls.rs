@@ -292,6 +292,27 @@ async fn early_quit_publishes_unconfirmed_upload_only_if_client_stays() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn resumed_upload_must_match_allo_size_despite_close_notify() {
+    let fixture = explicit(|_| {});
+    let mut client = fixture.secure_alice().await;
+    let mut stream = client.start_transfer("STOR f").await;
+    stream.write_all(b"abc").await.unwrap();
+    stream.flush().await.unwrap();
+    fixture
+        .wait_until("all received data is written", |fixture| fixture.staged_sizes() == [3])
+        .await;
+    drop(stream);
+    assert_eq!(client.reply().await.0, 426);
+    for (rest, expected) in [("d", 426), ("def", 226)] {
+        assert!(fixture.read_file("f").is_none());
+        assert_eq!(client.code("ALLO 6").await, 200);
+        assert_eq!(client.code("REST 3").await, 350);
+        assert_eq!(client.upload("STOR f", rest.as_bytes()).await, expected);
+    }
+    assert_eq!(fixture.read_file("f").unwrap(), b"abcdef");
+}
+
 #[tokio::test]
 async fn announced_size_is_a_minimum_in_ascii_mode() {
     let fixture = Fixture::plain();
