@@ -389,14 +389,15 @@ fn ncftp_transfers_trees_resumes_and_lists() {
             &Path::new(&download_dir).join("tree"),
             "tree downloaded by ncftp",
         );
-        // Resume in both directions, then use active mode.
+        // Try to resume in both directions, then use active mode.
         std::fs::write(remote_dir.join("f"), &content[..400_000]).unwrap();
         // When ncftp resumes with sendfile, it sends the file from the start.
-        put(&["-z", "-s"], &remote, &path("f"));
+        ncftp("ncftpput", &["-z"], &["-V", &host, &remote, &path("f")]).assert_failed();
         assert!(
-            std::fs::read(remote_dir.join("f")).unwrap() == content,
-            "resumed upload"
+            std::fs::read(remote_dir.join("f")).unwrap() == content[..400_000],
+            "refused upload"
         );
+        put(&[], &remote, &path("f"));
         std::fs::write(format!("{download_dir}/f"), &content[..400_000]).unwrap();
         get(&["-z"], &download_dir, &format!("{remote}/f")).assert_ok();
         assert!(

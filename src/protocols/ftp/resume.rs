@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use crate::status;
 use crate::verbs::CommandContext;
 use crate::wire::Reply;
+use crate::wire::command::ClientSoftware;
 
 /// The partial upload whose size a connection has reported last, and that size.
 pub(super) type ReportedSize = Arc<Mutex<Option<(VirtualPath, u64)>>>;
@@ -22,11 +23,14 @@ pub(super) fn forget_size(context: &CommandContext, path: &VirtualPath) -> Optio
     Some(size)
 }
 
-/// Returns the attributes for SIZE and MLST.
+/// Returns the attributes for SIZE and MLST. A client that cannot resume does not see a partial upload, so it starts again.
 pub(super) async fn reported_attributes(context: &CommandContext, path: &VirtualPath) -> Result<Attributes, VfsError> {
     forget_size(context, path);
     let mut attributes = context.vfs.attributes(&context.session, path, true).await?;
     if attributes.partial {
+        if context.software == ClientSoftware::NcFtp {
+            return Err(VfsError::NotFound);
+        }
         attributes.size = attributes.size.saturating_sub(1);
         *context.reported_size.lock() = Some((path.clone(), attributes.size));
     }
@@ -36,7 +40,8 @@ pub(super) async fn reported_attributes(context: &CommandContext, path: &Virtual
 /// Returns the offset at which the client's data starts, if it continues from the reported size of a partial upload.
 ///
 /// # Errors
-/// Refuses an APPE whose offset is unknown, or refers to a partial upload that is gone.
+/// Refuses an APPE whose offset is unknown, or refers to a partial upload that is gone, and an offset from a client that
+/// cannot resume.
 pub(super) async fn start_of_overlap(
     context: &CommandContext,
     path: &VirtualPath,
@@ -46,6 +51,12 @@ pub(super) async fn start_of_overlap(
     let reported = forget_size(context, path);
     if offset == 0 && !append {
         return Ok(None);
+    }
+    if offset > 0 && context.software == ClientSoftware::NcFtp {
+        return Err(Reply::new(
+            550,
+            "NcFTP can damage an upload that it resumes; send the whole file.",
+        ));
     }
     let stored = match context.vfs.attributes(&context.session, path, true).await {
         Ok(attributes) if attributes.partial => Some(attributes.size),

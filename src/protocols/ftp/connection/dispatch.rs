@@ -275,6 +275,7 @@ impl Connection {
             session: registered.session().clone(),
             clock: self.service.node.clock.clone(),
             reported_size: self.reported_size.clone(),
+            software: self.state.software,
         })
     }
 

@@ -195,6 +195,7 @@ pub struct SessionState {
     pub(super) epsv_only: bool,
     pub(super) facts: FactSet,
     pub(super) hash: HashAlgorithm,
+    pub(super) software: command::ClientSoftware,
 }
 
 impl SessionState {
@@ -223,6 +224,7 @@ impl SessionState {
             epsv_only: false,
             facts: FactSet::default(),
             hash: HashAlgorithm::Sha256,
+            software: command::ClientSoftware::Other,
         }
     }
 
@@ -252,6 +254,10 @@ impl SessionState {
             Command::Acct => Action::Reply(Reply::new(202, "ACCT is not required.")),
             Command::Quit => Action::Quit(Reply::new(221, "Goodbye.")),
             Command::Rein => self.rein(),
+            Command::Clnt(software) => {
+                self.software = software;
+                Action::Reply(Reply::new(200, "Noted."))
+            }
             Command::Auth(mechanism) => self.auth(mechanism),
             Command::Pbsz(size) => Action::Reply(self.pbsz(size)),
             Command::Prot(level) => Action::Reply(self.prot(level)),

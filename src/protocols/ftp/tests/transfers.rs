@@ -159,6 +159,29 @@ async fn resuming_truncates_partial_upload_but_not_published_file() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn ncftp_cannot_continue_partial_upload() {
+    let fixture = Fixture::plain();
+    let mut client = fixture.alice().await;
+    assert_eq!(client.code("CLNT NcFTPPut 3.2.6").await, 200);
+    let mut stream = client.start_transfer("STOR f").await;
+    stream.write_all(b"0123456789").await.unwrap();
+    fixture
+        .wait_until("all received data is written", |fixture| fixture.staged_sizes() == [10])
+        .await;
+    assert_eq!(client.command("ABOR").await.0, 426);
+    assert_eq!(client.reply().await.0, 226);
+    drop(stream);
+    assert_eq!(client.code("SIZE f").await, 550);
+    assert_eq!(client.code("MLST f").await, 550);
+    assert_eq!(client.upload("APPE f", b"new").await, 550);
+    assert_eq!(client.code("REST 9").await, 350);
+    assert_eq!(client.upload("STOR f", b"new").await, 550);
+    assert_eq!(client.upload("STOR f", b"new").await, 226);
+    assert_eq!(client.upload("APPE f", b"er").await, 226);
+    assert_eq!(fixture.read_file("f").unwrap(), b"newer");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ascii_mode_converts_only_line_endings() {
     let fixture = Fixture::plain();
     let mut client = fixture.alice().await;

@@ -1,4 +1,4 @@
-//! Informational and negotiation commands: HELP, FEAT, SYST, NOOP, OPTS, CLNT, LANG and SITE HELP.
+//! Informational and negotiation commands: HELP, FEAT, SYST, NOOP, OPTS, LANG and SITE HELP.
 
 use argosy_vfs::HashAlgorithm;
 
@@ -27,7 +27,7 @@ pub(crate) fn is_allowed_before_login(command: &Command) -> bool {
             | Command::OptsUtf8
             | Command::OptsMlst(_)
             | Command::OptsHash(_)
-            | Command::Clnt
+            | Command::Clnt(_)
             | Command::Lang(_)
             | Command::SiteHelp
     )
@@ -56,7 +56,6 @@ pub(crate) fn stateless_reply(command: &Command) -> Option<Reply> {
         Command::Help(Some(verb)) => help(&verb.to_ascii_uppercase()),
         Command::Syst => Reply::new(215, "UNIX Type: L8"),
         Command::OptsUtf8 => Reply::new(200, "Always in UTF8 mode."),
-        Command::Clnt => Reply::new(200, "Noted."),
         Command::Lang(None) => Reply::new(200, "Language set to English."),
         Command::Lang(Some(tag)) if tag.to_ascii_lowercase().starts_with("en") => {
             Reply::new(200, "Language set to English.")

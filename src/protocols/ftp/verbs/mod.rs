@@ -28,6 +28,7 @@ pub(super) struct CommandContext {
     pub(super) session: Arc<Session>,
     pub(super) clock: Clock,
     pub(super) reported_size: crate::resume::ReportedSize,
+    pub(super) software: crate::wire::command::ClientSoftware,
 }
 
 impl CommandContext {

@@ -9,6 +9,15 @@ use zeroize::Zeroizing;
 use super::address::{self, AddressFamily, EprtArgument};
 use super::time;
 
+/// The program that a client has named with CLNT, as far as it needs a workaround.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ClientSoftware {
+    /// Cannot resume an upload: version 3.2.6 sends the whole file after REST, and asks for the size before every APPE.
+    NcFtp,
+    /// Any other program, or one that has not sent its name.
+    Other,
+}
+
 /// An FTP command. Paths are raw bytes as sent by the client and may be relative.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[expect(missing_docs, reason = "named as in the RFCs")]
@@ -65,7 +74,7 @@ pub enum Command {
     /// The fact names as sent by the client.
     OptsMlst(Vec<String>),
     OptsHash(Option<HashAlgorithm>),
-    Clnt,
+    Clnt(ClientSoftware),
     Lang(Option<String>),
     SiteChmod(u32, Vec<u8>),
     /// Access time, modification time and path.
@@ -305,7 +314,8 @@ fn parse_other_command(verb: &str, argument: &[u8]) -> MaybeParsed {
         "SYST" => Ok(Command::Syst),
         "FEAT" => Ok(Command::Feat),
         "OPTS" => parse_opts(&text),
-        "CLNT" => Ok(Command::Clnt),
+        "CLNT" if text.starts_with("NcFTP") => Ok(Command::Clnt(ClientSoftware::NcFtp)),
+        "CLNT" => Ok(Command::Clnt(ClientSoftware::Other)),
         "LANG" => Ok(Command::Lang(optional_text())),
         "SITE" => parse_site(argument),
         _ => return None,
