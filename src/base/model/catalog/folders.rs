@@ -1,4 +1,7 @@
 //! Rules about the folders that mounts may reach: other users' homes, backups, quarantines and restricted storages.
+//!
+//! Only storages of the same tenant, or of none, can overlap. A tenant can name any server and user without having
+//! access, and could otherwise discover or block the storages and folders of others.
 
 use std::collections::BTreeSet;
 
@@ -62,16 +65,17 @@ pub fn storages_overlap(view: &View, left: &Name, right: &Name) -> bool {
 
 fn compare(view: &View, folders: [(&Name, &VirtualPath); 2]) -> Option<Overlap> {
     let [mounted, other] = folders.map(|(storage, folder)| {
-        let location = view.storages.get(storage)?.spec.location();
+        let spec = &view.storages.get(storage)?.spec;
+        let location = spec.location();
         let root = location.path.split('/').filter(|name| !name.is_empty());
         let names = root.map(str::as_bytes).chain(folder.components());
         let names: Vec<_> = names.map(|name| windows::trim_end(name).to_vec()).collect();
-        Some((StorageLocation { path: "", ..location }, names))
+        Some((&spec.tenant, StorageLocation { path: "", ..location }, names))
     });
-    let (server, mounted) = mounted?;
-    let (other_server, other) = other?;
+    let (tenant, server, mounted) = mounted?;
+    let (other_tenant, other_server, other) = other?;
     let mut pairs = mounted.iter().zip(&other);
-    if server != other_server || !pairs.all(|(left, right)| Mount::may_equal(left, right)) {
+    if tenant != other_tenant || server != other_server || !pairs.all(|(left, right)| Mount::may_equal(left, right)) {
         return None;
     }
     Some(if mounted.len() <= other.len() {
@@ -84,8 +88,10 @@ fn compare(view: &View, folders: [(&Name, &VirtualPath); 2]) -> Option<Overlap> 
 /// Returns a key of the place where a folder is stored, whichever storage names it. Like a `key`, it is a prefix of
 /// the keys of all folders within it.
 pub fn physical_key(view: &View, folder: &StoragePath) -> Option<Vec<u8>> {
-    let location = view.storages.get(&folder.storage)?.spec.location();
-    let mut key = format!("{}\0", StorageLocation { path: "", ..location }).into_bytes();
+    let spec = &view.storages.get(&folder.storage)?.spec;
+    let location = spec.location();
+    let tenant = spec.tenant.as_deref().map_or("", Name::as_str);
+    let mut key = format!("{tenant}\0{}\0", StorageLocation { path: "", ..location }).into_bytes();
     let root = location
         .path
         .split('/')
@@ -100,9 +106,6 @@ pub fn physical_key(view: &View, folder: &StoragePath) -> Option<Vec<u8>> {
 
 /// Returns `mount`, followed by the folders of other storages that hold the same files. For a storage whose root is below the
 /// folder, that is the root. The folders of other storages are case-folded.
-///
-/// Only storages of the same tenant, or of none, are compared. A tenant can name any server and user without having
-/// access, and could otherwise discover or block the homes of others.
 pub(crate) fn aliases(view: &View, mount: &Mount) -> Vec<Mount> {
     let mut found = vec![mount.clone()];
     let Some(own) = view.storages.get(mount.storage.name()) else {

@@ -55,9 +55,7 @@ fn storage_violation(before: &View, next: &View, name: &Name) -> Option<Violatio
     let mut others = next
         .storages
         .values()
-        .filter(|other| other.name != *name && (is_encrypted || other.spec.encryption.enabled))
-        // One tenant must not learn of the partners of another, or keep it from adding them.
-        .filter(|other| spec.tenant.is_none() || other.spec.tenant.is_none() || spec.tenant == other.spec.tenant);
+        .filter(|other| other.name != *name && (is_encrypted || other.spec.encryption.enabled));
     if let Some(other) = others.find(|other| folders::storages_overlap(next, name, &other.name)) {
         return Some(Violation::EncryptedOverlap {
             storage,
@@ -68,6 +66,8 @@ fn storage_violation(before: &View, next: &View, name: &Name) -> Option<Violatio
     let key = next
         .storage_keys
         .values()
+        // A tenant must not learn of the servers of others, or keep them from being added.
+        .filter(|key| !spec.is_remote() || key.spec.storage_tenant.as_ref() == spec.tenant.as_deref())
         .find(|key| !is_encrypted && !key.spec.is_destroyed() && key.spec.used_in.contains(&location))?;
     Some(Violation::EncryptedLocation {
         storage,

@@ -92,14 +92,25 @@ fn key_of_a_deleted_storage_goes_only_to_the_same_place_and_tenant() {
 
 #[test]
 fn key_of_an_existing_storage_goes_to_no_other() {
-    let mut fixture = Fixture::with_key(remote(Some("a"), "own"));
-    fixture.commit(put("other", remote(Some("b"), "own")));
-    assert_eq!(fixture.key_of("other"), None);
-    for inner in [remote(Some("a"), "own"), remote(None, "own")] {
-        assert!(matches!(
-            fixture.apply_as_root(put("inner", inner)),
-            Outcome::Rejected(_)
-        ));
+    for (first, second) in [(Some("a"), Some("b")), (Some("a"), None), (None, Some("a"))] {
+        let mut fixture = Fixture::with_key(remote(first, "own"));
+        fixture.commit(put("other", remote(second, "own")));
+        assert_eq!(fixture.key_of("other"), None);
+        let moved = fixture.apply_as_root(put("other", remote(first, "own")));
+        assert!(matches!(moved, Outcome::Rejected(_)));
+    }
+}
+
+#[test]
+fn storages_overlap_only_within_a_tenant() {
+    for (first, second) in [(Some("a"), Some("b")), (Some("a"), None), (None, Some("a"))] {
+        let mut fixture = Fixture::with_key(remote(first, "own"));
+        let plain = json!({"type": "sftp", "tenant": second, "host": "own", "username": "user", "required": false});
+        fixture.commit(put("other", Spec::Storage(serde_json::from_value(plain).unwrap())));
+        let view = &fixture.catalog.view;
+        assert!(!folders::storages_overlap(view, &name("vault"), &name("other")));
+        let key = |storage: &str| folders::physical_key(view, &StoragePath::new(&name(storage), &VirtualPath::root()));
+        assert_ne!(key("vault"), key("other"));
     }
 }
 
