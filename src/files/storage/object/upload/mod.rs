@@ -124,16 +124,7 @@ impl Uploads {
             }
             let (file, mode) = match (&existing, records.last()) {
                 (Some(original), _) if !options.truncate => {
-                    let now = self.environment.clock.now();
-                    let mut hidden = records
-                        .iter()
-                        .map(|file| &file.record)
-                        .filter(|record| record.is_interrupted(now));
-                    let hidden = hidden.rfind(|record| record.replaces.as_ref() == Some(&original.etag));
-                    let hidden_upload = hidden.map(|record| HiddenUpload {
-                        size: record.stored.length(),
-                        only_at: None,
-                    });
+                    let hidden_upload = self.hidden_by(original, &records).await?;
                     return Ok(Arc::new(ExistingFile(OpenResult {
                         hidden_upload,
                         ..OpenResult::new(location, granted, Some(original.attributes()))
@@ -157,6 +148,27 @@ impl Uploads {
             return Ok(file);
         }
         Err(StorageError::TakenOver)
+    }
+
+    /// Returns the newest interrupted upload among `records` that was to replace `existing`.
+    async fn hidden_by(
+        &self,
+        existing: &ObjectVersion,
+        records: &[RecordFile],
+    ) -> Result<Option<HiddenUpload>, ObjectError> {
+        let now = self.environment.clock.now();
+        for RecordFile { record, .. } in records.iter().rev() {
+            if !record.is_interrupted(now) {
+                continue;
+            }
+            if record.replaces.as_ref() == Some(&existing.etag) || record.is_original_at_target(&self.client).await? {
+                return Ok(Some(HiddenUpload {
+                    size: record.stored.length(),
+                    only_at: None,
+                }));
+            }
+        }
+        Ok(None)
     }
 
     /// Opens another handle of the client's own upload, if it has one at the path and does not start a new one.
@@ -257,7 +269,7 @@ impl Uploads {
     }
 
     /// Removes the owner's interrupted uploads to `key`, which has new content, or into that folder, which is gone.
-    /// They would otherwise reappear later. Failures are ignored.
+    /// They would otherwise reappear later. One whose old file was renamed back is kept. Failures are ignored.
     pub async fn remove_interrupted(&self, caller: &Caller, key: &str, is_folder: bool) {
         let removal = async {
             let checked_at = self.absences.lock().get(&caller.owner).copied();
@@ -276,6 +288,9 @@ impl Uploads {
                 self.file_records(caller, key)
             };
             for mut file in self.records(&prefix).await? {
+                if file.record.is_original_at_target(&self.client).await? {
+                    continue;
+                }
                 if file.record.is_released {
                     file.remove(&self.client).await?;
                 } else {
@@ -345,6 +360,7 @@ impl Uploads {
             id: random_name()?,
             target: key.to_owned(),
             replaces: existing.map(|object| object.etag.clone()),
+            original: None,
             writer: random_name()?,
             is_kept: request.mounted.storage.spec.keep_partial_uploads,
             updated: self.environment.clock.now(),

@@ -14,7 +14,7 @@ use argosy_util::error::Message;
 use http::Method;
 use serde::{Deserialize, Serialize};
 
-use super::requests::{Multipart, Part};
+use super::requests::{Current, Multipart, Part};
 use crate::StorageError;
 use crate::limits::UPLOAD_IDLE_MILLIS;
 use crate::object::client::{Client, ObjectError};
@@ -29,6 +29,9 @@ pub(super) struct Record {
     pub(super) target: String,
     /// The entity tag of the file that was there when the upload started.
     pub(super) replaces: Option<String>,
+    /// Identifies that file after renames. Set when the record is first saved, which most uploads never need.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) original: Option<Fingerprint>,
     /// A random name of the current writer.
     pub(super) writer: String,
     /// Whether the writer has let go of the upload.
@@ -47,6 +50,23 @@ pub(super) struct Record {
     pub(super) header: Vec<u8>,
     /// Set for an upload that is resumed by its ID.
     pub(super) resumable: Option<Resumable>,
+}
+
+/// What a copy of an object has in common with it, unlike its entity tag and its time.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Fingerprint {
+    size: u64,
+    /// See [`Current::mark`].
+    mark: String,
+}
+
+impl From<Current> for Fingerprint {
+    fn from(current: Current) -> Self {
+        Self {
+            size: current.object.size,
+            mark: current.mark,
+        }
+    }
 }
 
 /// The start of a file, as far as it is in the bucket.
@@ -87,6 +107,25 @@ impl Record {
     /// Returns whether the writer has released the upload or shows no sign of life.
     pub(super) fn is_interrupted(&self, now: UnixMillis) -> bool {
         self.is_released || now.0.saturating_sub(self.updated.0) > UPLOAD_IDLE_MILLIS
+    }
+
+    /// Reads the fingerprint of the file that the upload replaces, if that is still at the target.
+    pub(super) async fn read_original(&self, client: &Client) -> Result<Option<Fingerprint>, ObjectError> {
+        let Some(etag) = &self.replaces else {
+            return Ok(None);
+        };
+        let current = client.current(&self.target).await?;
+        let original = current.filter(|current| current.object.etag == *etag);
+        Ok(original.map(Fingerprint::from))
+    }
+
+    /// Returns whether the file that the upload replaces is at the target, even if it was renamed away and back.
+    pub(super) async fn is_original_at_target(&self, client: &Client) -> Result<bool, ObjectError> {
+        if self.original.is_none() {
+            return Ok(false);
+        }
+        let current = client.current(&self.target).await?;
+        Ok(current.map(Fingerprint::from) == self.original)
     }
 
     pub(super) fn leaves_mark(&self) -> bool {

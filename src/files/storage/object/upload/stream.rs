@@ -346,6 +346,9 @@ impl PartStream {
         let unused: Vec<String> = self.tails.extract_if(.., is_unused).collect();
         let client = self.client.clone();
         self.saving = Some(spawn(async move {
+            if !file.is_saved() && file.record.is_kept {
+                file.record.original = file.record.read_original(&client).await?;
+            }
             file.version = file.save(&client, Claiming::Never).await?;
             for key in unused {
                 // Otherwise the cleanup removes it.
@@ -360,6 +363,7 @@ impl PartStream {
             let RecordFile { version, record, .. } = saving.await.map_err(lost)??;
             self.file.version = version;
             self.file.record.reserved = record.reserved;
+            self.file.record.original = record.original;
         }
         Ok(())
     }

@@ -298,6 +298,28 @@ async fn check_existing_files(flavor: Flavor) {
         .await
         .unwrap();
     node.assert_clean();
+    check_renaming_replaced_files(&node).await;
+}
+
+async fn check_renaming_replaced_files(node: &Node) {
+    node.bucket.put("external", b"old content");
+    publish(node.start("own", "ct", 0, b"old content").await).await.unwrap();
+    for name in ["external", "own"] {
+        node.start(name, "ct", 0, b"new").await.release(true).await;
+        for (from, to) in [(name, "away"), ("away", "further"), ("further", name)] {
+            let to = node.at(to).mounted;
+            node.backend.rename(&node.at(from), &to, false).await.unwrap();
+        }
+        let file = node.try_open(name, "a").await.unwrap();
+        let hidden = file.open_result().hidden_upload.unwrap();
+        assert_eq!(hidden.check_first_write(11), Err(StorageError::Interrupted(3)));
+
+        // Another file ends the protection, even if it has the same size.
+        publish(node.start("tmp", "ct", 0, b"new content").await).await.unwrap();
+        let to = node.at(name).mounted;
+        node.backend.rename(&node.at("tmp"), &to, true).await.unwrap();
+        node.assert_clean();
+    }
 }
 
 async fn check_resuming(flavor: Flavor) {
