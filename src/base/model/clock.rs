@@ -35,6 +35,12 @@ impl UnixMillis {
         format!("{:.3}", self.to_timestamp())
     }
 
+    /// Parses what a person enters: RFC 3339 text, or a date, which means the start of that day in UTC.
+    pub fn from_date_or_time(text: &str) -> Result<Self, TimestampError> {
+        let start_of_day = |error| Self::from_rfc3339(&format!("{text}T00:00:00Z")).or(Err(error));
+        Self::from_rfc3339(text).or_else(start_of_day)
+    }
+
     /// Parses RFC 3339 text with any offset.
     pub fn from_rfc3339(text: &str) -> Result<Self, TimestampError> {
         let timestamp: jiff::Timestamp = text.parse().map_err(|cause| TimestampError {
@@ -87,9 +93,7 @@ impl<'de> serde::Deserialize<'de> for UnixMillis {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         if deserializer.is_human_readable() {
             let text = String::deserialize(deserializer)?;
-            let start_of_day = |error| Self::from_rfc3339(&format!("{text}T00:00:00Z")).or(Err(error));
-            let parsed = Self::from_rfc3339(&text).or_else(start_of_day);
-            parsed.map_err(serde::de::Error::custom)
+            Self::from_date_or_time(&text).map_err(serde::de::Error::custom)
         } else {
             i64::deserialize(deserializer).map(Self)
         }

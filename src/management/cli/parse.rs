@@ -86,11 +86,11 @@ pub fn timestamp(text: &str) -> Result<Value, ValueError> {
     Ok(time(text)?.to_rfc3339().into())
 }
 
-/// Parses an RFC 3339 timestamp or a duration from now.
+/// Parses a date, an RFC 3339 timestamp or a duration from now.
 pub fn time(text: &str) -> Result<UnixMillis, ValueError> {
     match text.parse::<TimeSpan>() {
         Ok(from_now) if i64::try_from(from_now.0.as_millis()).is_ok() => Ok(Clock::system().now() + from_now.0),
-        _ => UnixMillis::from_rfc3339(text).map_err(|_| ValueError::Timestamp(text.to_owned())),
+        _ => UnixMillis::from_date_or_time(text).map_err(|_| ValueError::Timestamp(text.to_owned())),
     }
 }
 
@@ -133,6 +133,7 @@ mod tests {
         assert_eq!(timestamp("none").unwrap(), Value::Null);
         let time = timestamp("2027-01-31T12:00:00+01:00").unwrap();
         assert_eq!(time, "2027-01-31T11:00:00.000Z");
+        assert_eq!(timestamp("2027-01-31").unwrap(), "2027-01-31T00:00:00.000Z");
         assert!(timestamp("1h").unwrap().is_string());
         assert!(timestamp("tomorrow").is_err());
     }

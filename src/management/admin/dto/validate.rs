@@ -223,7 +223,7 @@ fn check_string(schema: &Value, text: &str, path: &str, verbatim: bool) -> Resul
         "path" => VirtualPath::parse(text.as_bytes())
             .map(drop)
             .map_err(|error| not_acceptable(path, error)),
-        "date-time" => UnixMillis::from_rfc3339(text)
+        "date-time" => UnixMillis::from_date_or_time(text)
             .map(drop)
             .map_err(|error| not_acceptable(path, error)),
         "network" => match Network::from_str(text).map_err(|error| Problem::invalid(path, error))? {

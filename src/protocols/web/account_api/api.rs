@@ -350,7 +350,7 @@ async fn change_password(call: &Call<'_>, request: ChangePassword) -> Result<(),
 }
 
 fn parse_expiry(text: Option<&str>) -> Result<Option<UnixMillis>, ErrorResponse> {
-    let time = text.map(UnixMillis::from_rfc3339).transpose();
+    let time = text.map(UnixMillis::from_date_or_time).transpose();
     time.map_err(|reason| {
         error_response(SelfServiceError::Invalid(Message::new(format!(
             "invalid `expires_at`: {reason}"
