@@ -1,5 +1,6 @@
 """Argosy and OpenSSH servers for the SFTP benchmarks, each on its own address and port, and CPU and memory probes."""
 
+import atexit
 import json
 import os
 import pathlib
@@ -109,11 +110,13 @@ def account_objects(key, roots):
     """Returns a storage and an account for each root and durability mode. All accounts use the same key."""
     public_key, objects = pathlib.Path(str(key) + ".pub").read_text().strip(), []
     for filesystem, root in roots.items():
-        for durability in ("strict", "relaxed"):
+        is_encrypted = filesystem.endswith("-encrypted")
+        # An encrypted storage cannot share its root.
+        for durability in ("strict",) if is_encrypted else ("strict", "relaxed"):
             name = "%s-%s" % (filesystem, durability)
             objects.append({"kind": "storage", "name": name, "spec": {
                 "root": str(root), "durability": durability, "reserve": 0,
-                "encryption": {"enabled": filesystem.endswith("-encrypted")}}})
+                "encryption": {"enabled": is_encrypted}}})
             objects.append({"kind": "account", "name": name, "spec": {
                 "keys": [{"key": public_key}], "home": {"storage": name, "folder": "/ours", "grants": [{"allow": ["all"], "deny": ["links"]}]}}})
     return objects
@@ -131,6 +134,8 @@ class ArgosyServer:
             "--sftp-port", ARGOSY_PORT)
         log = open(folder / "node.log", "w")
         self.process = subprocess.Popen([ARGOSY, "serve", "--data", data], stdout=log, stderr=log)
+        # After a failure, the node must not keep the ports from the next benchmark.
+        atexit.register(self.process.kill)
         wait_until("the node to start", lambda: run(ARGOSY, "node", "list", "--data", data))
         objects = account_objects(key, roots)
         if max_unauthenticated:
