@@ -359,6 +359,9 @@ fn prepare(view: &View, revision: u64, command: &EncodedCommand, author: &str) -
     // First, because the errors of the other rules tell which objects exist outside the tenant.
     rules::tenants::check(view, &next, &touched)?;
     authorize_result(view, &next, command)?;
+    if !budgets::is_below_owner(view, command) {
+        rules::tenant_logins::check(view, &next, &touched)?;
+    }
     integrity::check(&next, &touched)?;
     rules::partners::check(view, &next, &touched)?;
     integrity::check_new(view, &next, &touched)?;

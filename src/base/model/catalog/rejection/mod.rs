@@ -383,6 +383,9 @@ pub enum Violation {
     )]
     #[hint("an owner can give the tenant a folder of any storage")]
     TenantStorage { storage: Name },
+    #[error("storage `{storage}` would give its tenant the login or key of storage `{other}`, which is outside it")]
+    #[hint("give it a user name and credentials of its own, or give the tenant a folder of a central storage")]
+    TenantSharesLogin { storage: Name, other: Name },
     #[error("event handler `{handler}` belongs to a tenant, so its action must be `email` or `webhook`")]
     TenantAction { handler: Name },
     #[error("{key} cannot move into a tenant, because it keeps records of its work outside that tenant")]

@@ -136,7 +136,7 @@ impl Violation {
             Self::EncryptedLocation { storage, key } => {
                 vec![Object(Kind::Storage, storage), Object(Kind::StorageKey, key)]
             }
-            Self::EncryptedOverlap { storage, other } => {
+            Self::EncryptedOverlap { storage, other } | Self::TenantSharesLogin { storage, other } => {
                 vec![Object(Kind::Storage, storage), Object(Kind::Storage, other)]
             }
             Self::BackupsEncrypted { schedule, storage } => {

@@ -9,6 +9,7 @@ pub(super) mod encryption;
 pub(super) mod integrity;
 pub(super) mod partners;
 mod proposal;
+pub(super) mod tenant_logins;
 mod tenant_names;
 pub(super) mod tenants;
 

@@ -18,6 +18,7 @@ mod removals;
 mod self_service;
 mod shares;
 mod storage_keys;
+mod tenant_logins;
 mod tenant_names;
 
 fn name(text: &str) -> Name {

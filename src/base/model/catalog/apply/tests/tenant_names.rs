@@ -28,7 +28,7 @@ fn partner_in(tenant: Option<&str>, local_name: &str, partner_name: &str) -> Spe
 }
 
 /// Returns an owner with a token that is limited to `farm`.
-fn limited() -> Actor {
+pub(super) fn limited() -> Actor {
     Actor::Administrator {
         name: name("root"),
         token: name("limited"),
@@ -37,7 +37,7 @@ fn limited() -> Actor {
 }
 
 /// Returns a fixture with the tenants `farm` and `sales`, after `changes`.
-fn with_tenants(changes: Vec<Transaction>) -> Fixture {
+pub(super) fn with_tenants(changes: Vec<Transaction>) -> Fixture {
     let mut fixture = Fixture::new();
     let token = Spec::ApiToken(ApiToken {
         tenants: serde_json::from_value(json!(["farm"])).unwrap(),
