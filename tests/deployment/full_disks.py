@@ -26,6 +26,8 @@ RESERVE = 1024 * MIB
 DISK_SIZE = "6G"
 # Seconds after which Garage frees a deleted block.
 DELETION_DELAY = 610
+# What garage-disk.service allocates beyond the end of the database, and of its log.
+PREALLOCATION = 128 * MIB
 FILES = 16
 SMALL_FILES = 200
 CURL = ["curl", "--silent", "--show-error", "--noproxy", "*"]
@@ -112,11 +114,25 @@ class Garage:
     def free(self):
         return shutil.disk_usage(self.disk).free
 
+    def assert_preallocated(self):
+        for name in ("db.sqlite", "db.sqlite-wal"):
+            status = (self.disk / "meta" / name).stat()
+            spare = status.st_blocks * 512 - status.st_size
+            assert spare > PREALLOCATION - MIB, f"{name} has {spare} bytes beyond its end"
+
+    def settled_free(self):
+        """Returns the free bytes. Fails for up to a second after a checkpoint of SQLite, which releases preallocated space."""
+        self.assert_preallocated()
+        free = self.free()
+        self.assert_preallocated()
+        return free
+
     def fill(self, remaining):
         """Lets another file take all but `remaining` bytes of the disk."""
         self.filler.unlink(missing_ok=True)
         run("sync", "--file-system", self.disk)
-        run("fallocate", "--length", self.free() - remaining, self.filler, check=remaining > 0)
+        free = eventually("space for deletions", self.settled_free)
+        run("fallocate", "--length", free - remaining, self.filler, check=remaining > 0)
 
     def block_sizes(self):
         return [block.stat().st_size for block in self.disk.glob("data/??/??/" + "?" * 64)]
@@ -218,6 +234,19 @@ class FullDisks:
             self.acknowledged[name] = contents
         return status
 
+    def wait_for_upload(self, name):
+        def is_accepted():
+            status = self.upload(name)
+            assert status == 201, f"{status} {(self.folder / 'response').read_text(errors='replace')}"
+            return True
+
+        try:
+            eventually(f"the upload of {name}", is_accepted)
+        except AssertionError:
+            print(f"Free MiB: {[garage.free() // MIB for garage in self.garages]}; reserve: {RESERVE // MIB}", flush=True)
+            print(run("argosy", "status", check=False), flush=True)
+            raise
+
     def delete(self, name):
         assert self.request(name, "--request", "DELETE") == 204, (self.folder / "response").read_text()
         del self.acknowledged[name]
@@ -264,7 +293,7 @@ class FullDisks:
         (command,) = documented("garage.md", "Protect a Garage of your own")
         self.garages[0].shell(command)
         eventually("the warning to end", lambda: not has_warning())
-        eventually("an upload", lambda: self.upload("kept") == 201)
+        self.wait_for_upload("kept")
         eventually("Prometheus without an alert", lambda: not any(name.startswith("Garage") for name in self.alerts()))
 
     def reach_reserve(self):
@@ -288,13 +317,12 @@ class FullDisks:
         for garage in self.garages:
             garage.shell(retry)
         self.wait_until_freed("free space", lambda: all(len(garage.block_sizes()) == 1 for garage in self.garages))
-        eventually("an upload", lambda: self.upload("after-reserve") == 201)
+        self.wait_for_upload("after-reserve")
         eventually("the alert to end", lambda: "ArgosyStorageFull" not in self.alerts())
 
     def fill_completely(self):
         """Deleting works although another program has taken the last byte, and Garage's database has grown since."""
         for garage in self.garages:
-            eventually("space for deletions", lambda: (garage.disk / "meta/db.sqlite-wal").stat().st_blocks * 512 > 128 * MIB)
             garage.fill(0)
             assert garage.free() == 0
         self.s3("PUT", f"small-[1-{SMALL_FILES}]", os.urandom(3000))
@@ -306,7 +334,7 @@ class FullDisks:
         assert self.s3("DELETE", f"small-[1-{SMALL_FILES}]") == {"204"}
         for garage in self.garages:
             garage.filler.unlink()
-        eventually("an upload", lambda: self.upload("after-full") == 201)
+        self.wait_for_upload("after-full")
         eventually("the alerts to end", lambda: not {"GarageDiskFull", "GarageLowSpace"} & self.alerts())
 
     def compact(self):
