@@ -243,6 +243,16 @@ fn service_supports_per_node_overrides() {
     let ready = [0, 1].map(|node| cluster.api(node).get("/health/ready").status);
     assert_eq!(ready, [200, 503]);
     assert!(is_listening(cluster.nodes[0].socket_addr(cluster::SFTP_PORT)));
+    for (node, flag, warns) in [
+        ("n2", "--enabled=false", false),
+        ("n9", "--enabled=false", true),
+        ("n9", "--clear", false),
+    ] {
+        let output = cluster.cli(0, &["service", "override", "sftp", node, flag], b"");
+        let text = output.combined();
+        assert!(output.status.success(), "{text}");
+        assert_eq!(text.contains("no node is named"), warns, "{text}");
+    }
 }
 
 #[test]

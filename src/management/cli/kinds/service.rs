@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use argosy_api::cluster::ListNodes;
 use argosy_model::catalog::{Kind, Service, ServiceKind, ServiceOverride};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
@@ -11,7 +12,7 @@ use crate::error::CliError;
 use crate::parse::{self, NONE, ValueError};
 use crate::resource::edit::Target;
 use crate::resource::{Fields, ToPatch, put, read};
-use crate::{Context, Run};
+use crate::{Context, Run, output};
 
 /// Additional subcommands of `argosy service`.
 #[derive(Debug, Subcommand)]
@@ -84,10 +85,23 @@ impl Run for ServiceCommand {
             node,
             overrides,
         } = self;
+        // Not an error: an override may have to be in place before its node joins and opens the port.
+        if !overrides.clear && is_unknown_node(context, &node).await {
+            output::warn(format!(
+                "no node is named `{node}`, so the override has no effect until one joins; see `argosy node list`"
+            ));
+        }
         let outcome = format!("updated: overrides changed for node `{node}`");
         let fields = overrides.into_patch(&node);
         target.patch(context, Kind::Service, fields, &outcome).await
     }
+}
+
+/// Returns whether the cluster has no node with this name, or `false` if the nodes cannot all be listed.
+async fn is_unknown_node(context: &Context, name: &str) -> bool {
+    let (pattern, page) = Default::default();
+    let list = context.call(ListNodes { pattern, page }).await;
+    list.is_ok_and(|list| list.next.is_none() && list.nodes.iter().all(|node| node.name != name))
 }
 
 /// Hand-written flags of `service create` and `service set`.
