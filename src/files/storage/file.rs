@@ -150,6 +150,14 @@ pub trait File: Any + Send + Sync {
         self.read_at(offset, length).await
     }
 
+    /// Reads up to `length` bytes at `offset` of a resumed upload, before its first write. The result may be short.
+    ///
+    /// Unlike [`read_at`](Self::read_at), this can return the last byte that a client sent, wherever it is stored. It may
+    /// fail with `Unsupported` for earlier ones.
+    async fn read_resumed(&self, offset: u64, length: usize) -> Result<Bytes, StorageError> {
+        self.read_at(offset, length).await.map(Bytes::from)
+    }
+
     /// Reads exactly `length` bytes at `offset` if they are in memory.
     fn try_read_at(&self, _offset: u64, _length: usize) -> Option<Chunk> {
         None

@@ -216,6 +216,30 @@ impl OpenFile {
         self.current().await?.file.resume_at(size).await
     }
 
+    /// Returns whether a resumed upload is known to have `data` at `offset`. Must be called before the first write.
+    ///
+    /// The last byte can be compared on every storage. Earlier ones that cannot be read back count as different.
+    pub async fn has_stored(&self, mut offset: u64, mut data: &[u8]) -> Result<bool, VfsError> {
+        let file = self.inner();
+        file.check_permission(file.write_permission.as_ref())?;
+        // The account may not be allowed to read a published file.
+        if file.kind == FileKind::Edit || file.file.state() != FileState::Staged {
+            return Ok(false);
+        }
+        while !data.is_empty() {
+            let stored = match file.file.read_resumed(offset, data.len()).await {
+                Err(VfsError::Unsupported(_)) => return Ok(false),
+                stored => stored?,
+            };
+            if stored.is_empty() || !data.starts_with(&stored) {
+                return Ok(false);
+            }
+            offset += stored.len() as u64;
+            data = &data[stored.len()..];
+        }
+        Ok(true)
+    }
+
     /// Returns the current attributes of the file.
     pub async fn attributes(&self) -> Result<Attributes, VfsError> {
         self.inner().context.check_active()?;

@@ -1,7 +1,8 @@
 //! Keeps a partial upload from looking complete.
 //!
 //! An upload can be interrupted after its last byte. If SIZE reported all of it, a client that resumes would send nothing and
-//! report success, and the file would never be published. So one byte less is reported, and the repeated byte is skipped.
+//! report success, and the file would never be published. So one byte less is reported, and the repeated byte must
+//! equal the stored one.
 
 use std::sync::Arc;
 

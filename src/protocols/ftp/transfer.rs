@@ -4,6 +4,7 @@
 
 use std::future::{Future, ready};
 use std::io;
+use std::ops::Range;
 use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -82,6 +83,8 @@ enum TransferError {
     Vfs(VfsError),
     /// The data connection failed.
     Connection(std::io::Error),
+    /// The data does not start with the bytes that it should repeat from the partial upload.
+    Mismatch,
 }
 
 impl From<VfsError> for TransferError {
@@ -113,6 +116,10 @@ impl TransferContext {
         match error {
             TransferError::Vfs(error) => self.vfs_error_reply(error),
             TransferError::Connection(error) => Reply::new(426, format!("Data connection failed: {}.", error.kind())),
+            TransferError::Mismatch => Reply::new(
+                550,
+                "The data does not continue the interrupted upload; resume at its current SIZE, or delete it.",
+            ),
         }
     }
 
@@ -251,7 +258,7 @@ async fn store(
     let opened = context.vfs.open(&context.session, &path, &options).await;
     let file = opened.map_err(|error| task.vfs_error_reply(&error))?;
     let offset = overlap_start.unwrap_or(task.transfer.offset);
-    let mut overlap = 0;
+    let mut overlap = offset..offset;
     if offset > 0 || overlap_start.is_some() {
         let size = file
             .attributes()
@@ -265,11 +272,11 @@ async fn store(
             ));
         }
         if overlap_start.is_some() {
-            overlap = size - offset;
+            overlap.end = size;
         }
     }
     if task.transfer.offset > 0 {
-        let resumed = file.resume_at(offset + overlap).await;
+        let resumed = file.resume_at(overlap.end).await;
         if let Err(VfsError::Interrupted(size)) = &resumed {
             *task.refused_resume.lock() = Some((path.clone(), *size));
         }
@@ -329,7 +336,7 @@ async fn store_unique(
                 // The reply format required by RFC 1123, section 4.1.2.9.
                 let name_suffix = [b" FILE: ", path.relative_to(folder).unwrap_or(path.as_bytes())].concat();
                 let _ = task.reply_tx.send(Reply::new(150, &name_suffix[1..])).await;
-                return receive(task, file, connection, 0, &name_suffix).await;
+                return receive(task, file, connection, 0..0, &name_suffix).await;
             }
         }
     }
@@ -343,23 +350,23 @@ fn with_random_suffix(path: &VirtualPath) -> Option<VirtualPath> {
     path.parent().unwrap_or_else(VirtualPath::root).join(&name).ok()
 }
 
-/// Receives a complete upload without publishing it. The file has its first `overlap` bytes already.
+/// Receives a complete upload without publishing it. The data must first repeat the range `overlap` of the file.
 async fn receive(
     task: TransferContext,
     file: OpenFile,
     connection: PendingConnection,
-    overlap: u64,
+    overlap: Range<u64>,
     name_suffix: &[u8],
 ) -> Result<TransferOutcome, Reply> {
     let mut stream = prepare_stream(&task, connection, Direction::Upload).await?;
     let offset = task.transfer.offset;
     // Without REST, the offsets of an append count from the end of the file.
-    let first_write = if offset == 0 { 0 } else { offset + overlap };
+    let first_write = if offset == 0 { 0 } else { overlap.end };
     let mut upload = Upload::new(&file, task.buffers.clone(), first_write, task.transfer.ascii);
     upload.overlap = overlap;
     let received = upload.receive_all(&mut stream, task.allow_missing_close_notify).await;
     let duration = upload.first_byte_at.map(|at| at.elapsed()).unwrap_or_default();
-    let is_too_short = upload.overlap > 0;
+    let is_too_short = !upload.overlap.is_empty();
     drop(upload);
     let UploadSummary {
         bytes: received,
@@ -585,8 +592,8 @@ struct Upload<'a> {
     buffers: Arc<BufferPool>,
     /// File offset of the next write.
     offset: u64,
-    /// Number of further bytes to skip, because the file has them already.
-    overlap: u64,
+    /// The range of the file that the client has yet to repeat. It is compared instead of written.
+    overlap: Range<u64>,
     received: u64,
     first_byte_at: Option<Instant>,
     writes: FuturesOrdered<PendingWrite<'a>>,
@@ -631,7 +638,7 @@ impl<'a> Upload<'a> {
             file,
             buffers,
             offset,
-            overlap: 0,
+            overlap: 0..0,
             received: 0,
             first_byte_at: None,
             writes: FuturesOrdered::new(),
@@ -698,7 +705,7 @@ impl<'a> Upload<'a> {
     }
 
     /// Starts writing the chunk. Waits while too many writes are in flight.
-    async fn write_chunk(&mut self, mut chunk: Chunk, filled: usize) -> Result<(), VfsError> {
+    async fn write_chunk(&mut self, mut chunk: Chunk, filled: usize) -> Result<(), TransferError> {
         if filled == 0 {
             return Ok(());
         }
@@ -713,10 +720,15 @@ impl<'a> Upload<'a> {
         self.queue_write(bytes).await
     }
 
-    async fn queue_write(&mut self, bytes: Bytes) -> Result<(), VfsError> {
-        let skipped = self.overlap.min(bytes.len() as u64);
-        self.overlap -= skipped;
-        let bytes = bytes.slice(skipped as usize..);
+    async fn queue_write(&mut self, mut bytes: Bytes) -> Result<(), TransferError> {
+        if !self.overlap.is_empty() {
+            let length = (self.overlap.end - self.overlap.start).min(bytes.len() as u64);
+            let repeated = bytes.split_to(length as usize);
+            if !self.file.has_stored(self.overlap.start, &repeated).await? {
+                return Err(TransferError::Mismatch);
+            }
+            self.overlap.start += length;
+        }
         if bytes.is_empty() {
             return Ok(());
         }

@@ -23,6 +23,7 @@ pub(super) const UNCHECKED: &[(&str, &str)] = &[
     ("TransferBackend", "end_backoff"),
     // These concern only the caller's own mounts and staged data.
     ("Backend", "stat_mount_folders trim_partials has_resumable remove_mark"),
+    ("File", "read_resumed"),
     (
         "File",
         "expect_size set_precondition fail failure set_properties release update_resumable suspend",

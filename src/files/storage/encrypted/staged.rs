@@ -8,6 +8,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use argosy_util::error::Message;
+use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
 use rangemap::RangeSet;
@@ -271,6 +272,22 @@ impl StagedFile {
             }
         }
         Ok(())
+    }
+
+    /// Implements [`File::read_resumed`]. The result ends with the chunk that holds `offset`.
+    pub(super) async fn read_resumed(&mut self, offset: u64, length: usize) -> Result<Bytes, StorageError> {
+        let index = chunk_at(offset);
+        let chunk = if let Some(chunk) = self.pending.get(&index) {
+            chunk.clone()
+        } else {
+            let mut block = self.file.read_resumed(block_offset(index), BLOCK_BYTES).await?.to_vec();
+            let is_last = block.len() < BLOCK_BYTES;
+            let opened = self.cipher.open(index, is_last, &mut block);
+            let chunk = opened.map_err(|_| StorageError::Undecryptable(DecryptError::Damaged))?;
+            chunk.to_vec()
+        };
+        let skipped = (offset - chunk_range(index).start) as usize;
+        Ok(chunk.into_iter().skip(skipped).take(length).collect())
     }
 
     /// Writes the background into the gaps within `range`.

@@ -17,7 +17,7 @@ use super::probe::{Probe, remove_abandoned_markers};
 use super::rename::exists;
 use super::request::Claiming;
 use super::tree::Node;
-use super::upload::Uploads;
+use super::upload::{KeyChange, Uploads};
 use super::{Notice, ObjectContext};
 use crate::{
     AttributeChange, Attributes, Backend, Capabilities, CleanupStats, Environment, File, Folder, Location,
@@ -234,7 +234,7 @@ impl Backend for ObjectBackend {
         self.check_empty(&key).await?;
         self.uploads()
             .await?
-            .remove_interrupted(&request.caller, &key, true)
+            .remove_interrupted(&request.caller, &key, KeyChange::FolderRemoved)
             .await;
         client.keep_parent(&key).await?;
         if let Some(object) = namesake {
@@ -298,7 +298,7 @@ impl Backend for ObjectBackend {
                 // A target may have appeared since the lookup.
                 let may_replace = overwrite && caller.authorize(Operation::Overwrite, &renamed.location).is_ok();
                 client.rename_file(&object, &to_key, may_replace).await?;
-                uploads.remove_interrupted(caller, &to_key, false).await;
+                uploads.remove_interrupted(caller, &to_key, KeyChange::Renamed).await;
             }
             Node::Folder(namesake) => {
                 if target.is_some() {

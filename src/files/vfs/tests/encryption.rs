@@ -137,6 +137,24 @@ async fn random_changes_match_a_plain_file() {
 }
 
 #[tokio::test]
+async fn resumed_upload_compares_repeated_data() {
+    let boundary = plain_size(2 * BLOCK_BYTES as u64) as usize;
+    for length in [1, boundary, boundary + 1] {
+        let (_fixture, user) = set_up();
+        let data = content(0, length);
+        assert_eq!(interrupt(&user, user.start_upload("/a", &data).await).await, length);
+        let file = user.open("/a", &appending()).await.unwrap();
+        let last = length - 1;
+        assert_eq!(file.has_stored(0, &data).await, Ok(true));
+        assert_eq!(file.has_stored(last as u64, &[data[last]]).await, Ok(true));
+        assert_eq!(file.has_stored(last as u64, &[!data[last]]).await, Ok(false));
+        file.commit().await.unwrap();
+        let published = user.open("/a", &appending()).await.unwrap();
+        assert_eq!(published.has_stored(0, &data).await, Ok(false));
+    }
+}
+
+#[tokio::test]
 async fn every_manipulation_is_refused() {
     let (fixture, user) = set_up();
     let data = content(0, plain_size(3 * BLOCK_BYTES as u64) as usize);

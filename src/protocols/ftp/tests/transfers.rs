@@ -7,10 +7,22 @@ use argosy_session::CloseReason;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
+use super::client::Client;
 use super::fixture::{Fixture, content};
 
 /// A file size that spans several chunks and is not a multiple of the chunk size.
 const LARGE_FILE_BYTES: u32 = 3_000_003;
+
+/// Leaves a partial upload with the content `0123456789`.
+async fn interrupt_upload(fixture: &Fixture, client: &mut Client, name: &str) {
+    let mut stream = client.start_transfer(&format!("STOR {name}")).await;
+    stream.write_all(b"0123456789").await.unwrap();
+    fixture
+        .wait_until("all received data is written", |fixture| fixture.staged_sizes() == [10])
+        .await;
+    assert_eq!(client.command("ABOR").await.0, 426);
+    assert_eq!(client.reply().await.0, 226);
+}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn upload_and_download_round_trip() {
@@ -92,13 +104,7 @@ async fn upload_that_was_interrupted_after_its_last_byte_does_not_look_complete(
     let fixture = Fixture::plain();
     for name in ["append", "restart", "published", "deleted"] {
         let mut first = fixture.alice().await;
-        let mut stream = first.start_transfer(&format!("STOR {name}")).await;
-        stream.write_all(b"0123456789").await.unwrap();
-        fixture
-            .wait_until("all received data is written", |fixture| fixture.staged_sizes() == [10])
-            .await;
-        assert_eq!(first.command("ABOR").await.0, 426);
-        assert_eq!(first.reply().await.0, 226);
+        interrupt_upload(&fixture, &mut first, name).await;
         assert_eq!(first.command(&format!("SIZE {name}")).await.1, "213 9");
 
         let mut second = fixture.alice().await;
@@ -122,12 +128,28 @@ async fn upload_that_was_interrupted_after_its_last_byte_does_not_look_complete(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn resuming_with_other_data_is_refused_and_changes_nothing() {
+    for (prepare, store) in [("SIZE f", "APPE f"), ("REST 9", "STOR f")] {
+        let fixture = Fixture::plain();
+        let mut client = fixture.alice().await;
+        interrupt_upload(&fixture, &mut client, "f").await;
+        client.command(prepare).await;
+        assert_eq!(client.upload(store, b"other").await, 550);
+        assert_eq!(fixture.read_file("f"), None);
+        assert_eq!(client.command("SIZE f").await.1, "213 9");
+        client.command(prepare).await;
+        assert_eq!(client.upload(store, b"9ab").await, 226);
+        assert_eq!(fixture.read_file("f").unwrap(), b"0123456789ab");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn command_after_abor_finds_upload_interrupted() {
     let fixture = Fixture::plain();
     let mut client = fixture.alice().await;
     for round in 1..=20 {
         let mut stream = client.start_transfer("APPE f").await;
-        stream.write_all(&content(100_001)).await.unwrap();
+        stream.write_all(&vec![b'x'; 100_001]).await.unwrap();
         let is_written = |fixture: &Fixture| fixture.staged_sizes() == [round * 100_000 + 1];
         fixture.wait_until("all received data is written", is_written).await;
         client.send("ABOR\r\nSTAT /\r\nSIZE f").await;
@@ -141,14 +163,7 @@ async fn command_after_abor_finds_upload_interrupted() {
 async fn resuming_truncates_partial_upload_but_not_published_file() {
     let fixture = Fixture::plain();
     let mut client = fixture.alice().await;
-    let mut stream = client.start_transfer("STOR f").await;
-    stream.write_all(b"0123456789").await.unwrap();
-    fixture
-        .wait_until("all received data is written", |fixture| fixture.staged_sizes() == [10])
-        .await;
-    assert_eq!(client.command("ABOR").await.0, 426);
-    assert_eq!(client.reply().await.0, 226);
-    drop(stream);
+    interrupt_upload(&fixture, &mut client, "f").await;
     assert_eq!(client.code("REST 4").await, 350);
     assert_eq!(client.upload("STOR f", b"new").await, 226);
     assert_eq!(fixture.read_file("f").unwrap(), b"0123new");
@@ -163,14 +178,7 @@ async fn ncftp_cannot_continue_partial_upload() {
     let fixture = Fixture::plain();
     let mut client = fixture.alice().await;
     assert_eq!(client.code("CLNT NcFTPPut 3.2.6").await, 200);
-    let mut stream = client.start_transfer("STOR f").await;
-    stream.write_all(b"0123456789").await.unwrap();
-    fixture
-        .wait_until("all received data is written", |fixture| fixture.staged_sizes() == [10])
-        .await;
-    assert_eq!(client.command("ABOR").await.0, 426);
-    assert_eq!(client.reply().await.0, 226);
-    drop(stream);
+    interrupt_upload(&fixture, &mut client, "f").await;
     assert_eq!(client.code("SIZE f").await, 550);
     assert_eq!(client.code("MLST f").await, 550);
     assert_eq!(client.upload("APPE f", b"new").await, 550);

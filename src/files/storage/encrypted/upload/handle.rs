@@ -84,6 +84,11 @@ impl File for Handle {
         self.upload.content().await.read(offset, length).await
     }
 
+    async fn read_resumed(&self, offset: u64, length: usize) -> Result<Bytes, StorageError> {
+        let mut content = self.upload.content().await;
+        content.staged()?.read_resumed(offset, length).await
+    }
+
     async fn write_at(&self, offset: u64, data: Bytes) -> Result<(), StorageError> {
         self.check_writer()?;
         if data.is_empty() {

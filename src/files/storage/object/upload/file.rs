@@ -186,6 +186,12 @@ impl File for UploadFile {
             .await
     }
 
+    async fn read_resumed(&self, offset: u64, length: usize) -> Result<Bytes, StorageError> {
+        self.upload
+            .run(move |writer| Box::pin(writer.read_resumed(offset, length)))
+            .await
+    }
+
     async fn write_at(&self, offset: u64, data: Bytes) -> Result<(), StorageError> {
         let appends = self.appends;
         let result = self

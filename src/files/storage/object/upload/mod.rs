@@ -34,7 +34,7 @@ use futures_util::{StreamExt, TryStreamExt, stream as streams};
 use parking_lot::Mutex;
 
 use self::file::{Upload, UploadFile};
-use self::record::{Record, RecordFile, Stored, random_name};
+use self::record::{Fingerprint, Record, RecordFile, Stored, random_name};
 use self::stream::PartStream;
 use self::writer::{Mode, Status, Writer};
 use super::cache::Lookup;
@@ -61,6 +61,16 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 const RENAME_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a node remembers that an owner has no records, which saves a request for each small upload.
 const ABSENCE_TTL: Duration = Duration::from_secs(2);
+
+/// A change at a key that makes interrupted uploads obsolete.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum KeyChange {
+    /// An upload was published, so the file is certainly a new one.
+    Published,
+    /// A file was renamed to the key. It may be the one that was there before.
+    Renamed,
+    FolderRemoved,
+}
 
 /// The uploads to one storage.
 pub struct Uploads {
@@ -270,7 +280,7 @@ impl Uploads {
 
     /// Removes the owner's interrupted uploads to `key`, which has new content, or into that folder, which is gone.
     /// They would otherwise reappear later. One whose old file was renamed back is kept. Failures are ignored.
-    pub async fn remove_interrupted(&self, caller: &Caller, key: &str, is_folder: bool) {
+    pub async fn remove_interrupted(&self, caller: &Caller, key: &str, change: KeyChange) {
         let removal = async {
             let checked_at = self.absences.lock().get(&caller.owner).copied();
             if checked_at.is_some_and(|time| time.elapsed() < ABSENCE_TTL) {
@@ -282,13 +292,13 @@ impl Uploads {
                 absences.insert(caller.owner.clone(), Instant::now());
                 return Ok(());
             }
-            let prefix = if is_folder {
+            let prefix = if change == KeyChange::FolderRemoved {
                 self.folder_records(caller, key)
             } else {
                 self.file_records(caller, key)
             };
             for mut file in self.records(&prefix).await? {
-                if file.record.is_original_at_target(&self.client).await? {
+                if change == KeyChange::Renamed && file.record.is_original_at_target(&self.client).await? {
                     continue;
                 }
                 if file.record.is_released {
@@ -360,7 +370,7 @@ impl Uploads {
             id: random_name()?,
             target: key.to_owned(),
             replaces: existing.map(|object| object.etag.clone()),
-            original: None,
+            original: existing.map(|object| Fingerprint::of_size(object.size)),
             writer: random_name()?,
             is_kept: request.mounted.storage.spec.keep_partial_uploads,
             updated: self.environment.clock.now(),

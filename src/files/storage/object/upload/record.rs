@@ -21,6 +21,9 @@ use crate::object::client::{Client, ObjectError};
 use crate::object::request::{Claiming, Condition, RawRequest};
 use crate::types::Mark;
 
+/// Stands for a mark that has not been read. The marks of uploads are hexadecimal.
+const UNKNOWN_MARK: &str = "unknown";
+
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Record {
     /// Random. Never shown to a client.
@@ -29,7 +32,7 @@ pub(super) struct Record {
     pub(super) target: String,
     /// The entity tag of the file that was there when the upload started.
     pub(super) replaces: Option<String>,
-    /// Identifies that file after renames. Set when the record is first saved, which most uploads never need.
+    /// Identifies that file after renames. Its mark is read at the first save, which most uploads never need.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) original: Option<Fingerprint>,
     /// A random name of the current writer.
@@ -56,8 +59,22 @@ pub(super) struct Record {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Fingerprint {
     size: u64,
-    /// See [`Current::mark`].
+    /// See [`Current::mark`] and [`UNKNOWN_MARK`].
     mark: String,
+}
+
+impl Fingerprint {
+    /// Returns a fingerprint that matches every object of `size` bytes.
+    pub(super) fn of_size(size: u64) -> Self {
+        Self {
+            size,
+            mark: UNKNOWN_MARK.to_owned(),
+        }
+    }
+
+    fn matches(&self, current: &Current) -> bool {
+        self.size == current.object.size && (self.mark == UNKNOWN_MARK || self.mark == current.mark)
+    }
 }
 
 impl From<Current> for Fingerprint {
@@ -74,6 +91,9 @@ impl From<Current> for Fingerprint {
 pub(super) struct Stored {
     pub(super) parts: Vec<Part>,
     pub(super) part_bytes: u64,
+    /// A copy of the last bytes of the parts, which cannot be read before the upload is complete.
+    #[serde(default, with = "hex", skip_serializing_if = "Vec::is_empty")]
+    pub(super) end_of_parts: Vec<u8>,
     pub(super) tail: Option<Tail>,
 }
 
@@ -98,6 +118,13 @@ pub(super) struct Resumable {
 }
 
 impl Stored {
+    /// Returns the data from `offset` to the end of the parts, if the record has a copy of it.
+    pub(super) fn end_of_parts_from(&self, offset: u64) -> Option<&[u8]> {
+        let length = self.part_bytes.checked_sub(offset).filter(|length| *length > 0)?;
+        let start = self.end_of_parts.len().checked_sub(length as usize)?;
+        Some(&self.end_of_parts[start..])
+    }
+
     pub(super) fn length(&self) -> u64 {
         self.part_bytes + self.tail.as_ref().map_or(0, |tail| tail.length)
     }
@@ -119,13 +146,13 @@ impl Record {
         Ok(original.map(Fingerprint::from))
     }
 
-    /// Returns whether the file that the upload replaces is at the target, even if it was renamed away and back.
+    /// Returns whether the file that the upload replaces may be at the target, even if it was renamed away and back.
     pub(super) async fn is_original_at_target(&self, client: &Client) -> Result<bool, ObjectError> {
-        if self.original.is_none() {
+        let Some(original) = &self.original else {
             return Ok(false);
-        }
+        };
         let current = client.current(&self.target).await?;
-        Ok(current.map(Fingerprint::from) == self.original)
+        Ok(current.is_some_and(|current| original.matches(&current)))
     }
 
     pub(super) fn leaves_mark(&self) -> bool {

@@ -21,6 +21,7 @@ use tokio::time::{Instant, timeout};
 use super::buffer::{MIB, OrderError, PartBuffer, part_size};
 use super::record::{Record, RecordFile, Stored, Tail, random_name};
 use super::requests::{Multipart, Part};
+use crate::encrypted::BLOCK_BYTES;
 use crate::object::budget::MemoryPermit;
 use crate::object::client::{Client, DATA_FOLDER, ObjectError, ObjectVersion, Provider};
 use crate::object::request::{Claiming, RawRequest};
@@ -47,6 +48,13 @@ const LATE_SAVE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// After waiting this long for a part, an upload records the parts before it.
 const SLOW_PART: Duration = Duration::from_secs(1);
 
+/// A part that the bucket has received.
+struct SentPart {
+    part: Part,
+    /// Its last bytes. Empty if the service has copied the part.
+    end: Vec<u8>,
+}
+
 pub(super) struct PartStream {
     client: Arc<Client>,
     clock: Clock,
@@ -62,7 +70,7 @@ pub(super) struct PartStream {
     space: Buffered,
     next_index: usize,
     /// The parts on their way, in order and with their sizes.
-    sending: VecDeque<(u64, JoinHandle<Result<Part, ObjectError>>)>,
+    sending: VecDeque<(u64, JoinHandle<Result<SentPart, ObjectError>>)>,
     saving: Option<JoinHandle<Result<RecordFile, StorageError>>>,
     /// While set, this is saved instead of the data after it, whose checksum has yet to be verified.
     pub(super) verified: Option<Stored>,
@@ -175,7 +183,10 @@ impl PartStream {
             let (upload, index) = self.next_part(range.1).await?;
             let client = self.client.clone();
             let source = source.clone();
-            let copy = async move { client.copy_part(&upload, index, &source, range).await };
+            let copy = async move {
+                let copied = client.copy_part(&upload, index, &source, range).await;
+                copied.map(|part| SentPart { part, end: Vec::new() })
+            };
             self.sending.push_back((range.1, spawn(copy)));
             self.buffer = PartBuffer::new(range.0 + range.1, Vec::new());
             self.used_at = Instant::now();
@@ -346,8 +357,11 @@ impl PartStream {
         let unused: Vec<String> = self.tails.extract_if(.., is_unused).collect();
         let client = self.client.clone();
         self.saving = Some(spawn(async move {
-            if !file.is_saved() && file.record.is_kept {
-                file.record.original = file.record.read_original(&client).await?;
+            if !file.is_saved()
+                && file.record.is_kept
+                && let Some(original) = file.record.read_original(&client).await?
+            {
+                file.record.original = Some(original);
             }
             file.version = file.save(&client, Claiming::Never).await?;
             for key in unused {
@@ -371,6 +385,15 @@ impl PartStream {
     fn part_size(&self) -> Result<usize, StorageError> {
         let too_large = || StorageError::Limit("a file on an object storage must not exceed 1 TiB".into());
         part_size(self.next_index).ok_or_else(too_large)
+    }
+
+    /// Returns how much of the end of `part_bytes` bytes is needed to read the last byte of the content.
+    fn end_length(&self, part_bytes: u64) -> usize {
+        if self.record().header.is_empty() {
+            return 1;
+        }
+        // The last block of an encrypted file can be without content.
+        BLOCK_BYTES + (part_bytes % BLOCK_BYTES as u64) as usize
     }
 
     fn early_bytes(&self) -> usize {
@@ -416,7 +439,9 @@ impl PartStream {
             hash.extend(self.buffer.tail());
         }
         let client = self.client.clone();
+        let end_length = self.end_length(self.buffer.end());
         let data = self.buffer.take_part();
+        let end = data[data.len().saturating_sub(end_length)..].to_vec();
         let mut memory = self.memory.take();
         let early = self.buffer.early.bytes() as u64;
         if early > 0 {
@@ -427,7 +452,8 @@ impl PartStream {
         let send = async move {
             let _memory = memory;
             let _space = space;
-            client.put_part(&upload, index, data).await
+            let sent = client.put_part(&upload, index, data).await;
+            sent.map(|part| SentPart { part, end })
         };
         self.sending.push_back((size, spawn(send)));
         Ok(())
@@ -452,8 +478,13 @@ impl PartStream {
         };
         let part = part.map_err(lost).and_then(|part| part.map_err(data_error));
         // What follows a missing part must never be recorded.
-        let part = part.inspect_err(|_| self.abandon())?;
+        let SentPart { part, end } = part.inspect_err(|_| self.abandon())?;
+        let end_length = self.end_length(self.record().stored.part_bytes + size);
         let stored = &mut self.file.record.stored;
+        // Only a short last part needs the end of the part before it.
+        let missing = end_length.saturating_sub(size as usize);
+        let earlier = &stored.end_of_parts[stored.end_of_parts.len().saturating_sub(missing)..];
+        stored.end_of_parts = [earlier, end.as_slice()].concat();
         stored.parts.push(part);
         stored.part_bytes += size;
         stored.tail = None;

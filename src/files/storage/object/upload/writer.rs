@@ -7,10 +7,10 @@ use argosy_util::error::{Explain, Message};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::Uploads;
 use super::buffer::OrderError;
 use super::requests::Current;
 use super::stream::{PartStream, data_error};
+use super::{KeyChange, Uploads};
 use crate::encrypted::HEADER_BYTES;
 use crate::limits::{FILL_BYTES, MAX_ATTEMPTS};
 use crate::object::client::{ObjectError, ObjectVersion};
@@ -236,6 +236,14 @@ impl Writer {
         Ok(chunk)
     }
 
+    pub(super) async fn read_resumed(&mut self, offset: u64, length: usize) -> Result<Bytes, StorageError> {
+        self.check_open()?;
+        if let Some(data) = self.stream.record().stored.end_of_parts_from(offset) {
+            return Ok(Bytes::copy_from_slice(&data[..length.min(data.len())]));
+        }
+        self.read(offset, length).await.map(Bytes::from)
+    }
+
     pub(super) async fn sync(&mut self) -> Result<(), StorageError> {
         let failure = self.status.lock().failure.clone();
         if self.outcome.is_some() || !self.stream.record().is_kept {
@@ -359,7 +367,8 @@ impl Writer {
         let target = record.target.clone();
         let (removed, _) = tokio::join!(
             self.stream.remove(true),
-            self.uploads.remove_interrupted(&self.caller, &target, false)
+            self.uploads
+                .remove_interrupted(&self.caller, &target, KeyChange::Published)
         );
         if let Err(error) = removed {
             tracing::debug!(%error, "left the record of a published upload to the cleanup");

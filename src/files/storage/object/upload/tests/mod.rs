@@ -299,6 +299,27 @@ async fn check_existing_files(flavor: Flavor) {
         .unwrap();
     node.assert_clean();
     check_renaming_replaced_files(&node).await;
+    check_renaming_before_the_first_save(&node).await;
+}
+
+async fn check_renaming_before_the_first_save(node: &Node) {
+    node.bucket.put("early", b"old content");
+    let upload = node.start("early", "ct", 0, b"new").await;
+    // The uploading client cannot rename the file while it is open.
+    let mut from = node.at("early");
+    from.caller.client = None;
+    let away = node.at("away");
+    node.backend.rename(&from, &away.mounted, false).await.unwrap();
+    upload.release(true).await;
+    node.backend.rename(&away, &from.mounted, false).await.unwrap();
+    let file = node.try_open("early", "a").await.unwrap();
+    let hidden = file.open_result().hidden_upload.unwrap();
+    assert_eq!(hidden.check_first_write(11), Err(StorageError::Interrupted(3)));
+
+    // A complete upload ends the protection, even if it has the same size.
+    let upload = node.start("early", "ct", 0, b"new content").await;
+    publish(upload).await.unwrap();
+    node.assert_clean();
 }
 
 async fn check_renaming_replaced_files(node: &Node) {
@@ -506,6 +527,21 @@ async fn azure_uploads_like_s3() {
     check_existing_files(Flavor::Azurite).await;
     check_resuming(Flavor::Azurite).await;
     check_resuming_by_id_and_cleanup(Flavor::Azurite).await;
+}
+
+#[tokio::test]
+#[ignore = "needs MinIO"]
+async fn last_byte_of_a_resumed_upload_is_readable() {
+    let [node, other] = nodes(Flavor::Minio);
+    for (name, length) in [("small", 10), ("part", PART), ("tail", PART + 1)] {
+        let data = content(length);
+        node.start(name, "ct", 0, &data).await.release(true).await;
+        let file = other.try_open(name, "a").await.unwrap();
+        let last = file.read_resumed(length as u64 - 1, 1).await.unwrap();
+        assert_eq!(last, data[length - 1..], "{name}");
+        publish(file).await.unwrap();
+        node.assert_content(name, &data);
+    }
 }
 
 #[tokio::test]
