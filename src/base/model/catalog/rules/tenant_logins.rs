@@ -4,7 +4,7 @@
 //! changes are not checked: they can add only credentials that they know, and a refusal would confirm a guessed server.
 
 use crate::catalog::apply::Touched;
-use crate::catalog::{Spec, Storage, StorageBackend, StorageLocation, View, Violation};
+use crate::catalog::{Spec, Storage, StorageBackend, View, Violation};
 use crate::ids::Name;
 
 /// Checks an owner's change from `before` to `next`.
@@ -57,12 +57,22 @@ fn secret_versions(storage: &Storage) -> Vec<u32> {
 
 /// Returns whether two storages have the same server and user name, or the same key, which works on any server.
 fn share_login(left: &Storage, right: &Storage) -> bool {
-    let location = right.location();
-    let with_same_root = StorageLocation {
-        path: location.path,
-        ..left.location()
+    let same_user = server_and_user(left).is_some_and(|login| server_and_user(right) == Some(login));
+    let same_key = client_identity(left).is_some_and(|key| client_identity(right) == Some(key));
+    same_user || same_key
+}
+
+/// Returns the address of a remote server in lower case, and the user name.
+fn server_and_user(storage: &Storage) -> Option<(String, Option<&str>)> {
+    let user = storage.remote()?.username.as_deref();
+    let location = storage.location();
+    let server = match (location.server, user) {
+        (Some((host, port)), _) => format!("{}:{port}", host.trim_end_matches('.')),
+        // A password works for every path, so only the URL's authority counts.
+        (None, Some(_)) => location.endpoint?.split('/').nth(2)?.to_owned(),
+        (None, None) => location.endpoint?.to_owned(),
     };
-    with_same_root == location || client_identity(left).is_some_and(|key| client_identity(right) == Some(key))
+    Some((server.to_ascii_lowercase(), user))
 }
 
 /// Returns the SSH public key without its algorithm and comment, or the TLS client certificate.

@@ -46,6 +46,25 @@ fn owner_cannot_give_a_tenant_a_login_from_outside_it() {
 }
 
 #[test]
+fn another_spelling_of_the_server_is_the_same_login() {
+    for (type_name, field, central, given) in [
+        ("ftp", "host", "bank.example", "BANK.example."),
+        ("webdav", "url", "https://bank.example/a", "https://Bank.example/b"),
+    ] {
+        let storage = |tenant: Option<&str>, address: &str| {
+            let password = Secret::new(b"password".to_vec());
+            let spec = json!({
+                "type": type_name, "tenant": tenant, field: address, "username": "us", "password": password, "required": false,
+            });
+            Spec::Storage(serde_json::from_value(spec).unwrap())
+        };
+        let mut fixture = with_tenants(vec![put("other", storage(None, central))]);
+        let outcome = fixture.apply_as_root(put("given", storage(FARM, given)));
+        assert_eq!(outcome, refused(), "{given}");
+    }
+}
+
+#[test]
 fn central_login_cannot_move_into_two_tenants() {
     let central = remote(None, "us", "a");
     let mut fixture = with_tenants(vec![put("given", central.clone()), put("other", central)]);
