@@ -32,7 +32,7 @@ fn exposed_storage(before: &View, next: &View, name: &Name, new: &Storage) -> Op
     let kept = secrets.iter().filter(|secret| old_secrets.contains(secret)).count();
     let gains_secret = kept < secrets.len();
     // The tenant could restore the former server and user name of a secret that has moved.
-    let source = moved.filter(|_| kept > 0);
+    let source = if kept > 0 { moved } else { None };
     if !gains_secret && source.is_none() {
         return None;
     }
