@@ -37,11 +37,18 @@ impl From<SysError> for CliError {
     }
 }
 
+/// How long a thread for blocking calls may be idle.
+///
+/// Tokio wakes these threads in turn. With its default of 10 seconds, a light load keeps every thread of an earlier burst
+/// alive, and each holds about 2 MiB of the allocator's pages.
+const THREAD_KEEP_ALIVE: std::time::Duration = std::time::Duration::from_millis(100);
+
 /// Builds the multi-threaded runtime for the services.
 pub fn runtime() -> Result<tokio::runtime::Runtime, SysError> {
     tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .thread_name("argosy")
+        .thread_keep_alive(THREAD_KEEP_ALIVE)
         .build()
         .map_err(SysError::Runtime)
 }
