@@ -67,15 +67,15 @@ fn compare(view: &View, folders: [(&Name, &VirtualPath); 2]) -> Option<Overlap> 
     let [mounted, other] = folders.map(|(storage, folder)| {
         let spec = &view.storages.get(storage)?.spec;
         let location = spec.location();
-        let root = location.path.split('/').filter(|name| !name.is_empty());
-        let names = root.map(str::as_bytes).chain(folder.components());
+        let names = location.root_names().chain(folder.components());
         let names: Vec<_> = names.map(|name| windows::trim_end(name).to_vec()).collect();
-        Some((&spec.tenant, StorageLocation { path: "", ..location }, names))
+        Some((&spec.tenant, location, names))
     });
     let (tenant, server, mounted) = mounted?;
     let (other_tenant, other_server, other) = other?;
     let mut pairs = mounted.iter().zip(&other);
-    if tenant != other_tenant || server != other_server || !pairs.all(|(left, right)| Mount::may_equal(left, right)) {
+    let is_nested = pairs.all(|(left, right)| Mount::may_equal(left, right));
+    if !is_nested || tenant != other_tenant || !server.has_same_origin(other_server) {
         return None;
     }
     Some(if mounted.len() <= other.len() {
@@ -91,13 +91,8 @@ pub fn physical_key(view: &View, folder: &StoragePath) -> Option<Vec<u8>> {
     let spec = &view.storages.get(&folder.storage)?.spec;
     let location = spec.location();
     let tenant = spec.tenant.as_deref().map_or("", Name::as_str);
-    let mut key = format!("{tenant}\0{}\0", StorageLocation { path: "", ..location }).into_bytes();
-    let root = location
-        .path
-        .split('/')
-        .filter(|name| !name.is_empty())
-        .map(str::as_bytes);
-    for name in root.chain(folder.path.components()) {
+    let mut key = format!("{tenant}\0{}\0", location.origin()).into_bytes();
+    for name in location.root_names().chain(folder.path.components()) {
         key.extend(fold_case(windows::trim_end(name)));
         key.push(b'/');
     }
@@ -127,12 +122,16 @@ pub(crate) fn aliases(view: &View, mount: &Mount) -> Vec<Mount> {
 
 /// Returns the highest folder of the storage at `to` that is within `folder` of the storage at `from`.
 fn translate(folder: &VirtualPath, from: StorageLocation<'_>, to: StorageLocation<'_>) -> Option<VirtualPath> {
-    if (StorageLocation { path: to.path, ..from }) != to {
+    if !from.has_same_origin(to) {
         return None;
     }
     let top = VirtualPath::root();
-    let from_root = VirtualPath::resolve(&top, from.path.as_bytes()).ok()?;
-    let to_root = VirtualPath::resolve(&top, to.path.as_bytes()).ok()?.fold_case();
+    let root_of = |location: StorageLocation<'_>| {
+        let names: Vec<_> = location.root_names().collect();
+        VirtualPath::resolve(&top, &names.join(&b'/')).ok()
+    };
+    let from_root = root_of(from)?;
+    let to_root = root_of(to)?.fold_case();
     let stored = folder.rebase(&top, &from_root)?.fold_case();
     if to_root.is_within(&stored) {
         return Some(top);

@@ -4,7 +4,7 @@
 //! changes are not checked: they can add only credentials that they know, and a refusal would confirm a guessed server.
 
 use crate::catalog::apply::Touched;
-use crate::catalog::{Spec, Storage, StorageBackend, View, Violation};
+use crate::catalog::{Spec, Storage, StorageBackend, StorageLocation, View, Violation};
 use crate::ids::Name;
 
 /// Checks an owner's change from `before` to `next`.
@@ -67,10 +67,9 @@ fn server_and_user(storage: &Storage) -> Option<(String, Option<&str>)> {
     let user = storage.remote()?.username.as_deref();
     let location = storage.location();
     let server = match (location.server, user) {
-        (Some((host, port)), _) => format!("{}:{port}", host.trim_end_matches('.')),
-        // A password works for every path, so only the URL's authority counts.
-        (None, Some(_)) => location.endpoint?.split('/').nth(2)?.to_owned(),
-        (None, None) => location.endpoint?.to_owned(),
+        (None, None) => StorageLocation { path: "", ..location }.to_string(),
+        // A password works for every path, so only the authority counts.
+        _ => location.authority()?,
     };
     Some((server.to_ascii_lowercase(), user))
 }

@@ -115,6 +115,40 @@ fn storages_overlap_only_within_a_tenant() {
 }
 
 #[test]
+fn storages_overlap_however_the_server_is_spelled() {
+    let ftp = |host: &str| json!({"type": "ftp", "host": host});
+    let webdav = |url: &str, root: &str| json!({"type": "webdav", "url": url, "root": root});
+    let s3 = |endpoint: &str| json!({"type": "s3", "endpoint": endpoint, "region": "r", "bucket": "files"});
+    for (first, second, is_same) in [
+        (ftp("a.example"), ftp("A.Example."), true),
+        (ftp("a.example"), ftp("b.example"), false),
+        (ftp("2001:db8::1"), ftp("2001:DB8:0::01"), true),
+        (s3("https://a.example"), s3("https://A.example.:443"), true),
+        (s3("https://a.example"), s3("https://a.example:80"), false),
+        (s3("http://[::1]"), s3("http://[0::1]:80"), true),
+        (webdav("https://a/x", "y"), webdav("https://A", "x/y"), true),
+        (webdav("https://a/x", "y"), webdav("https://a/z", "y"), false),
+    ] {
+        let plain = |spec: &Value| Spec::Storage(serde_json::from_value(spec.clone()).unwrap());
+        let mut fixture = Fixture::new();
+        fixture.commit(put("first", plain(&first)));
+        fixture.commit(put("second", plain(&second)));
+        let view = &fixture.catalog.view;
+        let key = |storage: &str| folders::physical_key(view, &StoragePath::new(&name(storage), &VirtualPath::root()));
+        assert_eq!(key("first") == key("second"), is_same, "{second}");
+
+        let mut fixture = Fixture::with_key(encrypted(first));
+        let outcome = fixture.apply_as_root(put("second", plain(&second)));
+        assert_eq!(outcome != Outcome::Applied, is_same, "{second}: {outcome:?}");
+
+        // The encrypted files stay when their storage is deleted.
+        fixture.commit(delete(Kind::Storage, "vault"));
+        let outcome = fixture.apply_as_root(put("third", plain(&second)));
+        assert_eq!(outcome != Outcome::Applied, is_same, "{second}: {outcome:?}");
+    }
+}
+
+#[test]
 fn key_is_unused_only_after_each_of_its_places_was_searched() {
     let at = |root: &str| encrypted(json!({"root": root}));
     let mut fixture = Fixture::with_key(at("/one"));

@@ -49,7 +49,7 @@ fn owner_cannot_give_a_tenant_a_login_from_outside_it() {
 fn another_spelling_of_the_server_is_the_same_login() {
     for (type_name, field, central, given) in [
         ("ftp", "host", "bank.example", "BANK.example."),
-        ("webdav", "url", "https://bank.example/a", "https://Bank.example/b"),
+        ("webdav", "url", "https://bank.example/a", "https://Bank.example.:443/b"),
     ] {
         let storage = |tenant: Option<&str>, address: &str| {
             let password = Secret::new(b"password".to_vec());

@@ -1,10 +1,9 @@
 //! The `storage` resource.
 
 mod capabilities;
+mod location;
 mod object;
 mod remote;
-
-use std::fmt;
 
 use argosy_util::error::Message;
 use schemars::{JsonSchema, Schema};
@@ -13,6 +12,7 @@ use serde_json::{Map, Value, json};
 use smart_default::SmartDefault;
 
 pub use self::capabilities::{Listings, StorageCapabilities};
+pub use self::location::StorageLocation;
 pub use self::object::*;
 pub use self::remote::*;
 use crate::catalog::{FieldError, KindMetadata, Partner, Ref, Resource, Scanner, Tenant, VaultServer};
@@ -230,56 +230,6 @@ impl PosixStorage {
         }
         self.root = format!("/{}", parts.join("/"));
         Ok(())
-    }
-}
-
-/// Where the files of a storage are. Running uploads and downloads are aborted when it changes, and only then.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-pub struct StorageLocation<'a> {
-    /// The value of the field `type`.
-    pub type_name: &'static str,
-    /// The URL of the service, unless it is the provider's default, or that of a WebDAV or HTTP server.
-    pub endpoint: Option<&'a str>,
-    /// The host and port of an SFTP or FTP server.
-    pub server: Option<(&'a str, u16)>,
-    /// The Azure storage account, or the user name on a remote server. Empty for other types.
-    pub account: &'a str,
-    /// The bucket or container. Empty for other types.
-    pub bucket: &'a str,
-    /// The root folder, or the prefix within the bucket.
-    pub path: &'a str,
-}
-
-impl StorageLocation<'_> {
-    /// Returns whether this is a prefix below that of `outer`, in the same bucket.
-    pub fn is_prefix_below(self, outer: Self) -> bool {
-        let rest = self.path.strip_prefix(outer.path).unwrap_or_default();
-        let is_below = rest.starts_with('/') || (outer.path.is_empty() && !rest.is_empty());
-        let path = outer.path;
-        is_below && !self.bucket.is_empty() && Self { path, ..self } == outer
-    }
-}
-
-/// Writes the root folder, or a URL such as `s3://bucket/prefix`.
-impl fmt::Display for StorageLocation<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let Some((host, port)) = self.server {
-            let at = if self.account.is_empty() { "" } else { "@" };
-            let home = if self.path.starts_with('/') { "" } else { "/~/" };
-            return write!(
-                f,
-                "{}://{}{at}{host}:{port}{home}{}",
-                self.type_name, self.account, self.path
-            );
-        }
-        match (self.endpoint, self.account) {
-            (Some(url), _) if self.bucket.is_empty() => return write!(f, "{url}/{}", self.path),
-            _ if self.bucket.is_empty() => return f.write_str(self.path),
-            (Some(endpoint), _) => write!(f, "{endpoint}/")?,
-            (None, "") => write!(f, "{}://", self.type_name)?,
-            (None, account) => write!(f, "{}://{account}/", self.type_name)?,
-        }
-        write!(f, "{}/{}", self.bucket, self.path)
     }
 }
 

@@ -9,9 +9,8 @@ use crate::path::VirtualPath;
 
 /// A folder, in a form that is the same for all storages that reach it through the same address.
 struct Folder<'a> {
-    /// The server, bucket or file system, without a path.
-    origin: StorageLocation<'a>,
-    /// The names from the origin to the folder.
+    location: StorageLocation<'a>,
+    /// The names from the server, bucket or file system to the folder.
     names: Vec<&'a [u8]>,
     ignores_case: bool,
     /// Whether subfolders are read or written too.
@@ -20,21 +19,10 @@ struct Folder<'a> {
 
 impl<'a> Folder<'a> {
     fn new(storage: &'a Storage, path: &'a VirtualPath, is_recursive: bool) -> Self {
-        let mut origin = storage.location();
-        let root = std::mem::take(&mut origin.path);
-        // The URL of a WebDAV or HTTP server can contain any part of the path.
-        let has_bucket = !origin.bucket.is_empty();
-        let url = origin.endpoint.take_if(|_| !has_bucket);
-        if url.is_some() {
-            origin.type_name = "http";
-        }
-        let start = [url.unwrap_or_default(), root]
-            .into_iter()
-            .flat_map(|text| text.split('/'));
-        let start = start.filter(|name| !name.is_empty()).map(str::as_bytes);
+        let location = storage.location();
         Self {
-            origin,
-            names: start.chain(path.components()).collect(),
+            location,
+            names: location.root_names().chain(path.components()).collect(),
             ignores_case: storage.ignores_case(),
             is_recursive,
         }
@@ -45,7 +33,7 @@ impl<'a> Folder<'a> {
             a == b || ((self.ignores_case || other.ignores_case) && a.eq_ignore_ascii_case(b))
         };
         let reaches = |outer: &Self, inner: &Self| outer.is_recursive || outer.names.len() >= inner.names.len();
-        self.origin == other.origin
+        self.location.has_same_origin(other.location)
             && self.names.iter().zip(&other.names).all(is_same)
             && reaches(self, other)
             && reaches(other, self)
