@@ -1,6 +1,6 @@
 # Garage for compose.yaml. Its own image has no shell, which garage-start needs. Garage is licensed under the AGPL.
 
-ARG GARAGE=docker.io/dxflrs/garage:v2.2.0@sha256:45a61ce3f7c9c24fc23d9ed2b09b27ed560ab87b34605d175d5c588f539c24e4
+ARG GARAGE=docker.io/dxflrs/garage:v2.5.0@sha256:677e5b758e4425a325b811c425c026bf35a4bf42f7ddbaa773de3f4fd779a5a5
 ARG BASE=docker.io/library/busybox:1.37.0@sha256:bdf57e528e45e4433820e045b29b4597825a1c9e38353532d90a01445013f82e
 
 FROM ${GARAGE} AS garage
