@@ -3,9 +3,14 @@
 import itertools
 import re
 import runpy
+import subprocess
+import sys
+import tempfile
+import types
 from pathlib import Path
 
-plan = runpy.run_path(str(Path(__file__).parents[2] / "ansible/plugins/filter/plan.py"))["plan"]
+REPOSITORY = Path(__file__).resolve().parents[2]
+plan = runpy.run_path(str(REPOSITORY / "ansible/plugins/filter/plan.py"))["plan"]
 
 ADDRESSES = {"peer_address": "peer", "admin_address": "admin"}
 EMPTY = {"node": None, "addresses": ADDRESSES, "foreign": [], "moved": False, "stranded": False, "removed": None}
@@ -97,7 +102,7 @@ def garage(states, members=None, **changes):
 
     def add(host, state):
         own = {"id": host, "members": members, "has_secret": True, "has_blocks": True} if members else NO_GARAGE
-        own = {"address": host, "old_address": host, "moved": False, "secret_digest": "x", **own}
+        own = {"address": host, "old_address": host, "moved": False, "secret_digest": "x", "unsupported": False, **own}
         return {**state, "garage": {"zone": host, "copying": False, "has_storage": False, **own, **changes.get(host, {})}}
 
     return [add(host, state) if "node" in state else state for host, state in zip("abc", states)]
@@ -133,6 +138,14 @@ check("upgrade", garage(ALL, layout(down="c")), "Garage is down on c", version="
 check("upgrade", garage(ALL, layout(), b={"copying": True}), "has not finished", version="2")
 check("upgrade", garage([A, B, {**C, "upgrade": {"standby": False}}], layout(down="c")), {"upgrade": "c"}, version="1")
 check("replace_node", garage([*DEGRADED, EMPTY], layout(), b={"secret_digest": "y"}), "different secrets", target="c")
+
+# An unsupported Garage can be repaired and upgraded, although it degrades the cluster.
+OLD = {"unsupported": True}
+UNWRITABLE = [node(name, status(problems=["replicated is unwritable"])) for name in "abc"]
+check("install", garage(ALL, layout(), b=OLD), "Garage on b is not known to be 2.3 or later")
+check("upgrade", garage(UNWRITABLE, layout(), b=OLD, c=OLD), {"upgrade_garage": "bc", "upgrade": "bca"}, version="2")
+check("upgrade", garage(UNWRITABLE, layout()), "degraded", version="2")
+check("replace_node", garage(ALL, layout(down="a"), a=NO_GARAGE, b=OLD), {"start": "a", "garage": "bca"}, target="a")
 
 # A changed address is applied, or refused with the name of the playbook that applies it.
 MOVED = {"moved": True, "stranded": True}
@@ -192,6 +205,44 @@ check("recover", [node("a", None), UNREACHABLE, UNREACHABLE], {"recover": "a"}, 
 check("restore", garage([EMPTY] * 3, layout()), {"create": "a", "join": "bc", "garage": "abc"}, target="new")
 check("restore", [{**PAIR[0], "restore": "new"}, PAIR[1], EMPTY], {"start": "ab", "join": "c"}, target="new")
 check("restore", [{**A, "restore": "new"}, B, C], {"start": "abc"}, target="new")
+
+# A rotation continues from any mix of secrets, keeps a quorum, and gives nothing to a stolen host.
+SILENT = {"members": None}
+for states, expected in (
+    (garage(ALL, layout(down="b"), b={"secret_digest": "y"}), {"rotate": "abc"}),
+    (garage(ALL, layout(), a=SILENT, b=SILENT, c=SILENT), {"rotate": "abc"}),
+    (garage([*PAIR, EXCLUDED], layout()), {"rotate": "ab"}),
+    (garage([*PAIR, EMPTY], layout(down="c"), c=NO_GARAGE), {"rotate": "ab"}),
+    (garage([*PAIR, UNREACHABLE], layout()), "cannot inspect c"),
+    (garage([*PAIR, node("c", None)], layout()), "must not get the new secret"),
+    (garage([A, B, EXCLUDED], layout()), "argosy node remove c"),
+    (garage([*PAIR, EXCLUDED], layout("abcd")), "no quorum"),
+    (garage([A, EXCLUDED, EXCLUDED], layout()), "no quorum"),
+):
+    check("rotate_garage_secrets", states, expected)
+
+
+def check_garage_versions():
+    """The playbooks and the Compose file accept the same versions."""
+    for name in ("ansible_collections", "ansible_collections.argosy", "ansible_collections.argosy.cluster"):
+        sys.modules[name] = types.ModuleType(name)
+        sys.modules[name].__path__ = [str(REPOSITORY / "ansible")]
+    version_problem = runpy.run_path(str(REPOSITORY / "ansible/plugins/module_utils/garage.py"))["version_problem"]
+    script = (REPOSITORY / "packaging/container/garage-start").read_text()
+    script = script[: script.index("cd /srv/garage")]
+
+    accepted = ["v2.3.0", "cargo:2.5.0", "git:v2.3.0-12-gabc", "v2.10.1", "v3.0.0"]
+    refused = ["v2.2.0", "cargo:2.2.9", "git:v2.2.0-99-gabc", "v1.30.0", "git:23647ad-modified", "3a5b7c9", "unknown", ""]
+    with tempfile.TemporaryDirectory() as folder:
+        program = Path(folder, "garage")
+        program.touch(0o700)
+        for version in accepted + refused:
+            program.write_text(f"#!/bin/sh\necho 'garage {version} [features: sqlite]'\n")
+            container = subprocess.run(["sh", "-c", script], env={"PATH": f"{folder}:/usr/bin:/bin"}, capture_output=True)
+            assert bool(version_problem(program)) == bool(container.returncode) == (version in refused), version
+
+
+check_garage_versions()
 
 
 def damaged_clusters():

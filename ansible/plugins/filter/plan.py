@@ -24,6 +24,7 @@ _value:
     - C(garage) lists the hosts that run Garage, starting with the one that changes its layout. C(zones) has their zones.
     - C(move) lists the hosts that get new addresses, in order. C(move_node) and C(move_garage) say what is restarted there.
     - C(garage_peers) has the Garage nodes to connect after the restart on each host. C(garage_addresses) has their addresses.
+    - C(upgrade_garage) lists the hosts whose Garage is unsupported, and C(rotate) those that get a new RPC secret.
     - C(checks) has the arguments of M(argosy.cluster.preflight) for each host.
   type: dict
 """
@@ -49,11 +50,13 @@ class Survey:
         self.members = {node["name"]: node for node in self.status["nodes"]} if self.status else {}
         self.garages = {host: state["garage"] for host, state in self.known.items() if state.get("garage")}
         self.moved_garages = [host for host, state in self.garages.items() if state["moved"]]
+        self.unsupported_garages = [host for host, state in self.garages.items() if state["unsupported"]]
         # A node that is no longer a member can only be replaced.
         self.moved_nodes = [host for host, state in self.nodes.items() if state["moved"] and self.may_be_member(host)]
 
     def check_inspected(self, action):
-        missing = self.failed + (self.unreachable if action in ("install", "add_node", "restore", "upgrade") else [])
+        needs_all = action in ("install", "add_node", "restore", "upgrade", "rotate_garage_secrets")
+        missing = self.failed + (self.unreachable if needs_all else [])
         if missing:
             raise Refusal(f"cannot inspect {', '.join(missing)}; correct the error above, or exclude it with --limit")
 
@@ -187,7 +190,8 @@ def plan_upgrade(survey, version):
     # The node of an interrupted upgrade may be down. Each node checks the cluster again before it is drained.
     if not resumed:
         survey.member()
-        if survey.status["state"] != "healthy":
+        # An unsupported Garage degrades the cluster until the upgrade has replaced it.
+        if survey.status["state"] != "healthy" and not survey.unsupported_garages:
             raise Refusal(f"the cluster is degraded: {'; '.join(survey.status['problems'])}")
     outdated = [host for host, state in nodes.items() if state["version"] != version or state["needs_restart"]]
     # The leader is last, so that leadership moves only once.
@@ -249,7 +253,7 @@ def check_garage_secrets(states):
             groups.setdefault(state["secret_digest"], []).append(host)
     if len(groups) > 1:
         hosts = " and ".join(f"[{', '.join(group)}]" for group in groups.values())
-        raise Refusal(f"{hosts} have different secrets in /etc/garage.secret; copy the right file, and restart Garage there")
+        raise Refusal(f"{hosts} have different secrets in /etc/garage.secret; finish rotate_garage_secrets, or copy the right file and restart Garage")
 
 
 def garage_members(survey, states):
@@ -269,9 +273,32 @@ def garage_members(survey, states):
     return {}
 
 
+def plan_rotation(survey):
+    """Plans new secrets for Garage. After an interruption, its nodes may have different secrets or may not respond."""
+    hosts = [host for host, state in survey.garages.items() if state["id"]]
+    members = next((state["members"] for state in survey.garages.values() if state["members"]), {})
+    absent_zones = {member["zone"] for host, member in members.items() if host not in hosts}
+    if len(hosts) < 2 or len(absent_zones) > 1:
+        raise Refusal("Garage would have no quorum; include all its hosts, except those of at most one site")
+
+    for host in survey.unknown:
+        if host in survey.members and not survey.members[host].get("unreachable"):
+            raise Refusal(f"{host} is excluded, but its node would get the new keys; include it, or run `argosy node remove {host}`")
+    for host in hosts:
+        if host in survey.nodes and not survey.may_be_member(host):
+            raise Refusal(f"the node on {host} was removed, so it must not get the new secret; exclude it with --limit")
+
+    member = next((host for host in survey.with_quorum if host in hosts), None)
+    if not member:
+        raise Refusal("no node on a host with Garage has a quorum; start the nodes")
+
+    peers = ["{id}@{address}".format(**survey.garages[host]) for host in hosts]
+    return {"member": member, "rotate": hosts, "garage_peers": {member: peers}}
+
+
 def plan_garage(survey, action, target, accept_loss):
     states = dict(survey.garages)
-    if not states or action in ("configure", "backup", "recover", "change_address"):
+    if not states or action in ("configure", "backup", "recover", "change_address", "rotate_garage_secrets"):
         return {}
     if len(states) < len(survey.known):
         raise Refusal("set argosy_garage_binary for all hosts in the group `argosy`")
@@ -293,7 +320,12 @@ def plan_garage(survey, action, target, accept_loss):
         # Garage has no address for a node that is down.
         addresses = {host: states.get(host, member)["address"] for host, member in members.items()}
         peers = [f"{members[host]['id']}@{address}" for host, address in addresses.items()]
-        return {"garage_peers": dict.fromkeys(states, peers)}
+        return {"garage_peers": dict.fromkeys(states, peers), "upgrade_garage": survey.unsupported_garages}
+
+    # The other playbooks must work, because an upgrade needs all members.
+    if action == "install" and members and survey.nodes and survey.unsupported_garages:
+        hosts = ", ".join(survey.unsupported_garages)
+        raise Refusal(f"Garage on {hosts} is not known to be 2.3 or later; name a newer one in argosy_garage_binary, and run the upgrade playbook")
 
     new = [host for host, state in states.items() if host not in members or members[host]["id"] != state["id"]]
     lost = [host for host in new if host in members]
@@ -358,10 +390,11 @@ def plan(states, action, target="", version="", learners=(), accept_loss=False):
         "recover": lambda: plan_recovery(survey, target),
         "upgrade": lambda: plan_upgrade(survey, version),
         "change_address": lambda: plan_move(survey),
+        "rotate_garage_secrets": lambda: plan_rotation(survey),
         "configure": lambda: {"member": survey.member()},
         "backup": lambda: {"member": survey.member()},
     }
-    names = ("create", "start", "join", "remove", "recover", "upgrade", "garage", "move", "move_node", "move_garage")
+    names = ("create", "start", "join", "remove", "recover", "upgrade", "upgrade_garage", "garage", "move", "move_node", "move_garage", "rotate")
     result = {step: [] for step in names}
     try:
         survey.check_inspected(action)

@@ -2,6 +2,7 @@
 
 import hashlib
 import json
+import re
 from pathlib import Path
 
 from ansible_collections.argosy.cluster.plugins.module_utils import network, node
@@ -10,7 +11,10 @@ PROGRAM = Path("/usr/local/bin/garage")
 CONFIG = Path("/etc/garage.toml")
 SECRET = Path("/etc/garage.secret")
 DATA = Path("/var/lib/garage")
+PTRACE_SCOPE = Path("/proc/sys/kernel/yama/ptrace_scope")
 RPC_PORT = 3901
+# Earlier versions acknowledge a block that they have failed to write.
+MIN_VERSION = (2, 3)
 # The name of the storage in Argosy.
 STORAGE = "replicated"
 # Time limit of one request, in seconds.
@@ -21,7 +25,13 @@ def api(operation, request=None, peer=None):
     """Calls the admin API of this host's node, or of `peer` (ID@ADDRESS), over Garage's encrypted RPC port."""
     target = ["--rpc-host", peer, "--rpc-secret-file", SECRET] if peer else []
     command = [PROGRAM, *target, "json-api", operation, "-"]
-    return json.loads(node.run(command, stdin=json.dumps(request), timeout=REQUEST_TIMEOUT).stdout)
+    try:
+        return json.loads(node.run(command, stdin=json.dumps(request), timeout=REQUEST_TIMEOUT).stdout)
+    except node.NodeError as error:
+        # An operation accepts only null until a version gives it optional parameters, and then only an object.
+        if request is None and "invalid type: null" in str(error):
+            return api(operation, {}, peer)
+        raise
 
 
 def on_node(node_id, operation, request=None):
@@ -30,6 +40,21 @@ def on_node(node_id, operation, request=None):
     if response["error"]:
         raise node.NodeError(f"{operation} failed: {response['error']}")
     return response["success"][node_id]
+
+
+def version_problem(program):
+    """Returns why a program is not a supported Garage, or None."""
+    try:
+        output = node.run([program, "--version"]).stdout
+    except node.NodeError as error:
+        return f"does not run on this machine: {error}"
+
+    found = re.match(r"garage (?:git:|cargo:)?v?(\d+)\.(\d+)\.\d", output)
+    if not found:
+        return f"does not report a version of Garage, but `{output.partition('[')[0].strip()}`"
+    if (int(found[1]), int(found[2])) < MIN_VERSION:
+        return f"is Garage {found[1]}.{found[2]}, which loses files on a full disk"
+    return None
 
 
 def own_id():
@@ -95,6 +120,8 @@ def state(argosy_responds, address):
     return {
         "id": own_id(),
         "members": layout,
+        "unsupported": bool(own_id() and PROGRAM.exists() and version_problem(PROGRAM)),
+        "ptrace_scope": int(node.read_file(PTRACE_SCOPE) or 0),
         "address": address,
         "old_address": configured,
         "moved": bool(configured and (configured != address or node.record("garage-address"))),

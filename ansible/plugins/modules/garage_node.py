@@ -21,7 +21,8 @@ options:
       - C(restarted) does nothing if the node has the program and the files already.
       - C(moved) restarts the installed program with the files, which have a new address.
       - C(settled) waits until the node reports the C(hosts) as healthy after one has moved.
-    choices: [started, restarted, moved, settled, absent]
+      - C(rekeyed) restarts the node with another C(secret), and C(connected) waits until the C(peers) reach each other.
+    choices: [started, restarted, moved, settled, rekeyed, connected, absent]
     required: true
   program: {description: The program to install., type: path}
   files: {description: The text of each configuration file by its path., type: dict}
@@ -36,7 +37,7 @@ capacity: {description: The size of its file system in bytes., type: int, return
 """
 
 OPTIONS = {
-    "state": {"choices": ["started", "restarted", "moved", "settled", "absent"], "required": True},
+    "state": {"choices": ["started", "restarted", "moved", "settled", "rekeyed", "connected", "absent"], "required": True},
     "program": {"type": "path"},
     "files": {"type": "dict"},
     "peers": {"type": "list", "elements": "str", "default": []},
@@ -122,6 +123,23 @@ def settle(module):
     return {"changed": False}
 
 
+def rekey(module):
+    if not module.check_mode:
+        # No other user may open the temporary file.
+        os.umask(0o077)
+        node.write_file(garage.SECRET, module.params["secret"])
+
+        node.run(["systemctl", "restart", "garage"])
+        wait_for_start()
+    return {"changed": True}
+
+
+def connect(module):
+    if not module.check_mode:
+        garage.connect(module.params["peers"])
+    return {"changed": False}
+
+
 def check_successor(params):
     """Fails unless the new program accepts the new settings and can talk to the running node."""
     with tempfile.NamedTemporaryFile("w", encoding="utf-8") as config:
@@ -132,7 +150,8 @@ def check_successor(params):
 
 
 def restart(module):
-    changed = node.record("garage") != digest(module.params)
+    # Someone may have replaced the installed program.
+    changed = node.record("garage") != digest(module.params) or bool(garage.version_problem(garage.PROGRAM))
     is_running = changed and not status_error()
     if is_running and Path(module.params["program"]).exists():
         check_successor(module.params)
@@ -163,7 +182,8 @@ def delete(module):
 
 
 def converge(module):
-    step = {"started": start, "restarted": restart, "moved": move, "settled": settle, "absent": delete}[module.params["state"]]
+    steps = {"started": start, "restarted": restart, "moved": move, "settled": settle, "rekeyed": rekey, "connected": connect, "absent": delete}
+    step = steps[module.params["state"]]
     if module.check_mode:
         return step(module)
     with node.exclusive():

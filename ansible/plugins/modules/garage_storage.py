@@ -14,11 +14,14 @@ options:
   addresses: {description: The RPC address of each host. Garage may report an old one., type: dict, required: true}
   failover: {description: Let each node use the S3 and admin ports of the other hosts too., type: bool, required: true}
   restore: {description: Do the same for each other storage on this Garage whose key it lacks., type: bool, default: false}
+  rotate: {description: Only replace the key and the token of each storage on this Garage., type: bool, default: false}
 """
 
 BUCKET = "files"
 # The name of the access key and of the admin tokens.
 KEY = "argosy"
+# The name of a key that a rotation will delete, even if it is interrupted and repeated.
+RETIRED_KEY = "retired by argosy"
 S3_PORT = 3900
 ADMIN_PORT = 3903
 # The limit of the field in Argosy.
@@ -28,6 +31,7 @@ OPTIONS = {
     "failover": {"type": "bool", "required": True},
     "addresses": {"type": "dict", "required": True},
     "restore": {"type": "bool", "default": False},
+    "rotate": {"type": "bool", "default": False},
 }
 
 
@@ -35,14 +39,27 @@ def has_key(spec):
     return any(key["id"] == spec.get("access_key_id") for key in garage.api("ListKeys"))
 
 
+def has_bucket(spec):
+    return any(spec["bucket"] in bucket["globalAliases"] for bucket in garage.api("ListBuckets"))
+
+
+def key_name(storage):
+    return KEY if storage == garage.STORAGE else f"{KEY} storage {storage}"
+
+
 def access_key(storage, spec):
     """Returns the key of a storage. If Garage lacks it, creates the bucket and a key for nothing else."""
     # An administrator may have replaced a key that has leaked.
     if has_key(spec):
         return garage.api("GetKeyInfo", {"id": spec["access_key_id"], "showSecretKey": True})
-    if not any(spec["bucket"] in bucket["globalAliases"] for bucket in garage.api("ListBuckets")):
+    if not has_bucket(spec):
         garage.api("CreateBucket", {"globalAlias": spec["bucket"]})
-    name = KEY if storage == garage.STORAGE else f"{KEY} storage {storage}"
+    return named_key(storage, spec)
+
+
+def named_key(storage, spec):
+    """Returns the key that is named after a storage. Creates it if necessary."""
+    name = key_name(storage)
     key_id = next((key["id"] for key in garage.api("ListKeys") if key["name"] == name), None)
     key_id = key_id or garage.api("CreateKey", {"name": name})["accessKeyId"]
     key = garage.api("GetKeyInfo", {"id": key_id, "showSecretKey": True})
@@ -72,6 +89,18 @@ def open_hosts(addresses):
             yield host, address
 
 
+def apply(stored, spec, key):
+    """Saves the spec of a storage with a key and a new token."""
+    spec = {**spec, "access_key_id": key["accessKeyId"], "secret_access_key": key["secretAccessKey"]}
+    if spec.get("garage"):
+        spec["garage"] = {**spec["garage"], "admin_token": create_token()}
+
+    # The precondition protects a change that was made after the storage was read.
+    name = {"kind": "storage", "name": stored["name"]}
+    document = {"objects": [{**name, "spec": spec}], "expected": [{**name, "revision": stored["revision"]}]}
+    node.argosy("apply", "--file", "-", stdin=json.dumps(document))
+
+
 def connect(stored, hosts):
     """Gives a storage the key, the token and the endpoints of this Garage. Returns whether that has changed it."""
     current = stored["spec"]
@@ -83,16 +112,44 @@ def connect(stored, hosts):
     spec["garage"] = {**(current.get("garage") or {}), "admin_endpoints": admin_endpoints[:MAX_ADMIN_ENDPOINTS]}
     changed = spec != current or not spec["garage"].get("admin_token_set") or not has_token()
     if changed:
-        spec["secret_access_key"] = key["secretAccessKey"]
-        spec["garage"]["admin_token"] = create_token()
-        # The precondition protects a change that was made after the storage was read.
-        name = {"kind": "storage", "name": stored["name"]}
-        document = {"objects": [{**name, "spec": spec}], "expected": [{**name, "revision": stored["revision"]}]}
-        node.argosy("apply", "--file", "-", stdin=json.dumps(document))
+        apply(stored, spec, key)
     return changed
 
 
+def rotate(module):
+    """Gives each storage a new key and token, and then deletes the old ones. The storages work after every step."""
+    storages = [stored for stored in node.query("storage", "list") if has_key(stored["spec"])]
+    for stored in storages:
+        if not has_bucket(stored["spec"]):
+            raise node.NodeError(f"the bucket of the storage {stored['name']} has no global name; add it with `garage bucket alias`")
+
+    used_ids = {stored["spec"]["access_key_id"] for stored in storages}
+    names = {RETIRED_KEY, *(key_name(stored["name"]) for stored in storages)}
+    keys = garage.api("ListKeys")
+    old_keys = [key for key in keys if key["id"] in used_ids or key["name"] in names]
+    tokens = garage.api("ListAdminTokens")
+    old_tokens = [token for token in tokens if token["name"] == KEY]
+
+    for key in old_keys:
+        garage.api("UpdateKey", {"id": key["id"], "body": {"name": RETIRED_KEY}})
+    for stored in storages:
+        apply(stored, stored["spec"], named_key(stored["name"], stored["spec"]))
+
+    for key in old_keys:
+        garage.api("DeleteKey", {"id": key["id"]})
+    for token in old_tokens:
+        garage.api("DeleteAdminToken", {"id": token["id"]})
+
+    if others := [f"{item['name']!a} ({item['id']})" for item in keys + tokens if item not in old_keys + old_tokens]:
+        module.warn(f"these keys and admin tokens of Garage are still valid; replace or delete them: {', '.join(others)}")
+    return {"changed": True}
+
+
 def converge(module):
+    if module.params["rotate"]:
+        with node.exclusive():
+            return rotate(module)
+
     spec = {"type": "s3", "endpoint": f"http://127.0.0.1:{S3_PORT}", "region": "garage", "bucket": BUCKET}
     storages = {item["name"]: item for item in node.query("storage", "list", "--local")}
     own = storages.pop(garage.STORAGE, {"name": garage.STORAGE, "spec": spec, "revision": 0})

@@ -4,7 +4,7 @@ import shutil
 from pathlib import Path
 
 from ansible.module_utils.basic import AnsibleModule
-from ansible_collections.argosy.cluster.plugins.module_utils import network, node
+from ansible_collections.argosy.cluster.plugins.module_utils import garage, network, node
 
 DOCUMENTATION = """
 module: preflight
@@ -15,7 +15,7 @@ options:
   package: {description: A package on the host that must be installable., type: path}
   version: {description: The version that the package must have., type: str}
   cluster_versions: {description: The package must not be older than all of these., type: list, elements: str, default: []}
-  garage: {description: A program on the host that must be Garage., type: path}
+  garage: {description: A program on the host that must be a supported Garage., type: path}
   needs_space: {description: Whether a node will be created or recovered., type: bool, default: false}
   own: {description: Addresses with ports that must belong to the host., type: list, elements: str, default: []}
   unused: {description: Addresses with ports on which nothing may listen., type: list, elements: str, default: []}
@@ -80,10 +80,8 @@ def is_half_installed():
 
 
 def garage_problems(program):
-    try:
-        node.run([program, "json-api", "--help"])
-    except node.NodeError as error:
-        yield f"argosy_garage_binary is not Garage 2 for this machine: {error}"
+    if problem := garage.version_problem(program):
+        yield f"argosy_garage_binary {problem}; use release 2.3 or later from https://garagehq.deuxfleurs.fr/download/ (2.5.0 is tested)"
     yield from space_problems(Path("/usr/local/bin"), Path(program).stat().st_size)
 
 

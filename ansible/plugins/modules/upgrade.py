@@ -11,7 +11,11 @@ short_description: Drain an Argosy node for an upgrade, or restart it afterwards
 description: Records on the host whether the node was a standby, so that an interrupted upgrade can resume.
 author: The Argosy authors
 options:
-  step: {description: The step before or after installing the package., type: str, choices: [drain, restart], required: true}
+  step:
+    description: The step before or after installing the package. C(wait) only waits for a healthy cluster.
+    type: str
+    choices: [wait, drain, restart]
+    required: true
   version: {description: The version of the new package., type: str, required: true}
   allow_downgrade: {description: Accept a lower version., type: bool, default: false}
   allow_outage: {description: Drain the node even if no other node serves clients., type: bool, default: false}
@@ -22,7 +26,7 @@ options:
 """
 
 OPTIONS = {
-    "step": {"choices": ["drain", "restart"], "required": True},
+    "step": {"choices": ["wait", "drain", "restart"], "required": True},
     "version": {"required": True},
     "allow_downgrade": {"type": "bool", "default": False},
     "allow_outage": {"type": "bool", "default": False},
@@ -91,6 +95,11 @@ def restart(params, name):
 
 
 def upgrade(module):
+    if module.params["step"] == "wait":
+        if not module.check_mode:
+            node.wait_for("a healthy cluster", lambda: problems(node.status()))
+        return {"changed": False}
+
     name = node.identity()["name"]
     is_drain = module.params["step"] == "drain"
     if module.check_mode:

@@ -46,7 +46,7 @@ argument_specs:
           type: str
           default: ""
         argosy_garage_binary:
-          description: The program of Garage, as a path on the control node or a URL. If set, every host runs Garage.
+          description: Garage 2.3 or later, as a path on the control node or a URL. If set, every host runs Garage.
           type: str
           default: ""
         argosy_garage_checksum:
@@ -192,6 +192,10 @@ argument_specs:
         description: Accept a package with a lower version.
         type: bool
         default: false
+
+  rotate_garage_secrets:
+    short_description: Replace Garage's RPC secret, and the access keys and admin tokens of the storages
+    options: {}
 
   backup:
     short_description: Save an encrypted backup on the control node

@@ -41,6 +41,13 @@
   loop: "{{ ['argosy_haproxy', 'argosy_gateway', 'argosy_prometheus'] | select('in', groups) | map('extract', groups) | flatten | unique }}"
   when: inventory_hostname in argosy_plan.create
 
+- name: Provide and check Garage's program
+  ansible.builtin.import_tasks: stage_garage.yml
+  when: >-
+    (argosy_action == 'upgrade' and argosy_garage_binary != '')
+    or (argosy_action != 'change_address' and inventory_hostname in argosy_plan.garage)
+  any_errors_fatal: true
+
 - name: Prepare the machines
   ansible.builtin.import_tasks: machine.yml
   when: argosy_action in ['install', 'add_node', 'replace_node', 'change_address', 'restore']

@@ -3,7 +3,6 @@
   argosy.cluster.preflight:
     package: "{{ argosy_staged_package if argosy_needs_package | default(false) else omit }}"
     version: "{{ argosy_version if argosy_needs_package | default(false) else omit }}"
-    garage: "{{ argosy_staged_garage if argosy_needs_garage | default(false) else omit }}"
     cluster_versions: "{{ argosy_plan.checks[inventory_hostname].cluster_versions }}"
     needs_space: "{{ argosy_plan.checks[inventory_hostname].needs_space }}"
     unused: "{{ argosy_plan.checks[inventory_hostname].unused }}"

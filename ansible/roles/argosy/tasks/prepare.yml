@@ -3,15 +3,10 @@
 - name: Prepare the hosts
   any_errors_fatal: true
   vars:
-    argosy_needs_garage: "{{ inventory_hostname in argosy_plan.garage }}"
     argosy_needs_package: >-
       {{ inventory_hostname in argosy_plan.create + argosy_plan.join
          or (inventory_hostname in argosy_plan.start and argosy_state.version is none) }}
   block:
-    - name: Copy or download Garage
-      ansible.builtin.import_tasks: stage_garage.yml
-      when: argosy_needs_garage
-
     - name: Copy the package
       ansible.builtin.import_tasks: stage_package.yml
       when: argosy_needs_package

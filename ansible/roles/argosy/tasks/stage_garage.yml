@@ -13,3 +13,7 @@
     dest: "{{ argosy_staged_garage }}"
     mode: "0755"
   when: argosy_garage_binary is url
+
+- name: Check the version of Garage
+  argosy.cluster.preflight:
+    garage: "{{ argosy_staged_garage }}"
