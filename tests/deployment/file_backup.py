@@ -85,6 +85,7 @@ class Site:
             rpc_public_addr = "127.0.0.1:3901"
             rpc_secret = "{os.urandom(32).hex()}"
             s3_api = {{ s3_region = "garage", api_bind_addr = "127.0.0.1:3900" }}
+            admin = {{ api_bind_addr = "127.0.0.1:3903" }}
         """)
         argosy(f"{create} {NODE_FLAGS}", input=PASSPHRASE)
         with open(WORK / "servers.log", "ab") as log:
@@ -94,6 +95,7 @@ class Site:
         run("garage", "layout", "assign", "-z", "a", "-c", "1G", run("garage", "node", "id", "-q")[:16])
         run("garage", "layout", "apply", "--version", "1")
         key = storages.garage("CreateKey", {"name": "argosy"})
+        token = run("garage", "admin-token", "create", "--quiet", "--scope", "GetClusterStatus", "argosy").strip()
         eventually("the node", lambda: argosy("storage list -o json"))
         for name in STORAGES:
             location = {"root": str(SITE / name), "reserve": "1MB"}
@@ -102,6 +104,7 @@ class Site:
                 run("garage", "bucket", "allow", "--read", "--write", name, "--key", "argosy")
                 location = {"type": "s3", "endpoint": storages.GARAGE_ENDPOINT, "region": "garage", "bucket": name}
                 location |= {"access_key_id": key["accessKeyId"], "secret_access_key": key["secretAccessKey"]}
+                location |= {"garage": {"admin_endpoints": ["http://127.0.0.1:3903"], "admin_token": token}}
                 location |= {"prefix": "some/prefix"} if "sealed" in name else {}
             item = {"kind": "storage", "name": name, "spec": {**location, "encryption": {"enabled": "sealed" in name}}}
             # A restored node changes the storage too, when it encrypts the secrets again.
@@ -212,7 +215,7 @@ def check_writes_during_restore():
         assert client.s3.get_object(**target)["Body"].read() == newer
         client.s3.delete_object(**target)
 
-    for request in ("CreateMultipartUpload", "HeadObject", "UploadPart", "UploadPartCopy", "CompleteMultipartUpload"):
+    for request in ("CreateMultipartUpload", "HeadObject", "UploadPart", "CompleteMultipartUpload"):
         for write in (lambda: client.s3.put_object(**target, Body=newer), lambda: client.s3.copy_object(**target, CopySource="bucket/newer")):
             restore_file(request, write)
             check_and_delete()
@@ -228,6 +231,34 @@ def check_writes_during_restore():
         slow.send(newer[-1:])
     assert slow.getresponse().status == 200
     check_and_delete()
+
+
+def check_requests_of_restore():
+    """The restore sends no request that can destroy a version, and does not report an unconfirmed file as restored."""
+    client = storages.Bucket(spec("bucket"))
+    content = os.urandom(5000)
+    (WORK / "block").write_bytes(content)
+    entry = storages.Entry("block", False, len(content), 0)
+
+    for loses_response in (False, True):
+        writer = bucket_writer.BucketWriter(storages.Bucket(spec("bucket")), WORK)
+        requests = []
+        writer.s3.meta.events.register("before-call.s3", lambda model, **_: requests.append(model.name))
+        if loses_response:
+            # The result is the delay before the request is repeated.
+            writer.s3.meta.events.register("needs-retry.s3.CompleteMultipartUpload", lambda attempts, **_: 0 if attempts == 1 else None)
+
+        writer.reserve(entry)
+        try:
+            writer.add(entry)
+            assert not loses_response, "a read was taken as a confirmation"
+        except storages.Failure:
+            assert loses_response
+
+        requests = [name for name in requests if not name.startswith(("Head", "List"))]
+        assert requests == ["CreateMultipartUpload", "UploadPart", "CompleteMultipartUpload"], requests
+        assert client.s3.get_object(Bucket="bucket", Key="block")["Body"].read() == content
+        client.s3.delete_object(Bucket="bucket", Key="block")
 
 
 def back_up_empty_storages():
@@ -325,6 +356,7 @@ def main():
         back_up_empty_storages()
         expected, odd = fill()
         check_writes_during_restore()
+        check_requests_of_restore()
         check_replacement_during_backup()
         argosy(f"backup create {WORK}/outdated.backup --backup-passphrase-file -", input=PASSPHRASE)
         argosy("storage rotate-key sealed-folder")

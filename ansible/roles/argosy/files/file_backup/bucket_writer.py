@@ -3,18 +3,18 @@
 Garage has no conditional writes, but of two writes to a key it keeps the one that *began* last. So a multipart upload is begun
 first, as a reservation that yields to every later write, and it is completed only if no earlier write has appeared.
 A multipart upload cannot be empty, so empty files are written behind a fence instead.
+
+Two requests can destroy the existing version of a key in Garage, and are never sent: a PUT with content, which may be
+interrupted, and the abort of an upload whose completion was attempted.
 """
 
 import contextlib
-import hashlib
-import secrets
 import time
 from datetime import datetime
 
 import fence
 from botocore.exceptions import ClientError
 from programs import Failure, garage
-from storages import STAGING, TEMPORARY_PREFIX
 
 # Seconds until a write that has begun is recorded in Garage or has failed: Argosy's response timeout, and the skew of clocks.
 SETTLE_TIME = 25
@@ -37,16 +37,9 @@ class BucketWriter:
     def address(self, path):
         return {"Bucket": self.bucket.bucket, "Key": self.bucket.prefix + path}
 
-    def begin(self, path):
-        address = self.address(path)
-        return {**address, "UploadId": self.s3.create_multipart_upload(**address)["UploadId"]}
-
-    def complete(self, upload, etags):
-        parts = [{"PartNumber": number, "ETag": etag} for number, etag in enumerate(etags, 1)]
-        self.s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": parts})
-
     def reserve(self, entry):
-        self.reservations[entry.path] = self.begin(entry.path)
+        address = self.address(entry.path)
+        self.reservations[entry.path] = {**address, "UploadId": self.s3.create_multipart_upload(**address)["UploadId"]}
 
     @contextlib.contextmanager
     def fenced(self):
@@ -71,36 +64,26 @@ class BucketWriter:
             raise Failure("a file with that name is being written")
         return True
 
-    def stage(self, entry, temporary, part_bytes):
+    def send_parts(self, entry, upload):
         if (self.source / entry.path).is_symlink():
             raise Failure("a bucket cannot hold a symbolic link")
-        upload = self.begin(temporary)
-        expected = hashlib.sha256()
-        etags = []
+
+        part_bytes = max(MIN_PART_BYTES, entry.size // MAX_PARTS + 1)
+        parts = []
         with open(self.source / entry.path, "rb") as content:
             while part := content.read(part_bytes):
-                expected.update(part)
-                etags.append(self.s3.upload_part(**upload, PartNumber=len(etags) + 1, Body=part)["ETag"])
-        self.complete(upload, etags)
-        # Garage acknowledges a block that it has failed to write.
-        stored = hashlib.sha256()
-        for chunk in self.s3.get_object(**self.address(temporary))["Body"].iter_chunks(1 << 20):
-            stored.update(chunk)
-        if stored.digest() != expected.digest():
-            raise Failure("Garage has stored other content; check its disks")
+                number = len(parts) + 1
+                parts.append({"PartNumber": number, "ETag": self.s3.upload_part(**upload, PartNumber=number, Body=part)["ETag"]})
+        return parts
 
-    def copy(self, entry, upload):
-        temporary = f"{STAGING}/{TEMPORARY_PREFIX}{secrets.token_hex(8)}"
-        part_bytes = max(MIN_PART_BYTES, entry.size // MAX_PARTS + 1)
-        self.stage(entry, temporary, part_bytes)
-        etags = []
-        # The same parts consist of the same blocks, which have been verified.
-        for start in range(0, entry.size, part_bytes):
-            last = min(start + part_bytes, entry.size) - 1
-            part = {"PartNumber": len(etags) + 1, "CopySource": self.address(temporary), "CopySourceRange": f"bytes={start}-{last}"}
-            etags.append(self.s3.upload_part_copy(**upload, **part)["CopyPartResult"]["ETag"])
-        self.complete(upload, etags)
-        self.s3.delete_object(**self.address(temporary))
+    def complete(self, upload, parts):
+        try:
+            self.s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": parts})
+        except ClientError as error:
+            # An earlier attempt may have reached a single site. The file is then visible, but not durable.
+            if error.response["ResponseMetadata"].get("RetryAttempts"):
+                raise Failure(f"Garage has not confirmed it ({error}); run `garage repair --all-nodes --yes tables`") from error
+            raise
 
     def add(self, entry):
         """Creates a reserved file, complete or not at all, unless its name is taken."""
@@ -113,7 +96,7 @@ class BucketWriter:
             self.fenced_s3.put_object(**self.address(entry.path))
         else:
             try:
-                self.copy(entry, upload)
+                self.complete(upload, self.send_parts(entry, upload))
             except ClientError as error:
                 if error.response["Error"]["Code"] not in ("NoSuchUpload", "NoSuchKey") or not self.bucket.has(entry.path):
                     raise

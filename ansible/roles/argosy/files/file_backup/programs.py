@@ -43,7 +43,13 @@ def argosy(*arguments, **options):
 
 def garage(operation, request=None):
     """Calls the admin API of this host's Garage."""
-    return json.loads(run(["garage", "json-api", operation, "-"], stdin=json.dumps(request)).stdout)
+    try:
+        return json.loads(run(["garage", "json-api", operation, "-"], stdin=json.dumps(request)).stdout)
+    except Failure as error:
+        # An operation accepts only null until a version gives it optional parameters, and then only an object.
+        if request is None and "invalid type: null" in str(error):
+            return garage(operation, {})
+        raise
 
 
 def wait_until(condition, timeout, interval=POLL_INTERVAL):

@@ -244,6 +244,3 @@ class Bucket:
     def clean_staging(self, prefix):
         for item in self.objects(f"{STAGING}/{prefix}"):
             self.s3.delete_object(Bucket=self.bucket, Key=item["Key"])
-        uploads = self.s3.list_multipart_uploads(Bucket=self.bucket, Prefix=f"{self.prefix}{STAGING}/{prefix}")
-        for upload in uploads.get("Uploads", []):
-            self.s3.abort_multipart_upload(Bucket=self.bucket, Key=upload["Key"], UploadId=upload["UploadId"])
