@@ -112,7 +112,7 @@ impl Components {
             self.backup_times.warnings(&view, now),
             argosy_backup::files::warnings(&view, now),
             object_stores::warnings(&self.node),
-            object_stores::reserve_warnings(&view, &self.probes),
+            object_stores::reserve_warnings(&view),
         ]
         .concat()
     }

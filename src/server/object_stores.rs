@@ -3,11 +3,10 @@
 use std::sync::Arc;
 
 use argosy_model::catalog::{Kind, Object, Secret, Storage, StorageBackend, View};
-use argosy_model::health::{Coordination, Finding};
+use argosy_model::health::Finding;
 use argosy_node::NodeHandle;
 use argosy_storage::object::{Coordinator, MemoryBudget, ObjectContext, Unseal};
 use argosy_vfs::VfsHooks;
-use argosy_vfs::storage_probe::StorageProbes;
 
 /// Returns the hooks that enable object and remote storages. Object storages share `budget`.
 pub fn hooks(
@@ -101,30 +100,18 @@ pub fn warnings(node: &NodeHandle) -> Vec<Finding> {
     warnings
 }
 
-/// Returns a warning for each storage that seems to be on Garage, and does not keep its disks from filling.
-pub fn reserve_warnings(view: &View, probes: &StorageProbes) -> Vec<Finding> {
-    let (_, reports) = probes.reports();
+/// Returns a warning for each storage on Garage that does not keep its disks from filling.
+pub fn reserve_warnings(view: &View) -> Vec<Finding> {
     let mut warnings = Vec::new();
     for (name, storage) in view.storages.iter() {
-        let StorageBackend::S3(spec) = &storage.spec.backend else {
-            continue;
-        };
-        let coordination = reports
-            .get(name)
-            .and_then(|report| report.object_store.as_ref()?.coordination);
-        let has_token = spec.garage.admin_token.is_some();
-        let message = if has_token && spec.reserve.0 == 0 {
-            format!("storage {name} is on Garage and has no reserve, so its disks can fill; set `--reserve`")
-        } else if !has_token && spec.reserve.0 > 0 && coordination == Some(Coordination::Cluster) {
-            format!(
-                "storage {name} seems to be on Garage, which can lose files when its disks fill, and its free space is \
-                 unknown; set `--garage-admin-endpoint` and `--garage-admin-token-file` (see docs/operations/garage.md), \
-                 or `--reserve 0` if it is not Garage"
-            )
-        } else {
-            continue;
-        };
-        warnings.push(Finding::about(Kind::Storage, name, message));
+        if let StorageBackend::S3(spec) = &storage.spec.backend
+            && spec.garage.admin_token.is_some()
+            && spec.reserve.0 == 0
+        {
+            let message =
+                format!("storage {name} is on Garage and has no reserve, so its disks can fill; set `--reserve`");
+            warnings.push(Finding::about(Kind::Storage, name, message));
+        }
     }
     warnings
 }

@@ -42,9 +42,9 @@ fn status_without_a_quorum_reports_that_garage_has_failed() {
 }
 
 #[test]
-fn cluster_coordinates_garage_and_fails_over_between_endpoints() {
+fn cluster_coordinates_a_store_and_fails_over_between_endpoints() {
     let _guard = concurrent_guard();
-    let files = ObjectServer::shared(Flavor::Garage).bucket();
+    let files = ObjectServer::shared(Flavor::coordinated()).bucket();
     let cluster = bucket::start_cluster(3, &files.spec());
     let (relay, relayed) = files.relayed();
     let mut spec = files.spec();
@@ -132,6 +132,36 @@ fn cluster_coordinates_garage_and_fails_over_between_endpoints() {
 }
 
 #[test]
+fn garage_of_an_outdated_or_unknown_version_takes_no_uploads() {
+    let _guard = concurrent_guard();
+    let files = ObjectServer::shared(Flavor::OutdatedGarage).bucket();
+    let cluster = bucket::start_cluster(1, &ObjectServer::shared(Flavor::Minio).bucket().spec());
+    let site = Site::new(&cluster);
+
+    let mut outdated = files.spec();
+    outdated["reserve"] = 0.into();
+    let mut unknown = outdated.clone();
+    unknown["garage"] = json!({ "admin_endpoints": [], "admin_token": null });
+
+    for (spec, remedy) in [(unknown, "--garage-admin-endpoint"), (outdated, "upgrade every server")] {
+        cluster.api(0).put("/api/v1/storages/bucket", &spec).assert_status(200);
+        eventually(remedy, limits::CLIENT, || {
+            let text = cluster.cli(0, &["status"], b"").combined();
+            text.contains(remedy).then_some(()).ok_or(text)
+        });
+
+        for client in CLIENTS {
+            site.put(client, 0, "/etc/passwd".as_ref(), "new").assert_failed();
+        }
+        assert_eq!(files.get(&site.key("new")), None);
+
+        files.put(&site.key("old"), b"old");
+        site.login(0).sftp("get old /dev/null\nrm old").assert_ok();
+    }
+}
+
+#[test]
+#[ignore = "full: needs Garage"]
 fn garage_keeps_its_reserve_and_can_still_delete() {
     let _guard = concurrent_guard();
     let server = ObjectServer::shared(Flavor::Garage);
@@ -147,10 +177,6 @@ fn garage_keeps_its_reserve_and_can_still_delete() {
         .concat();
         cluster.cli(0, &arguments, input.as_bytes())
     };
-    eventually("the warning", limits::START, || {
-        let text = status();
-        text.contains("seems to be on Garage").then_some(()).ok_or(text)
-    });
     site.login(0).sftp("mkdir in\nput /etc/hostname in/file").assert_ok();
 
     let endpoint = server.admin_endpoint();

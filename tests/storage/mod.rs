@@ -10,3 +10,4 @@ mod quotas;
 mod remote;
 mod remote_admin;
 pub mod scanning;
+mod sites;

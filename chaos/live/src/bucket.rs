@@ -40,6 +40,7 @@ pub struct BucketStorage {
     /// Faulty requests to start a multipart upload. Each may leave an upload whose ID no node knows.
     lost_starts: Arc<AtomicU64>,
     relay: Relay,
+    _admin_relay: Relay,
     _server: ObjectServer,
 }
 
@@ -50,13 +51,17 @@ impl BucketStorage {
             Store::Minio => Flavor::Minio,
             Store::Garage => Flavor::Garage,
         });
-        let bucket = server.bucket();
+        let mut bucket = server.bucket();
+        let admin_relay = Relay::start_on(address, bucket.admin_address);
+        bucket.admin_address = admin_relay.address();
+
         let relay = Relay::start_on(address, bucket.address);
         Self {
             spec: bucket.spec_at(relay.address()),
             bucket,
             lost_starts: Arc::default(),
             relay,
+            _admin_relay: admin_relay,
             _server: server,
         }
     }

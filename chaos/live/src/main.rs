@@ -47,9 +47,6 @@ struct StorageArgs {
     /// Store the files on three nodes of this Garage binary instead of in a folder
     #[arg(long, value_name = "PROGRAM")]
     garage: Option<PathBuf>,
-    /// Do not let the nodes ask Garage for its free space; `disks-fill` is then expected to lose files
-    #[arg(long, requires = "garage")]
-    unprotected: bool,
     /// Path of the binary under test
     #[arg(long, default_value = "target/debug/argosy")]
     program: PathBuf,
@@ -194,7 +191,6 @@ fn run_storage_once(options: &StorageArgs, fault: StorageFault) -> Result<RunVer
     let report = storage::run(&storage::RunOptions {
         fault,
         garage: options.garage.as_deref().map(absolute).transpose()?,
-        is_protected: !options.unprotected,
         program: absolute(&options.program)?,
         folder: folder.clone(),
     })?;

@@ -31,10 +31,10 @@ pub enum ProbeError {
     #[error("{0}")]
     #[hint(transparent)]
     Replaced(Message),
-    /// The storage can be read, but nothing may be added because its free space is unknown.
+    /// The storage can be read, but nothing may be added because its server is too old or does not report its state.
     #[error("{0}")]
     #[hint(transparent)]
-    SpaceUnknown(Message),
+    UploadsRefused(Message),
     /// The clock of the object store differs from the cluster's.
     #[error("{0}")]
     #[hint(transparent)]

@@ -117,6 +117,12 @@ pub trait TransferBackend: Send + Sync {
     /// the comparison atomic.
     async fn remove_file(&self, request: &Request, expected: Option<FileVersion>) -> Result<bool, StorageError>;
 
+    /// Makes sure that a file that a lookup has not found stays absent. Garage can show an interrupted change to one
+    /// lookup and not to the next. Fails with `Busy` if a file is there.
+    async fn confirm_absence(&self, _request: &Request) -> Result<(), StorageError> {
+        Ok(())
+    }
+
     /// Creates a temporary object. With `resume`, it must exist and is continued, which only POSIX, SFTP and FTP can.
     ///
     /// Fails with `NotFound` if it needs the target's folder and that is missing.

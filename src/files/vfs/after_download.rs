@@ -144,7 +144,7 @@ impl Download {
             return Err(VfsError::NotFound);
         }
         let Some(archive) = &rule.archive else {
-            return endpoint.remove(&source, self.version, true).await;
+            return endpoint.remove(&source, self.version, true).await.map(drop);
         };
         let plain = path
             .rebase(rule.path.as_ref().unwrap_or(&mounted.mount_point), archive)

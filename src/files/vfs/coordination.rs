@@ -141,16 +141,27 @@ impl ClusterLink for Link {
             let node = &self.0.node;
             let status = self.0.node.status();
             let mut members: Vec<_> = status.members.into_keys().collect();
-            members.retain(|id| *id != status.node && status.peers.get(id).is_none_or(|link| link.reachable));
+            members.retain(|id| *id != status.node);
+
+            let needs_all = matches!(notice, Notice::Creating { .. });
+            let is_reachable = |id: &_| status.peers.get(id).is_none_or(|link| link.reachable);
+            if needs_all && !members.iter().all(is_reachable) {
+                return false;
+            }
+            members.retain(is_reachable);
+
             let responses = join_all(
                 members
                     .into_iter()
                     .map(|id| node.call(id, ROUTE, &notice, NOTICE_TIMEOUT)),
             )
             .await;
-            responses
-                .iter()
-                .all(|response| matches!(response, Ok(true) | Err(CallError::Unreachable(_))))
+
+            responses.iter().all(|response| match response {
+                Ok(agrees) => *agrees,
+                Err(CallError::Unreachable(_)) => !needs_all,
+                Err(_) => false,
+            })
         }
         .boxed()
     }

@@ -116,17 +116,29 @@ impl Endpoint {
     }
 
     /// Removes a file that was found to be `version`, if it exists. With `compare`, another version stays.
-    pub async fn remove(&self, path: &VirtualPath, version: FileVersion, compare: bool) -> Result<(), VfsError> {
+    /// Returns whether the path is free.
+    pub async fn remove(&self, path: &VirtualPath, version: FileVersion, compare: bool) -> Result<bool, VfsError> {
         let (backend, request) = self.0.request_change(path)?;
         match backend.remove_file(&request, compare.then_some(version)).await {
             Ok(true) => {
                 let freed = Amount::ZERO - Amount::file(version.size);
                 self.0.inner.record_unlimited(&request.mounted, freed);
-                Ok(())
+                Ok(true)
             }
-            Ok(false) | Err(VfsError::NotFound) => Ok(()),
-            Err(error) => Err(error),
+            Err(VfsError::NotFound) => Ok(true),
+            result => result,
         }
+    }
+
+    /// Makes sure that a file that a lookup has not found stays absent. Fails with `Busy` if a file is there.
+    pub async fn confirm_absence(&self, path: &VirtualPath) -> Result<(), VfsError> {
+        // Nothing can have been removed from such a storage.
+        if self.storage().spec.read_only {
+            return Ok(());
+        }
+
+        let (backend, request) = self.0.request(path)?;
+        backend.confirm_absence(&request).await
     }
 
     /// Creates the folder that contains `path`, and its ancestors.

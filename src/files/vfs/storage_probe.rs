@@ -339,7 +339,7 @@ impl Fault {
     fn state(&self) -> StorageState {
         match self {
             Self::Access(ProbeError::Unreachable(_)) => StorageState::Unreachable,
-            Self::Access(ProbeError::Unwritable(_) | ProbeError::SpaceUnknown(_)) => StorageState::Unwritable,
+            Self::Access(ProbeError::Unwritable(_) | ProbeError::UploadsRefused(_)) => StorageState::Unwritable,
             Self::Access(ProbeError::Full | ProbeError::BelowReserve(_)) => StorageState::Full,
             Self::Access(ProbeError::ClockSkew(_)) => StorageState::ClockSkew,
             Self::Access(ProbeError::Replaced(_)) | Self::NotShared { .. } => StorageState::NotShared,

@@ -493,7 +493,7 @@ fn files_travel_through_a_gateway_and_an_encrypted_bucket() {
     put_object(
         &cluster,
         "storages/bucket",
-        &ObjectServer::shared(Flavor::Garage).bucket().spec(),
+        &ObjectServer::shared(Flavor::coordinated()).bucket().spec(),
     );
     cluster.encrypt("bucket");
     let gateway = Gateway::start(&cluster, "dmz-1");

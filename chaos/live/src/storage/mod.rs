@@ -41,8 +41,6 @@ pub struct RunOptions {
     pub fault: StorageFault,
     /// Path of Garage's binary. Without it, the storage is a folder.
     pub garage: Option<PathBuf>,
-    /// Let the nodes ask Garage for its free space.
-    pub is_protected: bool,
     /// Path of the binary under test.
     pub program: PathBuf,
     /// Working directory of the run.
@@ -107,10 +105,8 @@ fn start(options: &RunOptions) -> Result<(Cluster, Storage), HarnessError> {
     let cluster = Cluster::start_nodes(&cluster_options)?;
     let garage = Garage::start(program, &cluster)?;
     let mut spec = Garage::storage_spec();
-    if options.is_protected {
-        spec["reserve"] = Value::from(RESERVE_BYTES);
-        spec["garage"] = garage.admin_spec()?;
-    }
+    spec["reserve"] = Value::from(RESERVE_BYTES);
+    spec["garage"] = garage.admin_spec()?;
     cluster.configure(&spec)?;
     Ok((cluster, Storage::Garage(garage)))
 }
@@ -135,7 +131,8 @@ fn wait_until(description: &str, condition: impl Fn() -> bool) -> Result<(), Vio
 pub fn run(options: &RunOptions) -> Result<Report, HarnessError> {
     let started = Instant::now();
     let (cluster, storage) = start(options)?;
-    let workload = Workload::create(&cluster)?;
+    let mut workload = Workload::create(&cluster)?;
+    workload.appends = matches!(storage, Storage::Garage(_));
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let _stop_guard = StopOnDrop(&stop);

@@ -110,9 +110,18 @@ fn list(workload: &Workload<'_>, folder: &str) -> Result<Vec<String>, HarnessErr
     Ok(names.map(|name| format!("{prefix}{name}")).collect())
 }
 
+/// Returns the number of the content of a file, or the sum if another content was appended.
 fn identify(file: &Path) -> Result<u64, HarnessError> {
     let bytes = std::fs::read(file).map_err(|_| "the file is listed but cannot be read")?;
-    verify_content(&bytes)
+
+    // A content starts with its number and its length.
+    let length = bytes
+        .get(16..31)
+        .and_then(|digits| str::from_utf8(digits).ok()?.parse().ok());
+    match length.and_then(|length| bytes.split_at_checked(length)) {
+        Some((first, appended)) if !appended.is_empty() => Ok(verify_content(first)? + verify_content(appended)?),
+        _ => verify_content(&bytes),
+    }
 }
 
 fn read_partner(workload: &Workload<'_>, folder: &str) -> Contents {

@@ -37,7 +37,7 @@ pub const EXPORTED: &str = "exported";
 /// The uploads to one name.
 #[derive(Debug, Clone, Default)]
 pub struct History {
-    /// The numbers of the contents that the file may have had, oldest first.
+    /// The numbers of the contents that the file may have had, oldest first. An append adds its number to the file's.
     pub versions: Vec<u64>,
     /// The position in `versions` of the last acknowledged upload, counted from 1, or 0 if there is none.
     pub acknowledged: u64,
@@ -83,6 +83,8 @@ pub struct Workload<'a> {
     pub partner: PathBuf,
     /// The files so far.
     pub files: Mutex<Files>,
+    /// Whether to append to files. In a folder, an append that fails may leave a part of its data.
+    pub appends: bool,
     counts: Mutex<Counts>,
     violations: Mutex<Vec<Violation>>,
     /// The first failure of the harness itself in a thread of the workload.
@@ -132,6 +134,7 @@ impl<'a> Workload<'a> {
             clients,
             partner,
             files: Mutex::default(),
+            appends: false,
             counts: Mutex::default(),
             violations: Mutex::default(),
             error: Mutex::default(),
@@ -173,12 +176,11 @@ impl<'a> Workload<'a> {
         SMALL_FILE_CLIENT << 32 | self.next_number.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Uploads, in turn, a new file, one for the export, a new file that may be replaced, and a replacement.
+    /// Uploads, in turn, a new file, one for the export, a new file that may be replaced, and a replacement or an append.
     fn upload(&self, node: usize, round: usize) -> Result<(), HarnessError> {
-        let number = self.next_content(round + node);
-        let bytes = content(number);
+        let mut number = self.next_content(round + node);
+        let mut bytes = content(number);
         let local = self.cluster.folder.join(format!("upload-{node}"));
-        std::fs::write(&local, &bytes).map_err(HarnessError::new)?;
         let new_name = format!("n{}-{round}", node + 1);
         let step = round % 4;
         let path = match step {
@@ -186,15 +188,25 @@ impl<'a> Workload<'a> {
             3 => self.take_replaceable(node).unwrap_or(new_name),
             _ => new_name,
         };
-        // Garage drops a copy onto a name that was written with a faster clock, and a rename is a copy.
-        let batch = if round % 8 == 7 {
+
+        let existing = self.files.lock().stored.get(&path).map(|history| history.versions[0]);
+        let variant = (round / 4 + node) % 3;
+        let batch = if let (Some(existing), 0) = (existing, variant)
+            && self.appends
+        {
+            number += existing;
+            bytes = [content(existing), bytes].concat();
+            format!("reput {} {path}\n", local.display())
+        } else if step == 3 && variant == 1 {
             format!("put {} {path}.part\nrename {path}.part {path}\n", local.display())
         } else {
             format!("put {} {path}\n", local.display())
         };
+
+        std::fs::write(&local, &bytes).map_err(HarnessError::new)?;
         let result = self.clients.sftp(node, ACCOUNT, &batch);
         let origin = self.origin(node);
-        self.write_history(&format!("put {path}, {} bytes, {origin}: {result:?}", bytes.len()));
+        self.write_history(&format!("{batch:?}, {} bytes, {origin}: {result:?}", bytes.len()));
         let mut files = self.files.lock();
         if step == 2 && result.is_ok() {
             files.replaceable.insert(path.clone(), node);

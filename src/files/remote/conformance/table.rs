@@ -35,6 +35,7 @@ pub(super) const UNCHECKED: &[(&str, &str)] = &[
     ),
     ("Folder", "unusable_names"),
     // Only the node's jobs call these, and they read or change nothing behind a link.
+    ("TransferBackend", "confirm_absence"),
     (
         "TransferBackend",
         "check_available begin_temporary begin_direct read_temporary",

@@ -159,6 +159,10 @@ impl TransferBackend for EncryptedBackend {
         }
     }
 
+    async fn confirm_absence(&self, request: &Request) -> Result<(), StorageError> {
+        self.inner.confirm_absence(request).await
+    }
+
     async fn begin_temporary(
         &self,
         request: &Request,

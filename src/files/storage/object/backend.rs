@@ -6,6 +6,7 @@ use std::time::Duration;
 use argosy_model::catalog::{Object, Operation, Storage};
 use argosy_model::path::VirtualPath;
 use async_trait::async_trait;
+use futures_util::FutureExt;
 
 use super::cache::{Found, Lookup};
 use super::client::{Client, ObjectError, folder_prefix};
@@ -20,7 +21,7 @@ use super::tree::Node;
 use super::upload::{KeyChange, Uploads};
 use super::{Notice, ObjectContext};
 use crate::{
-    AttributeChange, Attributes, Backend, Capabilities, CleanupStats, Environment, File, Folder, Location,
+    AttributeChange, Attributes, Backend, Capabilities, CleanupStats, Environment, File, FileType, Folder, Location,
     LockedUpload, MountedPath, NewName, NewUpload, OpenOptions, OpenResult, ProbeTarget, Request, StorageError,
     UploadState,
 };
@@ -279,10 +280,17 @@ impl Backend for ObjectBackend {
         let to_key = client.key_of(to)?;
         let uploads = self.uploads().await?;
         uploads.check_closed(request).await?;
-        let (found, parent) = tokio::join!(client.lookup_pair(from, to), client.check_parent(to));
+
+        // Most sources are files, whose claims take longer than the lookups.
+        let location = Location::from(to.clone());
+        let claim = async {
+            caller.authorize_rename(FileType::File, &from.clone().into(), &location)?;
+            Ok::<_, StorageError>(client.claim_rename(&from_key, &to_key).boxed().await?)
+        };
+        let (found, parent, claims) = tokio::join!(client.lookup_pair(from, to), client.check_parent(to), claim);
+
         let (source, target) = found?;
         let source = source.ok_or(StorageError::NotFound)?;
-        let location = Location::from(to.clone());
         let attributes = source.attributes(self.environment.clock.now());
         caller.authorize_rename(attributes.file_type, &from.clone().into(), &location)?;
         parent?;
@@ -297,10 +305,11 @@ impl Backend for ObjectBackend {
                 }
                 // A target may have appeared since the lookup.
                 let may_replace = overwrite && caller.authorize(Operation::Overwrite, &renamed.location).is_ok();
-                client.rename_file(&object, &to_key, may_replace).await?;
+                client.rename_file(&object, &to_key, may_replace, claims?).await?;
                 uploads.remove_interrupted(caller, &to_key, KeyChange::Renamed).await;
             }
             Node::Folder(namesake) => {
+                drop(claims);
                 if target.is_some() {
                     self.check_empty(&to_key).await?;
                 }

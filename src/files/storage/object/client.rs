@@ -25,9 +25,10 @@ use object_store::gcp::GcpCredentialProvider;
 
 use super::cache::Cache;
 use super::conditions::EarlyClaim;
-use super::limits::{MAX_KEY_BYTES, MAX_NAME_BYTES, RETRY_TIMEOUT};
+use super::garage::ReportError;
+use super::limits::{MAX_KEY_BYTES, MAX_NAME_BYTES, PAGE_KEYS, RETRY_TIMEOUT};
 use super::request::{Claiming, Condition, RawRequest, RawResponse};
-use super::space::{Buffered, FreeSpace, InFlight, SpaceError};
+use super::space::{Buffered, FreeSpace, SpaceError};
 use super::transport::Transport;
 use super::{ClaimError, Coordinator, MemoryBudget, wire};
 
@@ -65,9 +66,6 @@ pub enum ObjectError {
     Claim(#[from] ClaimError),
     #[error(transparent)]
     Space(#[from] SpaceError),
-    #[error("the object store has accepted the content, but cannot return it ({cause})")]
-    #[hint("check its disks")]
-    NotStored { cause: String },
     #[error("this node's endpoint leads to another bucket than those of the other nodes")]
     NotShared,
 }
@@ -121,7 +119,9 @@ pub struct Client {
     pub coordination: OnceLock<Coordination>,
     /// Set while the probe finds that the other nodes have another bucket.
     pub is_separate: AtomicBool,
-    /// Set if the store is Garage and has a reserve.
+    /// Known once `coordination` is.
+    pub is_garage: AtomicBool,
+    /// Set if the storage names the admin API of Garage.
     pub space: Option<FreeSpace>,
     pub cache: Cache,
     pub budget: MemoryBudget,
@@ -186,6 +186,18 @@ pub struct ListQuery<'a> {
     pub max_keys: usize,
     /// [`Page::next`] of the previous page.
     pub token: Option<&'a str>,
+}
+
+impl<'a> ListQuery<'a> {
+    /// Selects the first keys and common prefixes that start with `prefix`.
+    pub fn first(max_keys: usize, prefix: &'a str) -> Self {
+        Self {
+            prefix,
+            recursive: false,
+            max_keys,
+            token: None,
+        }
+    }
 }
 
 pub fn malformed() -> ObjectError {
@@ -280,45 +292,63 @@ impl Client {
     /// request can therefore fail because of its own first attempt.
     pub fn send(&self, request: RawRequest) -> BoxFuture<'_, Result<RawResponse, ObjectError>> {
         async move {
-            let _in_flight = self.admit(&request).await?;
+            if !request.is_probe {
+                self.check_shared()?;
+            }
             if !request.is_change() {
                 return self.send_direct(&request).await;
             }
-            let response = match self.coordination(request.retry_timeout).await? {
-                Coordination::Cluster => self.send_coordinated(&request).await,
-                _ => self.send_direct(&request).await,
-            };
+            if self.coordination(request.retry_timeout).await? == Coordination::Cluster {
+                return self.coordinate(&request, None).await;
+            }
+
+            let response = self.send_direct(&request).await;
             self.cache.forget(&request.key);
             response
         }
         .boxed()
     }
 
-    /// Waits until `request` may be sent. It counts against the free space at least until the result is dropped.
-    pub async fn admit(&self, request: &RawRequest) -> Result<Option<InFlight<'_>>, ObjectError> {
-        if request.is_probe {
-            return Ok(None);
-        }
+    /// Sends a PUT to a key in the staging folder that nothing else writes, so that it needs no coordination.
+    pub async fn put_unique(&self, put: RawRequest) -> Result<ObjectVersion, ObjectError> {
+        self.check_shared()?;
+        let response = self.send_direct(&put).await?;
+
+        Ok(ObjectVersion {
+            size: put.body.content_length() as u64,
+            key: put.key,
+            modified: self.transport.store_time(),
+            etag: response.etag()?,
+        })
+    }
+
+    fn check_shared(&self) -> Result<(), ObjectError> {
         if self.is_separate.load(Ordering::Relaxed) {
             return Err(ObjectError::NotShared);
         }
-        match &self.space {
-            Some(space) => Ok(space.admit(request, &self.coordinator).boxed().await?),
-            None => Ok(None),
-        }
+        Ok(())
     }
 
-    /// Waits until the store has room for `bytes` that an upload buffers, and raises `buffered` to that.
+    /// Returns the free space, if the store reports it. Garage must, because the same report has its version.
+    pub fn free_space(&self) -> Result<Option<&FreeSpace>, SpaceError> {
+        if self.space.is_none() && self.is_garage.load(Ordering::Relaxed) {
+            return Err(SpaceError::NoReport(ReportError::NotConfigured));
+        }
+        Ok(self.space.as_ref())
+    }
+
+    /// Waits until the store can take `bytes` that an upload or a transfer buffers, and raises `buffered` to that.
     pub async fn admit_buffered(&self, bytes: u64, buffered: &mut Buffered) -> Result<(), ObjectError> {
-        match &self.space {
+        match self.free_space()? {
             Some(space) => Ok(space.admit_buffered(bytes, buffered).boxed().await?),
             None => Ok(()),
         }
     }
 
-    /// Waits until something may be added to the store. Fails if `size` more bytes would not leave its reserve free.
+    /// Waits until a file or a folder may be begun. Fails if `size` more bytes would not leave the reserve free.
     pub async fn check_reserve(&self, size: u64) -> Result<(), ObjectError> {
-        match &self.space {
+        self.coordination(RETRY_TIMEOUT).await?;
+        match self.free_space()? {
             Some(space) => Ok(space.check_reserve(size, &self.coordinator).boxed().await?),
             None => Ok(()),
         }
@@ -380,13 +410,27 @@ impl Client {
 
     /// Lists one page of keys.
     pub async fn list(&self, query: ListQuery<'_>) -> Result<Page, ObjectError> {
-        self.list_within(query, RETRY_TIMEOUT).await
+        self.list_with(query, RawRequest::new(Method::GET, "")).await
     }
 
-    /// Like [`list`](Self::list), for a caller that cannot wait for all retries.
-    pub async fn list_within(&self, query: ListQuery<'_>, retry_timeout: Duration) -> Result<Page, ObjectError> {
-        self.list_with(query, RawRequest::new(Method::GET, "").retry_for(retry_timeout))
-            .await
+    /// Lists the objects below `prefix`, until there are at least `max`.
+    pub async fn list_below(&self, prefix: &str, max: usize) -> Result<Vec<ObjectVersion>, ObjectError> {
+        let mut objects = Vec::new();
+        let mut token = None;
+        loop {
+            let query = ListQuery {
+                prefix,
+                recursive: true,
+                max_keys: max.min(PAGE_KEYS),
+                token: token.as_deref(),
+            };
+            let page = self.list(query).await?;
+            objects.extend(page.objects);
+            token = page.next;
+            if token.is_none() || objects.len() >= max {
+                return Ok(objects);
+            }
+        }
     }
 
     /// Like [`list`](Self::list), with the settings of `request`, which is a GET of the bucket.
@@ -426,7 +470,7 @@ impl Client {
             .await
         {
             Ok(_) | Err(ObjectError::NotFound) => Ok(()),
-            Err(_) => self.delete_if_unchanged(object, Claiming::Never).await.map(drop),
+            Err(_) => self.delete_if_unchanged(object, Claiming::IfPossible).await.map(drop),
         }
     }
 

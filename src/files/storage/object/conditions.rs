@@ -4,9 +4,15 @@
 //! does. Both times are fixed before the claim is requested: that of the signature on the store's clock, and that of the
 //! claim in cluster time. So wherever the node or its request is delayed, the store refuses the change once the claim has
 //! ended. No claim is granted while these clocks differ by more than its margin covers.
+//!
+//! Every change of such a store passes [`Change::run`], which keeps two more rules for Garage:
+//!
+//! - An interrupted PUT destroys the object that it replaces. So content is staged and copied, unless its key is free.
+//! - An interrupted change can be on one server only, where reads may or may not find it. So a change is repeated until
+//!   it is acknowledged, even if a lookup shows its result.
 
-use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use argosy_model::clock::UnixMillis;
@@ -18,16 +24,16 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use http::{Method, StatusCode};
 use parking_lot::Mutex;
+use tokio::sync::MutexGuard;
 use tokio::time::sleep;
 
-use super::ClaimError;
-use super::client::{Client, ObjectError, ObjectVersion, Provider, folder_prefix};
+use super::client::{Client, DATA_FOLDER, ObjectError, ObjectVersion, Provider};
 use super::coordinator::{KeyGuard, Purpose};
 use super::limits::{BRIEF_RETRY_TIMEOUT, MIN_RESPONSE_TIMEOUT, RETRY_TIMEOUT};
 use super::probe::marker_key;
-use super::read_back::MIN_BLOCK_BYTES;
 use super::request::{Claiming, Condition, RawRequest, RawResponse};
 use super::retry::{Failure, Retry};
+use super::{ClaimError, garage};
 
 /// How long the signature of a change is valid. The time doubles whenever it was too short.
 const SIGNATURE_TTL: Duration = Duration::from_secs(5);
@@ -36,11 +42,13 @@ const MAX_SIGNATURE_TTL: Duration = Duration::from_secs(20);
 const CLAIM_MARGIN: Duration = Duration::from_secs(10);
 /// The dates of responses and signatures are in whole seconds.
 const DATE_ERROR: Duration = Duration::from_secs(2);
+/// Maximum number of claims for each [`Purpose`] that a node holds in the folders of one tenant.
+const MAX_TENANT_CLAIMS: usize = 256;
 /// Delays between attempts to get a claim.
 const FIRST_CLAIM_DELAY: Duration = Duration::from_millis(10);
 const MAX_CLAIM_DELAY: Duration = Duration::from_millis(250);
 /// A store checks a signature before it reads the body. A body of up to this size leaves the node together with the head.
-const MAX_CONDITIONAL_BODY_BYTES: u64 = 16 * 1024;
+const MAX_CONDITIONAL_BODY_BYTES: usize = 16 * 1024;
 
 /// Runs under the claim, just before each attempt of a change. The argument says whether an object is at the key.
 pub type BeforeChange<'a> = &'a (dyn Fn(bool) -> BoxFuture<'a, Result<(), ObjectError>> + Sync);
@@ -51,12 +59,6 @@ pub struct EarlyClaim {
     guard: Arc<Mutex<Option<KeyGuard>>>,
     /// The time until which the store may accept the change.
     expires: UnixMillis,
-}
-
-impl fmt::Debug for EarlyClaim {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("EarlyClaim").finish_non_exhaustive()
-    }
 }
 
 /// The claims with which the rename of a file starts. The copy and the deletion acquire those that are missing.
@@ -92,7 +94,7 @@ impl Client {
     /// Fails if it is known that no change with a condition could succeed now.
     pub async fn check_conditions_available(&self) -> Result<(), ObjectError> {
         self.check_clock()?;
-        if !self.coordinator.has_quorum() && self.is_coordinated().await? {
+        if !self.coordinator.cluster.has_quorum() && self.is_coordinated().await? {
             return Err(ClaimError::NoQuorum.into());
         }
         Ok(())
@@ -108,7 +110,9 @@ impl Client {
             .creating(RawRequest::new(Method::PUT, &key))
             .retry_for(retry_timeout);
         let delete = RawRequest::new(Method::DELETE, &key);
-        self.send_direct(&put).boxed().await?;
+        let response = self.send_direct(&put).boxed().await?;
+        self.is_garage.store(garage::has_sent(&response), Ordering::Relaxed);
+
         let found = self.detect_coordination(&put).boxed().await;
         let _ = self.send_direct(&delete.retry_for(BRIEF_RETRY_TIMEOUT)).boxed().await;
         found.map(|found| *self.coordination.get_or_init(|| found))
@@ -150,35 +154,6 @@ impl Client {
         }
     }
 
-    /// Sends a change to a store that enforces no condition.
-    pub async fn send_coordinated(&self, request: &RawRequest) -> Result<RawResponse, ObjectError> {
-        let size = request.body.content_length() as u64;
-        if request.method != Method::PUT || size < MIN_BLOCK_BYTES {
-            return self.coordinate(request, None).await;
-        }
-        // Nothing refers to such an object before this request has succeeded.
-        if request.condition == Condition::Any && request.key.starts_with(&folder_prefix(&self.staging_key(""))) {
-            let response = self.coordinate(request, None).await?;
-            self.read_back(&request.key, 0..size).boxed().await?;
-            return Ok(response);
-        }
-        let staged = self.stage(request).boxed().await?;
-        if let Err(error) = self.read_back(&staged.key, 0..size).boxed().await {
-            self.unstage(&staged).await;
-            return Err(error);
-        }
-        if request.condition == Condition::Any || size <= MAX_CONDITIONAL_BODY_BYTES {
-            // Garage keeps the blocks of a deleted object for ten minutes.
-            let (response, ()) = tokio::join!(self.coordinate(request, None), self.unstage(&staged));
-            return response;
-        }
-        // A node that is paused within the body could finish it after its claim has ended. A copy has no body.
-        let copy = self.with_source(request.clone().body(Vec::new()), &staged.key, &staged.etag);
-        let response = self.coordinate(&copy, None).await;
-        self.unstage(&staged).await;
-        response
-    }
-
     /// Removes something that the cleanup would find later, unless the store is down.
     pub async fn clean_up(&self, request: RawRequest) {
         let limit = if self.transport.is_down() {
@@ -210,7 +185,10 @@ impl Client {
             was_sent: false,
             purpose: Purpose::Change,
             early_expiry: None,
+            staged: None,
+            obstacle: None,
         };
+        change.guard.creation = request.vacancy.as_ref().map(|vacancy| vacancy.holder);
         if let Some(claim) = &request.claim
             && let Some(guard) = claim.guard.lock().take()
         {
@@ -222,7 +200,7 @@ impl Client {
 
     /// Makes one attempt to claim `key`.
     async fn try_claim(&self, key: &str, purpose: Purpose) -> Option<EarlyClaim> {
-        if !self.coordinator.has_quorum() {
+        if !self.coordinator.cluster.has_quorum() {
             return None;
         }
         let request = RawRequest::new(Method::HEAD, key);
@@ -272,21 +250,14 @@ impl Client {
         before: Option<BeforeChange<'_>>,
     ) -> Result<RawResponse, ObjectError> {
         let mut change = self.begin(request, before)?;
-        loop {
-            let expires = change.wait_for_key().await?;
-            if let Some(response) = change.check().boxed().await? {
-                return Ok(response);
-            }
-            let failure = match change.send(expires).boxed().await {
-                Ok(response) if !request.is_copy() || change.is_visible(&response).await? => return Ok(response),
-                Ok(_) => Failure::temporary(ObjectError::Request(Message::hinted(
-                    "a copy did not take effect",
-                    "synchronize the clocks of the store's servers",
-                ))),
-                Err(failure) => failure,
-            };
-            change.retry.after(failure, self).await?;
+        let response = change.run().boxed().await;
+        drop(change.guard);
+        self.cache.forget(&request.key);
+
+        if let Some(staged) = change.staged {
+            self.clean_up(RawRequest::new(Method::DELETE, &staged.key)).await;
         }
+        response
     }
 }
 
@@ -303,9 +274,63 @@ struct Change<'a, 'b> {
     early_expiry: Option<UnixMillis>,
     /// Whether an attempt may have taken effect.
     was_sent: bool,
+    /// The body of the request as an object in the staging folder.
+    staged: Option<ObjectVersion>,
+    /// The entity tag that was at the key after the previous copy, in place of that copy's.
+    obstacle: Option<String>,
 }
 
-impl Change<'_, '_> {
+impl<'a> Change<'a, '_> {
+    async fn run(&mut self) -> Result<RawResponse, ObjectError> {
+        loop {
+            if self.needs_free_key() && self.hold_vacancy().await.is_none() {
+                let mut put = self.request.clone();
+                put.key = self.client.staging_key(&format!("{DATA_FOLDER}/{:016x}", random_id()?));
+                put.condition = Condition::Any;
+                self.staged = Some(self.client.put_unique(put).boxed().await?);
+            }
+
+            let expires = self.wait_for_key().await?;
+            self.check().boxed().await?;
+
+            // It is not held during the wait, because the holder of a claim may be waiting for it.
+            let vacancy = self.hold_vacancy().await;
+            if self.needs_free_key() && vacancy.is_none() {
+                continue;
+            }
+            let result = self.send(expires).boxed().await;
+            drop(vacancy);
+
+            let failure = match result {
+                Ok(response) if self.has_taken_effect(&response).await? => return Ok(response),
+                Ok(_) => Failure::temporary(ObjectError::Request(Message::hinted(
+                    "a copy did not take effect",
+                    "synchronize the clocks of the store's servers",
+                ))),
+                Err(failure) => failure,
+            };
+            self.retry.after(failure, self.client).await?;
+        }
+    }
+
+    /// Returns whether an interruption of the next attempt could destroy an object at the key.
+    fn needs_free_key(&self) -> bool {
+        let has_blocks = self.request.body.content_length() >= garage::MIN_BLOCK_BYTES;
+        self.request.method == Method::PUT && has_blocks && self.staged.is_none()
+    }
+
+    async fn hold_vacancy(&self) -> Option<MutexGuard<'a, bool>> {
+        let request = self.request;
+
+        // A node that is paused within the body could finish it after its claim has ended. A copy has no body.
+        let is_long = request.body.content_length() > MAX_CONDITIONAL_BODY_BYTES;
+        if !self.needs_free_key() || self.retry.failures > 0 || is_long && request.condition != Condition::Any {
+            return None;
+        }
+
+        request.vacancy.as_ref()?.hold().await
+    }
+
     /// Waits until the key may be changed, and returns the time until which the store may accept the change.
     async fn wait_for_key(&mut self) -> Result<UnixMillis, ClaimError> {
         if let Some(expires) = self.early_expiry.take()
@@ -340,12 +365,10 @@ impl Change<'_, '_> {
 
     async fn claim(&mut self, now: UnixMillis) -> Result<(), ClaimError> {
         self.client.check_clock()?;
-        if let Some(tenant) = self
-            .client
-            .coordinator
-            .tenant_of(&self.client.bucket, &self.request.key)
-        {
-            self.guard.charge(tenant, self.purpose)?;
+
+        let cluster = &self.client.coordinator.cluster;
+        if let Some(tenant) = cluster.tenant_of(&self.client.bucket, &self.request.key) {
+            self.guard.charge(tenant.as_str(), self.purpose, MAX_TENANT_CLAIMS)?;
         }
         self.guard.claim(now, now + self.ttl + CLAIM_MARGIN).await
     }
@@ -367,39 +390,48 @@ impl Change<'_, '_> {
         }
     }
 
-    /// Checks the condition. Returns a response if an earlier attempt turns out to have succeeded.
-    async fn check(&self) -> Result<Option<RawResponse>, ObjectError> {
+    /// Fails unless the condition holds, or the key has the result of an earlier attempt.
+    async fn check(&self) -> Result<(), ObjectError> {
         let request = self.request;
-        let result = if self.was_sent {
-            request.result_header.as_ref()
-        } else {
-            None
-        };
-        if request.condition == Condition::Any && result.is_none() && self.before.is_none() {
-            return Ok(None);
+        if request.condition == Condition::Any && self.before.is_none() {
+            return Ok(());
         }
+
         let current = self.look_up().await?;
         let has_time = |found| {
             request
                 .modified
                 .is_none_or(|time| ObjectVersion::of("", found).is_ok_and(|found| found.modified <= time))
         };
+        let is_result = |found: &RawResponse| match &request.result_header {
+            Some((name, value)) => found.header(name) == value,
+            None => request.accepts_own_conflict,
+        };
+
+        let is_delete = request.method == Method::DELETE;
         match (&request.condition, &current) {
-            (_, Some(found)) if result.is_some_and(|(name, value)| found.header(name) == value) => return Ok(current),
+            (_, Some(found)) if self.was_sent && is_result(found) => return Ok(()),
+            // Without a claim, deleting again could remove another file.
+            (_, None) if is_delete && self.guard.is_shared() => return Err(ObjectError::NotFound),
+            (_, None) if is_delete => {}
             (Condition::Any, _) | (Condition::Absent, None) => {}
-            (Condition::Version(_), None) if request.method == Method::DELETE => return Err(ObjectError::NotFound),
             (version, Some(found)) if *version == self.client.version_of(found) && has_time(found) => {}
-            _ if self.was_sent && request.accepts_own_conflict => return Ok(Some(RawResponse::default())),
             _ => return Err(ObjectError::Precondition),
         }
-        if let Some(before) = self.before {
-            before(current.is_some()).await?;
+
+        match self.before {
+            Some(before) => before(current.is_some()).await,
+            None => Ok(()),
         }
-        Ok(None)
     }
 
     /// Makes one attempt, and extends the claim for as long as that takes.
     async fn send(&mut self, expires: UnixMillis) -> Result<RawResponse, Failure> {
+        let mut request = self.request.clone();
+        if let Some(staged) = &self.staged {
+            request = self.client.with_source(request.body(Vec::new()), staged);
+        }
+
         let transport = &self.client.transport;
         let was_pending = std::mem::replace(&mut self.guard.is_pending, true);
         let extend = async {
@@ -411,7 +443,7 @@ impl Change<'_, '_> {
             std::future::pending().await
         };
         let result = tokio::select! {
-            result = self.client.attempt(self.request, Some(expires), &self.retry) => result,
+            result = self.client.attempt(&request, Some(expires), &self.retry) => result,
             never = extend => never,
         };
         self.guard.is_pending = was_pending || result.as_ref().is_err_and(|failure| failure.is_pending);
@@ -427,10 +459,19 @@ impl Change<'_, '_> {
         }
     }
 
-    /// Returns whether a copy has taken effect. Garage 2.2 acknowledges one and drops it if a server with a faster clock
-    /// has just changed the key.
-    async fn is_visible(&self, copy: &RawResponse) -> Result<bool, ObjectError> {
-        Ok(self.look_up().await?.is_some_and(|found| found.etag() == copy.etag()))
+    /// Returns whether an acknowledged attempt has taken effect. Garage drops a copy if a server with a faster clock has
+    /// just changed the key.
+    async fn has_taken_effect(&mut self, response: &RawResponse) -> Result<bool, ObjectError> {
+        if !self.request.is_copy() && self.staged.is_none() {
+            return Ok(true);
+        }
+
+        let found = self.look_up().await?.and_then(|found| found.etag().ok());
+        let earlier = std::mem::replace(&mut self.obstacle, found.clone());
+
+        // Of concurrent uploads to one name, any may count as the last.
+        let is_superseded = self.request.claiming == Claiming::Never && earlier.is_some() && earlier != found;
+        Ok(found == Some(response.etag()?) || found.is_some() && is_superseded)
     }
 }
 

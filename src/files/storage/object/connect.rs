@@ -20,8 +20,9 @@ use tokio::sync::OnceCell;
 use zeroize::Zeroizing;
 
 use super::client::{Client, ObjectError, Provider};
+use super::garage::AdminApi;
 use super::limits::{MAX_RESPONSE_BYTES, RESPONSE_TIMEOUT, RETRY_TIMEOUT};
-use super::space::{AdminEndpoint, FreeSpace};
+use super::space::FreeSpace;
 use super::transport::{Endpoint, Transport};
 use super::{Coordinator, MemoryBudget, RequestObserver};
 
@@ -165,19 +166,15 @@ impl Builder<'_> {
         let Some(token) = &spec.garage.admin_token else {
             return Ok(None);
         };
-        if spec.reserve.0 == 0 {
-            return Ok(None);
-        }
-        let mut endpoints = Vec::new();
-        for url in &spec.garage.admin_endpoints {
-            let Endpoint { url, pool, .. } = self.endpoint(url, &spec.tls)?;
-            endpoints.push(AdminEndpoint { url, pool });
-        }
-        Ok(Some(FreeSpace::new(
-            endpoints,
-            self.text(token)?.into(),
-            spec.reserve.0,
-        )))
+
+        let urls = spec.garage.admin_endpoints.iter();
+        let api = AdminApi {
+            endpoints: urls
+                .map(|url| self.endpoint(url, &spec.tls))
+                .collect::<Result<_, _>>()?,
+            token: self.text(token)?.into(),
+        };
+        Ok(Some(FreeSpace::new(api, spec.reserve.0)))
     }
 
     fn azure(&self, spec: &AzureStorage) -> Result<Client, ObjectError> {
@@ -240,6 +237,7 @@ impl Builder<'_> {
             coordinator: self.context.coordinator.clone(),
             coordination: OnceLock::new(),
             is_separate: Default::default(),
+            is_garage: Default::default(),
             space: None,
             cache: Default::default(),
             budget: self.context.budget.clone(),
@@ -255,7 +253,7 @@ impl Builder<'_> {
             preferred: self.endpoint(url, tls)?,
             fallbacks: Vec::new(),
             observer: self.context.observer.clone(),
-            clock: self.context.coordinator.clock(),
+            clock: self.context.coordinator.cluster.clock(),
             date: Default::default(),
             gave_up_at: Default::default(),
         })

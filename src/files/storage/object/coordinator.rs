@@ -4,7 +4,7 @@
 //! no message: it waits while its node knows of a claim. In return, the holder of a new claim notifies every node that it
 //! can reach, and waits for the changes that those have already begun.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -18,22 +18,21 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, ready};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::limits::MAX_NODE_CLOCK_SKEW;
-use super::reservation::ReservationCounts;
+use super::limits::{MAX_NODE_CLOCK_SKEW, VACANCY_TIMEOUT};
 use super::space::SentBytes;
 
 /// How long a node that does not catch up with the log remembers the notice of a claim.
 const NOTICE_TTL: Duration = Duration::from_secs(60);
-/// Maximum number of claims for each [`Purpose`] that a node holds in the folders of one tenant.
-const MAX_TENANT_CLAIMS: usize = 256;
+/// How long a node leaves a key to a creation whose end it does not learn. The signature of that request expires earlier.
+const CREATION_TTL: Duration = Duration::from_secs(10);
 
-/// What a claim is for. A rename needs further claims for its changes, so the two are limited separately.
+/// What a claim is for. A rename needs further claims for its changes, so each purpose is limited separately.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Purpose {
     Change,
     Rename,
+    Reservation,
 }
 
 /// Why a key cannot be changed now.
@@ -63,15 +62,23 @@ pub enum ClaimError {
 #[serde(rename_all = "kebab-case")]
 #[expect(missing_docs, reason = "the variants describe their fields")]
 pub enum Notice {
-    /// As of `revision`, `key` is claimed from `now` to `until`, both in the sender's cluster time.
-    Claimed {
-        key: String,
-        now: UnixMillis,
-        until: UnixMillis,
-        revision: u64,
-    },
+    /// A claim has been granted.
+    Claimed(GrantedClaim),
+    /// `holder` may create `key`, and asks that nobody else changes it. Every member must agree.
+    Creating { key: String, holder: u64 },
+    /// `holder` no longer needs its key.
+    CreationEnded { holder: u64 },
     /// A folder has ceased to exist.
     FolderRemoved,
+}
+
+/// As of `revision`, `key` is claimed from `now` to `until`, both in the sender's cluster time.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct GrantedClaim {
+    pub(super) key: String,
+    pub(super) now: UnixMillis,
+    pub(super) until: UnixMillis,
+    pub(super) revision: u64,
 }
 
 /// What a [`Coordinator`] needs from the cluster.
@@ -96,7 +103,8 @@ pub trait ClusterLink: Send + Sync {
     /// Proposes `operation`, even if the future is dropped. The future ends when this node has applied it.
     fn commit(&self, operation: ClaimOp) -> BoxFuture<'static, Result<(), ClaimError>>;
 
-    /// Calls [`Coordinator::receive`] on the other nodes that can be reached. Returns whether all of them return `true`.
+    /// Calls [`Coordinator::receive`] on the other nodes, and returns whether all of them return `true`. One that cannot
+    /// be reached objects only to [`Notice::Creating`].
     fn notify(&self, notice: Notice) -> BoxFuture<'_, bool>;
 }
 
@@ -136,27 +144,36 @@ impl ClusterLink for Standalone {
 
 /// Coordinates all object storages of a node with the other nodes.
 pub struct Coordinator {
-    cluster: Box<dyn ClusterLink>,
+    pub(super) cluster: Box<dyn ClusterLink>,
     state: Mutex<State>,
     folder_removals: AtomicU64,
-    pub(super) sent: SentBytes,
-    pub(super) reservations: ReservationCounts,
+    pub(super) sent: Mutex<SentBytes>,
 }
 
 #[derive(Default)]
 struct State {
     /// The number of changes to each key that this node is making without a claim.
     unclaimed: HashMap<String, usize>,
-    /// The claims that this node may not have applied yet.
-    noticed: Vec<NoticedClaim>,
-    tenant_claims: HashMap<(Name, Purpose), Arc<Semaphore>>,
+    /// The claims that this node may not have applied yet, and when it learned of them.
+    noticed: Vec<(GrantedClaim, Instant)>,
+    /// The holder of each key that is being created, and when this node agreed.
+    creations: HashMap<String, (u64, Instant)>,
+    /// The keys of this node's latest changes, and when those ended.
+    changed: VecDeque<(String, Instant)>,
+    /// The claims of each actor, counted by the references that their guards hold.
+    charges: HashMap<(String, Purpose), Arc<()>>,
 }
 
-struct NoticedClaim {
-    key: String,
-    until: UnixMillis,
-    revision: u64,
-    received_at: Instant,
+impl State {
+    fn remove_expired(&mut self) {
+        self.noticed.retain(|(_, time)| time.elapsed() < NOTICE_TTL);
+        self.creations.retain(|_, (_, time)| time.elapsed() < CREATION_TTL);
+
+        let expired = self
+            .changed
+            .partition_point(|(_, time)| time.elapsed() > VACANCY_TIMEOUT);
+        self.changed.drain(..expired);
+    }
 }
 
 impl Default for Coordinator {
@@ -172,8 +189,7 @@ impl Coordinator {
             cluster,
             state: Mutex::default(),
             folder_removals: AtomicU64::new(0),
-            sent: SentBytes::default(),
-            reservations: ReservationCounts::default(),
+            sent: Mutex::default(),
         }
     }
 
@@ -186,48 +202,34 @@ impl Coordinator {
         }))
     }
 
-    pub(super) fn clock(&self) -> Clock {
-        self.cluster.clock()
-    }
-
-    pub(super) fn node_count(&self) -> u64 {
-        self.cluster.node_count().max(1) as u64
-    }
-
     /// Handles a notice. Returns `false` if its sender must wait for a change that this node is making, or if this node
     /// would take the claim to have ended too early.
     pub fn receive(&self, notice: Notice) -> bool {
-        let Notice::Claimed {
-            key,
-            now,
-            until,
-            revision,
-        } = notice
-        else {
-            self.folder_removals.fetch_add(1, Ordering::SeqCst);
-            return true;
-        };
-        let (applied, _) = self.cluster.claims();
         let mut state = self.state.lock();
-        let is_idle = !state.unclaimed.contains_key(&key);
-        state.noticed.push(NoticedClaim {
-            key,
-            until,
-            revision,
-            received_at: Instant::now(),
-        });
-        state
-            .noticed
-            .retain(|claim| claim.revision > applied && claim.received_at.elapsed() < NOTICE_TTL);
-        is_idle && self.clock().now() <= now + MAX_NODE_CLOCK_SKEW
-    }
+        let (applied, claims) = self.cluster.claims();
+        state.remove_expired();
 
-    pub(super) fn tenant_of(&self, bucket: &str, key: &str) -> Option<Name> {
-        self.cluster.tenant_of(bucket, key)
-    }
+        match notice {
+            Notice::Claimed(claim) => {
+                let is_idle = !state.unclaimed.contains_key(&claim.key);
+                let has_same_time = self.cluster.clock().now() <= claim.now + MAX_NODE_CLOCK_SKEW;
+                state.noticed.push((claim, Instant::now()));
+                state.noticed.retain(|(claim, _)| claim.revision > applied);
+                return is_idle && has_same_time;
+            }
+            Notice::Creating { key, holder } => {
+                let is_changing = claims.get(&key).is_some() || state.unclaimed.contains_key(&key);
+                let has_changed = state.changed.iter().any(|(changed, _)| *changed == key);
+                if is_changing || has_changed || state.creations.contains_key(&key) {
+                    return false;
+                }
+                state.creations.insert(key, (holder, Instant::now()));
+            }
+            Notice::CreationEnded { holder } => state.creations.retain(|_, (other, _)| *other != holder),
+            Notice::FolderRemoved => _ = self.folder_removals.fetch_add(1, Ordering::SeqCst),
+        }
 
-    pub(super) fn has_quorum(&self) -> bool {
-        self.cluster.has_quorum()
+        true
     }
 
     /// Passes a notice to all nodes, including this one.
@@ -249,9 +251,11 @@ pub(super) struct KeyGuard {
     holder: u64,
     is_shared: bool,
     has_proposed: bool,
-    tenant_permit: Option<OwnedSemaphorePermit>,
+    charges: Vec<Arc<()>>,
     /// Set while the store may be working on a request. The claim is then left to expire instead of being released.
     pub is_pending: bool,
+    /// The holder of the creation to which this change belongs.
+    pub creation: Option<u64>,
 }
 
 impl KeyGuard {
@@ -262,8 +266,9 @@ impl KeyGuard {
             holder,
             is_shared: false,
             has_proposed: false,
-            tenant_permit: None,
+            charges: Vec::new(),
             is_pending: false,
+            creation: None,
         }
     }
 
@@ -274,8 +279,9 @@ impl KeyGuard {
         }
         let mut state = self.coordinator.state.lock();
         let (applied, claims) = self.coordinator.cluster.claims();
-        let is_noticed = |claim: &NoticedClaim| claim.key == self.key && claim.revision > applied && now < claim.until;
-        if self.is_taken(&claims, now) || state.noticed.iter().any(is_noticed) {
+        let mut noticed = state.noticed.iter().map(|(claim, _)| claim);
+        let is_noticed = noticed.any(|claim| claim.key == self.key && claim.revision > applied && now < claim.until);
+        if self.is_taken(&claims, now) || is_noticed || self.is_being_created(&state) {
             return Err(ClaimError::Busy);
         }
         *state.unclaimed.entry(self.key.clone()).or_default() += 1;
@@ -283,29 +289,31 @@ impl KeyGuard {
         Ok(())
     }
 
-    /// Counts the claim towards the limit of `tenant`, so that it cannot fill the table of claims.
-    pub fn charge(&mut self, tenant: Name, purpose: Purpose) -> Result<(), ClaimError> {
-        if self.tenant_permit.is_none() {
-            let mut state = self.coordinator.state.lock();
-            let limit = state
-                .tenant_claims
-                .entry((tenant, purpose))
-                .or_insert_with(|| Arc::new(Semaphore::new(MAX_TENANT_CLAIMS)));
-            self.tenant_permit = Some(limit.clone().try_acquire_owned().map_err(|_| ClaimError::Busy)?);
+    /// Counts the claim once towards the `limit` of `actor` on this node, so that nobody can fill the table of claims.
+    pub fn charge(&mut self, actor: &str, purpose: Purpose, limit: usize) -> Result<(), ClaimError> {
+        let charges = &mut self.coordinator.state.lock().charges;
+        charges.retain(|_, charge| Arc::strong_count(charge) > 1);
+
+        let charge = charges.entry((actor.to_owned(), purpose)).or_default();
+        self.charges.retain(|own| !Arc::ptr_eq(own, charge));
+        if Arc::strong_count(charge) > limit {
+            return Err(ClaimError::Busy);
         }
+
+        self.charges.push(charge.clone());
         Ok(())
     }
 
     /// Acquires or extends the claim. Succeeds if nobody else changes the key before `until`.
     pub async fn claim(&mut self, now: UnixMillis, until: UnixMillis) -> Result<(), ClaimError> {
         let revision = self.acquire(now, until).await?;
-        let notice = Notice::Claimed {
+        let notice = Notice::Claimed(GrantedClaim {
             key: self.key.clone(),
             now,
             until,
             revision,
-        };
-        if !self.coordinator.broadcast(notice).await {
+        });
+        if !self.coordinator.broadcast(notice).await || self.is_being_created(&self.coordinator.state.lock()) {
             return Err(ClaimError::Busy);
         }
         Ok(())
@@ -342,6 +350,11 @@ impl KeyGuard {
         self.is_shared
     }
 
+    fn is_being_created(&self, state: &State) -> bool {
+        let creation = state.creations.get(&self.key);
+        creation.is_some_and(|(holder, time)| Some(*holder) != self.creation && time.elapsed() < CREATION_TTL)
+    }
+
     fn is_taken(&self, claims: &Table<Claim>, now: UnixMillis) -> bool {
         claims
             .get(&self.key)
@@ -353,12 +366,17 @@ impl Drop for KeyGuard {
     fn drop(&mut self) {
         let key = std::mem::take(&mut self.key);
         let holder = self.holder;
-        if self.is_shared {
-            let unclaimed = &mut self.coordinator.state.lock().unclaimed;
-            if let Some(count @ 2..) = unclaimed.remove(&key) {
-                unclaimed.insert(key.clone(), count - 1);
-            }
+
+        let mut state = self.coordinator.state.lock();
+        state.remove_expired();
+        state.changed.push_back((key.clone(), Instant::now()));
+        if self.is_shared
+            && let Some(count @ 2..) = state.unclaimed.remove(&key)
+        {
+            state.unclaimed.insert(key.clone(), count - 1);
         }
+        drop(state);
+
         if self.has_proposed && !self.is_pending {
             drop(self.coordinator.cluster.commit(ClaimOp::Release { key, holder }));
         }
@@ -374,11 +392,11 @@ mod tests {
         let coordinator = Arc::new(Coordinator::default());
         let charge = |tenant: &str, purpose: Purpose| {
             let mut guard = KeyGuard::new(coordinator.clone(), String::new(), 0);
-            guard.charge(Name::parse(tenant).unwrap(), purpose).ok()?;
+            guard.charge(tenant, purpose, 3).ok()?;
             Some(guard)
         };
-        let held = Vec::from_iter((0..=MAX_TENANT_CLAIMS).filter_map(|_| charge("unit", Purpose::Rename)));
-        assert_eq!(held.len(), MAX_TENANT_CLAIMS);
+        let held = Vec::from_iter((0..=3).filter_map(|_| charge("unit", Purpose::Rename)));
+        assert_eq!(held.len(), 3);
         assert!(charge("unit", Purpose::Change).is_some());
         assert!(charge("other", Purpose::Rename).is_some());
         drop(held);

@@ -10,6 +10,7 @@ use super::client::{Client, ObjectError, ObjectVersion, Provider};
 use super::limits::{
     CONCURRENT_PART_COPIES, COPY_PART_BYTES, COPY_POLL_INTERVAL, COPY_TIMEOUT, MAX_COPY_BYTES, MAX_PARTS,
 };
+use super::multipart::Multipart;
 use super::request::{Claiming, Condition, RawRequest};
 
 /// The headers that a copy in parts must set itself, besides user metadata.
@@ -44,7 +45,7 @@ impl Client {
         let target = &put.key;
         let condition = &put.condition;
         let request = put.clone().results_in("etag", &source.etag);
-        let request = self.with_source(request, &source.key, &source.etag);
+        let request = self.with_source(request, source);
         match self.provider {
             // On Garage, one request moves no data, and another write to the target would abort a copy in parts.
             Provider::S3 { .. } if self.is_coordinated().await? => match self.send(self.creating(request)).await {
@@ -64,8 +65,8 @@ impl Client {
         }
     }
 
-    /// Makes a request copy from the object at `key`, which must have the entity tag `etag`.
-    pub fn with_source(&self, request: RawRequest, key: &str, etag: &str) -> RawRequest {
+    /// Makes a request copy from `source`, which must still have its entity tag.
+    pub fn with_source(&self, request: RawRequest, source: &ObjectVersion) -> RawRequest {
         let (location, condition, bucket) = match self.provider {
             Provider::S3 { .. } => ("x-amz-copy-source", "x-amz-copy-source-if-match", &self.bucket),
             Provider::Gcs { .. } => ("x-goog-copy-source", "x-goog-copy-source-if-match", &self.bucket),
@@ -75,8 +76,8 @@ impl Client {
                 &self.transport.preferred.url,
             ),
         };
-        let path = format!("{bucket}/{}", percent::encode_path(key.as_bytes()));
-        request.header(location, &path).header(condition, etag)
+        let path = format!("{bucket}/{}", percent::encode_path(source.key.as_bytes()));
+        request.header(location, &path).header(condition, &source.etag)
     }
 
     /// Azure may acknowledge a copy before it has made it.
@@ -116,40 +117,24 @@ impl Client {
         }
         let create = with_metadata(RawRequest::new(Method::POST, target).query("uploads", ""));
         let id = self.send(create).await?.element("UploadId")?;
-        let upload = |method| RawRequest::new(method, target).query("uploadId", &id);
+        let key = target.clone();
+        let upload = Multipart { key, id };
+
         let part_size = COPY_PART_BYTES.max(source.size.div_ceil(MAX_PARTS));
         let copy_part = |index: u64| {
-            let number = index + 1;
-            let end = source.size.min((index + 1) * part_size);
-            let mut request = self.with_source(
-                upload(Method::PUT).query("partNumber", &number.to_string()),
-                &source.key,
-                &source.etag,
-            );
-            // S3 accepts a range only for a source of more than 5 MB.
-            if source.size > part_size {
-                request = request.header(
-                    "x-amz-copy-source-range",
-                    &format!("bytes={}-{}", index * part_size, end - 1),
-                );
-            }
-            async move {
-                let etag = self.send(request).await?.element("ETag")?;
-                Ok::<_, ObjectError>(format!(
-                    "<Part><PartNumber>{number}</PartNumber><ETag>{etag}</ETag></Part>"
-                ))
-            }
+            let range = index * part_size..source.size.min((index + 1) * part_size);
+            self.copy_part(&upload, index as usize, source, range)
         };
         let copied = async {
             let parts = stream::iter(0..source.size.div_ceil(part_size)).map(copy_part);
-            let parts: Vec<String> = parts.buffered(CONCURRENT_PART_COPIES).try_collect().await?;
-            let body = format!("<CompleteMultipartUpload>{}</CompleteMultipartUpload>", parts.concat());
-            let complete = upload(Method::POST).body(body).conditional_like(put);
+            let parts: Vec<_> = parts.buffered(CONCURRENT_PART_COPIES).try_collect().await?;
+            let complete = self.completion(&upload, &parts, "").conditional_like(put);
             self.send(complete).await?.etag()
         };
         let result = copied.await;
         if result.is_err() {
-            self.clean_up(upload(Method::DELETE)).await;
+            let abort = RawRequest::new(Method::DELETE, target).query("uploadId", &upload.id);
+            self.clean_up(abort).await;
         }
         result
     }

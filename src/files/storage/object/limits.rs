@@ -57,6 +57,9 @@ pub const MAX_STORE_CLOCK_SKEW: Duration = Duration::from_secs(3);
 /// How far the cluster time of another node may be ahead of that of a claim's holder.
 pub const MAX_NODE_CLOCK_SKEW: Duration = Duration::from_secs(3);
 
+/// How long after its lookup a key can count as free. A second upload to that key may wait this long.
+pub const VACANCY_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// An object that is written again after this long has another time.
 pub const TIME_RESOLUTION: Duration = Duration::from_secs(1);
 

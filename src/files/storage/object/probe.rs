@@ -55,23 +55,24 @@ impl ProbeTarget for Probe {
             let client = self.client().await?;
             client.recheck_endpoints();
             let prefix = client.staging_key(MARKER_PREFIX);
-            let listed = client.list_with(markers(&prefix, 1), request(Method::GET, "")).await;
+            let query = ListQuery::first(1, &prefix);
+            let listed = client.list_with(query, request(Method::GET, "")).await;
             listed.map_err(|error| not_listed(client, error))?;
             let space = match &client.space {
                 Some(space) if !self.connector.is_read_only() => space.probe().await,
                 _ => Ok(()),
             };
             check_clock(client)?;
-            space.map_err(|error| match error {
-                SpaceError::Full { .. } => ProbeError::BelowReserve(error.explain()),
-                SpaceError::Unknown(_) => ProbeError::SpaceUnknown(error.explain()),
-            })
+            space.map_err(refused)
         })
     }
 
     fn create_marker(&self) -> BoxFuture<'_, Result<u64, ProbeError>> {
         Box::pin(async move {
             let client = self.client().await?;
+            client.coordination(BRIEF_RETRY_TIMEOUT).await.map_err(unwritable)?;
+            client.free_space().map_err(refused)?;
+
             let marker = random_id().map_err(unreachable)?;
             let put = client.creating(marker_request(client, Method::PUT, marker));
             client.send(put).await.map_err(unwritable)?;
@@ -139,7 +140,7 @@ fn check_clock(client: &Client) -> Result<(), ProbeError> {
 /// Removes the markers that interrupted probes have left.
 pub async fn remove_abandoned_markers(client: &Client, now: UnixMillis) -> Result<(), ObjectError> {
     let prefix = client.staging_key(MARKER_PREFIX);
-    for marker in client.list(markers(&prefix, PAGE_KEYS)).await?.objects {
+    for marker in client.list_below(&prefix, PAGE_KEYS).await? {
         if now.0.saturating_sub(marker.modified.0) >= ABANDONED_MARKER_MILLIS {
             client.delete(&marker.key).await?;
         }
@@ -159,15 +160,6 @@ fn request(method: Method, key: &str) -> RawRequest {
     RawRequest {
         is_probe: true,
         ..RawRequest::new(method, key).retry_for(BRIEF_RETRY_TIMEOUT)
-    }
-}
-
-fn markers(prefix: &str, max_keys: usize) -> ListQuery<'_> {
-    ListQuery {
-        prefix,
-        recursive: false,
-        max_keys,
-        token: None,
     }
 }
 
@@ -194,6 +186,13 @@ fn not_listed(client: &Client, error: ObjectError) -> ProbeError {
 
 fn unreachable(error: impl Explain) -> ProbeError {
     ProbeError::Unreachable(error.explain())
+}
+
+fn refused(error: SpaceError) -> ProbeError {
+    match error {
+        SpaceError::Full { .. } => ProbeError::BelowReserve(error.explain()),
+        SpaceError::NoReport(_) => ProbeError::UploadsRefused(error.explain()),
+    }
 }
 
 fn unwritable(error: ObjectError) -> ProbeError {

@@ -6,19 +6,25 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use argosy_util::error::Message;
-use futures_util::{FutureExt, StreamExt, stream};
+use futures_util::{StreamExt, stream};
 
-use super::client::{Client, ListQuery, ObjectError, ObjectVersion, folder_prefix};
+use super::client::{Client, ObjectError, ObjectVersion, folder_prefix};
+use super::conditions::RenameClaims;
 use super::copy::copy_request;
-use super::limits::{CONCURRENT_RENAMES, MAX_KEY_BYTES, MAX_RENAMED_OBJECTS, PAGE_KEYS};
+use super::limits::{CONCURRENT_RENAMES, MAX_KEY_BYTES, MAX_RENAMED_OBJECTS};
 use super::request::Claiming;
 use super::tree::parent;
 use crate::StorageError;
 
 impl Client {
     /// Moves a file. If it is replaced meanwhile, the new version stays under the old name.
-    pub async fn rename_file(&self, source: &ObjectVersion, target: &str, replace: bool) -> Result<(), StorageError> {
-        let mut claims = self.claim_rename(&source.key, target).boxed().await?;
+    pub(super) async fn rename_file(
+        &self,
+        source: &ObjectVersion,
+        target: &str,
+        replace: bool,
+        mut claims: RenameClaims,
+    ) -> Result<(), StorageError> {
         let mut put = copy_request(target, replace);
         put.claim = claims.target.take();
         let keep_parent = async {
@@ -95,39 +101,25 @@ impl Client {
 
     /// Lists all objects below `from`, and checks that they can be moved below `to`.
     async fn list_for_rename(&self, from: &str, to: &str) -> Result<Vec<ObjectVersion>, StorageError> {
-        let mut objects = Vec::new();
-        let mut token = None;
-        loop {
-            let query = ListQuery {
-                prefix: from,
-                recursive: true,
-                max_keys: PAGE_KEYS,
-                token: token.as_deref(),
-            };
-            let page = self.list(query).await?;
-            for object in &page.objects {
-                // A URL with a dot segment would address another object.
-                let is_addressable = |rest: &&str| !rest.split(['/', '\\']).any(|name| matches!(name, "." | ".."));
-                let rest = object.key.strip_prefix(from).filter(is_addressable);
-                if rest.is_none_or(|rest| to.len() + rest.len() > MAX_KEY_BYTES) {
-                    let reason = "the folder contains an object whose new key would be too long or invalid";
-                    return Err(StorageError::InvalidName(reason.into()));
-                }
-            }
-            objects.extend(page.objects);
-            if objects.len() > MAX_RENAMED_OBJECTS {
-                return Err(StorageError::Limit(Message::hinted(
-                    format!(
-                        "a folder with more than {MAX_RENAMED_OBJECTS} entries cannot be renamed on an object storage"
-                    ),
-                    "move its contents in parts",
-                )));
-            }
-            token = page.next;
-            if token.is_none() {
-                return Ok(objects);
+        let objects = self.list_below(from, MAX_RENAMED_OBJECTS + 1).await?;
+
+        for object in &objects {
+            // A URL with a dot segment would address another object.
+            let is_addressable = |rest: &&str| !rest.split(['/', '\\']).any(|name| matches!(name, "." | ".."));
+            let rest = object.key.strip_prefix(from).filter(is_addressable);
+            if rest.is_none_or(|rest| to.len() + rest.len() > MAX_KEY_BYTES) {
+                let reason = "the folder contains an object whose new key would be too long or invalid";
+                return Err(StorageError::InvalidName(reason.into()));
             }
         }
+
+        if objects.len() > MAX_RENAMED_OBJECTS {
+            return Err(StorageError::Limit(Message::hinted(
+                format!("a folder with more than {MAX_RENAMED_OBJECTS} entries cannot be renamed on an object storage"),
+                "move its contents in parts",
+            )));
+        }
+        Ok(objects)
     }
 
     /// Removes what a failed rename has created, so that it can be repeated. Each key has its entity tag, unless it is

@@ -13,6 +13,7 @@ use object_store::client::HttpRequestBody;
 use super::client::{ObjectError, malformed};
 use super::conditions::EarlyClaim;
 use super::limits::RETRY_TIMEOUT;
+use super::vacancy::Vacancy;
 use super::wire;
 
 /// What must be at the target of a write.
@@ -48,7 +49,7 @@ impl Doubt {
     }
 }
 
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct RawRequest {
     pub method: Method,
     /// Empty for the bucket.
@@ -63,6 +64,8 @@ pub struct RawRequest {
     pub claiming: Claiming,
     /// The claim on `key`, if the caller has it already.
     pub claim: Option<EarlyClaim>,
+    /// May prove that no object is at `key`.
+    pub vacancy: Option<Arc<Vacancy>>,
     /// A header, and the value that the object has there once this request has taken effect.
     pub result_header: Option<(&'static str, String)>,
     /// How much of the body of the response is read.
@@ -88,6 +91,7 @@ impl RawRequest {
             modified: None,
             claiming: Claiming::Never,
             claim: None,
+            vacancy: None,
             result_header: None,
             wanted_bytes: usize::MAX,
             retry_timeout: RETRY_TIMEOUT,
@@ -121,9 +125,10 @@ impl RawRequest {
         self
     }
 
-    /// Takes the condition of `other`, and reports to its [`Doubt`].
+    /// Takes the condition and the vacancy of `other`, and reports to its [`Doubt`].
     pub fn conditional_like(mut self, other: &Self) -> Self {
         self.doubt = other.doubt.clone();
+        self.vacancy = other.vacancy.clone();
         self.only_if(&other.condition)
     }
 
@@ -138,7 +143,7 @@ impl RawRequest {
         self
     }
 
-    /// Counts a failed condition as success if an earlier attempt may have caused it. The response is then empty.
+    /// Counts a failed condition as success if an earlier attempt may have caused it. The response can be empty.
     pub fn accept_own_conflict(mut self) -> Self {
         self.accepts_own_conflict = true;
         self

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use argosy_model::catalog::testing::object;
-use argosy_model::catalog::{Object, Secret, Storage};
+use argosy_model::catalog::{Object, Storage};
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::health::Coordination;
 use argosy_model::path::VirtualPath;
@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use super::{MemoryBudget, ObjectBackend, ObjectContext};
-use crate::testing::{Bucket, Fault, Flavor, ObjectServer, Relay, RelayedRequest, TestPolicy};
+use crate::testing::{Bucket, Fault, Flavor, ObjectServer, Relay, RelayedRequest, TestPolicy, storage_of};
 use crate::*;
 
 const MIB: usize = 1024 * 1024;
@@ -40,30 +40,17 @@ impl Fixture {
         spec.as_object_mut()
             .unwrap()
             .extend(overrides.as_object().unwrap().clone());
-        for field in ["secret_access_key", "access_key"] {
-            if let Some(key) = spec.get_mut(field) {
-                *key = json!(Secret::new(key.as_str().unwrap().into()));
-            }
-        }
-        let storage = object("bucket", serde_json::from_value::<Storage>(spec).unwrap());
-        let environment = Environment {
-            node: 1,
-            instance_id: 1,
-            clock: Clock::system(),
-            buffers: Arc::default(),
-            monitor: TestPolicy::allow_all(&storage),
-        };
+        let storage = object("bucket", storage_of(spec));
         let budget = MemoryBudget::new(64 << 20);
         let observed = Arc::new(Mutex::new(Vec::new()));
         let log = observed.clone();
         let context = ObjectContext {
-            unseal: Arc::new(|_, secret| Box::pin(async move { Some(secret.sealed.into()) })),
             budget: budget.clone(),
             observer: Arc::new(move |operation, result, _| log.lock().push([operation, result])),
             ..ObjectContext::default()
         };
         Self {
-            backend: ObjectBackend::new(&storage, environment, context),
+            backend: backend(&storage, Clock::system(), context),
             bucket,
             relay,
             storage,
@@ -112,10 +99,7 @@ impl Fixture {
     }
 
     async fn download(&self, path: &str) -> Arc<dyn File> {
-        let options = OpenOptions {
-            read: true,
-            ..OpenOptions::default()
-        };
+        let options = OpenOptions::reading();
         self.backend.open(&self.at(path), &options).await.unwrap()
     }
 
@@ -137,13 +121,25 @@ impl Fixture {
     }
 }
 
-fn content(length: usize) -> Vec<u8> {
+pub(super) fn backend(storage: &Arc<Object<Storage>>, clock: Clock, mut context: ObjectContext) -> ObjectBackend {
+    let environment = Environment {
+        node: 1,
+        instance_id: 1,
+        clock,
+        buffers: Arc::default(),
+        monitor: TestPolicy::allow_all(storage),
+    };
+    context.unseal = Arc::new(|_, secret| Box::pin(async move { Some(secret.sealed.into()) }));
+    ObjectBackend::new(storage, environment, context)
+}
+
+pub(super) fn content(length: usize) -> Vec<u8> {
     let mut content = vec![0; length];
     aws_lc_rs::rand::fill(&mut content).unwrap();
     content
 }
 
-fn is_copy(request: &RelayedRequest) -> bool {
+pub(super) fn is_copy(request: &RelayedRequest) -> bool {
     request.headers.iter().any(|(name, _)| name.ends_with("-copy-source"))
 }
 
@@ -266,7 +262,14 @@ async fn check_renames(flavor: Flavor) {
     // Neither a target that appears nor a source that is replaced during the rename is lost.
     // The cluster can only look before it writes, which does not hold back another tool.
     let is_lookup = |request: &RelayedRequest| request.method == "HEAD" && request.target.ends_with("/p/c");
-    fixture.put_before("p/c", if flavor == Flavor::Garage { is_lookup } else { is_copy });
+    fixture.put_before(
+        "p/c",
+        if flavor == Flavor::coordinated() {
+            is_lookup
+        } else {
+            is_copy
+        },
+    );
     assert_eq!(fixture.rename("b", "c", false).await, Err(StorageError::Exists));
     assert_eq!(bucket.get("p/c").unwrap(), b"meanwhile");
     let replacer = bucket.clone();
@@ -362,7 +365,7 @@ async fn check_probe(flavor: Flavor) {
     probe.remove_marker(marker).await.unwrap();
     assert_eq!(probe.has_marker(marker).await, Ok(false));
 
-    let expected = if flavor == Flavor::Garage {
+    let expected = if flavor == Flavor::coordinated() {
         Coordination::Cluster
     } else {
         Coordination::Store
@@ -435,9 +438,9 @@ async fn s3_behaves_like_a_file_system() {
 }
 
 #[tokio::test]
-#[ignore = "needs Garage"]
-async fn garage_behaves_like_a_file_system() {
-    check_file_system(Flavor::Garage).await;
+#[ignore = "needs MinIO"]
+async fn coordinated_store_behaves_like_a_file_system() {
+    check_file_system(Flavor::coordinated()).await;
 }
 
 #[tokio::test]

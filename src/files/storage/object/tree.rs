@@ -61,10 +61,9 @@ impl From<ObjectError> for StorageError {
             ObjectError::Claim(error) => Self::Busy(error.explain()),
             ObjectError::Space(SpaceError::Full { .. }) => Self::Full,
             // The cause is for administrators, who see it in the state of the storage.
-            ObjectError::Space(SpaceError::Unknown(_)) => Self::Busy(Message::hinted(
-                "the free space of the storage is unknown",
-                "try again later",
-            )),
+            ObjectError::Space(SpaceError::NoReport(_)) => {
+                Self::Busy(Message::hinted("the storage accepts no uploads now", "try again later"))
+            }
             ObjectError::InvalidName(reason) => Self::InvalidName(reason.into()),
             ObjectError::Status { status, .. } if status.as_u16() == 507 => Self::Full,
             ObjectError::Status { code, .. } if matches!(&*code, "KeyTooLongError" | "XMinioInvalidObjectName") => {
@@ -107,8 +106,8 @@ impl Client {
 
     /// Like [`lookup`](Self::lookup) for a path that is probably free, which then takes one request.
     pub async fn lookup_target(&self, mounted: &MountedPath) -> Result<Option<Node>, ObjectError> {
-        self.lookup_in(&self.list_names(&self.key_of(mounted)?).await?, mounted)
-            .await
+        let page = self.list(ListQuery::first(LOOKUP_KEYS, &self.key_of(mounted)?)).await?;
+        self.lookup_in(&page, mounted).await
     }
 
     /// Looks up the source and the target of a rename. One request is enough if it adds or removes a suffix.
@@ -124,18 +123,8 @@ impl Client {
         if is_coordinated || keys[1].strip_prefix(&keys[0]).is_none_or(|suffix| suffix.contains('/')) {
             return tokio::try_join!(self.lookup(from), self.lookup_target(to));
         }
-        let page = self.list_names(&keys[0]).await?;
+        let page = self.list(ListQuery::first(LOOKUP_KEYS, &keys[0])).await?;
         tokio::try_join!(self.lookup_in(&page, from), self.lookup_in(&page, to))
-    }
-
-    async fn list_names(&self, prefix: &str) -> Result<Page, ObjectError> {
-        self.list(ListQuery {
-            prefix,
-            recursive: false,
-            max_keys: LOOKUP_KEYS,
-            token: None,
-        })
-        .await
     }
 
     async fn lookup_in(&self, page: &Page, mounted: &MountedPath) -> Result<Option<Node>, ObjectError> {
@@ -191,24 +180,15 @@ impl Client {
         let mut keys = Vec::new();
         let known = self.folder_as_of_now();
         loop {
-            let query = ListQuery {
-                prefix: &prefix,
-                recursive: false,
-                max_keys: count,
-                token: token.as_deref(),
-            };
+            let mut query = ListQuery::first(count, &prefix);
+            query.token = token.as_deref();
             let page = self.list(query).await?;
             keys.extend(page.objects.into_iter().map(|object| object.key).chain(page.folders));
             token = page.next;
             if token.is_none() || keys.len() >= count {
                 if !keys.is_empty() {
-                    self.cache.put_folder(
-                        key,
-                        KnownFolder {
-                            has_marker: keys.contains(&prefix),
-                            ..known
-                        },
-                    );
+                    let has_marker = keys.contains(&prefix);
+                    self.cache.put_folder(key, KnownFolder { has_marker, ..known });
                 }
                 return Ok(keys);
             }

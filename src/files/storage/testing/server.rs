@@ -9,11 +9,12 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{OnceLock, mpsc};
 use std::time::{Duration, Instant};
 
+use argosy_model::catalog::{Secret, Storage};
 use aws_lc_rs::{digest, hmac};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};
 
-use super::relay::{Relay, body_offset};
+use super::relay::{Fault, Relay, body_offset};
 
 /// The access key ID for S3. Garage requires this format, and that of the secret.
 pub const ACCESS_KEY_ID: &str = "GK7e577e577e577e577e577e57";
@@ -26,7 +27,7 @@ pub const AZURE_ACCOUNT: &str = "testaccount";
 /// The key of [`AZURE_ACCOUNT`].
 pub const AZURE_KEY: &str = "dGVzdC1henVyZS1hY2NvdW50LWtleQ==";
 
-const GARAGE: &str = "test-tools/garage/bin/garage";
+const ADMIN_TOKEN: &str = "garage-admin-token";
 const START_TIMEOUT: Duration = Duration::from_secs(90);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -37,10 +38,42 @@ pub enum Flavor {
     Minio,
     /// Garage, for S3 without conditional writes.
     Garage,
+    /// Garage 2.2, which a storage refuses.
+    OutdatedGarage,
+    /// MinIO behind a relay that refuses conditional writes.
+    Unconditional,
     /// SeaweedFS, for S3.
     SeaweedFs,
     /// Azurite, for Azure Blob Storage.
     Azurite,
+}
+
+impl Flavor {
+    /// Returns the store on which claims are tested. Garage takes long to build, so only `tests/run --part garage` selects it.
+    pub fn coordinated() -> Self {
+        match std::env::var_os("ARGOSY_TEST_GARAGE") {
+            Some(_) => Self::Garage,
+            None => Self::Unconditional,
+        }
+    }
+
+    fn garage_program(self) -> Option<PathBuf> {
+        match self {
+            Self::Garage => Some(target_dir().join("test-tools/garage/bin/garage")),
+            Self::OutdatedGarage => Some(target_dir().join("test-tools/garage-2.2/bin/garage")),
+            _ => None,
+        }
+    }
+}
+
+/// Converts a spec as the API takes it. Its secrets are not encrypted.
+pub fn storage_of(mut spec: Value) -> Storage {
+    for pointer in ["/password", "/secret_access_key", "/access_key", "/garage/admin_token"] {
+        if let Some(secret) = spec.pointer_mut(pointer) {
+            *secret = json!(Secret::new(secret.as_str().unwrap().into()));
+        }
+    }
+    serde_json::from_value(spec).unwrap()
 }
 
 /// A running server. It is killed on drop, and by the kernel if the test process dies.
@@ -49,6 +82,8 @@ pub struct ObjectServer {
     address: SocketAddr,
     /// The address of Garage's admin API.
     admin_address: SocketAddr,
+    /// Stands in front of the server of [`Flavor::Unconditional`].
+    front: Option<Relay>,
     child: Child,
     folder: tempfile::TempDir,
     /// Keeps the thread that spawned the child alive, because the parent-death signal fires when that thread exits.
@@ -58,7 +93,7 @@ pub struct ObjectServer {
 impl ObjectServer {
     /// Returns the server that all tests of this process share, starting it on first use.
     pub fn shared(flavor: Flavor) -> &'static Self {
-        static SERVERS: [OnceLock<ObjectServer>; 4] = [const { OnceLock::new() }; 4];
+        static SERVERS: [OnceLock<ObjectServer>; 6] = [const { OnceLock::new() }; 6];
         SERVERS[flavor as usize].get_or_init(|| Self::start(flavor))
     }
 
@@ -78,12 +113,21 @@ impl ObjectServer {
             }
             std::thread::sleep(Duration::from_millis(50));
         }
+
+        if flavor == Flavor::Unconditional {
+            let front = server.front.insert(Relay::start(server.address));
+            front.inject(|request| {
+                let condition = request.header("if-match").or(request.header("if-none-match"));
+                condition.map(|_| Fault::Status(501))
+            });
+            server.address = front.address();
+        }
         server
     }
 
     /// Runs a command of Garage and returns its output.
     fn garage(&self, line: &str) -> String {
-        let output = Command::new(target_dir().join(GARAGE))
+        let output = Command::new(self.flavor.garage_program().unwrap())
             .current_dir(self.folder.path())
             .args(["-c", "config"])
             .args(line.split(' '))
@@ -102,14 +146,9 @@ impl ObjectServer {
         token.trim().to_owned()
     }
 
-    /// Returns the folder in which Garage keeps its blocks.
-    pub fn data_folder(&self) -> PathBuf {
-        self.folder.path().join("data")
-    }
-
     /// Does the setup that needs a running server. Returns whether it accepts writes.
     fn prepare(&self) -> bool {
-        if self.flavor == Flavor::Garage {
+        if self.flavor.garage_program().is_some() {
             let garage = |line: &str| self.garage(line);
             garage(&format!("layout assign -z site -c 10G {:.16}", garage("node id -q")));
             garage("layout apply --version 1");
@@ -132,7 +171,7 @@ impl ObjectServer {
         command.stdin(Stdio::null()).stdout(log.try_clone().unwrap());
         command.stderr(log).env("HOME", folder.path());
         match flavor {
-            Flavor::Minio => command
+            Flavor::Minio | Flavor::Unconditional => command
                 .arg(target.join("test-tools/minio/bin/minio"))
                 .args(["server", "data", "--quiet", "--address", &address.to_string()])
                 .env("MINIO_ROOT_USER", ACCESS_KEY_ID)
@@ -140,16 +179,18 @@ impl ObjectServer {
                 .envs(["MINIO_UPDATE", "MINIO_BROWSER", "MINIO_CALLHOME_ENABLE"].map(|name| (name, "off")))
                 // Allows the root disk, and reserves less memory.
                 .env("MINIO_CI_CD", "on"),
-            Flavor::Garage => {
+            Flavor::Garage | Flavor::OutdatedGarage => {
                 let rpc = free_address();
                 let config = format!(
                     "metadata_dir = 'meta'\ndata_dir = 'data'\ndb_engine = 'sqlite'\nreplication_factor = 1\n\
                      compression_level = 'none'\nrpc_bind_addr = '{rpc}'\nrpc_public_addr = '{rpc}'\n\
                      rpc_secret = '{SECRET_ACCESS_KEY}'\n[s3_api]\ns3_region = '{REGION}'\napi_bind_addr = '{address}'\n\
-                     [admin]\napi_bind_addr = '{admin_address}'\n"
+                     [admin]\napi_bind_addr = '{admin_address}'\nadmin_token = '{ADMIN_TOKEN}'\n"
                 );
                 std::fs::write(folder.path().join("config"), config).unwrap();
-                command.arg(target.join(GARAGE)).args(["-c", "config", "server"])
+                command
+                    .arg(flavor.garage_program().unwrap())
+                    .args(["-c", "config", "server"])
             }
             Flavor::SeaweedFs => {
                 let ports = [
@@ -199,6 +240,7 @@ impl ObjectServer {
             flavor,
             address,
             admin_address,
+            front: None,
             child: spawned.recv().unwrap().unwrap(),
             folder,
             _spawner: spawner,
@@ -223,6 +265,7 @@ impl ObjectServer {
             flavor: self.flavor,
             name: name.to_owned(),
             address: self.address,
+            admin_address: self.admin_address,
         }
     }
 }
@@ -243,6 +286,8 @@ pub struct Bucket {
     pub name: String,
     /// Address of the server.
     pub address: SocketAddr,
+    /// Address of Garage's admin API.
+    pub admin_address: SocketAddr,
 }
 
 impl Bucket {
@@ -260,15 +305,7 @@ impl Bucket {
 
     /// Returns the spec of a storage that reaches this bucket at `address`.
     pub fn spec_at(&self, address: SocketAddr) -> Value {
-        match self.flavor {
-            Flavor::Minio | Flavor::Garage | Flavor::SeaweedFs => json!({
-                "type": "s3",
-                "endpoint": format!("http://{address}"),
-                "region": REGION,
-                "bucket": self.name,
-                "access_key_id": ACCESS_KEY_ID,
-                "secret_access_key": SECRET_ACCESS_KEY,
-            }),
+        let mut spec = match self.flavor {
             Flavor::Azurite => json!({
                 "type": "azure",
                 "endpoint": format!("http://{address}/{AZURE_ACCOUNT}"),
@@ -276,7 +313,21 @@ impl Bucket {
                 "container": self.name,
                 "access_key": AZURE_KEY,
             }),
+            _ => json!({
+                "type": "s3",
+                "endpoint": format!("http://{address}"),
+                "region": REGION,
+                "bucket": self.name,
+                "access_key_id": ACCESS_KEY_ID,
+                "secret_access_key": SECRET_ACCESS_KEY,
+            }),
+        };
+
+        if self.flavor.garage_program().is_some() {
+            let endpoint = format!("http://{}", self.admin_address);
+            spec["garage"] = json!({ "admin_endpoints": [endpoint], "admin_token": ADMIN_TOKEN });
         }
+        spec
     }
 
     /// Writes an object. A key that ends with a slash is a folder marker.
@@ -300,11 +351,11 @@ impl Bucket {
     /// Returns the keys that start with `prefix`, in order. There must be at most 1,000.
     pub fn keys(&self, prefix: &str) -> Vec<String> {
         let (query, element) = match self.flavor {
-            Flavor::Minio | Flavor::Garage | Flavor::SeaweedFs => (vec![("list-type", "2"), ("prefix", prefix)], "Key"),
             Flavor::Azurite => (
                 vec![("comp", "list"), ("prefix", prefix), ("restype", "container")],
                 "Name",
             ),
+            _ => (vec![("list-type", "2"), ("prefix", prefix)], "Key"),
         };
         let keys = self.list(&query, element);
         assert!(keys.len() < 1_000, "too many keys below {prefix}");
@@ -330,8 +381,8 @@ impl Bucket {
 
     fn create(&self) -> io::Result<(u16, Vec<u8>)> {
         match self.flavor {
-            Flavor::Minio | Flavor::Garage | Flavor::SeaweedFs => self.request("PUT", "", &[], b""),
             Flavor::Azurite => self.request("PUT", "", &[("restype", "container")], b""),
+            _ => self.request("PUT", "", &[], b""),
         }
     }
 
@@ -344,11 +395,11 @@ impl Bucket {
         let pairs = query.iter().map(|(name, value)| format!("{name}={}", encode(value)));
         let encoded = pairs.collect::<Vec<_>>().join("&");
         let headers = match self.flavor {
-            Flavor::Minio | Flavor::Garage | Flavor::SeaweedFs => self.sign_s3(method, &path, &encoded),
             Flavor::Azurite => {
                 path = format!("/{AZURE_ACCOUNT}{path}");
                 self.sign_azure(method, &path, query, body.len())
             }
+            _ => self.sign_s3(method, &path, &encoded),
         };
         let mut stream = TcpStream::connect(self.address)?;
         stream.set_read_timeout(Some(REQUEST_TIMEOUT))?;

@@ -122,7 +122,7 @@ pub(super) fn space(facts: &Facts, found: &mut Findings) {
     for Object { name, spec, .. } in writable(facts) {
         let reserve = match &spec.backend {
             StorageBackend::Posix(folder) => folder.reserve.0,
-            // The status warns about Garage without a token or a reserve.
+            // The status reports Garage without a token or a reserve.
             StorageBackend::S3(bucket) if bucket.garage.admin_token.is_some() && bucket.reserve.0 > 0 => {
                 bucket.reserve.0
             }
@@ -148,7 +148,7 @@ pub(super) fn space(facts: &Facts, found: &mut Findings) {
         };
         if free < reserve.saturating_add(reserve / 2) {
             let summary = format!(
-                "storage `{name}` has {} free, and refuses uploads below {}",
+                "storage `{name}` has {} free, and its reserve is {}",
                 format_size(free),
                 format_size(reserve)
             );

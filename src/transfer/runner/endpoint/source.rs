@@ -245,6 +245,11 @@ impl SourcePath {
         fault
     }
 
+    /// Makes sure that the file stays absent, after a lookup has not found it.
+    pub async fn confirm_absence(&self) -> Result<(), Fault> {
+        self.endpoint.confirm_absence(&self.path).or_fault(&self.endpoint).await
+    }
+
     /// Makes the download the only copy if the file has left its server meanwhile, and moves such a copy to a shared storage.
     pub async fn secure_download(&self) {
         self.copies.recover_download().await;
@@ -297,8 +302,22 @@ impl SourcePath {
                 }
             }
         }
-        let current = self.confirmed().map_or(parsed, |found| found.version);
-        if let Err(error) = endpoint.remove(&path, current, aside.is_none()).await {
+
+        let remove = || {
+            let current = self.confirmed().map_or(parsed, |found| found.version);
+            endpoint.remove(&path, current, aside.is_none())
+        };
+        let mut removed = remove().await;
+
+        // A publication that was repeated meanwhile has given the same object another time.
+        if removed == Ok(false)
+            && endpoint.capabilities().conditional_changes
+            && self.version(aside).await?.as_deref() == Some(version)
+        {
+            removed = remove().await;
+        }
+
+        if let Err(error) = removed {
             // Each further attempt would only keep the file hidden for longer.
             let is_denied = matches!(error, VfsError::StorageDenied(_));
             let Fault { kind, message } = fault(endpoint, error).await;

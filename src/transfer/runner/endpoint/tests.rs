@@ -86,14 +86,9 @@ struct Fixture {
 }
 
 impl Fixture {
-    fn new(mut spec: Value) -> Self {
-        for field in ["password", "secret_access_key", "access_key"] {
-            if let Some(secret) = spec.get_mut(field) {
-                *secret = json!(Secret::new(secret.as_str().unwrap().into()));
-            }
-        }
+    fn new(spec: Value) -> Self {
         let name = format!("store-{}", spec.get("port").unwrap_or(&json!(0)));
-        let storage = object(&name, serde_json::from_value::<Storage>(spec).unwrap());
+        let storage = object(&name, argosy_storage::testing::storage_of(spec));
         let mut view = View::default();
         view.storages.insert(storage.name.clone(), storage.clone());
         let scanner = object("scanner", Default::default());
@@ -430,9 +425,9 @@ async fn file_system_publishes_once() {
 }
 
 #[tokio::test]
-#[ignore = "needs MinIO and Garage"]
+#[ignore = "needs MinIO"]
 async fn s3_publishes_once() {
-    for flavor in [Flavor::Minio, Flavor::Garage] {
+    for flavor in [Flavor::Minio, Flavor::coordinated()] {
         let bucket = ObjectServer::shared(flavor).bucket();
         check_storage(Fixture::new(bucket.spec()), Probe::Published).await;
         assert!(bucket.multipart_uploads().is_empty() && bucket.keys(".argosy").is_empty());

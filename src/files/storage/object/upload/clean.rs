@@ -18,8 +18,8 @@ impl Uploads {
         let client = &self.client;
         let now = self.environment.clock.now_lower_bound();
         let ago = |age: Duration| now - age;
-        let records = self
-            .list(&client.staging_key(&format!("{RECORD_FOLDER}/")), MAX_CLEANUP_OBJECTS)
+        let records = client
+            .list_below(&client.staging_key(&format!("{RECORD_FOLDER}/")), MAX_CLEANUP_OBJECTS)
             .await?;
         let mut stats = CleanupStats::default();
         let mut is_complete = records.len() < MAX_CLEANUP_OBJECTS;
@@ -48,7 +48,7 @@ impl Uploads {
             return Ok(stats);
         }
         let data_prefix = client.staging_key(&format!("{DATA_FOLDER}/"));
-        for object in self.list(&data_prefix, MAX_CLEANUP_OBJECTS).await? {
+        for object in client.list_below(&data_prefix, MAX_CLEANUP_OBJECTS).await? {
             if object.modified < ago(age) && !used_keys.contains(&object.key) {
                 client.delete(&object.key).await?;
                 stats.removed += 1;

@@ -16,7 +16,6 @@ mod buffer;
 mod clean;
 mod file;
 mod record;
-mod requests;
 mod resumable;
 mod stream;
 #[cfg(test)]
@@ -36,14 +35,13 @@ use parking_lot::Mutex;
 use self::file::{Upload, UploadFile};
 use self::record::{Fingerprint, Record, RecordFile, Stored, random_name};
 use self::stream::PartStream;
-use self::writer::{Mode, Status, Writer};
+use self::writer::{Mode, NameGuards, Status, Writer};
 use super::cache::Lookup;
-use super::client::{Client, ListQuery, ObjectError, ObjectVersion, folder_prefix};
+use super::client::{Client, ObjectError, ObjectVersion, folder_prefix};
 use super::download::Reader;
-use super::limits::PAGE_KEYS;
 use super::request::{Claiming, Condition};
-use super::reservation::Reservation;
 use super::tree::{Node, parent};
+use super::vacancy::Vacancy;
 use crate::backend::{Unfinished, excess_uploads};
 use crate::limits::{MAX_ATTEMPTS, MAX_STAGED_FILES};
 use crate::{
@@ -106,11 +104,17 @@ impl Uploads {
         }
         let key = self.client.key_of(&request.mounted)?;
         let is_exclusive = options.create && options.exclusive;
-        let mut reservation = None;
+
         // The lookup follows, and so finds the file of an upload whose reservation has just ended.
-        if is_exclusive && caller.authorize_open(&location, options, false).is_ok() {
-            reservation = self.client.reserve_name(&key, &caller.owner).await?;
+        let mut guards = NameGuards::default();
+        let may_create = options.create && caller.authorize_open(&location, options, false).is_ok();
+        if may_create && is_exclusive {
+            guards.reservation = self.client.reserve_name(&key, &caller.owner).await?;
         }
+        if may_create && self.client.is_coordinated().await? {
+            guards.vacancy = Some(Vacancy::request(&self.client, &key).await?);
+        }
+
         for _ in 0..MAX_ATTEMPTS {
             // The records are read first. An upload that is published in between is then seen as a file.
             let records = if options.starts_new_file() {
@@ -120,11 +124,17 @@ impl Uploads {
             };
             let existing = match self.client.cache.take_lookup(caller, &key) {
                 // This is the same as if the file had been opened at the time of the lookup.
-                Some(Lookup::Missing) if options.truncate && options.create && !is_exclusive => {
+                Some(Lookup::Missing)
+                    if options.truncate && may_create && !is_exclusive && guards.vacancy.is_none() =>
+                {
                     self.client.check_parent(&request.mounted).await.map(|()| None)?
                 }
                 _ => self.existing_file(request).await?,
             };
+            match (&existing, &mut guards.vacancy) {
+                (None, Some(vacancy)) => vacancy.confirm(),
+                _ => guards.vacancy = None,
+            }
             if existing.is_some() && is_exclusive {
                 return Err(StorageError::Exists);
             }
@@ -147,7 +157,7 @@ impl Uploads {
                 (None, None) if !options.create => return Err(StorageError::NotFound),
                 _ => (self.new_record(request, &key, existing.as_ref())?, Mode::New),
             };
-            let (upload, info) = self.start(request, options, (file, mode), granted, existing, reservation);
+            let (upload, info) = self.start(request, options, (file, mode), granted, existing, guards);
             let mut open = self.open.lock();
             open.retain(|_, uploads| {
                 uploads.retain(|upload| upload.strong_count() > 0);
@@ -286,7 +296,7 @@ impl Uploads {
             if checked_at.is_some_and(|time| time.elapsed() < ABSENCE_TTL) {
                 return Ok(());
             }
-            if self.list(&self.owner_records(caller), 1).await?.is_empty() {
+            if self.client.list_below(&self.owner_records(caller), 1).await?.is_empty() {
                 let mut absences = self.absences.lock();
                 absences.retain(|_, time| time.elapsed() < ABSENCE_TTL);
                 absences.insert(caller.owner.clone(), Instant::now());
@@ -406,7 +416,7 @@ impl Uploads {
         (file, mode): (RecordFile, Mode),
         granted: Granted,
         existing: Option<ObjectVersion>,
-        reservation: Option<Reservation>,
+        guards: NameGuards,
     ) -> (Arc<Upload>, OpenResult) {
         let clock = self.environment.clock.clone();
         let caller = request.caller.clone();
@@ -438,7 +448,7 @@ impl Uploads {
             caller,
             mode,
             is_exclusive: options.create && options.exclusive,
-            reservation,
+            guards,
             end: 0,
             is_sealed: false,
             reader: None,
@@ -517,7 +527,7 @@ impl Uploads {
 
     /// Returns the records below `prefix` that may be resumed, the newest last.
     async fn records(&self, prefix: &str) -> Result<Vec<RecordFile>, ObjectError> {
-        let objects = streams::iter(self.list(prefix, MAX_STAGED_FILES).await?);
+        let objects = streams::iter(self.client.list_below(prefix, MAX_STAGED_FILES).await?);
         let loads = objects.map(|object| async move { RecordFile::load(&self.client, &object.key).await });
         let records: Vec<_> = loads.buffer_unordered(CONCURRENT_READS).try_collect().await?;
         let mut records: Vec<_> = records
@@ -527,26 +537,6 @@ impl Uploads {
             .collect();
         records.sort_by_key(|file| file.record.updated);
         Ok(records)
-    }
-
-    /// Lists the objects below `prefix`, until there are at least `max`.
-    async fn list(&self, prefix: &str, max: usize) -> Result<Vec<ObjectVersion>, ObjectError> {
-        let mut objects = Vec::new();
-        let mut token = None;
-        loop {
-            let query = ListQuery {
-                prefix,
-                recursive: true,
-                max_keys: max.min(PAGE_KEYS),
-                token: token.as_deref(),
-            };
-            let page = self.client.list(query).await?;
-            objects.extend(page.objects);
-            token = page.next;
-            if token.is_none() || objects.len() >= max {
-                return Ok(objects);
-            }
-        }
     }
 }
 

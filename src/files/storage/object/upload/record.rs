@@ -14,10 +14,10 @@ use argosy_util::error::Message;
 use http::Method;
 use serde::{Deserialize, Serialize};
 
-use super::requests::{Current, Multipart, Part};
 use crate::StorageError;
 use crate::limits::UPLOAD_IDLE_MILLIS;
 use crate::object::client::{Client, ObjectError};
+use crate::object::multipart::{Current, Multipart, Part};
 use crate::object::request::{Claiming, Condition, RawRequest};
 use crate::types::Mark;
 

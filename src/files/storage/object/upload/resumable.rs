@@ -22,12 +22,10 @@ impl Uploads {
         caller.check_not_mount(&location, StorageError::IsFolder)?;
         let existing = self.existing_file(request).await?;
         caller.authorize_new_resumable(&location, new, existing.is_some())?;
-        if self
-            .list(&self.resumable_records(caller), MAX_RESUMABLE_UPLOADS)
-            .await?
-            .len()
-            >= MAX_RESUMABLE_UPLOADS
-        {
+
+        let prefix = self.resumable_records(caller);
+        let records = self.client.list_below(&prefix, MAX_RESUMABLE_UPLOADS).await?;
+        if records.len() >= MAX_RESUMABLE_UPLOADS {
             return Err(StorageError::Busy(Message::hinted(
                 format!("the account has {MAX_RESUMABLE_UPLOADS} unfinished uploads"),
                 "finish or cancel some first",
@@ -89,7 +87,14 @@ impl Uploads {
             file => file?,
         };
         let state = state(&file.record, resumable);
-        let (upload, info) = self.start(&request, &options, (file, Mode::New), granted, existing, None);
+        let (upload, info) = self.start(
+            &request,
+            &options,
+            (file, Mode::New),
+            granted,
+            existing,
+            Default::default(),
+        );
         let file = UploadFile::open(upload, info, false);
         Ok(Some(LockedUpload { file, state }))
     }

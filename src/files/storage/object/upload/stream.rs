@@ -20,10 +20,10 @@ use tokio::time::{Instant, timeout};
 
 use super::buffer::{MIB, OrderError, PartBuffer, part_size};
 use super::record::{Record, RecordFile, Stored, Tail, random_name};
-use super::requests::{Multipart, Part};
 use crate::encrypted::BLOCK_BYTES;
 use crate::object::budget::MemoryPermit;
 use crate::object::client::{Client, DATA_FOLDER, ObjectError, ObjectVersion, Provider};
+use crate::object::multipart::{Multipart, Part};
 use crate::object::request::{Claiming, RawRequest};
 use crate::object::space::Buffered;
 use crate::{PrefixHash, StorageError};
@@ -179,16 +179,17 @@ impl PartStream {
         while let Provider::S3 { .. } = self.client.provider
             && end - self.length() >= self.part_size()? as u64
         {
-            let range = (self.length(), COPIED_PART_BYTES.min(end - self.length()));
-            let (upload, index) = self.next_part(range.1).await?;
+            let start = self.length();
+            let size = COPIED_PART_BYTES.min(end - start);
+            let (upload, index) = self.next_part(size).await?;
             let client = self.client.clone();
             let source = source.clone();
             let copy = async move {
-                let copied = client.copy_part(&upload, index, &source, range).await;
+                let copied = client.copy_part(&upload, index, &source, start..start + size).await;
                 copied.map(|part| SentPart { part, end: Vec::new() })
             };
-            self.sending.push_back((range.1, spawn(copy)));
-            self.buffer = PartBuffer::new(range.0 + range.1, Vec::new());
+            self.sending.push_back((size, spawn(copy)));
+            self.buffer = PartBuffer::new(start + size, Vec::new());
             self.used_at = Instant::now();
             self.tick().await?;
         }
@@ -580,12 +581,11 @@ impl PartStream {
         let put = async {
             let key = self.data_key(&random_name()?);
             let payload: PutPayload = pieces.into_iter().map(|(_, data)| data).collect();
-            self.client
-                .send(self.client.creating(RawRequest::new(Method::PUT, &key)).body(payload))
-                .await?;
-            Ok::<_, StorageError>(key)
+            let put = self.client.creating(RawRequest::new(Method::PUT, &key)).body(payload);
+            Ok::<_, StorageError>(self.client.put_unique(put).await?.key)
         };
         let key = put.await.inspect_err(|_| self.abandon())?;
+        drop(self.space.split_off(0));
         self.tails.push(key.clone());
         self.file.record.stored.tail = Some(Tail { key, length });
         self.unloaded = Some(early);

@@ -3,7 +3,7 @@
 //! On S3, a temporary object is a multipart upload to its target, and completing that consumes it. A record in the
 //! staging folder holds its ID and parts.
 //!
-//! On Garage, content must be read back before it is published, which a multipart upload does not allow. So on a store without
+//! On Garage, a completion that was interrupted can be neither repeated nor safely aborted. So on a store without
 //! conditional writes, the content is an object in the staging folder that is copied to its target, and the multipart
 //! upload stays empty. Garage aborts it when its key is written or deleted, so the copy consumes it. A node claims the key,
 //! checks that the upload exists, and notes its *attempt* in the record before it copies. An upload that is gone without an
@@ -12,6 +12,7 @@
 //! On Azure and GCS, it is an object in the staging folder that is copied to its target. A copy consumes nothing, so
 //! only the node that has created the object's *guard* may make it. If that node fails, the outcome is in doubt.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,20 +26,23 @@ use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 
 use super::buffer::part_size;
-use super::requests::{Multipart, Part};
 use crate::object::ObjectBackend;
 use crate::object::budget::MemoryPermit;
-use crate::object::client::{Client, ListQuery, ObjectError, Provider};
+use crate::object::client::{Client, ListQuery, ObjectError, ObjectVersion, Provider};
 use crate::object::download::Reader;
-use crate::object::limits::{FIRST_RETRY_DELAY, PAGE_KEYS};
+use crate::object::limits::FIRST_RETRY_DELAY;
+use crate::object::multipart::{Multipart, Part};
 use crate::object::rename::exists;
 use crate::object::request::{Claiming, Condition, RawRequest};
+use crate::object::space::Buffered;
 use crate::transfer::{MAX_LISTED_TEMPORARIES, TEMPORARY_FOLDER, stream_chunks, stream_file};
 use crate::{
     Backend, ByteStream, FileVersion, FileWriter, MountedPath, Move, OpenOptions, Request, StorageError,
     TemporaryState, TransferBackend,
 };
 
+/// Follows the name of a temporary object in the key of its content, so that one listing finds content without a record.
+const CONTENT_SUFFIX: &str = ".content";
 /// Parts of one file that are sent at the same time.
 const CONCURRENT_PARTS: usize = 4;
 /// A younger multipart upload has not expired. MinIO removes one after a day, and a lifecycle rule can too.
@@ -58,8 +62,6 @@ struct Record {
     attempt: Option<Attempt>,
     /// Without conditional writes, the multipart upload that assembles large content.
     content_upload: Option<Multipart>,
-    /// Without conditional writes, the entity tag of the content once it has been read back.
-    content_etag: Option<String>,
 }
 
 /// The latest attempt to complete an upload under a claim.
@@ -83,7 +85,7 @@ impl Client {
     fn temporary_keys(&self, name: &str) -> Keys {
         Keys {
             record: self.staging_key(&format!("{TEMPORARY_FOLDER}/{name}")),
-            content: self.staging_key(&format!("transfers/content/{name}")),
+            content: self.staging_key(&format!("{TEMPORARY_FOLDER}/{name}{CONTENT_SUFFIX}")),
             guard: self.staging_key(&format!("transfers/guards/{name}")),
         }
     }
@@ -91,6 +93,14 @@ impl Client {
     /// Returns whether the content of a temporary object is an object in the staging folder.
     async fn stages_temporaries(&self) -> Result<bool, ObjectError> {
         Ok(!self.is_s3() || self.is_coordinated().await?)
+    }
+
+    /// Looks up the content of a temporary object. Returns `None` if the store keeps that in parts.
+    async fn staged_content(&self, keys: &Keys) -> Result<Option<ObjectVersion>, ObjectError> {
+        if !self.stages_temporaries().await? {
+            return Ok(None);
+        }
+        self.head(&keys.content).await?.ok_or(ObjectError::NotFound).map(Some)
     }
 
     async fn save_transfer_record(&self, key: &str, record: &Record) -> Result<(), ObjectError> {
@@ -113,59 +123,111 @@ impl Client {
         exists.then_some(()).ok_or(ObjectError::NotFound)
     }
 
-    async fn publish_parts(&self, keys: &Keys, record: &Record, condition: &Condition) -> Result<(), ObjectError> {
-        let Record {
-            upload, parts, mark, ..
-        } = record;
-        if !self.is_coordinated().await? {
-            return self
-                .send(self.completion(upload, parts, mark).only_if(condition))
-                .await?
-                .etag()
-                .map(drop);
+    /// Returns the request that publishes staged content on a store without conditional writes.
+    fn publication(&self, record: &Record, content: &ObjectVersion, condition: &Condition) -> RawRequest {
+        let put = self.marked_put(&record.upload.key, Bytes::new(), &record.mark);
+        self.with_source(put.only_if(condition).claiming(Claiming::Always), content)
+    }
+
+    async fn publish_parts(&self, keys: &Keys, target: &str, condition: &Condition) -> Result<(), ObjectError> {
+        let (record, content) = &tokio::try_join!(self.load_transfer_record(&keys.record), self.staged_content(keys))?;
+        if record.upload.key != target {
+            return Err(ObjectError::InvalidName("the target of an upload cannot be changed"));
         }
-        let etag = record.content_etag.as_ref().ok_or(ObjectError::NotFound)?;
-        let request = self.with_source(self.marked_put(&upload.key, Bytes::new(), mark), &keys.content, etag);
+
+        let Some(content) = content else {
+            let completion = self.completion(&record.upload, &record.parts, &record.mark);
+            return self.send(completion.only_if(condition)).await?.etag().map(drop);
+        };
+
         let note_attempt = |replaces| {
             async move {
                 self.check_multipart(record).await?;
-                let attempt = Some(Attempt {
-                    at: self.transport.store_time(),
-                    replaces,
-                });
-                self.save_transfer_record(
-                    &keys.record,
-                    &Record {
-                        attempt,
-                        ..record.clone()
-                    },
-                )
-                .await
+
+                let at = self.transport.store_time();
+                let mut record = record.clone();
+                record.attempt = Some(Attempt { at, replaces });
+                self.save_transfer_record(&keys.record, &record).await
             }
             .boxed()
         };
-        let request = request.only_if(condition).claiming(Claiming::Always);
-        let response = self.coordinate(&request, Some(&note_attempt)).await;
-        self.cache.forget(&request.key);
-        response?.etag()?;
-        self.abort_multipart(upload).await
+        let request = self.publication(record, content, condition);
+        self.coordinate(&request, Some(&note_attempt)).await?;
+
+        self.abort_multipart(&record.upload).await
     }
 
-    /// Finds out what has ended a multipart upload on a store without conditional writes.
-    async fn state_of_ended_upload(&self, keys: &Keys) -> Result<TemporaryState, ObjectError> {
-        // The record is read again, because an attempt may have been made in between.
-        let record = match self.load_transfer_record(&keys.record).await {
-            Err(ObjectError::NotFound) => return Ok(TemporaryState::Consumed),
-            record => record?,
+    /// Repeats a publication that a lookup has found as `version`, because it may have reached only one server.
+    async fn confirm_publication(&self, keys: &Keys, record: &Record, version: &Condition) -> Result<(), ObjectError> {
+        // The content is removed only after a copy was acknowledged.
+        let Some(content) = self.head(&keys.content).await? else {
+            return Ok(());
         };
-        Ok(match (self.current(&record.upload.key).await?, record.attempt) {
-            (Some(current), _) if current.mark == record.mark => TemporaryState::Consumed,
-            (_, None) => TemporaryState::Aborted,
-            (None, Some(Attempt { at, replaces: false })) if self.transport.store_time() < at + RECENT_ATTEMPT => {
-                TemporaryState::Consumed
-            }
-            _ => TemporaryState::Missing,
-        })
+
+        match self.send(self.publication(record, &content, version)).await {
+            // The file was collected or replaced meanwhile.
+            Err(ObjectError::Precondition) if self.check_multipart(record).await == Err(ObjectError::NotFound) => {}
+            response => _ = response?,
+        }
+
+        self.abort_multipart(&record.upload).await?;
+        self.remove_temporary(keys).await
+    }
+
+    async fn state_of_upload(&self, keys: &Keys, now: UnixMillis) -> Result<TemporaryState, ObjectError> {
+        let record = self.load_transfer_record(&keys.record).await?;
+
+        // The servers that answer may change in between, so the target is looked up on both sides of the check.
+        let earlier = self.current(&record.upload.key).await?;
+        let is_open = match self.check_multipart(&record).await {
+            Err(ObjectError::NotFound) => false,
+            result => result.map(|()| true)?,
+        };
+        let current = self.current(&record.upload.key).await?;
+
+        if let Some(own) = current.iter().chain(&earlier).find(|found| found.mark == record.mark) {
+            self.confirm_publication(keys, &record, &own.version).await?;
+            return Ok(TemporaryState::Consumed);
+        }
+        if is_open {
+            return Ok(TemporaryState::Present);
+        }
+
+        let is_consumed = if self.is_coordinated().await? {
+            // The record is read again, because an attempt may have been made in between.
+            let Some(attempt) = self.load_transfer_record(&keys.record).await?.attempt else {
+                return Ok(TemporaryState::Aborted);
+            };
+            current.is_none() && !attempt.replaces && self.transport.store_time() < attempt.at + RECENT_ATTEMPT
+        } else {
+            now.0.saturating_sub(record.started.0) <= UNEXPIRED_MILLIS
+        };
+
+        if is_consumed {
+            return Ok(TemporaryState::Consumed);
+        }
+        Ok(TemporaryState::Missing)
+    }
+
+    /// Looks up a file that a transfer is about to remove. Fails with `NotFound` only if it stays absent.
+    async fn source_at(&self, key: &str) -> Result<ObjectVersion, ObjectError> {
+        match self.head(key).await? {
+            Some(object) => Ok(object),
+            None => self.confirm_absence(key).await.and(Err(ObjectError::NotFound)),
+        }
+    }
+
+    async fn confirm_absence(&self, key: &str) -> Result<(), ObjectError> {
+        if !self.is_coordinated().await? {
+            return Ok(());
+        }
+
+        // Garage records no deletion of a key that the answering servers have never had.
+        let placeholder = self.start_multipart(key.to_owned(), "placeholder").await?;
+        let delete = RawRequest::new(Method::DELETE, key).only_if(&Condition::Absent);
+        let deleted = self.send(delete).await;
+
+        deleted.and(self.abort_multipart(&placeholder).await)
     }
 
     async fn publish_copy(&self, keys: &Keys, target: &str, replace: bool) -> Result<(), ObjectError> {
@@ -183,13 +245,14 @@ impl Client {
         self.copy(&content, target, replace).await.map(drop)
     }
 
-    /// Removes a temporary object. The guard outlasts the content, and the record outlasts both.
+    /// Removes a temporary object.
     async fn remove_temporary(&self, keys: &Keys) -> Result<(), ObjectError> {
-        if self.stages_temporaries().await? {
-            self.delete(&keys.content).await?;
-        }
         if !self.is_s3() {
+            // The guard outlasts the content, and the record outlasts both.
+            self.delete(&keys.content).await?;
             self.delete(&keys.guard).await?;
+        } else if self.is_coordinated().await? {
+            return tokio::try_join!(self.delete(&keys.content), self.delete(&keys.record)).map(drop);
         }
         self.delete(&keys.record).await
     }
@@ -198,9 +261,9 @@ impl Client {
 struct Writer {
     client: Arc<Client>,
     keys: Keys,
+    /// Its upload has no ID before [`start`](Self::start).
     record: Record,
-    /// The number of bytes written.
-    size: u64,
+    space: Buffered,
     buffer: Vec<u8>,
     memory: Option<MemoryPermit>,
     next_index: usize,
@@ -224,48 +287,29 @@ impl Writer {
         Ok(())
     }
 
-    /// Returns the multipart upload that receives the parts.
-    async fn upload_for_parts(&mut self) -> Result<Multipart, ObjectError> {
-        if let Some(upload) = &self.record.content_upload {
-            return Ok(upload.clone());
-        }
-        if !self.client.is_coordinated().await? {
-            return Ok(self.record.upload.clone());
-        }
-        let upload = self
-            .client
-            .start_multipart(self.keys.content.clone(), &self.record.mark)
-            .await?;
-        self.record.content_upload = Some(upload.clone());
-        self.client
-            .save_transfer_record(&self.keys.record, &self.record)
-            .await?;
-        Ok(upload)
+    /// Starts the multipart upload, and saves the record.
+    async fn start(&mut self) -> Result<(), ObjectError> {
+        let record = &mut self.record;
+        let key = record.upload.key.clone();
+        record.upload = self.client.start_multipart(key, &record.mark).await?;
+
+        self.client.save_transfer_record(&self.keys.record, record).await
     }
 
-    /// Completes the content on a store without conditional writes, verifies it, and returns its entity tag.
-    async fn finish_content(&mut self) -> Result<String, StorageError> {
-        let client = self.client.clone();
-        let Some(upload) = self.record.content_upload.clone() else {
-            // The client reads back what it sends in one request.
-            let data = Bytes::from(std::mem::take(&mut self.buffer));
-            let request = client.marked_put(&self.keys.content, data, &self.record.mark);
-            return Ok(client.send(request).await?.etag()?);
-        };
-        if !self.buffer.is_empty() {
-            self.send_buffer().await?;
-        }
-        self.await_parts(0).await?;
-        let mut parts = std::mem::take(&mut self.record.parts);
-        parts.sort();
-        let request = client.completion(&upload, &parts, &self.record.mark);
-        let etag = client.send(request).await?.etag()?;
-        client.read_back_end(&self.keys.content, self.size).await?;
-        Ok(etag)
+    /// Returns the multipart upload that receives the parts.
+    fn upload_for_parts(&self) -> &Multipart {
+        self.record.content_upload.as_ref().unwrap_or(&self.record.upload)
     }
 
     async fn send_buffer(&mut self) -> Result<(), ObjectError> {
-        let upload = self.upload_for_parts().await?;
+        if self.next_index == 0 && self.client.is_coordinated().await? {
+            let key = self.keys.content.clone();
+            self.record.content_upload = Some(self.client.start_multipart(key, &self.record.mark).await?);
+            self.start().await?;
+        }
+
+        let upload = self.upload_for_parts().clone();
+        let space = self.space.split_off(0);
         let client = self.client.clone();
         let index = self.next_index;
         let data = std::mem::take(&mut self.buffer);
@@ -273,6 +317,7 @@ impl Writer {
         self.next_index += 1;
         self.sending.spawn(async move {
             let _memory = memory;
+            let _space = space;
             client.put_part(&upload, index, data.into()).await
         });
         Ok(())
@@ -282,7 +327,6 @@ impl Writer {
 #[async_trait]
 impl FileWriter for Writer {
     async fn write(&mut self, mut data: Bytes) -> Result<(), StorageError> {
-        self.size += data.len() as u64;
         while !data.is_empty() {
             let too_large = || StorageError::Limit("a file on an object storage must not exceed 1 TiB".into());
             let size = part_size(self.next_index).ok_or_else(too_large)?;
@@ -294,6 +338,8 @@ impl FileWriter for Writer {
                 self.await_parts(max).await?;
             }
             let length = data.len().min(size - self.buffer.len());
+            let buffered = (self.buffer.len() + length) as u64;
+            self.client.admit_buffered(buffered, &mut self.space).await?;
             self.buffer.extend_from_slice(&data.split_to(length));
             if self.buffer.len() == size {
                 self.send_buffer().await?;
@@ -303,27 +349,31 @@ impl FileWriter for Writer {
     }
 
     async fn finish(mut self: Box<Self>, _verify: bool) -> Result<(), StorageError> {
-        if self.client.is_coordinated().await? {
-            self.record.content_etag = Some(self.finish_content().await?);
-            return Ok(self
-                .client
-                .save_transfer_record(&self.keys.record, &self.record)
-                .await?);
+        let client = self.client.clone();
+
+        if client.is_coordinated().await? && self.next_index == 0 {
+            let data = std::mem::take(&mut self.buffer).into();
+            let put = client.put_unique(client.marked_put(&self.keys.content, data, &self.record.mark));
+            return Ok(tokio::try_join!(put, self.start()).map(drop)?);
         }
+
         // S3 needs a part even for an empty file, but Azure rejects an empty one.
-        let is_azure = matches!(self.client.provider, Provider::Azure { .. });
+        let is_azure = matches!(client.provider, Provider::Azure { .. });
         if !self.buffer.is_empty() || self.next_index == 0 && !is_azure {
             self.send_buffer().await?;
         }
         self.await_parts(0).await?;
         self.record.parts.sort();
-        let client = &self.client;
-        let record = &self.record;
-        if client.is_s3() {
-            return Ok(client.save_transfer_record(&self.keys.record, record).await?);
+
+        if !client.stages_temporaries().await? {
+            return Ok(client.save_transfer_record(&self.keys.record, &self.record).await?);
         }
-        let completed = client.send(client.completion(&record.upload, &record.parts, &record.mark));
-        Ok(completed.await.map(drop)?)
+        let completion = client.completion(self.upload_for_parts(), &self.record.parts, &self.record.mark);
+        match client.send(completion).await {
+            // The response to an earlier attempt was lost.
+            Err(ObjectError::NotFound) => Ok(client.staged_content(&self.keys).await.map(drop)?),
+            response => Ok(response.map(drop)?),
+        }
     }
 }
 
@@ -331,13 +381,11 @@ impl FileWriter for Writer {
 impl TransferBackend for ObjectBackend {
     async fn check_available(&self) -> Result<(), StorageError> {
         let client = self.client().await?;
-        let query = ListQuery {
-            prefix: &client.staging_key(TEMPORARY_FOLDER),
-            recursive: false,
-            max_keys: 1,
-            token: None,
-        };
-        Ok(client.list_within(query, FIRST_RETRY_DELAY).await.map(drop)?)
+        let prefix = client.staging_key(TEMPORARY_FOLDER);
+        let request = RawRequest::new(Method::GET, "").retry_for(FIRST_RETRY_DELAY);
+
+        client.list_with(ListQuery::first(1, &prefix), request).await?;
+        Ok(())
     }
 
     async fn read_file(&self, request: &Request, offset: u64) -> Result<ByteStream, StorageError> {
@@ -346,20 +394,25 @@ impl TransferBackend for ObjectBackend {
 
     async fn move_file(&self, request: &Request, to: &MountedPath, how: Move) -> Result<(), StorageError> {
         let client = self.client().await?;
-        let object = client.head(&client.key_of(&request.mounted)?).await?;
-        let object = object.filter(|object| {
-            how.version
-                .is_none_or(|version| version == FileVersion::of(&object.attributes()))
-        });
-        let object = object.ok_or(StorageError::NotFound)?;
+        let object = client.source_at(&client.key_of(&request.mounted)?).await?;
+        let version = FileVersion::of(&object.attributes());
+        if how.version.is_some_and(|expected| expected != version) {
+            return Err(StorageError::NotFound);
+        }
+
         let target = client.key_of(to)?;
-        client.rename_file(&object, &target, how.is_unused).await
+        let claims = client.claim_rename(&object.key, &target).boxed().await?;
+        client.rename_file(&object, &target, how.is_unused, claims).await
+    }
+
+    async fn confirm_absence(&self, request: &Request) -> Result<(), StorageError> {
+        let client = self.client().await?;
+        Ok(client.confirm_absence(&client.key_of(&request.mounted)?).await?)
     }
 
     async fn remove_file(&self, request: &Request, expected: Option<FileVersion>) -> Result<bool, StorageError> {
         let client = self.client().await?;
-        let object = client.head(&client.key_of(&request.mounted)?).await?;
-        let object = object.ok_or(StorageError::NotFound)?;
+        let object = client.source_at(&client.key_of(&request.mounted)?).await?;
         if expected.is_some_and(|expected| expected != FileVersion::of(&object.attributes())) {
             return Ok(false);
         }
@@ -379,36 +432,37 @@ impl TransferBackend for ObjectBackend {
         let target = client.key_of(&request.mounted)?;
         let keys = client.temporary_keys(name);
         let key = if client.is_s3() { target } else { keys.content.clone() };
-        let mark = super::hash(name);
         let record = Record {
-            upload: client.start_multipart(key, &mark).await?,
-            mark,
+            upload: Multipart { key, id: String::new() },
+            mark: super::hash(name),
             attempt: None,
             content_upload: None,
-            content_etag: None,
             started: self.environment.clock.now(),
             parts: Vec::new(),
         };
-        client.save_transfer_record(&keys.record, &record).await?;
-        Ok(Box::new(Writer {
+        let mut writer = Writer {
+            space: Buffered::new(client.coordinator.clone()),
             client,
             keys,
             record,
-            size: 0,
             buffer: Vec::new(),
             memory: None,
             next_index: 0,
             sending: JoinSet::new(),
-        }))
+        };
+
+        // Otherwise the content does not depend on the upload, and a small file is sent at the same time.
+        if !writer.client.is_coordinated().await? {
+            writer.start().await?;
+        }
+        Ok(Box::new(writer))
     }
 
     async fn read_temporary(&self, _request: &Request, name: &str) -> Result<Option<ByteStream>, StorageError> {
         let client = self.client().await?;
-        if !client.stages_temporaries().await? {
+        let Some(object) = client.staged_content(&client.temporary_keys(name)).await? else {
             return Ok(None);
-        }
-        let object = client.head(&client.temporary_keys(name).content).await?;
-        let object = object.ok_or(StorageError::NotFound)?;
+        };
         let reader = Arc::new(Reader::new(client.clone(), object, self.environment.buffers.clone()));
         Ok(Some(stream_chunks(0, move |offset, length| {
             let reader = reader.clone();
@@ -427,44 +481,23 @@ impl TransferBackend for ObjectBackend {
                 TemporaryState::Missing
             });
         }
-        let record = match client.load_transfer_record(&keys.record).await {
-            Err(ObjectError::NotFound) => return Ok(TemporaryState::Consumed),
-            record => record?,
-        };
-        let may_have_expired = self.environment.clock.now().0.saturating_sub(record.started.0) > UNEXPIRED_MILLIS;
-        match client.check_multipart(&record).await {
-            // A store whose completion was interrupted may not have removed the parts yet.
-            Ok(())
-                if client
-                    .current(&record.upload.key)
-                    .await?
-                    .is_some_and(|found| found.mark == record.mark) =>
-            {
-                Ok(TemporaryState::Consumed)
-            }
-            Ok(()) => Ok(TemporaryState::Present),
-            Err(ObjectError::NotFound) if client.is_coordinated().await? => {
-                Ok(client.state_of_ended_upload(&keys).await?)
-            }
-            Err(ObjectError::NotFound) if may_have_expired => Ok(TemporaryState::Missing),
+
+        match client.state_of_upload(&keys, self.environment.clock.now()).await {
+            // Its record or its content has been removed.
             Err(ObjectError::NotFound) => Ok(TemporaryState::Consumed),
-            Err(error) => Err(error.into()),
+            state => Ok(state?),
         }
     }
 
     async fn publish_temporary(&self, request: &Request, name: &str, replace: bool) -> Result<(), StorageError> {
         let client = self.client().await?;
         let keys = client.temporary_keys(name);
+        let target = client.key_of(&request.mounted)?;
+
         if client.is_s3() {
-            let record = client.load_transfer_record(&keys.record).await?;
             let condition = if replace { Condition::Any } else { Condition::Absent };
-            // The upload is bound to its key.
-            if record.upload.key != client.key_of(&request.mounted)? {
-                return Err(StorageError::unsupported("changing the target of an upload"));
-            }
-            client.publish_parts(&keys, &record, &condition).await.map_err(exists)?;
+            client.publish_parts(&keys, &target, &condition).await.map_err(exists)?;
         } else {
-            let target = client.key_of(&request.mounted)?;
             client.publish_copy(&keys, &target, replace).await.map_err(exists)?;
         }
         // Otherwise the transfer's next sweep removes it.
@@ -490,26 +523,10 @@ impl TransferBackend for ObjectBackend {
     async fn list_temporaries(&self, _request: &Request, part: &str) -> Result<Vec<String>, StorageError> {
         let client = self.client().await?;
         let prefix = client.temporary_keys("").record;
-        let mut token = None;
-        let mut names = Vec::new();
-        for _ in 0..MAX_LISTED_TEMPORARIES / PAGE_KEYS {
-            let query = ListQuery {
-                prefix: &prefix,
-                recursive: false,
-                max_keys: PAGE_KEYS,
-                token: token.as_deref(),
-            };
-            let page = client.list(query).await?;
-            let found = page
-                .objects
-                .iter()
-                .filter_map(|object| object.key.strip_prefix(&prefix));
-            names.extend(found.filter(|name| name.contains(part)).map(str::to_owned));
-            token = page.next;
-            if token.is_none() {
-                break;
-            }
-        }
-        Ok(names)
+        let objects = client.list_below(&prefix, MAX_LISTED_TEMPORARIES).await?;
+
+        let names = objects.iter().filter_map(|object| object.key.strip_prefix(&prefix));
+        let names = BTreeSet::from_iter(names.map(|name| name.trim_end_matches(CONTENT_SUFFIX).to_owned()));
+        Ok(names.into_iter().filter(|name| name.contains(part)).collect())
     }
 }

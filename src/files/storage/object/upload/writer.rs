@@ -8,7 +8,6 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::buffer::OrderError;
-use super::requests::Current;
 use super::stream::{PartStream, data_error};
 use super::{KeyChange, Uploads};
 use crate::encrypted::HEADER_BYTES;
@@ -16,8 +15,10 @@ use crate::limits::{FILL_BYTES, MAX_ATTEMPTS};
 use crate::object::client::{ObjectError, ObjectVersion};
 use crate::object::download::Reader;
 use crate::object::limits::BRIEF_RETRY_TIMEOUT;
+use crate::object::multipart::Current;
 use crate::object::request::{Condition, Doubt, RawRequest};
 use crate::object::reservation::Reservation;
+use crate::object::vacancy::Vacancy;
 use crate::{Caller, Chunk, Committed, FileState, Location, Observation, Precondition, Published, StorageError};
 
 /// Where the data of an upload starts.
@@ -39,6 +40,13 @@ pub(super) struct Status {
     pub(super) writers: usize,
 }
 
+/// What keeps others from the name of an upload.
+#[derive(Default)]
+pub(super) struct NameGuards {
+    pub(super) reservation: Option<Reservation>,
+    pub(super) vacancy: Option<Vacancy>,
+}
+
 pub(super) struct Writer {
     pub(super) uploads: Arc<Uploads>,
     pub(super) caller: Caller,
@@ -48,7 +56,7 @@ pub(super) struct Writer {
     pub(super) mode: Mode,
     /// Whether the client has asked not to replace a file.
     pub(super) is_exclusive: bool,
-    pub(super) reservation: Option<Reservation>,
+    pub(super) guards: NameGuards,
     /// The end of the furthest write, or the size that the client has set since.
     pub(super) end: u64,
     pub(super) is_sealed: bool,
@@ -300,24 +308,12 @@ impl Writer {
         let client = &self.uploads.client;
         let record = self.stream.record();
         if let Some(upload) = record.staged() {
-            // The record is closed, so every writer of this upload assembles the same content.
-            let mut staged = client.head(&upload.key).await?;
-            if staged.is_none() {
-                let parts = &record.stored.parts;
-                let result = client.send(client.completion(upload, parts, &record.id)).await;
-                staged = match result {
-                    Ok(_) => client.head(&upload.key).await?,
-                    Err(error) => Some(
-                        self.current_after(&upload.key, &error)
-                            .await?
-                            .ok_or(data_error(error))?
-                            .object,
-                    ),
-                };
-            }
-            let staged = staged.filter(|staged| staged.size == size);
-            let staged = staged.ok_or_else(|| data_error(ObjectError::NotFound))?;
-            client.read_back_end(&staged.key, size).await?;
+            // The record is closed, so the object is the same if another attempt or writer has assembled it.
+            let completion = client.completion(upload, &record.stored.parts, &record.id);
+            let error = client.send(completion).await.err().unwrap_or(ObjectError::NotFound);
+
+            let staged = self.current_after(&upload.key, &error).await?.map(|found| found.object);
+            let staged = staged.filter(|staged| staged.size == size).ok_or(data_error(error))?;
             self.reader = Some(self.uploads.reader(staged));
         }
         Ok(())
@@ -359,7 +355,7 @@ impl Writer {
         let result = result.await;
         let published = self.require(result)?;
         self.outcome = Some(true);
-        self.reservation = None;
+        self.guards = NameGuards::default();
         let record = &mut self.stream.file.record;
         if record.is_closed && record.staged().is_none() {
             record.multipart = None;
@@ -396,11 +392,13 @@ impl Writer {
 
     /// Creates the object from `data`, or else from the parts.
     async fn publish(
-        &self,
+        &mut self,
         data: Option<&Bytes>,
         precondition: Option<Precondition>,
     ) -> Result<Published, StorageError> {
+        let mut vacancy = self.guards.vacancy.take();
         let client = &self.uploads.client;
+        let is_coordinated = client.is_coordinated().await?;
         let size = self.size();
         let record = self.stream.record();
         let target = &record.target;
@@ -415,6 +413,8 @@ impl Writer {
             &record.id
         };
         let is_own = |current: &Option<Current>| current.as_ref().is_some_and(|current| current.mark == *mark);
+        // Garage may show an object that only one server has, so that is written again.
+        let is_done = |current: &Option<Current>| is_own(current) && !is_coordinated;
         // A name that was free a moment ago probably still is, and the condition of the request verifies that.
         let is_probably_free = !is_old && record.replaces.is_none() && precondition.is_none();
         let mut current = if is_probably_free {
@@ -425,7 +425,7 @@ impl Writer {
         let mut replaced_size = None;
         let mut attempts = 0;
         let etag = loop {
-            if is_own(&current) {
+            if is_done(&current) {
                 break current.map(|current| current.object.etag).unwrap_or_default();
             }
             let existing = current.as_ref().map(|current| &current.object);
@@ -433,22 +433,25 @@ impl Writer {
             let is_accepted = precondition
                 .as_ref()
                 .is_none_or(|accepts| accepts(existing.map(ObjectVersion::attributes).as_ref()));
-            if !is_accepted || (existing.is_some() && !may_replace) {
+            if !is_own(&current) && (!is_accepted || (existing.is_some() && !may_replace)) {
                 return Err(StorageError::Exists);
             }
-            let is_unconditional = may_replace && precondition.is_none();
+            let is_unconditional = may_replace && precondition.is_none() && !is_own(&current);
             let condition = match &current {
                 // That would need a commit where the cluster enforces conditions.
-                None if attempts == 0 && is_probably_free && !client.is_coordinated().await? => Condition::Absent,
+                None if attempts == 0 && is_probably_free && !is_coordinated => Condition::Absent,
                 _ if is_unconditional => Condition::Any,
                 None => Condition::Absent,
                 Some(current) => current.version.clone(),
             };
-            replaced_size = existing.map(|existing| existing.size);
+            if !is_own(&current) {
+                replaced_size = existing.map(|existing| existing.size);
+            }
             attempts += 1;
             let doubt = Doubt::default();
             let mut put = RawRequest::new(http::Method::PUT, target).only_if(&condition);
             put.doubt = Some(doubt.clone());
+            put.vacancy = vacancy.take().map(Arc::new);
             let result = match (&self.reader, &record.multipart) {
                 (Some(staged), _) => client.copy_if(staged.object(), put).await,
                 (None, multipart) => {
@@ -469,13 +472,13 @@ impl Writer {
             // Whatever the error, an earlier attempt of the request may have succeeded.
             current = self.current_after(target, &error).await?;
             // Another client may have built on this upload already. A caller that saw a conflict would repeat its change.
-            if !is_own(&current) && precondition.is_some() && doubt.is_set() {
+            if !is_done(&current) && precondition.is_some() && doubt.is_set() {
                 return Err(StorageError::Io(Message::caused(
                     "it is unknown whether the file was changed, because a response of the object store was lost",
                     &error,
                 )));
             }
-            if !is_own(&current) && (error != ObjectError::Precondition || attempts == MAX_ATTEMPTS) {
+            if !is_done(&current) && (error != ObjectError::Precondition || attempts == MAX_ATTEMPTS) {
                 return Err(data_error(error));
             }
         };
@@ -505,7 +508,7 @@ impl Writer {
         }
         self.outcome = Some(false);
         self.reader = None;
-        self.reservation = None;
+        self.guards = NameGuards::default();
         let record = self.stream.record();
         let failure = self.status.lock().failure.clone();
         let is_resumable = record.resumable.is_some();

@@ -54,10 +54,8 @@ impl Site {
     fn new(bucket: Option<Flavor>, layer: Layer) -> Self {
         let fixture = Fixture::in_memory();
         if let Some(flavor) = bucket {
-            let mut spec = ObjectServer::shared(flavor).bucket().spec();
-            let key = &mut spec["secret_access_key"];
-            *key = serde_json::json!(Secret::new(key.as_str().unwrap().into()));
-            fixture.update_storage(|storage| *storage = serde_json::from_value::<Storage>(spec).unwrap());
+            let spec = ObjectServer::shared(flavor).bucket().spec();
+            fixture.update_storage(|storage| *storage = argosy_storage::testing::storage_of(spec));
         }
         match layer {
             Layer::Plain => {}

@@ -151,7 +151,17 @@ impl Source for Attempt<'_> {
         if self.is_batch() {
             return self.batch_version().boxed().await;
         }
-        self.source.version(aside).boxed().await
+        let version = self.source.version(aside).boxed().await?;
+
+        // The record is about to be dropped, so a file that came back would be delivered again.
+        if version.is_none()
+            && !matches!(self.disposal, Ok(Disposal::Keep))
+            && self.record.committed().is_some_and(|record| record.has_progress())
+        {
+            self.source.confirm_absence().boxed().await?;
+        }
+
+        Ok(version)
     }
 
     async fn set_aside(&self) -> Result<SetAside, Fault> {

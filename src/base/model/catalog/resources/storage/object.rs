@@ -53,16 +53,16 @@ pub struct S3Storage {
     pub ambient_credentials: bool,
     /// The CAs that verify the server.
     pub tls: TlsTrust,
-    /// Reject uploads when a disk of Garage has less free space than this. Has no effect without `garage`.
+    /// Reject uploads unless Garage has this much free space at all sites but one. Has no effect without `garage`.
     #[default(DEFAULT_RESERVE)]
     #[schemars(extend("x-label" = "Space to keep free"))]
     pub reserve: ByteSize,
-    /// The admin API of Garage, which reports its free space.
+    /// The admin API of Garage, which reports its version and free space. Uploads to Garage need it.
     #[schemars(title = "Garage", extend("x-flag-prefix" = "garage"))]
     pub garage: GarageAdmin,
 }
 
-/// The admin API of Garage, which reports its free space.
+/// The admin API of Garage, which reports its version and free space.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct GarageAdmin {

@@ -21,6 +21,20 @@ fn hold(node: &Node, selects: fn(&RelayedRequest) -> bool) -> (oneshot::Receiver
     (arrival, release)
 }
 
+/// Returns for each request that has published `name` since the last call whether it was a copy.
+fn copies(node: &Node, name: &str) -> Vec<bool> {
+    let mut requests = node.relay.take_requests();
+    requests.retain(|request| publishes(request, name));
+    requests.iter().map(is_copy).collect()
+}
+
+/// Leaves temporary objects in place after their publication, as a crash does.
+fn keep_temporaries(node: &Node) {
+    node.relay.inject(|request| {
+        (request.method == "DELETE" && request.target.contains("/transfers/")).then_some(Fault::Status(405))
+    });
+}
+
 async fn prepare(node: &Node, target: &str, name: &str, data: &'static [u8]) {
     let mut writer = node
         .backend
@@ -32,9 +46,9 @@ async fn prepare(node: &Node, target: &str, name: &str, data: &'static [u8]) {
 }
 
 #[tokio::test]
-#[ignore = "needs Garage"]
+#[ignore = "needs MinIO"]
 async fn one_of_several_exclusive_changes_succeeds() {
-    let nodes = nodes(Flavor::Garage);
+    let nodes = nodes(Flavor::coordinated());
     let [node, other] = &nodes;
     let large = content(100_000);
     for round in 0..5 {
@@ -65,9 +79,9 @@ async fn one_of_several_exclusive_changes_succeeds() {
 }
 
 #[tokio::test]
-#[ignore = "needs Garage"]
+#[ignore = "needs MinIO"]
 async fn removing_a_source_never_removes_a_concurrent_upload() {
-    let [node, other] = nodes(Flavor::Garage);
+    let [node, other] = nodes(Flavor::coordinated());
     let request = node.at("file");
     for upload_is_first in [false, true] {
         node.bucket.put("file", b"old");
@@ -100,86 +114,138 @@ async fn removing_a_source_never_removes_a_concurrent_upload() {
 }
 
 #[tokio::test]
-#[ignore = "needs Garage"]
+#[ignore = "needs MinIO"]
 async fn store_refuses_the_request_of_a_paused_node_after_its_claim() {
-    let [node, other] = nodes(Flavor::Garage);
-    let request = node.at("file");
-    node.bucket.put("file", b"old");
-    let (arrival, release) = hold(&node, |request| {
-        request.method == "DELETE" && request.target.contains("/file?")
-    });
-    let mut removal = node.backend.remove_file(&request, None);
-    tokio::select! {
-        _ = &mut removal => panic!("the request was not held"),
-        _ = arrival => {}
-    }
-    // The removal is not polled, so it does not extend its claim.
-    publish(other.start("file", "ct", 0, b"new").await).await.unwrap();
-    drop(release);
-    assert_eq!(removal.await, Ok(false));
-    node.assert_content("file", b"new");
+    let check = async |is_rename: bool| {
+        let [node, other] = nodes(Flavor::coordinated());
+        let request = node.at("file");
+        let target = node.at("renamed").mounted;
+        node.bucket.put("file", b"old");
+        let (arrival, release) = hold(&node, |request| {
+            request.method == "DELETE" && request.target.contains("/file?")
+        });
+
+        let mut removal = std::pin::pin!(async {
+            if is_rename {
+                node.backend.rename(&request, &target, true).await.unwrap();
+                node.assert_content("renamed", b"old");
+            } else {
+                assert_eq!(node.backend.remove_file(&request, None).await, Ok(false));
+            }
+        });
+        tokio::select! {
+            () = &mut removal => panic!("the request was not held"),
+            _ = arrival => {}
+        }
+
+        // The removal is not polled, so it does not extend its claim.
+        publish(other.start("file", "ct", 0, b"new").await).await.unwrap();
+        drop(release);
+        removal.await;
+        node.assert_content("file", b"new");
+    };
+    join_all([false, true].map(check)).await;
 }
 
 #[tokio::test]
-#[ignore = "needs Garage"]
+#[ignore = "full: needs Garage"]
 async fn an_aborted_delivery_is_not_taken_for_a_published_one() {
     let [node, _] = nodes(Flavor::Garage);
-    let backend = &node.backend;
     let request = node.at("file");
-    for data in [&b""[..], b"data"] {
-        let name = |case: &str| format!("{case}-{}", data.len());
-        prepare(&node, "file", &name("aborted"), data).await;
-        node.bucket.put("file", b"other");
-        node.bucket.delete("file");
-        assert_eq!(
-            backend.publish_temporary(&request, &name("aborted"), true).await,
-            Err(StorageError::NotFound)
-        );
-        assert_eq!(
-            backend.temporary_state(&request, &name("aborted")).await,
-            Ok(TemporaryState::Aborted)
-        );
+    let deliver = async |name: &str| node.backend.publish_temporary(&request, name, true).await;
+    let state = async |name: &str| node.backend.temporary_state(&request, name).await.unwrap();
 
-        // The record remains, as after a crash.
-        prepare(&node, "file", &name("published"), data).await;
-        node.relay.inject(|request| {
-            (request.method == "DELETE" && request.target.contains("published")).then_some(Fault::Status(405))
-        });
-        backend
-            .publish_temporary(&request, &name("published"), true)
-            .await
-            .unwrap();
-        node.assert_content("file", data);
-        assert_eq!(
-            backend.temporary_state(&request, &name("published")).await,
-            Ok(TemporaryState::Consumed)
-        );
-        node.bucket.delete("file");
-        assert_eq!(
-            backend.publish_temporary(&request, &name("published"), true).await,
-            Err(StorageError::NotFound)
-        );
-        assert_eq!(
-            backend.temporary_state(&request, &name("published")).await,
-            Ok(TemporaryState::Consumed)
-        );
+    for data in [&b""[..], b"data"] {
+        let name = &format!("aborted-{}", data.len());
+        prepare(&node, "file", name, data).await;
         node.bucket.put("file", b"other");
-        assert_eq!(
-            backend.temporary_state(&request, &name("published")).await,
-            Ok(TemporaryState::Missing)
-        );
+        node.bucket.delete("file");
+        assert_eq!(deliver(name).await, Err(StorageError::NotFound));
+        assert_eq!(state(name).await, TemporaryState::Aborted);
+
+        let name = &format!("published-{}", data.len());
+        prepare(&node, "file", name, data).await;
+        keep_temporaries(&node);
+        deliver(name).await.unwrap();
+        node.assert_content("file", data);
+        node.bucket.delete("file");
+        assert_eq!(deliver(name).await, Err(StorageError::NotFound));
+        assert_eq!(state(name).await, TemporaryState::Consumed);
+        node.bucket.put("file", b"other");
+        assert_eq!(state(name).await, TemporaryState::Missing);
     }
 }
 
 #[tokio::test]
-#[ignore = "needs Garage"]
+#[ignore = "needs MinIO"]
+async fn content_is_copied_to_a_key_that_may_exist() {
+    let [node, other] = nodes(Flavor::coordinated());
+    let data = content(5000);
+
+    node.bucket.put("old", b"old");
+    publish(node.start("old", "ct", 0, &data).await).await.unwrap();
+    assert_eq!(copies(&node, "old"), [true]);
+
+    let file = node.start("taken", "ct", 0, &data).await;
+    publish(other.start("taken", "ct", 0, b"first").await).await.unwrap();
+    publish(file).await.unwrap();
+    assert_eq!(copies(&node, "taken"), [true]);
+    node.assert_content("taken", &data);
+
+    // On a busy machine, an upload can outlast the proof that its key is free.
+    for name in (0..10).map(|index| index.to_string()) {
+        publish(node.start(&name, "ct", 0, &data).await).await.unwrap();
+        if copies(&node, &name) == [false] {
+            return node.assert_clean();
+        }
+    }
+    panic!("every new file was staged");
+}
+
+#[tokio::test]
+#[ignore = "needs MinIO"]
+async fn a_change_that_was_only_seen_is_repeated() {
+    let [node, _] = nodes(Flavor::coordinated());
+    let request = node.at("file");
+    let fail_once = |method| {
+        let mut fault = Some(Fault::ErrorAfter);
+        let is_change = move |request: &RelayedRequest| request.method == method && request.target.contains("/file?");
+        node.relay.inject(move |request| fault.take_if(|_| is_change(request)));
+    };
+
+    for flags in ["ct", "cx"] {
+        fail_once("PUT");
+        let file = node.start("file", flags, 0, &content(5000)).await;
+        publish(file).await.unwrap();
+        assert_eq!(copies(&node, "file")[1..], [true]);
+
+        fail_once("DELETE");
+        node.backend.remove(&request).await.unwrap();
+        node.backend.remove_file(&request, None).await.unwrap_err();
+        let mut deletions = node.relay.take_requests();
+        deletions.retain(|request| request.method == "DELETE" && request.target.contains("/file?X-Amz"));
+        assert_eq!(deletions.len(), 3);
+    }
+
+    prepare(&node, "file", "name", b"data").await;
+    keep_temporaries(&node);
+    node.backend.publish_temporary(&request, "name", false).await.unwrap();
+    node.relay.heal();
+    let state = node.backend.temporary_state(&request, "name").await;
+    assert_eq!(state, Ok(TemporaryState::Consumed));
+    assert_eq!(copies(&node, "file"), [true, true]);
+    node.assert_clean();
+}
+
+#[tokio::test]
+#[ignore = "needs MinIO"]
 async fn a_copy_that_the_store_drops_is_repeated() {
-    let [node, _] = nodes(Flavor::Garage);
+    let [node, _] = nodes(Flavor::coordinated());
     node.bucket.put("source", b"new");
     let mut bucket = Some(node.bucket.clone());
     node.relay.inject(move |request| {
         bucket
-            .take_if(|_| decides(Flavor::Garage, request, "target"))?
+            .take_if(|_| decides(Flavor::coordinated(), request, "target"))?
             .delete("target");
         None
     });
@@ -188,20 +254,13 @@ async fn a_copy_that_the_store_drops_is_repeated() {
         .await
         .unwrap();
     node.assert_content("target", b"new");
-    assert_eq!(
-        node.relay
-            .take_requests()
-            .iter()
-            .filter(|request| publishes(request, "target"))
-            .count(),
-        2
-    );
+    assert_eq!(copies(&node, "target"), [true, true]);
 }
 
 #[tokio::test]
-#[ignore = "needs Garage and MinIO"]
+#[ignore = "needs MinIO"]
 async fn a_delete_spares_a_newer_object_even_with_the_same_content() {
-    for flavor in [Flavor::Garage, Flavor::Minio] {
+    for flavor in [Flavor::coordinated(), Flavor::Minio] {
         let [node, other] = nodes(flavor);
         let rename = async |node: &Node, from, to| {
             node.backend
@@ -229,7 +288,7 @@ async fn a_delete_spares_a_newer_object_even_with_the_same_content() {
         node.backend.remove(&node.at("removed")).await.unwrap();
         node.assert_content("removed", b"same");
 
-        if flavor == Flavor::Garage {
+        if flavor == Flavor::coordinated() {
             let (first, second) = tokio::join!(rename(&node, "contested", "a"), rename(&other, "contested", "b"));
             assert_ne!(first, second);
         }
@@ -237,11 +296,11 @@ async fn a_delete_spares_a_newer_object_even_with_the_same_content() {
 }
 
 #[tokio::test]
-#[ignore = "needs Garage"]
+#[ignore = "needs MinIO"]
 async fn claims_are_refused_while_the_clock_of_the_store_differs() {
     let clock = Clock::cluster(Clock::system());
     let coordinator = Arc::new(Coordinator::with_clock(clock.clone()));
-    let [node, _] = nodes_with(&ObjectServer::shared(Flavor::Garage).bucket(), &coordinator);
+    let [node, _] = nodes_with(&ObjectServer::shared(Flavor::coordinated()).bucket(), &coordinator);
     let probe = node.backend.probe();
     for offset in [-30_000, 30_000] {
         let name = &format!("file{offset}");
@@ -267,20 +326,20 @@ fn a_node_whose_clock_is_ahead_objects_to_a_claim() {
     let now = UnixMillis(1_000_000);
     for (ahead, expected) in [(-30_000, true), (2_000, true), (30_000, false)] {
         let coordinator = Coordinator::with_clock(Clock::fixed(UnixMillis(now.0 + ahead)));
-        let notice = Notice::Claimed {
+        let notice = Notice::Claimed(crate::object::coordinator::GrantedClaim {
             key: "key".to_owned(),
             now,
             until: now + Duration::from_secs(15),
             revision: 1,
-        };
+        });
         assert_eq!(coordinator.receive(notice), expected, "{ahead}");
     }
 }
 
 #[tokio::test]
-#[ignore = "needs Garage"]
+#[ignore = "needs MinIO"]
 async fn only_the_probe_uses_a_bucket_that_is_not_shared() {
-    let [node, _] = nodes(Flavor::Garage);
+    let [node, _] = nodes(Flavor::coordinated());
     let probe = node.backend.probe();
     let file = node.start("file", "ct", 0, b"data").await;
     probe.conclude(Sharing::Separate).await;
@@ -295,7 +354,7 @@ async fn only_the_probe_uses_a_bucket_that_is_not_shared() {
 }
 
 #[tokio::test]
-#[ignore = "needs MinIO and Garage"]
+#[ignore = "needs MinIO"]
 async fn exclusive_create_is_refused_while_another_is_open() {
     let check = async |flavor| {
         let [node, other] = nodes(flavor);
@@ -305,13 +364,13 @@ async fn exclusive_create_is_refused_while_another_is_open() {
         publish(other.start("lock", "cx", 0, b"second").await).await.unwrap();
         assert_eq!(node.try_open("lock", "cx").await.err(), Some(StorageError::Exists));
     };
-    join_all([Flavor::Minio, Flavor::Garage].map(check)).await;
+    join_all([Flavor::Minio, Flavor::coordinated()].map(check)).await;
 }
 
 #[tokio::test]
-#[ignore = "needs MinIO and Garage"]
+#[ignore = "needs MinIO"]
 async fn conflict_after_a_lost_response_is_an_unknown_outcome() {
-    for flavor in [Flavor::Minio, Flavor::Garage] {
+    for flavor in [Flavor::Minio, Flavor::coordinated()] {
         let [node, _] = nodes(flavor);
         node.bucket.put("log", b"a");
         let file = node.start("log", "ct", 0, b"ab").await;
@@ -333,9 +392,9 @@ async fn conflict_after_a_lost_response_is_an_unknown_outcome() {
 }
 
 #[tokio::test]
-#[ignore = "needs Garage"]
+#[ignore = "needs MinIO"]
 async fn rename_holds_no_claim_on_its_source_while_it_waits_for_its_target() {
-    let [node, _] = nodes(Flavor::Garage);
+    let [node, _] = nodes(Flavor::coordinated());
     let client = node.backend.client().await.unwrap();
     let first = client.claim_rename("a", "b").await.unwrap();
     assert!(first.target.is_some() && first.source.is_some());
@@ -344,26 +403,4 @@ async fn rename_holds_no_claim_on_its_source_while_it_waits_for_its_target() {
     assert!(client.claim_rename("d", "c").await.unwrap().target.is_some());
     drop(first);
     assert!(client.claim_rename("b", "a").await.unwrap().source.is_some());
-}
-
-#[tokio::test]
-#[ignore = "full: waits for a claim to expire"]
-async fn paused_rename_spares_a_source_that_was_replaced_after_its_claim() {
-    let [node, other] = nodes(Flavor::Garage);
-    let source = node.at("file");
-    let target = node.at("renamed").mounted;
-    node.bucket.put("file", b"old");
-    let (arrival, release) = hold(&node, |request| {
-        request.method == "DELETE" && request.target.contains("/file?")
-    });
-    let mut rename = node.backend.rename(&source, &target, true);
-    tokio::select! {
-        _ = &mut rename => panic!("the request was not held"),
-        _ = arrival => {}
-    }
-    publish(other.start("file", "ct", 0, b"new").await).await.unwrap();
-    drop(release);
-    assert!(rename.await.is_ok());
-    node.assert_content("file", b"new");
-    node.assert_content("renamed", b"old");
 }

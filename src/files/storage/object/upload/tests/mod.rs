@@ -1,14 +1,13 @@
 //! Tests of uploads against real servers, through two nodes that share only the bucket and a coordinator.
 
 mod coordination;
-mod damage;
 mod outages;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use argosy_model::catalog::Operation;
 use argosy_model::catalog::testing::object;
-use argosy_model::catalog::{Operation, Secret, Storage};
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::path::VirtualPath;
 use bytes::Bytes;
@@ -16,8 +15,9 @@ use futures_util::future::{join_all, try_join_all};
 
 use super::buffer::MIB;
 use crate::limits::UPLOAD_IDLE_MILLIS;
+use crate::object::tests::{backend, content, is_copy};
 use crate::object::{MemoryBudget, ObjectBackend, ObjectContext};
-use crate::testing::{Bucket, Fault, Flavor, ObjectServer, Relay, RelayedRequest, TestPolicy};
+use crate::testing::{Bucket, Fault, Flavor, ObjectServer, Relay, RelayedRequest, TestPolicy, storage_of};
 use crate::*;
 
 const PART: usize = 5 * MIB;
@@ -41,26 +41,13 @@ fn nodes_of(bucket: &Bucket) -> [Node; 2] {
 }
 
 fn nodes_with(bucket: &Bucket, coordinator: &Arc<crate::object::Coordinator>) -> [Node; 2] {
-    [1, 2].map(|node| {
-        let (relay, mut spec) = bucket.relayed();
-        for field in ["secret_access_key", "access_key"] {
-            if let Some(key) = spec.get_mut(field) {
-                *key = serde_json::json!(Secret::new(key.as_str().unwrap().into()));
-            }
-        }
-        let storage = object("bucket", serde_json::from_value::<Storage>(spec).unwrap());
+    [(); 2].map(|()| {
+        let (relay, spec) = bucket.relayed();
+        let storage = object("bucket", storage_of(spec));
         let budget = MemoryBudget::new(64 << 20);
         let clock = Clock::fixed(Clock::system().now());
         let rules = TestPolicy::allow_all(&storage);
-        let environment = Environment {
-            node,
-            instance_id: 1,
-            clock: clock.clone(),
-            buffers: Arc::default(),
-            monitor: rules.clone(),
-        };
         let context = ObjectContext {
-            unseal: Arc::new(|_, secret| Box::pin(async move { Some(secret.sealed.into()) })),
             budget: budget.clone(),
             coordinator: coordinator.clone(),
             ..ObjectContext::default()
@@ -68,7 +55,7 @@ fn nodes_with(bucket: &Bucket, coordinator: &Arc<crate::object::Coordinator>) ->
         Node {
             bucket: bucket.clone(),
             relay,
-            backend: ObjectBackend::new(&storage, environment, context),
+            backend: backend(&storage, clock.clone(), context),
             budget,
             clock,
             rules,
@@ -148,12 +135,6 @@ async fn publish(file: Arc<dyn File>) -> Result<Published, StorageError> {
     }
 }
 
-fn content(length: usize) -> Vec<u8> {
-    let mut content = vec![0; length];
-    aws_lc_rs::rand::fill(&mut content).unwrap();
-    content
-}
-
 fn size(size: usize) -> AttributeChange {
     AttributeChange {
         size: Some(size as u64),
@@ -176,7 +157,9 @@ fn publishes(request: &RelayedRequest, name: &str) -> bool {
 /// Returns whether a request checks the condition under which `name` is published.
 fn decides(flavor: Flavor, request: &RelayedRequest, name: &str) -> bool {
     match flavor {
-        Flavor::Garage => request.method == "HEAD" && request.target.ends_with(&format!("/{name}")),
+        Flavor::Garage | Flavor::Unconditional => {
+            request.method == "HEAD" && request.target.ends_with(&format!("/{name}"))
+        }
         _ => publishes(request, name),
     }
 }
@@ -512,12 +495,12 @@ async fn s3_resumes_by_id_and_removes_abandoned_uploads() {
 }
 
 #[tokio::test]
-#[ignore = "needs Garage"]
-async fn garage_uploads_like_s3() {
-    check_publishing(Flavor::Garage).await;
-    check_existing_files(Flavor::Garage).await;
-    check_resuming(Flavor::Garage).await;
-    check_resuming_by_id_and_cleanup(Flavor::Garage).await;
+#[ignore = "needs MinIO"]
+async fn coordinated_store_uploads_like_s3() {
+    check_publishing(Flavor::coordinated()).await;
+    check_existing_files(Flavor::coordinated()).await;
+    check_resuming(Flavor::coordinated()).await;
+    check_resuming_by_id_and_cleanup(Flavor::coordinated()).await;
 }
 
 #[tokio::test]

@@ -1,7 +1,6 @@
-//! The requests with which uploads write to the bucket, for each provider.
+//! The requests with which uploads and copies write an object, whole or in parts, for each provider.
 
 use std::ops::Range;
-use std::time::Duration;
 
 use argosy_model::clock::UnixMillis;
 use base64::Engine;
@@ -11,10 +10,9 @@ use http::Method;
 use object_store::PutPayload;
 use serde::{Deserialize, Serialize};
 
-use crate::object::client::{Client, ObjectError, ObjectVersion, Provider, folder_prefix};
-use crate::object::read_back::MIN_BLOCK_BYTES;
-use crate::object::request::{Condition, RawRequest};
-use crate::object::wire;
+use super::client::{Client, ObjectError, ObjectVersion, Provider, folder_prefix};
+use super::request::{Condition, RawRequest};
+use super::wire;
 
 /// Maximum number of pages of multipart uploads that one cleanup examines.
 const MAX_MULTIPART_PAGES: usize = 100;
@@ -86,11 +84,7 @@ impl Client {
     }
 
     pub(super) async fn put_part(&self, upload: &Multipart, index: usize, data: Bytes) -> Result<Part, ObjectError> {
-        let is_copyable = data.len() as u64 >= MIN_BLOCK_BYTES;
         let request = RawRequest::new(Method::PUT, &upload.key).body(PutPayload::from(data));
-        if is_copyable && self.is_coordinated().await? {
-            return self.put_verified_part(upload, index, self.creating(request)).await;
-        }
         if let Provider::Azure { .. } = self.provider {
             // The IDs of one blob must have the same length.
             let id = format!("{index:06}");
@@ -108,50 +102,26 @@ impl Client {
         Ok((index, self.send(request).await?.etag()?))
     }
 
-    /// Stores the body of `put` as a part on Garage. A part cannot be read back, so it is copied from an object, for which
-    /// Garage reads and verifies each block but writes none.
-    async fn put_verified_part(&self, upload: &Multipart, index: usize, put: RawRequest) -> Result<Part, ObjectError> {
-        self.check_reserve(0).await?;
-        let in_flight = self.admit(&put).await?;
-        let staged = self.stage(&put).await?;
-        drop(in_flight);
-        drop(put);
-        let copy = self.part_copy(upload, index, &staged, 0..staged.size);
-        let part = match self.send(copy.clone().retry_for(Duration::ZERO)).await {
-            // Tells lost content from a failure that a repetition gets past.
-            Err(ObjectError::Status { .. } | ObjectError::Request(_) | ObjectError::NotTls) => {
-                match self.read_back(&staged.key, 0..staged.size).await {
-                    Ok(()) => self.send(copy).await,
-                    Err(error) => Err(error),
-                }
-            }
-            response => response,
-        };
-        self.unstage(&staged).await;
-        Ok((index, part?.element("ETag")?))
-    }
-
-    /// Copies `length` bytes at `offset` of `source` into a part. Only S3 can.
+    /// Copies a range of `source` into a part. Only S3 can.
     pub(super) async fn copy_part(
         &self,
         upload: &Multipart,
         index: usize,
         source: &ObjectVersion,
-        (offset, length): (u64, u64),
+        range: Range<u64>,
     ) -> Result<Part, ObjectError> {
-        let request = self.part_copy(upload, index, source, offset..offset + length);
-        Ok((index, self.send(request).await?.element("ETag")?))
-    }
-
-    fn part_copy(&self, upload: &Multipart, index: usize, source: &ObjectVersion, range: Range<u64>) -> RawRequest {
-        let request = RawRequest::new(Method::PUT, &upload.key)
+        let mut request = RawRequest::new(Method::PUT, &upload.key)
             .query("partNumber", &(index + 1).to_string())
-            .query("uploadId", &upload.id)
-            .header(
-                "x-amz-copy-source-range",
-                &format!("bytes={}-{}", range.start, range.end - 1),
-            );
-        self.with_source(request, &source.key, &source.etag)
+            .query("uploadId", &upload.id);
+
+        // S3 accepts a range only for a source of more than 5 MB.
+        if range != (0..source.size) {
+            let range = format!("bytes={}-{}", range.start, range.end - 1);
+            request = request.header("x-amz-copy-source-range", &range);
+        }
+
+        let response = self.send(self.with_source(request, source)).await?;
+        Ok((index, response.element("ETag")?))
     }
 
     /// Returns the request that assembles an object from exactly `parts`. GCS does not accept a condition on it.
@@ -169,10 +139,9 @@ impl Client {
         let part =
             |(index, etag): &Part| format!("<Part><PartNumber>{}</PartNumber><ETag>{etag}</ETag></Part>", index + 1);
         let parts: String = parts.iter().map(part).collect();
-        let request = RawRequest::new(Method::POST, &upload.key)
+        RawRequest::new(Method::POST, &upload.key)
             .query("uploadId", &upload.id)
-            .body(format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>"));
-        request.results_in(self.mark_header(), mark)
+            .body(format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>"))
     }
 
     /// Discards the parts of an upload. Azure does that itself after a week.
