@@ -95,8 +95,14 @@ def check(deployment, case, fault):
     site = deployment.create_transfer(folder, overwrite="replace") if case == "transfer" else LOCAL
     changes = in_parallel(functools.partial(Change, deployment, site, case, folder), range(SESSIONS), threads=8)
 
-    in_parallel(Change.start, changes)
-    interrupt(deployment, site, fault, folder, changes)
+    # On a busy machine, none of the staggered changes is acknowledged before the fault.
+    first, *staggered = changes
+    first.start()
+    first.run()
+    assert first.is_acknowledged, "a change has failed without a fault"
+
+    in_parallel(Change.start, staggered)
+    interrupt(deployment, site, fault, folder, staggered)
 
     deployment.recover()
     deployment.garage.synchronize(f"argosy/{folder}/")
