@@ -37,7 +37,7 @@ class Session(paramiko.SFTPClient):
         self.start_upload(path, content, mode)()
 
     def download(self, path):
-        """Returns the content, None if there is no file, or the error."""
+        """Returns the content, None for a missing file, or the error."""
         try:
             with self.open(path) as file:
                 return file.read()

@@ -90,7 +90,7 @@ class FaultyGarage(Garage):
         def is_half_written(key, state):
             log = (self.folder / f"garage-{site}.log").read_text().splitlines()
             failures = [line for line in log if key in line and line.count("injected fault") == 2]
-            # The row is no proof for a large PUT, which Garage aborts at once.
+            # The row does not show a large PUT, which Garage aborts at once.
             if any("1 of 3" in line for line in failures):
                 return True
 

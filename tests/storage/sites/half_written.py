@@ -44,7 +44,7 @@ def differences(expected, session):
 
 
 def acknowledged(deployment, folder):
-    """What a client was told holds without any one site."""
+    """An acknowledged change survives the absence of any one site."""
     states, expected = {}, {}
 
     def prepare(kind, size):
