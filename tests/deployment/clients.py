@@ -15,6 +15,8 @@ from machines import WAIT_TIMEOUT, eventually
 ADDRESSES = {"sftp": "10.0.0.101", "https": "10.0.0.102", "ftps": "10.0.0.103"}
 LONG_TRANSFER_ADDRESS = "10.0.0.104"
 FILE_BYTES = 512 * 1024
+# Garage keeps less than 3 KiB in its metadata, where a change takes only one step.
+CHANGE_BYTES = 5000
 # Seconds after which a transfer has failed, and between two transfers of one client.
 TRANSFER_TIMEOUT = 45
 PAUSE = 0.3
@@ -34,13 +36,13 @@ class Client:
         return f"ftp://{self.server}/{name}" if protocol == "ftps" else f"https://{self.server}/api/files/v1/tree/{name}"
 
     def transfer(self, protocol, verb, name, local):
-        """Runs `put` or `get` in a connection of its own."""
+        """Runs `put` or `get` in a connection of its own. With SFTP, `reput` appends what the remote file lacks."""
         source, script = ADDRESSES[protocol], ""
         if protocol == "sftp":
             options = ["BatchMode=no", f"UserKnownHostsFile={self.folder}/known_hosts", f"BindAddress={source}"]
             command = ["sshpass", "-e", "sftp", *(f"-o{option}" for option in options), "-P2022", "-b-"]
             command.append(f"alice@{self.server}")
-            script = f"put {local} {name}" if verb == "put" else f"get {name} {local}"
+            script = f"get {name} {local}" if verb == "get" else f"{verb} {local} {name}"
         else:
             direction = "--upload-file" if verb == "put" else "--output"
             command = [*self.curl(source), "--ssl-reqd", direction, local, self.url(protocol, name)]
@@ -75,6 +77,34 @@ class Client:
             self.put(protocol, "check", contents)
             assert self.get(protocol, "check") == contents, f"{protocol} changed the file"
         return True
+
+
+class ChangingFile:
+    """A file that is replaced and appended to over SFTP. A change that fails must leave the old contents or the new."""
+
+    def __init__(self, client, name):
+        self.client = client
+        self.name = name
+        self.local = client.folder / name.replace("/", "-")
+        self.allowed = []
+        self.replace()
+
+    def replace(self):
+        self.send("put", os.urandom(CHANGE_BYTES))
+
+    def append(self):
+        (contents,) = self.allowed
+        self.send("reput", contents + os.urandom(CHANGE_BYTES))
+
+    def send(self, verb, contents):
+        self.local.write_bytes(contents)
+        self.allowed.append(contents)
+        self.client.transfer("sftp", verb, self.name, self.local)
+        self.allowed = [contents]
+
+    def verify(self, client):
+        contents = client.get("sftp", self.name)
+        assert contents in self.allowed, f"{self.name} has {len(contents)} other bytes; expected {list(map(len, self.allowed))}"
 
 
 @dataclass

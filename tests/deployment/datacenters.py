@@ -8,6 +8,7 @@ import concurrent.futures
 import functools
 import hashlib
 import http.server
+import itertools
 import json
 import os
 import re
@@ -29,6 +30,7 @@ SMALL, LARGE = 20_000, 9 << 20
 MAX_STALL = 10
 # Seconds between two uploads of one client.
 PAUSE = 1
+NEEDS_PTRACE = run("cat", "/proc/sys/kernel/yama/ptrace_scope", check=False).strip() in ("1", "2")
 
 OBJECTS = """
 argosy_objects:
@@ -60,8 +62,38 @@ def digest(contents):
     return hashlib.sha256(contents).hexdigest()
 
 
+class Changes:
+    """Keeps replacing a file at one site, and appending to it. After a failure, it leaves the file for the check and takes another."""
+
+    def __init__(self, scenario, machine, stopping):
+        self.files = scenario.changed_files
+        self.client = scenario.client_of(machine)
+        self.stopping = stopping
+        self.count = 0
+        self.failures = []
+        self.thread = threading.Thread(target=self.work, daemon=True)
+        self.thread.start()
+
+    def work(self):
+        while not self.stopping.wait(PAUSE):
+            try:
+                self.change_new_file()
+            except AssertionError as error:
+                self.failures.append(repr(error))
+
+    def change_new_file(self):
+        file = clients.ChangingFile(self.client, f"changed/{os.urandom(8).hex()}")
+        self.files.append(file)
+
+        for change in itertools.cycle([file.append, file.replace]):
+            if self.stopping.is_set():
+                return
+            change()
+            self.count += 1
+
+
 class Uploads:
-    """Keeps an SFTP and an HTTPS client busy at each site. The name of a file is its size and its SHA-256."""
+    """Keeps an SFTP and an HTTPS client and `Changes` busy at each site. The name of a file is its size and its SHA-256."""
 
     def __init__(self, scenario, machines):
         self.scenario, self.stopping = scenario, threading.Event()
@@ -70,6 +102,7 @@ class Uploads:
         self.threads = {key: threading.Thread(target=self.work, args=key, daemon=True) for key in self.durations}
         for thread in self.threads.values():
             thread.start()
+        self.changes = {machine: Changes(scenario, machine, self.stopping) for machine in machines}
         self.wait_for_progress(machines)
 
     def work(self, machine, protocol):
@@ -83,10 +116,12 @@ class Uploads:
 
     def wait_for_progress(self, machines):
         wanted = {key: len(done) + 3 for key, done in self.durations.items() if key[0] in machines}
+        wanted_changes = {machine: self.changes[machine].count + 2 for machine in machines}
         try:
             eventually("uploads", lambda: all(len(self.durations[key]) >= count for key, count in wanted.items()))
+            eventually("changes", lambda: all(self.changes[machine].count >= count for machine, count in wanted_changes.items()))
         except AssertionError as error:
-            raise AssertionError([errors[-1:] for errors in self.failures.values()]) from error
+            raise AssertionError([self.failures[machine][-1:] + self.changes[machine].failures[-1:] for machine in machines]) from error
 
     def stop(self, survivors):
         """Checks that no upload to the survivors has failed, and returns the seconds that the slowest took."""
@@ -95,6 +130,13 @@ class Uploads:
         keys = [key for key in self.threads if key[0] in survivors]
         for key in keys:
             self.threads[key].join()
+
+        # An append needs Argosy's leader, so it may fail at any site.
+        changes = [self.changes[machine] for machine in survivors]
+        for site in changes:
+            site.thread.join()
+        print(f"  {sum(site.count for site in changes)} replacements and appends; failed: {[site.failures for site in changes]}")
+
         times = sorted(duration for key in keys for duration in self.durations[key])
         failures = [failure for machine in survivors for failure in self.failures[machine]]
         print(f"  {len(times)} uploads, {len(failures)} failed; median {times[len(times) // 2]:.1f} s, longest {times[-1]:.1f} s")
@@ -103,7 +145,10 @@ class Uploads:
 
 
 class Datacenters(Scenario):
-    STAGES = ["prepare", "install", "monitor", "unmount", "interrupt", "lose_first", "replace", "lose_second", "recover", "upgrade", "resize"]
+    STAGES = [
+        "prepare", "install", "monitor", "unmount", "interrupt", "kill_node", "rotate", "lose_first", "lock_out", "replace",
+        "lose_second", "recover", "leave_old_garage", "upgrade", "resize",
+    ]
 
     def __init__(self, arguments):
         super().__init__(arguments)
@@ -112,6 +157,7 @@ class Datacenters(Scenario):
         *self.nodes, self.spare = [Machine(self.site, f"node-{number}", number) for number in (1, 2, 3, 4)]
         self.prometheus_host, self.balancers = self.nodes[2], []
         self.acknowledged = self.folder / "acknowledged"
+        self.changed_files = []
 
     def write_inventory(self, machines, **variables):
         hosts = {machine.name: {"ansible_host": machine.address} for machine in machines}
@@ -158,6 +204,9 @@ class Datacenters(Scenario):
         shutil.rmtree(downloads)
         print(f"  {len(delivered)} files are intact on {machine.name}, and each was delivered once")
 
+        for file in self.changed_files:
+            file.verify(client)
+
     def check_copies(self, machine, names):
         """Checks that the small files are on the disk of a machine."""
         blocks = (machine.root / "var/lib/garage/data").glob("??/??/" + "?" * 64)
@@ -165,8 +214,22 @@ class Datacenters(Scenario):
         missing = {name for name in names if name.startswith(f"{SMALL}-")} - stored
         assert names and not missing, f"{machine.name} lacks {len(missing)} of {len(names)} files"
 
-    def check_nodelay(self, machine):
+    def check_nodelay(self, machine, needs_ptrace=NEEDS_PTRACE):
         eventually("TCP_NODELAY on Garage's sockets", lambda: set(machine.run("python3", "-c", PRINT_NODELAY).split()) == {"1"})
+
+        for name in ("AmbientCapabilities", "CapabilityBoundingSet"):
+            capabilities = machine.run("systemctl", "show", "-P", name, "garage-nodelay").strip()
+            assert capabilities == ("cap_sys_ptrace" if needs_ptrace else ""), capabilities
+
+    def garage_reporting(self, version):
+        """Returns a copy of Garage that reports another version of the same length."""
+        reported = run(self.garage, "--version").split()[1]
+        replacement = re.sub(r"\d\.\d\.\d", version, reported)
+
+        copy = self.folder / "other-garage"
+        copy.write_bytes(self.garage.read_bytes().replace(reported.encode(), replacement.encode()))
+        copy.chmod(0o755)
+        return copy
 
     def check_secrets(self, machine):
         key = self.garage_api(machine, "GetKeyInfo", {"search": "argosy", "showSecretKey": True})["secretAccessKey"]
@@ -192,7 +255,10 @@ class Datacenters(Scenario):
     def install(self):
         first = self.nodes[0]
         assert self.playbook("install", "--check").succeeds() > 0
-        assert not (first.root / "var/lib/garage").exists()
+        code, output = self.playbook("install", argosy_garage_binary=str(self.garage_reporting("2.2.0"))).end()
+        assert code != 0 and "is Garage 2.2" in output, "an old Garage was not refused"
+        assert not (first.root / "var/lib/garage").exists() and not self.version(first)
+
         self.playbook("install").succeeds()
         assert self.playbook("install").succeeds() == 0
         self.check_secrets(first)
@@ -209,6 +275,7 @@ class Datacenters(Scenario):
         (self.folder / "files.crt").write_text(argosy(first, "certificate", "show", "files")["spec"]["chain"])
         keys = run("ssh-keyscan", "-T", "60", "-p", "2022", first.address)
         (self.folder / "known_hosts").write_text(keys.replace(f"[{first.address}]:2022", "*"))
+        run(*self.client_of(first).curl(GATEWAY), "-XMKCOL", f"https://{first.address}/dav/changed")
 
     def query(self, expression):
         return self.prometheus(f"query?query={urllib.parse.quote(expression)}")["result"]
@@ -260,6 +327,8 @@ class Datacenters(Scenario):
         uploads = Uploads(self, self.nodes)
         self.site.cut_off(machine)
         eventually("Garage to notice", lambda: [self.garage_nodes_up(node) for node in self.nodes] == [2, 2, 1])
+        uploads.wait_for_progress(others)
+        missed = os.listdir(self.acknowledged)
         self.site.reconnect(machine)
         start = time.monotonic()
         eventually("Garage to reconnect", lambda: all(self.garage_nodes_up(node) == 3 for node in self.nodes))
@@ -270,6 +339,65 @@ class Datacenters(Scenario):
         start = time.monotonic()
         eventually("the deleted files to leave the listing", lambda: not self.list_files(machine, ""), 120)
         print(f"  the returned site listed no deleted file after {time.monotonic() - start:.1f} s")
+
+        eventually("the missed files", lambda: self.check_copies(machine, missed) is None)
+
+    def kill_node(self):
+        """A change that a killed node has left at its own site reaches the others."""
+        machine, *others = self.nodes
+
+        def comparisons():
+            return machine.run("journalctl", "--unit=garage-sync").count("Repair launched")
+
+        uploads = Uploads(self, self.nodes)
+        before = comparisons()
+        machine.run("systemctl", "kill", "--signal=KILL", "argosy")
+        eventually("a comparison of the metadata", lambda: comparisons() > before)
+
+        uploads.wait_for_progress(self.nodes)
+        uploads.stop(others)
+
+    def check_rotation(self, machines, rotate):
+        """Checks that the secrets from before `rotate()` no longer work, and that the files can be read and written."""
+        first = machines[0]
+        secret = first.run("cat", "/etc/garage.secret")
+        key = self.garage_api(first, "GetKeyInfo", {"search": "argosy", "showSecretKey": True})
+        tokens = {token["id"] for token in self.garage_api(first, "ListAdminTokens")}
+
+        def accepts_secret(machine):
+            peer = machine.run("/usr/local/bin/garage", "node", "id", "--quiet").strip()
+            return "HEALTHY" in run(self.garage, "--rpc-host", peer, "status", env={"GARAGE_RPC_SECRET": secret}, check=False)
+
+        def accepts_key(machine):
+            login = ["--aws-sigv4", "aws:amz:garage:s3", "--user", "{accessKeyId}:{secretAccessKey}".format(**key)]
+            return "ListBucketResult" in machine.run("curl", "-s", *login, "-Hx-amz-content-sha256: UNSIGNED-PAYLOAD", "--noproxy", "*", "http://127.0.0.1:3900/files")
+
+        assert accepts_secret(first) and accepts_key(first)
+        rotate()
+
+        assert not any(map(accepts_secret, machines)) and not any(map(accepts_key, machines))
+        assert [key["name"] for key in self.garage_api(first, "ListKeys", {})] == ["argosy"]
+        assert tokens.isdisjoint(token["id"] for token in self.garage_api(first, "ListAdminTokens"))
+        self.check_secrets(first)
+
+        for machine in machines:
+            assert machine.run("stat", "--format=%U %a", "/etc/garage.secret") == "garage 600\n"
+            self.upload(machine, "sftp", SMALL)
+        self.verify(first)
+
+    def rotate(self):
+        """Finishes a rotation that was interrupted at each of its steps."""
+        first, _, last = self.nodes
+
+        def rotate():
+            (key,) = self.garage_api(first, "ListKeys", {})
+            self.garage_api(first, "UpdateKey", {"id": key["id"], "body": {"name": "retired by argosy"}})
+            self.garage_api(first, "CreateKey", {"name": "argosy"})
+            last.run("sh", "-ec", "cat >/etc/garage.secret; systemctl restart garage", input=os.urandom(32).hex())
+            self.interrupted(lambda: self.playbook("rotate_garage_secrets"), after="garage_node")
+
+        assert self.playbook("rotate_garage_secrets", "--check").succeeds() == len(self.nodes)
+        self.check_rotation(self.nodes, rotate)
 
     def lose(self, lost):
         """Cuts off the leader during small and large uploads, and then destroys it."""
@@ -300,6 +428,12 @@ class Datacenters(Scenario):
 
     def lose_first(self):
         self.lose(self.nodes[0])
+
+    def lock_out(self):
+        """Follows the steps for a stolen machine."""
+        stolen, *survivors = self.nodes
+        survivors[0].run("argosy", "node", "remove", stolen.name, "--yes")
+        self.check_rotation(survivors, lambda: self.playbook("rotate_garage_secrets", f"--limit=!{stolen.name}").succeeds())
 
     def replace(self):
         new, *survivors = self.nodes
@@ -335,8 +469,23 @@ class Datacenters(Scenario):
         self.resume_jobs(survivor)
         self.verify(lost[0])
 
+    def leave_old_garage(self):
+        """The upgrade replaces an unsupported Garage, although Argosy reports the storage as failed until then."""
+        first, *outdated = self.nodes
+        program = self.garage_reporting("2.2.0")
+        for machine in outdated:
+            machine.run("systemctl", "stop", "garage")
+            shutil.copy(program, machine.root / "usr/local/bin/garage")
+            machine.run("systemctl", "start", "garage")
+            eventually("Garage to reconnect", lambda: all(self.garage_nodes_up(node) == 3 for node in self.nodes))
+        eventually("the storage to fail", lambda: json.loads(first.run("argosy", "status", "-ojson", check=False))["problems"])
+
+        self.playbook("install").refuses("run the upgrade playbook")
+        self.playbook("upgrade").succeeds()
+        self.upload(first, "sftp", SMALL)
+
     def upgrade(self):
-        """Installs another Garage from a URL, and opens the S3 ports."""
+        """Installs another Garage from a URL, opens the S3 ports, and grants the capability that Yama would require."""
         first, second, _ = self.nodes
         program = self.garage.read_bytes() + b"newer"
         (self.folder / "garage").write_bytes(program)
@@ -344,7 +493,8 @@ class Datacenters(Scenario):
         server = http.server.ThreadingHTTPServer((GATEWAY, 0), handler)
         threading.Thread(target=server.serve_forever, daemon=True).start()
         self.write_inventory(self.nodes, argosy_garage_trusted_network=True, argosy_balancer_delay=0)
-        upgrade = functools.partial(self.playbook, "upgrade", argosy_garage_binary=f"http://{GATEWAY}:{server.server_port}/garage")
+        url = f"http://{GATEWAY}:{server.server_port}/garage"
+        upgrade = functools.partial(self.playbook, "upgrade", argosy_garage_binary=url, argosy_garage_needs_ptrace=True)
         self.members(first)
         upgrade().refuses("needs argosy_garage_checksum")
 
@@ -363,6 +513,7 @@ class Datacenters(Scenario):
         for node in self.nodes:
             assert digest(program) in node.run("sh", "-c", "sha256sum /proc/$(systemctl show -P MainPID garage)/exe")
         assert upgrade(argosy_garage_checksum=f"sha256:{digest(program)}").succeeds() == 0
+        self.check_nodelay(first, needs_ptrace=True)
 
         second.run("systemctl", "stop", "garage")
         self.upload(second, "sftp", SMALL)

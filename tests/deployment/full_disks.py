@@ -1,21 +1,25 @@
 #!/usr/bin/env python3
 """Fills the disks of three Garage nodes until each alert fires, and follows its runbook.
 
-The commands come from the documentation and from the playbook's unit. Needs root, Prometheus, libfaketime, and Garage in
+The commands come from the documentation and from the playbook's units. Needs root, Prometheus, libfaketime, and Garage in
 the folder of tools, where `tests/run` puts it.
 """
 
+import contextlib
 import hashlib
 import json
 import os
 import re
 import secrets
 import shutil
+import signal
+import sqlite3
 import subprocess
 import sys
 import textwrap
 from pathlib import Path
 
+import clients
 from machines import eventually, run
 from scenario import PASSWORD, REPOSITORY, main
 
@@ -40,6 +44,7 @@ replication_factor = 3
 metadata_fsync = true
 data_fsync = true
 compression_level = "none"
+rpc_timeout_msec = 10000
 rpc_bind_addr = "{address}:3901"
 rpc_public_addr = "{address}:3901"
 rpc_secret = "{secret}"
@@ -72,6 +77,7 @@ class Garage:
         self.filler = self.disk / "filler"
         self.environment = {**os.environ, "GARAGE_CONFIG_FILE": str(self.config), "RUST_LOG": "warn"}
         self.process = None
+        self.disk_unit = None
 
     def create(self, secret):
         image = self.disk.with_suffix(".img")
@@ -83,9 +89,14 @@ class Garage:
         self.config.write_text(GARAGE_CONFIG.format(disk=self.disk, address=self.address, secret=secret))
         self.set_clock(0)
         self.start()
-        unit = (REPOSITORY / "ansible/roles/argosy/files/garage-disk.service").read_text()
+        self.disk_unit = self.start_unit("garage-disk.service")
+        self.start_unit("garage-sync.service")
+
+    def start_unit(self, name):
+        unit = (REPOSITORY / "ansible/roles/argosy/files" / name).read_text()
         script = re.search(r"^ExecStart=/bin/sh -c '(.*?)'$", unit, re.MULTILINE | re.DOTALL)[1]
-        spawn(self.disk.with_suffix(".log"), "sh", "-c", self.localize(script.replace("$$", "$").replace("%%", "%")))
+        script = self.localize(script.replace("$$", "$").replace("%%", "%").replace("/usr/local/bin/", ""))
+        return spawn(self.disk.with_suffix(".log"), "sh", "-c", script, env=self.environment)
 
     def start(self):
         faketime = {
@@ -134,6 +145,34 @@ class Garage:
         free = eventually("space for deletions", self.settled_free)
         run("fallocate", "--length", free - remaining, self.filler, check=remaining > 0)
 
+    def take_spare_space(self, name):
+        """Has the effect of a file of the database that has used up what garage-disk.service has allocated."""
+        self.disk_unit.send_signal(signal.SIGSTOP)
+        self.process.send_signal(signal.SIGSTOP)
+        os.waitpid(self.process.pid, os.WUNTRACED)
+
+        path = self.disk / "meta" / name
+        os.truncate(path, path.stat().st_size)
+        run("sync", "--file-system", self.disk)
+        run("fallocate", "--length", DISK_SIZE, self.filler, check=False)
+
+        self.process.send_signal(signal.SIGCONT)
+        self.disk_unit.send_signal(signal.SIGCONT)
+
+    def leave_no_space_for_blocks(self):
+        self.fill(0)
+        # The next checkpoint would release this space.
+        self.take_spare_space("db.sqlite")
+
+    def knows(self, key):
+        """Returns whether this node's own database has an object. A request would ask the other nodes too."""
+        with contextlib.closing(sqlite3.connect(f"file:{self.disk}/meta/db.sqlite?mode=ro", uri=True)) as database:
+            return any(row.endswith(key.encode()) for (row,) in database.execute("SELECT k FROM tree_object_COLON_table"))
+
+    def block(self, contents):
+        name = hashlib.blake2b(contents).hexdigest()[:64]
+        return self.disk / "data" / name[:2] / name[2:4] / name
+
     def block_sizes(self):
         return [block.stat().st_size for block in self.disk.glob("data/??/??/" + "?" * 64)]
 
@@ -141,7 +180,10 @@ class Garage:
 class FullDisks:
     """Each stage starts from the state that the previous one left."""
 
-    STAGES = ["prepare", "protect", "reach_reserve", "fill_completely", "compact", "damage_copies", "reproduce_flaw"]
+    STAGES = [
+        "prepare", "protect", "reach_reserve", "fill_completely", "compact",
+        "fill_other_site", "fill_own_site", "fill_two_sites", "damage_copies",
+    ]
 
     def __init__(self, arguments):
         self.folder = arguments.folder / "site"
@@ -153,6 +195,8 @@ class FullDisks:
         self.key = f"GK{secrets.token_hex(12)}"
         self.secret = secrets.token_hex(32)
         self.acknowledged = {}
+        self.client = clients.Client(self.folder, "127.0.0.1", PASSWORD)
+        self.changed_files = []
 
     def save_journals(self):
         shutil.copytree(self.folder, self.logs, ignore=lambda _, names: [name for name in names if not name.endswith(".log")])
@@ -166,6 +210,7 @@ class FullDisks:
 
     def prepare(self):
         run("ip", "link", "set", "lo", "up")
+        run("ip", "address", "add", clients.ADDRESSES["sftp"], "dev", "lo")
         run("mount", "--mkdir", "-t", "tmpfs", "tmpfs", self.folder)
         (self.folder / "bin").mkdir()
         (self.folder / "bin/argosy").symlink_to(self.program)
@@ -196,6 +241,7 @@ class FullDisks:
             {"kind": "account", "name": "alice", "spec": {"home": home, "password": PASSWORD}},
         ]
         run("argosy", "apply", "--file", "-", input=json.dumps(objects))
+        (self.folder / "known_hosts").write_text(eventually("SFTP", lambda: run("ssh-keyscan", "-p", "2022", "127.0.0.1")))
 
     def start_prometheus(self):
         """Starts Prometheus with the shipped rules, without their `for` durations."""
@@ -217,6 +263,13 @@ class FullDisks:
     def alerts(self):
         alerts = json.loads(run(*CURL, "--fail", "http://127.0.0.1:9090/api/v1/alerts"))["data"]["alerts"]
         return {alert["labels"]["alertname"] for alert in alerts}
+
+    def reported_free(self):
+        """Returns the free bytes of the fullest disk, as Argosy knows them."""
+        metrics = run(*CURL, "--insecure", "https://127.0.0.1:8443/metrics")
+        found = re.search(r'^argosy_object_store_free_bytes{.*"replicated".*} (.+)', metrics, re.MULTILINE)
+        assert found, "the free space is unknown"
+        return float(found[1])
 
     def wait_for_alert(self, name):
         eventually(name, lambda: name in self.alerts())
@@ -254,6 +307,25 @@ class FullDisks:
     def verify(self):
         for name, contents in self.acknowledged.items():
             assert self.request(name) == 200 and (self.folder / "response").read_bytes() == contents, f"{name} is damaged"
+        for file in self.changed_files:
+            file.verify(self.client)
+
+    def change_files(self):
+        for file in self.changed_files:
+            file.replace()
+            file.append()
+
+    def check_changes_fail(self):
+        """A replacement and an append fail, and damage nothing."""
+        replaced, appended = self.changed_files
+        for change in (replaced.replace, appended.append):
+            try:
+                change()
+            except AssertionError:
+                continue
+            raise AssertionError(f"`{change.__name__}` was acknowledged")
+
+        self.verify()
 
     def s3(self, method, keys, contents=b""):
         """Bypasses Argosy, and returns the set of statuses. `keys` may contain a range such as [1-9]."""
@@ -284,16 +356,20 @@ class FullDisks:
         self.connect_garages()
 
     def protect(self):
-        """A Garage that was set up by hand has a warning until the documented command has run."""
+        """A Garage that was set up by hand gets no uploads until the documented command has run."""
 
         def has_warning():
             return "garage" in run("argosy", "status", check=False).lower()
 
         eventually("the warning", has_warning)
-        (command,) = documented("garage.md", "Protect a Garage of your own")
+        assert self.upload("refused") >= 400
+
+        (command,) = documented("garage.md", "Use a Garage of your own")
         self.garages[0].shell(command)
         eventually("the warning to end", lambda: not has_warning())
         self.wait_for_upload("kept")
+        self.changed_files = [clients.ChangingFile(self.client, name) for name in ("first", "second")]
+        self.change_files()
         eventually("Prometheus without an alert", lambda: not any(name.startswith("Garage") for name in self.alerts()))
 
     def reach_reserve(self):
@@ -303,12 +379,12 @@ class FullDisks:
         for number in range(FILES):
             assert self.upload(f"old-{number}") == 201, "uploads were refused as early as the alert"
         for garage in self.garages:
-            eventually("the copies", lambda: len(garage.block_sizes()) > FILES)
+            eventually("the copies", lambda: garage.block_sizes().count(MIB) > FILES)
             garage.fill(RESERVE - FILES // 2 * MIB)
         self.wait_for_alert("ArgosyStorageFull")
         assert self.upload("refused") == 507
         assert self.upload("kept") == 507
-        self.verify()
+        self.check_changes_fail()
 
         clean_up, retry, _ = documented("runbooks.md", "GarageLowSpace")
         for number in range(FILES):
@@ -316,8 +392,9 @@ class FullDisks:
         self.garages[0].shell(clean_up)
         for garage in self.garages:
             garage.shell(retry)
-        self.wait_until_freed("free space", lambda: all(len(garage.block_sizes()) == 1 for garage in self.garages))
+        self.wait_until_freed("free space", lambda: all(garage.block_sizes().count(MIB) == 1 for garage in self.garages))
         self.wait_for_upload("after-reserve")
+        self.change_files()
         eventually("the alert to end", lambda: "ArgosyStorageFull" not in self.alerts())
 
     def fill_completely(self):
@@ -329,12 +406,13 @@ class FullDisks:
         self.wait_for_alert("GarageDiskFull")
         self.wait_for_alert("ArgosyStorageFull")
         assert self.upload("refused") == 507
-        self.verify()
+        self.check_changes_fail()
         self.delete("kept")
         assert self.s3("DELETE", f"small-[1-{SMALL_FILES}]") == {"204"}
         for garage in self.garages:
             garage.filler.unlink()
         self.wait_for_upload("after-full")
+        self.change_files()
         eventually("the alerts to end", lambda: not {"GarageDiskFull", "GarageLowSpace"} & self.alerts())
 
     def compact(self):
@@ -350,36 +428,73 @@ class FullDisks:
         self.connect_garages()
         self.verify()
 
-    def damage_copies(self):
-        """A scrub repairs the copies that two full disks have truncated."""
-        size = MIB - 1
-        contents = os.urandom(size)
-        block = hashlib.blake2b(contents).hexdigest()
+    def fill_one_site(self, garage):
+        """Uploads continue while one site can store no blocks, and then no metadata either. It catches up when it has space."""
+        prefix = garage.disk.name
+        garage.leave_no_space_for_blocks()
+        self.wait_for_alert("GarageDiskFull")
+        eventually("Argosy to see the full disk", lambda: self.reported_free() < MIB)
+        assert self.upload(f"{prefix}-no-block") == 201
+        self.change_files()
+
+        def misses_metadata():
+            key = secrets.token_hex(8)
+            assert self.s3("PUT", f"{key}-[1-50]", os.urandom(3000)) == {"200"}
+            return not garage.knows(f"{key}-1")
+
+        garage.take_spare_space("db.sqlite-wal")
+        eventually("a full database", misses_metadata)
+        assert self.upload(f"{prefix}-no-metadata") == 201
+        self.change_files()
+        self.verify()
+        assert "ArgosyStorageFull" not in self.alerts()
+
+        missed = [f"{prefix}-no-block", f"{prefix}-no-metadata"]
+        assert not any(garage.block(self.acknowledged[name]).exists() for name in missed)
+        garage.filler.unlink()
+        for name in missed:
+            contents = self.acknowledged[name]
+            eventually(f"the copy of {name}", lambda: garage.knows(name) and garage.block(contents).read_bytes() == contents)
+        eventually("Argosy to see the space", lambda: self.reported_free() > RESERVE)
+
+    def fill_other_site(self):
+        self.fill_one_site(self.garages[2])
+
+    def fill_own_site(self):
+        self.fill_one_site(self.garages[0])
+
+    def fill_two_sites(self):
+        """Garage refuses changes at once, and Argosy as soon as it has the figures."""
         full = self.garages[1:]
         for garage in full:
-            # Garage does notice if it cannot create the folder of a block.
-            (garage.disk / "data" / block[:2] / block[2:4]).mkdir(parents=True, exist_ok=True)
-            garage.fill(0)
-        assert self.s3("PUT", "one-copy", contents) == {"200"}
-        for garage in full:
-            eventually("a truncated copy", lambda: min(garage.block_sizes(), default=size) < size)
-            garage.filler.unlink()
+            garage.leave_no_space_for_blocks()
+        self.check_changes_fail()
+        assert self.s3("PUT", "one-copy", os.urandom(MIB)) == {"503"}
+
+        self.wait_for_alert("ArgosyStorageFull")
+        assert self.upload("refused") == 507
+
+        full[0].filler.unlink()
+        self.wait_for_upload("after-two")
+        self.change_files()
+        full[1].filler.unlink()
+
+    def damage_copies(self):
+        """A scrub repairs two truncated copies."""
+        contents = self.acknowledged["after-full"]
+        damaged = self.garages[1:]
+        for garage in damaged:
+            os.truncate(garage.block(contents), MIB // 2)
+
         scrub, delete_damaged = documented("runbooks.md", "GarageBlocksDamaged")
         self.garages[0].shell(scrub)
         self.wait_for_alert("GarageBlocksDamaged")
-        for garage in full:
-            eventually("the repair", lambda: size in garage.block_sizes())
+        for garage in damaged:
+            eventually("the repair", lambda: garage.block(contents).read_bytes() == contents)
             assert list(garage.disk.glob("data/**/*.corrupted"))
             garage.shell(delete_damaged)
             assert not list(garage.disk.glob("data/**/*.corrupted"))
         self.verify()
-
-    def reproduce_flaw(self):
-        """Fails when Garage has been corrected, so that the documentation is updated."""
-        (script,) = documented("garage.md", "The flaw in Garage 2.2")
-        (self.folder / "flaw").mkdir()
-        output = run("unshare", "--mount", "--net", "sh", "-ec", script, cwd=self.folder / "flaw")
-        assert output == "PUT: 200\nGET: failed\n", output
 
 
 if __name__ == "__main__":
