@@ -808,7 +808,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: garage, instance: n1, severity: critical}
             exp_annotations:
-              summary: The disk of Garage on n1 is full, so its copies of new files may be incomplete.
+              summary: The disk of Garage on n1 is full, so it gets no copies of new files.
               runbook: docs/operations/runbooks.md#garagediskfull
 
   - name: GarageBlocksDamaged

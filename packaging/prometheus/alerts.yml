@@ -437,7 +437,7 @@ groups:
           summary: Garage on {{ $labels.instance }} has no quorum, so it cannot read or write files.
           runbook: docs/operations/runbooks.md#garageunavailable
 
-      # 4 GiB is four times the default reserve, at which uploads are refused.
+      # 4 GiB is four times the default reserve. Uploads are refused when two sites have reached that.
       - alert: GarageLowSpace
         expr: |
           min without (volume) (
@@ -453,7 +453,7 @@ groups:
         expr: min without (volume) (garage_local_disk_avail{job="garage"}) < 64 * 1024^2
         labels: {severity: critical}
         annotations:
-          summary: The disk of Garage on {{ $labels.instance }} is full, so its copies of new files may be incomplete.
+          summary: The disk of Garage on {{ $labels.instance }} is full, so it gets no copies of new files.
           runbook: docs/operations/runbooks.md#garagediskfull
 
       # The counter does not exist until the first damaged block is found.
