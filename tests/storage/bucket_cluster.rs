@@ -144,7 +144,7 @@ fn garage_of_an_outdated_or_unknown_version_takes_no_uploads() {
     unknown["garage"] = json!({ "admin_endpoints": [], "admin_token": null });
 
     for (spec, remedy) in [(unknown, "--garage-admin-endpoint"), (outdated, "upgrade every server")] {
-        cluster.api(0).put("/api/v1/storages/bucket", &spec).assert_status(200);
+        assert_eq!(cluster.api(0).put("/api/v1/storages/bucket", &spec).status, 200);
         eventually(remedy, limits::CLIENT, || {
             let text = cluster.cli(0, &["status"], b"").combined();
             text.contains(remedy).then_some(()).ok_or(text)

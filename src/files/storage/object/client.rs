@@ -456,7 +456,11 @@ impl Client {
 
     /// Deletes an object, if it exists.
     pub async fn delete(&self, key: &str) -> Result<(), ObjectError> {
-        match self.send(RawRequest::new(Method::DELETE, key)).await {
+        self.delete_if(key, &Condition::Any).await
+    }
+
+    pub async fn delete_if(&self, key: &str, condition: &Condition) -> Result<(), ObjectError> {
+        match self.send(RawRequest::new(Method::DELETE, key).only_if(condition)).await {
             Err(ObjectError::NotFound) => Ok(()),
             result => result.map(drop),
         }

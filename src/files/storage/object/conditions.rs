@@ -344,7 +344,7 @@ impl<'a> Change<'a, '_> {
         loop {
             let now = self.client.transport.clock.now();
             let expires = self.client.transport.store_time() + self.ttl;
-            let result = if claiming == Claiming::Never || self.guard.is_shared() {
+            let result = if claiming == Claiming::Never || self.guard.is_shared {
                 self.guard.share(now)
             } else {
                 match self.claim(now).await {
@@ -411,9 +411,13 @@ impl<'a> Change<'a, '_> {
         let is_delete = request.method == Method::DELETE;
         match (&request.condition, &current) {
             (_, Some(found)) if self.was_sent && is_result(found) => return Ok(()),
-            // Without a claim, deleting again could remove another file.
-            (_, None) if is_delete && self.guard.is_shared() => return Err(ObjectError::NotFound),
-            (_, None) if is_delete => {}
+            (_, None) if is_delete => {
+                // Deleting again could remove another file if there is no claim, or make a delivery look published.
+                let open = self.client.multiparts_before(&request.key, UnixMillis(i64::MAX));
+                if self.guard.is_shared || open.boxed().await?.iter().any(|upload| upload.key == request.key) {
+                    return Err(ObjectError::NotFound);
+                }
+            }
             (Condition::Any, _) | (Condition::Absent, None) => {}
             (version, Some(found)) if *version == self.client.version_of(found) && has_time(found) => {}
             _ => return Err(ObjectError::Precondition),
@@ -435,7 +439,7 @@ impl<'a> Change<'a, '_> {
         let transport = &self.client.transport;
         let was_pending = std::mem::replace(&mut self.guard.is_pending, true);
         let extend = async {
-            while !self.guard.is_shared() {
+            while !self.guard.is_shared {
                 sleep(SIGNATURE_TTL).await;
                 let now = transport.clock.now();
                 let _ = self.guard.claim(now, now + SIGNATURE_TTL + CLAIM_MARGIN).await;

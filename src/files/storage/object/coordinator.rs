@@ -249,7 +249,7 @@ pub(super) struct KeyGuard {
     coordinator: Arc<Coordinator>,
     key: String,
     holder: u64,
-    is_shared: bool,
+    pub is_shared: bool,
     has_proposed: bool,
     charges: Vec<Arc<()>>,
     /// Set while the store may be working on a request. The claim is then left to expire instead of being released.
@@ -281,7 +281,7 @@ impl KeyGuard {
         let (applied, claims) = self.coordinator.cluster.claims();
         let mut noticed = state.noticed.iter().map(|(claim, _)| claim);
         let is_noticed = noticed.any(|claim| claim.key == self.key && claim.revision > applied && now < claim.until);
-        if self.is_taken(&claims, now) || is_noticed || self.is_being_created(&state) {
+        if self.is_taken(&claims, now) || is_noticed || self.is_being_created(&mut state) {
             return Err(ClaimError::Busy);
         }
         *state.unclaimed.entry(self.key.clone()).or_default() += 1;
@@ -313,7 +313,7 @@ impl KeyGuard {
             until,
             revision,
         });
-        if !self.coordinator.broadcast(notice).await || self.is_being_created(&self.coordinator.state.lock()) {
+        if !self.coordinator.broadcast(notice).await || self.is_being_created(&mut self.coordinator.state.lock()) {
             return Err(ClaimError::Busy);
         }
         Ok(())
@@ -346,11 +346,10 @@ impl KeyGuard {
         is_granted.then_some(revision).ok_or(ClaimError::Busy)
     }
 
-    pub fn is_shared(&self) -> bool {
-        self.is_shared
-    }
+    fn is_being_created(&self, state: &mut State) -> bool {
+        // This node then agrees to no further creation, so that the wait ends.
+        state.changed.push_back((self.key.clone(), Instant::now()));
 
-    fn is_being_created(&self, state: &State) -> bool {
         let creation = state.creations.get(&self.key);
         creation.is_some_and(|(holder, time)| Some(*holder) != self.creation && time.elapsed() < CREATION_TTL)
     }

@@ -22,7 +22,7 @@ const CONTENT_HEADERS: [&str; 5] = [
     "content-type",
 ];
 
-/// Returns the request for [`Client::copy_if`] that copies to the key `target`.
+/// Returns the request for [`Client::copy`] that copies to the key `target`.
 pub fn copy_request(target: &str, replace: bool) -> RawRequest {
     let condition = if replace { Condition::Any } else { Condition::Absent };
     // Under a claim, nobody removes the copy before it is verified, which would repeat it.
@@ -32,16 +32,11 @@ pub fn copy_request(target: &str, replace: bool) -> RawRequest {
 }
 
 impl Client {
-    /// Copies `source` to the key `target`, where it appears atomically. Returns the entity tag of the copy.
+    /// Copies `source` to the key of `put`, where it appears atomically. Returns the entity tag of the copy.
     ///
     /// # Errors
-    /// Returns [`ObjectError::Precondition`] if the source has changed, or if the target exists and `replace` is false.
-    pub async fn copy(&self, source: &ObjectVersion, target: &str, replace: bool) -> Result<String, ObjectError> {
-        self.copy_if(source, copy_request(target, replace)).await
-    }
-
-    /// Like [`copy`](Self::copy), with the target and the condition of `put`.
-    pub async fn copy_if(&self, source: &ObjectVersion, put: RawRequest) -> Result<String, ObjectError> {
+    /// Returns [`ObjectError::Precondition`] if the source has changed, or if the condition of `put` does not hold.
+    pub async fn copy(&self, source: &ObjectVersion, put: RawRequest) -> Result<String, ObjectError> {
         let target = &put.key;
         let condition = &put.condition;
         let request = put.clone().results_in("etag", &source.etag);

@@ -33,13 +33,15 @@ pub fn has_sent(response: &RawResponse) -> bool {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReportError {
     #[error("its version is unknown, and one before 2.3 loses files on a full disk")]
-    #[hint("set `--garage-admin-endpoint` and `--garage-admin-token-file`; see docs/operations/garage.md")]
+    #[hint(
+        "set `--garage-admin-endpoint` and `--garage-admin-token-file`; see docs/operations/garage.md#use-a-garage-of-your-own"
+    )]
     NotConfigured,
-    #[error("a server has the version `{0}`, and one before 2.3 loses files on a full disk")]
-    #[hint("upgrade every server to a release of Garage from 2.3 on")]
+    #[error("a server reports the version `{0}`, which is not a release from 2.3 on")]
+    #[hint("upgrade every server, because earlier releases lose files; `garage status` lists their versions")]
     Version(String),
     #[error("its admin API cannot be reached ({cause})")]
-    #[hint("check `garage.admin_endpoints`")]
+    #[hint("check `garage.admin_endpoints`, and `api_bind_addr` under `[admin]` in garage.toml")]
     Request { cause: String },
     #[error("its admin API refuses the token")]
     #[hint("`garage.admin_token` is wrong or lacks the scope GetClusterStatus")]

@@ -10,7 +10,7 @@ use http::Method;
 use object_store::PutPayload;
 use serde::{Deserialize, Serialize};
 
-use super::client::{Client, ObjectError, ObjectVersion, Provider, folder_prefix};
+use super::client::{Client, ObjectError, ObjectVersion, Provider};
 use super::request::{Condition, RawRequest};
 use super::wire;
 
@@ -158,16 +158,19 @@ impl Client {
         }
     }
 
-    /// Lists the multipart uploads below the storage's prefix that were started before `time`.
-    pub(super) async fn multiparts_before(&self, time: UnixMillis) -> Result<Vec<Multipart>, ObjectError> {
-        let prefix = folder_prefix(&self.prefix);
+    /// Lists the multipart uploads below `prefix` that were started before `time`.
+    pub(super) async fn multiparts_before(
+        &self,
+        prefix: &str,
+        time: UnixMillis,
+    ) -> Result<Vec<Multipart>, ObjectError> {
         let mut uploads = Vec::new();
         if let Provider::Azure { .. } = self.provider {
             return Ok(uploads);
         }
         let first = RawRequest::new(Method::GET, "")
             .query("uploads", "")
-            .query("prefix", &prefix);
+            .query("prefix", prefix);
         let mut request = first.clone();
         for _ in 0..MAX_MULTIPART_PAGES {
             let page = self.send(request).await?;
@@ -176,7 +179,7 @@ impl Client {
                 let key = key?;
                 let id = id?;
                 let started = UnixMillis::from_rfc3339(&started?).ok()?;
-                (started < time && key.starts_with(&prefix)).then_some(Multipart { key, id })
+                (started < time && key.starts_with(prefix)).then_some(Multipart { key, id })
             }));
             if page.element("IsTruncated")? != "true" {
                 break;

@@ -58,9 +58,9 @@ impl ProbeTarget for Probe {
             let query = ListQuery::first(1, &prefix);
             let listed = client.list_with(query, request(Method::GET, "")).await;
             listed.map_err(|error| not_listed(client, error))?;
-            let space = match &client.space {
-                Some(space) if !self.connector.is_read_only() => space.probe().await,
-                _ => Ok(()),
+            let space = match client.free_space() {
+                Ok(Some(space)) if !self.connector.is_read_only() => space.probe().await,
+                other => other.map(drop),
             };
             check_clock(client)?;
             space.map_err(refused)

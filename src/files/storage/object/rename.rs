@@ -33,7 +33,7 @@ impl Client {
             }
             self.keep_parent(&source.key).await
         };
-        let (copied, kept) = tokio::join!(self.copy_if(source, put), keep_parent);
+        let (copied, kept) = tokio::join!(self.copy(source, put), keep_parent);
         match copied {
             Err(ObjectError::Precondition) if !replace && self.head(target).await?.is_some() => {
                 return Err(StorageError::Exists);
@@ -71,7 +71,7 @@ impl Client {
                     Some(folder) if object.size == 0 => {
                         self.create_marker(folder, Claiming::Never).await.map(|()| None)
                     }
-                    _ => self.copy(object, &key, false).await.map(Some),
+                    _ => self.copy(object, copy_request(&key, false)).await.map(Some),
                 };
                 failed.fetch_or(copied.is_err(), Ordering::Relaxed);
                 copied.map(|etag| Some((key, etag)))

@@ -61,9 +61,10 @@ impl From<ObjectError> for StorageError {
             ObjectError::Claim(error) => Self::Busy(error.explain()),
             ObjectError::Space(SpaceError::Full { .. }) => Self::Full,
             // The cause is for administrators, who see it in the state of the storage.
-            ObjectError::Space(SpaceError::NoReport(_)) => {
-                Self::Busy(Message::hinted("the storage accepts no uploads now", "try again later"))
-            }
+            ObjectError::Space(SpaceError::NoReport(_)) => Self::Busy(Message::hinted(
+                "the storage accepts no uploads now",
+                "an administrator finds the cause with `argosy status`",
+            )),
             ObjectError::InvalidName(reason) => Self::InvalidName(reason.into()),
             ObjectError::Status { status, .. } if status.as_u16() == 507 => Self::Full,
             ObjectError::Status { code, .. } if matches!(&*code, "KeyTooLongError" | "XMinioInvalidObjectName") => {

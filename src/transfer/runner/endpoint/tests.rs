@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use argosy_delivery::{Completion, FaultKind, Probe, SetAside, Source};
 use argosy_events::Journal;
 use argosy_model::catalog::testing::object;
-use argosy_model::catalog::{OverwriteRule, Secret, Storage, TransferDestination, Verification, View};
+use argosy_model::catalog::{OverwriteRule, Storage, TransferDestination, Verification, View};
 use argosy_model::clock::Clock;
 use argosy_remote::factory::{self, RemoteContext};
 use argosy_remote::testing::ftp::{FtpServer, Program};

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::record::RecordFile;
 use super::{RECORD_FOLDER, Uploads};
 use crate::limits::MAX_RESUMABLE_TTL;
-use crate::object::client::DATA_FOLDER;
+use crate::object::client::{DATA_FOLDER, folder_prefix};
 use crate::{CleanupStats, StorageError};
 
 /// Maximum number of records, and of data objects, that one cleanup examines.
@@ -54,7 +54,10 @@ impl Uploads {
                 stats.removed += 1;
             }
         }
-        for upload in client.multiparts_before(ago(age)).await? {
+        for upload in client
+            .multiparts_before(&folder_prefix(&client.prefix), ago(age))
+            .await?
+        {
             // Without a record, an upload to any other key may belong to another tool.
             if upload.key.starts_with(&data_prefix) && !used_multiparts.contains(&upload) {
                 client.abort_multipart(&upload).await?;

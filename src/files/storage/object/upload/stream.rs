@@ -224,6 +224,8 @@ impl PartStream {
         let Some(stored) = verified.or_else(|| (size == 0).then(Stored::default)) else {
             self.check_offset(size)?;
             self.load(0).await?;
+            let kept = size - self.buffer.start();
+            self.client.admit_buffered(kept, &mut self.space).await?;
             return Ok(self.buffer.truncate(size)?);
         };
         self.finish_parts().await?;

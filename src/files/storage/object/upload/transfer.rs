@@ -29,6 +29,7 @@ use super::buffer::part_size;
 use crate::object::ObjectBackend;
 use crate::object::budget::MemoryPermit;
 use crate::object::client::{Client, ListQuery, ObjectError, ObjectVersion, Provider};
+use crate::object::copy::copy_request;
 use crate::object::download::Reader;
 use crate::object::limits::FIRST_RETRY_DELAY;
 use crate::object::multipart::{Multipart, Part};
@@ -224,10 +225,9 @@ impl Client {
 
         // Garage records no deletion of a key that the answering servers have never had.
         let placeholder = self.start_multipart(key.to_owned(), "placeholder").await?;
-        let delete = RawRequest::new(Method::DELETE, key).only_if(&Condition::Absent);
-        let deleted = self.send(delete).await;
+        self.abort_multipart(&placeholder).await?;
 
-        deleted.and(self.abort_multipart(&placeholder).await)
+        self.delete_if(key, &Condition::Absent).await
     }
 
     async fn publish_copy(&self, keys: &Keys, target: &str, replace: bool) -> Result<(), ObjectError> {
@@ -242,7 +242,7 @@ impl Client {
             Err(ObjectError::Precondition) => return Err(ObjectError::NotFound),
             created => created?,
         };
-        self.copy(&content, target, replace).await.map(drop)
+        self.copy(&content, copy_request(target, replace)).await.map(drop)
     }
 
     /// Removes a temporary object.

@@ -453,7 +453,7 @@ impl Writer {
             put.doubt = Some(doubt.clone());
             put.vacancy = vacancy.take().map(Arc::new);
             let result = match (&self.reader, &record.multipart) {
-                (Some(staged), _) => client.copy_if(staged.object(), put).await,
+                (Some(staged), _) => client.copy(staged.object(), put).await,
                 (None, multipart) => {
                     let request = match multipart {
                         Some(upload) if data.is_none() => client.completion(upload, &record.stored.parts, mark),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use argosy_model::catalog::tables::migrations::{Migration, MigrationMode, MigrationProgress};
 use argosy_model::catalog::testing::object;
-use argosy_model::catalog::{self, Secret, Storage, StorageKeyState};
+use argosy_model::catalog::{self, StorageKeyState};
 use argosy_storage::object::ObjectContext;
 use argosy_storage::testing::{Flavor, ObjectServer, TestKeys};
 use bytes::Bytes;

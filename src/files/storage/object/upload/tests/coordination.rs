@@ -228,6 +228,8 @@ async fn a_change_that_was_only_seen_is_repeated() {
     }
 
     prepare(&node, "file", "name", b"data").await;
+    // This must not abort the waiting delivery.
+    node.backend.confirm_absence(&request).await.unwrap();
     keep_temporaries(&node);
     node.backend.publish_temporary(&request, "name", false).await.unwrap();
     node.relay.heal();
