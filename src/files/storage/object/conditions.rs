@@ -186,7 +186,7 @@ impl Client {
             purpose: Purpose::Change,
             early_expiry: None,
             staged: None,
-            obstacle: None,
+            earlier_etag: None,
         };
         change.guard.creation = request.vacancy.as_ref().map(|vacancy| vacancy.holder);
         if let Some(claim) = &request.claim
@@ -276,8 +276,8 @@ struct Change<'a, 'b> {
     was_sent: bool,
     /// The body of the request as an object in the staging folder.
     staged: Option<ObjectVersion>,
-    /// The entity tag that was at the key after the previous copy, in place of that copy's.
-    obstacle: Option<String>,
+    /// The entity tag that was at the key before the next copy, if that is known.
+    earlier_etag: Option<String>,
 }
 
 impl<'a> Change<'a, '_> {
@@ -287,7 +287,9 @@ impl<'a> Change<'a, '_> {
                 let mut put = self.request.clone();
                 put.key = self.client.staging_key(&format!("{DATA_FOLDER}/{:016x}", random_id()?));
                 put.condition = Condition::Any;
-                self.staged = Some(self.client.put_unique(put).boxed().await?);
+                let (staged, found) = tokio::join!(self.client.put_unique(put).boxed(), self.etag_at_key().boxed());
+                self.staged = Some(staged?);
+                self.earlier_etag = Some(found?);
             }
 
             let expires = self.wait_for_key().await?;
@@ -390,6 +392,11 @@ impl<'a> Change<'a, '_> {
         }
     }
 
+    /// Returns an empty string if the key is free.
+    async fn etag_at_key(&self) -> Result<String, ObjectError> {
+        self.look_up().await?.map_or(Ok(String::new()), |found| found.etag())
+    }
+
     /// Fails unless the condition holds, or the key has the result of an earlier attempt.
     async fn check(&self) -> Result<(), ObjectError> {
         let request = self.request;
@@ -470,12 +477,12 @@ impl<'a> Change<'a, '_> {
             return Ok(true);
         }
 
-        let found = self.look_up().await?.and_then(|found| found.etag().ok());
-        let earlier = std::mem::replace(&mut self.obstacle, found.clone());
+        let found = self.etag_at_key().await?;
+        let earlier = self.earlier_etag.replace(found.clone());
 
         // Of concurrent uploads to one name, any may count as the last.
-        let is_superseded = self.request.claiming == Claiming::Never && earlier.is_some() && earlier != found;
-        Ok(found == Some(response.etag()?) || found.is_some() && is_superseded)
+        let is_superseded = self.request.claiming == Claiming::Never && earlier.is_some_and(|etag| etag != found);
+        Ok(found == response.etag()? || !found.is_empty() && is_superseded)
     }
 }
 

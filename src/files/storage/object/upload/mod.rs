@@ -353,10 +353,6 @@ impl Uploads {
         Ok(())
     }
 
-    fn forget_absence(&self, caller: &Caller) {
-        self.absences.lock().remove(&caller.owner);
-    }
-
     /// Returns the file at a path to which a file can be written.
     async fn existing_file(&self, request: &Request) -> Result<Option<ObjectVersion>, StorageError> {
         let (node, parent) = tokio::join!(

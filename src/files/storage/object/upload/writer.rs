@@ -384,10 +384,8 @@ impl Writer {
     }
 
     fn authorize_publish(&self) -> Result<bool, StorageError> {
-        let caller = &self.caller;
-        let location = &self.location;
-        caller.policy.check_upload_size(self.size())?;
-        Ok(caller.authorize_publish(location)? && !self.is_exclusive)
+        self.caller.policy.check_upload_size(self.size())?;
+        Ok(self.caller.authorize_publish(&self.location)? && !self.is_exclusive)
     }
 
     /// Creates the object from `data`, or else from the parts.
@@ -528,7 +526,7 @@ impl Writer {
             _ => self.stream.remove(false).await,
         };
         self.stream.abandon();
-        self.uploads.forget_absence(&self.caller);
+        self.uploads.absences.lock().remove(&self.caller.owner);
         result.and(failure.map_or(Ok(()), Err))
     }
 }

@@ -192,6 +192,16 @@ async fn content_is_copied_to_a_key_that_may_exist() {
     assert_eq!(copies(&node, "taken"), [true]);
     node.assert_content("taken", &data);
 
+    // A copy that another upload has just replaced is not repeated.
+    let bucket = node.bucket.clone();
+    let mut is_copied = false;
+    node.relay.inject(move |request| {
+        std::mem::replace(&mut is_copied, is_copy(request)).then(|| bucket.put("old", b"later"));
+        None
+    });
+    publish(node.start("old", "ct", 0, &data).await).await.unwrap();
+    assert_eq!(copies(&node, "old"), [true]);
+
     // On a busy machine, an upload can outlast the proof that its key is free.
     for name in (0..10).map(|index| index.to_string()) {
         publish(node.start(&name, "ct", 0, &data).await).await.unwrap();
