@@ -191,7 +191,8 @@ impl<'a> Workload<'a> {
 
         let existing = self.files.lock().stored.get(&path).map(|history| history.versions[0]);
         let variant = (round / 4 + node) % 3;
-        let batch = if let (Some(existing), 0) = (existing, variant)
+        let batch = if let Some(existing) = existing
+            && variant == 0
             && self.appends
         {
             number += existing;

@@ -82,7 +82,7 @@ pub struct ObjectServer {
     address: SocketAddr,
     /// The address of Garage's admin API.
     admin_address: SocketAddr,
-    /// Stands in front of the server of [`Flavor::Unconditional`].
+    /// The relay that refuses conditional writes for [`Flavor::Unconditional`].
     front: Option<Relay>,
     child: Child,
     folder: tempfile::TempDir,
