@@ -43,7 +43,11 @@ fn tutorial_works_for_an_ordinary_user() {
     command.args(["--net", "--pid", "--mount-proc", "--kill-child"]);
     command.args(["sh", "-c", wrapper, "sh", &to_script(&page)]);
     command.current_dir(home.path());
-    let output = process::run(command, b"").assert_ok();
+    let output = process::run(command, b"");
+
+    let trace = Vec::from_iter(output.stderr.lines());
+    let last_steps = trace[trace.len().saturating_sub(8)..].join("\n");
+    assert!(output.status.success(), "{last_steps}\n\n{}", output.combined());
     assert!(output.stdout.contains("RP-012,200"), "{}", output.combined());
     assert!(!home.path().join("argosy-tutorial").exists(), "{}", output.combined());
 }
