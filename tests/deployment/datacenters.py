@@ -441,7 +441,8 @@ class Datacenters(Scenario):
         boot(new)
         names = os.listdir(self.acknowledged)
         replace = functools.partial(self.playbook, "replace_node", argosy_node=new.name)
-        replace().interrupt_when("the new layout", lambda: self.garage_api(survivors[0], "GetClusterLayout")["version"] == 2)
+        layout = self.garage_api(survivors[0], "GetClusterLayout")["version"]
+        replace().interrupt_when("the new layout", lambda: self.garage_api(survivors[0], "GetClusterLayout")["version"] > layout)
         playbook = replace()
         config = new.root / "var/lib/argosy/argosy.toml"
         eventually("the copies", lambda: playbook.process.poll() is not None or config.exists(), PLAYBOOK_TIMEOUT)

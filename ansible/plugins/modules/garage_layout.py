@@ -1,6 +1,8 @@
 """Changes the members of the Garage cluster, and waits until they have their copies."""
 
 import collections
+import contextlib
+import time
 
 from ansible.module_utils.basic import AnsibleModule
 from ansible_collections.argosy.cluster.plugins.module_utils import garage, node
@@ -32,6 +34,9 @@ OPTIONS = {
 
 COPIES = 3
 POLL_INTERVAL = 2
+# Seconds after which the blocks that a repair has found are in the queue. Garage collects them for up to two.
+QUEUE_DELAY = 3
+FULL_SPEED = {"resync-worker-count": "8", "resync-tranquility": "0"}
 
 
 def role_changes(params, members):
@@ -88,6 +93,21 @@ def busy_workers(node_id, kind):
     ]
 
 
+@contextlib.contextmanager
+def full_speed():
+    """Copies blocks without pauses. By default, one worker rests for two thirds of the time, and can fall behind the uploads."""
+
+    def configure(node_id, values):
+        for name in FULL_SPEED:
+            garage.on_node(node_id, "SetWorkerVariable", {"variable": name, "value": values[name]})
+
+    with contextlib.ExitStack() as undo:
+        for member in garage.members().values():
+            undo.callback(configure, member["id"], garage.on_node(member["id"], "GetWorkerVariable", {}))
+            configure(member["id"], FULL_SPEED)
+        yield
+
+
 def restore_copies(module):
     """Waits for the metadata, and then for the blocks that it refers to. A layout is complete before the blocks are."""
     ids = [member["id"] for member in garage.members().values()]
@@ -116,6 +136,7 @@ def restore_copies(module):
     finish(" sync")
     repair("blocks")
     finish("Block repair")
+    time.sleep(QUEUE_DELAY)
     finish("Block resync")
     wait(missing_blocks)
     if lost:
@@ -138,7 +159,8 @@ def converge(module):
         version = garage.api("UpdateClusterLayout", {"roles": changes})["version"]
         garage.api("ApplyClusterLayout", {"version": version + 1})
     if node.record("garage-copy"):
-        restore_copies(module)
+        with full_speed():
+            restore_copies(module)
         node.set_record("garage-copy", None)
     return {"changed": bool(changes)}
 
