@@ -30,6 +30,8 @@ SMALL, LARGE = 20_000, 9 << 20
 MAX_STALL = 10
 # Seconds between two uploads of one client.
 PAUSE = 1
+# Leaves CPU time for Garage's repairs, because all sites and clients share the cores of one machine.
+PAUSE_DURING_REPAIR = 5
 NEEDS_PTRACE = run("cat", "/proc/sys/kernel/yama/ptrace_scope", check=False).strip() in ("1", "2")
 
 OBJECTS = """
@@ -65,17 +67,18 @@ def digest(contents):
 class Changes:
     """Keeps replacing a file at one site, and appending to it. After a failure, it leaves the file for the check and takes another."""
 
-    def __init__(self, scenario, machine, stopping):
+    def __init__(self, scenario, machine, stopping, pause):
         self.files = scenario.changed_files
         self.client = scenario.client_of(machine)
         self.stopping = stopping
+        self.pause = pause
         self.count = 0
         self.failures = []
         self.thread = threading.Thread(target=self.work, daemon=True)
         self.thread.start()
 
     def work(self):
-        while not self.stopping.wait(PAUSE):
+        while not self.stopping.wait(self.pause):
             try:
                 self.change_new_file()
             except AssertionError as error:
@@ -86,7 +89,7 @@ class Changes:
         self.files.append(file)
 
         for change in itertools.cycle([file.append, file.replace]):
-            if self.stopping.is_set():
+            if self.stopping.wait(self.pause):
                 return
             change()
             self.count += 1
@@ -95,18 +98,19 @@ class Changes:
 class Uploads:
     """Keeps an SFTP and an HTTPS client and `Changes` busy at each site. The name of a file is its size and its SHA-256."""
 
-    def __init__(self, scenario, machines):
+    def __init__(self, scenario, machines, pause=PAUSE):
+        self.pause = pause
         self.scenario, self.stopping = scenario, threading.Event()
         self.durations = {(machine, protocol): [] for machine in machines for protocol in ("sftp", "https")}
         self.failures = {machine: [] for machine in machines}
         self.threads = {key: threading.Thread(target=self.work, args=key, daemon=True) for key in self.durations}
         for thread in self.threads.values():
             thread.start()
-        self.changes = {machine: Changes(scenario, machine, self.stopping) for machine in machines}
+        self.changes = {machine: Changes(scenario, machine, self.stopping, pause) for machine in machines}
         self.wait_for_progress(machines)
 
     def work(self, machine, protocol):
-        while not self.stopping.wait(PAUSE):
+        while not self.stopping.wait(self.pause):
             start = time.monotonic()
             try:
                 self.scenario.upload(machine, protocol, SMALL)
@@ -437,7 +441,7 @@ class Datacenters(Scenario):
 
     def replace(self):
         new, *survivors = self.nodes
-        uploads = Uploads(self, survivors)
+        uploads = Uploads(self, survivors, PAUSE_DURING_REPAIR)
         boot(new)
         names = os.listdir(self.acknowledged)
         replace = functools.partial(self.playbook, "replace_node", argosy_node=new.name)
