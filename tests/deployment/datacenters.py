@@ -26,8 +26,9 @@ from scenario import OLD_VERSION, PASSWORD, PLAYBOOK_TIMEOUT, REPOSITORY, Scenar
 
 # A small file is one block in Garage, and a large one is a multipart upload.
 SMALL, LARGE = 20_000, 9 << 20
-# Seconds that the upload of a small file may take while another site is lost, including the login.
-MAX_STALL = 10
+# Seconds that the upload of a small file may take while another site is lost, including the login. This allows for
+# one of Garage's RPC timeouts of 10 s, but not for two.
+MAX_STALL = 20
 # Seconds between two uploads of one client.
 PAUSE = 1
 # Leaves CPU time for Garage's repairs, because all sites and clients share the cores of one machine.
