@@ -32,7 +32,6 @@ pub mod revalidate;
 pub mod self_service;
 pub mod shares;
 pub mod temporary;
-#[cfg(any(test, feature = "testing"))]
 pub mod testing;
 pub mod totp;
 

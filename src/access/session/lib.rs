@@ -7,7 +7,6 @@ pub mod peers;
 pub mod permits;
 mod principal;
 pub mod slots;
-#[cfg(any(test, feature = "testing"))]
 #[allow(clippy::unwrap_used, reason = "test support")]
 pub mod testing;
 

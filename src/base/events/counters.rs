@@ -264,7 +264,6 @@ impl Counters {
     }
 
     /// Returns the current values.
-    #[cfg(any(test, feature = "testing"))]
     pub fn counts(&self) -> Counts {
         use std::collections::BTreeMap;
 
@@ -294,7 +293,6 @@ impl Counters {
 }
 
 /// A snapshot of a [`Counters`] for tests.
-#[cfg(any(test, feature = "testing"))]
 #[derive(Debug)]
 pub struct Counts {
     /// Logins by method and result.

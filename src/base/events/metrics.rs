@@ -97,7 +97,6 @@ impl<const N: usize> CounterVec<N> {
     }
 
     /// Returns the value of every series, keyed by its label values in the alphabetical order of the label names.
-    #[cfg(any(test, feature = "testing"))]
     pub fn values(&self) -> std::collections::BTreeMap<[&'static str; N], u64> {
         series(self.0.as_ref(), |metric| metric.get_counter().get_value() as u64)
     }
@@ -116,7 +115,6 @@ impl<const N: usize> HistogramVec<N> {
     }
 
     /// Returns the count and sum of every series, keyed like [`CounterVec::values`].
-    #[cfg(any(test, feature = "testing"))]
     pub fn values(&self) -> std::collections::BTreeMap<[&'static str; N], (u64, f64)> {
         series(self.0.as_ref(), |metric| {
             let histogram = metric.get_histogram();
@@ -126,7 +124,6 @@ impl<const N: usize> HistogramVec<N> {
 }
 
 /// Reads every series of a metric. Label values are leaked so that tests can compare them with literals.
-#[cfg(any(test, feature = "testing"))]
 fn series<const N: usize, T>(
     collector: Option<&impl Collector>,
     value: impl Fn(&prometheus::proto::Metric) -> T,

@@ -198,7 +198,6 @@ impl Document {
 
 /// Checks a document for unresolved references and duplicate operation IDs. Returns the errors and the number of
 /// operations.
-#[cfg(any(test, feature = "testing"))]
 pub fn lint_document(document: &Value) -> (Vec<String>, usize) {
     let mut errors = Vec::new();
     let mut ids = std::collections::BTreeSet::new();

@@ -19,7 +19,6 @@ pub mod sealed;
 mod socket;
 mod state;
 mod stream;
-#[cfg(any(test, feature = "testing"))]
 mod testing;
 pub mod tls;
 

@@ -12,7 +12,6 @@ pub mod peers;
 mod proposal;
 pub mod reseal;
 pub mod supervisor;
-#[cfg(any(test, feature = "testing"))]
 #[allow(clippy::unwrap_used, reason = "test support")]
 pub mod testing;
 

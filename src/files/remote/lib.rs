@@ -15,6 +15,5 @@ mod metered;
 pub mod pool;
 pub mod probe;
 pub mod sftp;
-#[cfg(any(test, feature = "testing"))]
 #[allow(clippy::unwrap_used, reason = "test support")]
 pub mod testing;

@@ -20,7 +20,6 @@ mod request;
 mod restriction;
 mod rewrite;
 pub mod spool;
-#[cfg(any(test, feature = "testing"))]
 #[allow(clippy::unwrap_used, reason = "test support")]
 pub mod testing;
 mod transfer;

@@ -46,7 +46,6 @@ pub mod staging_gc;
 pub mod storage_probe;
 mod system;
 mod task;
-#[cfg(any(test, feature = "testing"))]
 mod testing;
 #[cfg(test)]
 mod tests;

@@ -18,7 +18,6 @@ pub mod traffic;
 pub mod changes;
 pub mod request;
 pub mod security;
-#[cfg(any(test, feature = "testing"))]
 #[allow(clippy::unwrap_used, reason = "test support")]
 pub mod testing;
 #[cfg(test)]

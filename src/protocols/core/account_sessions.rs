@@ -122,7 +122,6 @@ fn close_local(registry: &Registry, id: SessionId, account: &AccountId) -> bool 
 }
 
 /// A single-node implementation for tests.
-#[cfg(any(test, feature = "testing"))]
 pub mod testing {
     use super::*;
 

@@ -56,7 +56,6 @@ pub trait SignOuts: Send + Sync {
 }
 
 /// A single-node implementation for tests that follows the same rules as the cluster.
-#[cfg(any(test, feature = "testing"))]
 pub mod testing {
 
     use argosy_model::catalog::{EphemeralOp, EphemeralState, Rejection, RevokedSession};

@@ -155,7 +155,6 @@ impl Access {
     }
 
     /// Restricts access to a scope, as a token would.
-    #[cfg(any(test, feature = "testing"))]
     pub fn set_scope(&mut self, scope: TokenScope) {
         self.scope = Some(scope);
     }

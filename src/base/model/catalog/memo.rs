@@ -37,7 +37,6 @@ impl<P, T> Memo<P, T> {
     }
 
     /// Returns the cached value without checking that it is current.
-    #[cfg(any(test, feature = "testing"))]
     pub fn peek(&self) -> Option<Arc<T>> {
         let cached = self.cached.lock();
         cached.as_ref().map(|(_, value)| value.clone())

@@ -29,7 +29,6 @@ pub mod rules;
 mod storage_path;
 pub mod tables;
 mod tenancy;
-#[cfg(any(test, feature = "testing"))]
 #[allow(clippy::unwrap_used, reason = "test support")]
 pub mod testing;
 pub mod tombstones;

@@ -10,7 +10,6 @@ pub mod limits;
 pub mod name;
 mod revocation;
 mod signature;
-#[cfg(any(test, feature = "testing"))]
 #[allow(missing_docs)]
 #[allow(clippy::unwrap_used, reason = "test support")]
 pub mod testing;

@@ -39,7 +39,6 @@ mod roots;
 mod staged;
 mod sync;
 mod sys;
-#[cfg(feature = "testing")]
 pub mod testing;
 mod transfer;
 mod write_queue;

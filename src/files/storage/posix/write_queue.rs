@@ -129,7 +129,6 @@ impl WriteQueue {
     }
 
     /// Returns the offset up to which writeback has been started.
-    #[cfg(feature = "testing")]
     pub(super) fn writeback_offset(&self) -> u64 {
         self.writeback_offset.load(Ordering::Relaxed)
     }

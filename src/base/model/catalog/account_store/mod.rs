@@ -248,7 +248,6 @@ impl Accounts {
     }
 
     /// Encodes and inserts an account.
-    #[cfg(any(test, feature = "testing"))]
     pub fn insert(&mut self, name: Name, object: Arc<Object<Account>>) {
         let object = Object::clone(&object).map_spec(Spec::Account);
         assert_eq!(name, object.name);

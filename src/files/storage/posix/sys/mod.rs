@@ -456,8 +456,7 @@ pub(super) fn link_target(fd: impl AsFd) -> rustix::io::Result<Bytes> {
 
 /// Flushes a file or folder to stable storage.
 pub(super) fn fsync(fd: impl AsFd) -> rustix::io::Result<()> {
-    #[cfg(feature = "testing")]
-    if faults::SKIP_FSYNC.load(std::sync::atomic::Ordering::Relaxed) {
+    if cfg!(debug_assertions) && faults::SKIP_FSYNC.load(std::sync::atomic::Ordering::Relaxed) {
         return Ok(());
     }
     rustix::fs::fsync(fd)

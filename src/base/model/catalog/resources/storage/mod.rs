@@ -233,7 +233,6 @@ impl PosixStorage {
     }
 }
 
-#[cfg(any(test, feature = "testing"))]
 impl Storage {
     /// Creates a storage in the folder `root`, without a reserve.
     pub fn in_folder(root: impl AsRef<std::path::Path>) -> Self {
