@@ -71,6 +71,7 @@ fn main() -> ExitCode {
 fn run_seeds(sim: &SimArgs) -> OverallResult {
     let (first, seeds) = sim.seed.map_or((sim.first, sim.seeds), |seed| (seed, 1));
     let scenario = sim.scenario;
+
     let results = search(&SearchConfig {
         first_seed: first,
         seeds,
@@ -84,6 +85,7 @@ fn run_seeds(sim: &SimArgs) -> OverallResult {
         progress: true,
     });
     print!("{}", results.summary());
+
     let name = clap::ValueEnum::to_possible_value(&scenario);
     let name = name.map(|value| value.get_name().to_owned()).unwrap_or_default();
     let replay = |seed: u64| format!("cargo run -p argosy-chaos -- sim --scenario {name} --seed {seed}");
@@ -98,12 +100,14 @@ fn run_seeds(sim: &SimArgs) -> OverallResult {
             }
         }
     }
+
     let file = sim.folder.join("sim.html");
     let page = argosy_chaos::sim::page(&results, replay);
     match std::fs::create_dir_all(&sim.folder).and_then(|()| std::fs::write(&file, page)) {
         Ok(()) => println!("report: {}", file.display()),
         Err(error) => eprintln!("{}: {error}", file.display()),
     }
+
     OverallResult::from_run(&Ok(results.verdict()))
 }
 

@@ -89,6 +89,7 @@ impl Timeline<'_> {
     pub fn render_chart(&self) -> String {
         let total_seconds = self.duration.as_secs_f64().max(1.0);
         let x = |time: Duration| time.as_secs_f64() / total_seconds * WIDTH;
+
         let mut svg = String::new();
         for (from, to, label) in &self.faults {
             let from = x(*from);
@@ -99,6 +100,7 @@ impl Timeline<'_> {
                 escape(label),
             );
         }
+
         for (at, leader) in &self.leaders {
             let from = x(*at);
             svg += &format!("<line x1={from:.1} x2={from:.1} y1=0 y2=230 stroke='#36c'/>");
@@ -108,6 +110,7 @@ impl Timeline<'_> {
                 escape(leader)
             );
         }
+
         for operation in self.operations {
             let latency = operation
                 .completed
@@ -123,6 +126,7 @@ impl Timeline<'_> {
                 latency * 1_000.0,
             );
         }
+
         format!(
             "<h2>Timeline</h2><p>Red: active fault. Blue: new leader. Dots: operations by latency (1 ms at the \
             bottom, 10 s at the top).</p><svg width={WIDTH} height=230 style='border:1px solid #ccc'>{svg}</svg>\n"

@@ -40,6 +40,7 @@ pub fn follow(data: &Path, node: &Node) {
     let Some(path) = variable("ARGOSY_APPLY_FILE") else {
         return;
     };
+
     let (node, failure) = node.apply_context();
     let mut file = AppliedFile {
         path,
@@ -49,6 +50,7 @@ pub fn follow(data: &Path, node: &Node) {
         seen: std::fs::read_to_string(data.join(HASH_FILE)).ok(),
         previous: None,
     };
+
     std::thread::spawn(move || {
         let mut interval = APPLY_INTERVAL;
         loop {
@@ -57,6 +59,7 @@ pub fn follow(data: &Path, node: &Node) {
                 tracing::warn!(file = file.path, error, "failed to apply the file; will retry");
                 (2 * interval).min(MAX_APPLY_INTERVAL)
             });
+
             failure.send_replace(error.map(|error| format!("{} has not been applied: {error}", file.path)));
             std::thread::sleep(interval);
         }
@@ -70,24 +73,29 @@ impl AppliedFile {
         if content.trim_ascii() == b"[]" {
             return Ok(());
         }
+
         let is_seen = self.seen.as_ref() == Some(&hash);
         if is_seen && self.previous.is_some() {
             return Ok(());
         }
+
         if !is_seen {
             let confirmed = self.runtime.block_on(self.node.linearize(APPLY_COMMIT_TIMEOUT));
             confirmed.map_err(|error| error.to_string())?;
         }
+
         let view = self.node.view();
         let cluster = view.settings.get(SETTINGS_NAME).map(|settings| settings.id);
         if is_seen && cluster.is_none() {
             // The node is still replaying its log.
             return Ok(());
         }
+
         // The hash is replicated, and the file may contain passwords.
         let mut salt = [0; 16];
         salt.copy_from_slice(&sha256(cluster.unwrap_or_default().to_string().as_bytes())[..16]);
         let id = hex::encode(argosy_crypto::slow_hash(&content, &salt).map_err(|error| error.to_string())?);
+
         let known = &view.operational.applied_files.0;
         let record = |entry: String| {
             let operations = vec![OperationalOp::FileApplied(entry)];
@@ -96,11 +104,13 @@ impl AppliedFile {
                 .block_on(self.node.commit_operations(operations, APPLY_COMMIT_TIMEOUT));
             recorded.map_err(|error| error.to_string())
         };
+
         if !is_seen && is_due(known, &id, self.previous.as_deref()) {
             let tried = format!("{TRIED}{id}");
             if known.last() != Some(&tried) {
                 record(tried)?;
             }
+
             self.previous = Some(id.clone());
             self.seen = None;
             self.apply()?;
@@ -111,6 +121,7 @@ impl AppliedFile {
                 "skipped the file, because the cluster knows a newer one; edit it to apply it"
             );
         }
+
         self.previous = Some(id);
         let stored = sys::write_file(&self.data.join(HASH_FILE), hash.as_bytes(), 0o600);
         self.seen = Some(hash);

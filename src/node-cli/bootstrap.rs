@@ -60,6 +60,7 @@ fn node_arguments(variable: &dyn Fn(&str) -> Option<String>) -> Result<InitArgs,
             None => {}
         }
     }
+
     let cli = Cli::try_parse_from(arguments).map_err(|error| {
         // The argument is given as `--flag <VALUE>`.
         let argument = error
@@ -74,6 +75,7 @@ fn node_arguments(variable: &dyn Fn(&str) -> Option<String>) -> Result<InitArgs,
             None => CliError::usage(error.to_string()),
         }
     })?;
+
     match cli.command {
         AnyCommand::Local(Command::Init(args)) => Ok(args),
         _ => Err(CliError::usage("ARGOSY_BOOTSTRAP does not select a command")),
@@ -99,6 +101,7 @@ impl Mode {
             let invalid = |error| CliError::usage(format!("invalid `{peer}` in ARGOSY_BOOTSTRAP_PEERS: {error}"));
             peer.trim().parse().map_err(invalid)
         };
+
         let (name, peer_address, peer_listen) = args.node.identity();
         Ok(match mode {
             "init" => Self::Init,
@@ -131,6 +134,7 @@ impl Mode {
             );
             Ok(())
         };
+
         let join = |token: &str, learner| {
             let args = JoinArgs {
                 node: args.node.clone(),
@@ -141,6 +145,7 @@ impl Mode {
             eprintln!("Joined the cluster.");
             Ok::<_, CliError>(())
         };
+
         let options = match self {
             Self::Init => return init(),
             Self::Join { is_learner } => {
@@ -149,6 +154,7 @@ impl Mode {
             }
             Self::Auto(options) => options,
         };
+
         loop {
             let decision = discover(options, |reason| eprintln!("Waiting: {reason}"));
             match sys::runtime()?.block_on(decision).map_err(CliError::explained)? {
@@ -173,29 +179,36 @@ pub fn create_node_if_missing(data: &Path, unlock: &UnlockArgs) -> Result<Option
     let Some(mode) = variable("ARGOSY_BOOTSTRAP") else {
         return Ok(None);
     };
+
     let marker = data.join(CREATING_MARKER);
     let mut guard = None;
     if !init::is_node(data) {
         let args = node_arguments(&variable)?;
         let mode = Mode::new(&mode, data, &args)?;
         let passphrase = unlock.initial_passphrase()?;
+
         super::owner::switch_to_owner(data)?;
         init::create_data_dir(data)?;
+
         if marker.exists() {
             let _lock = init::lock_data_dir(data)?;
             let _ = std::fs::remove_dir_all(data.join("cluster"));
         }
+
         // Without the marker, the remains may be those of a working node, which must not tell its peers that it is empty.
         if config::is_unfinished(data) {
             return args.node.prepare(data).map(|_| None);
         }
+
         sys::write_file(&marker, b"", 0o600)?;
         guard = Some(exit_on_signal()?);
         mode.create(data, &args, passphrase.as_ref())?;
     }
+
     for file in [marker, data.join(VOTE_FILE)] {
         let _ = std::fs::remove_file(file);
     }
+
     Ok(guard)
 }
 

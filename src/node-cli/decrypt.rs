@@ -57,6 +57,7 @@ fn walk(root: &Path) -> impl Iterator<Item = (PathBuf, io::Result<File>)> + use<
             if !path.is_dir() {
                 return Some((path.clone(), File::open(path)));
             }
+
             let listed = fs::read_dir(&path).and_then(|mut entries| {
                 entries.try_for_each(|entry| {
                     let entry = entry?;
@@ -69,6 +70,7 @@ fn walk(root: &Path) -> impl Iterator<Item = (PathBuf, io::Result<File>)> + use<
                     Ok(())
                 })
             });
+
             if let Err(error) = listed {
                 return Some((path, Err(error)));
             }
@@ -93,6 +95,7 @@ fn read_keys(args: &DecryptArgs) -> Result<Keys, CliError> {
         server.spec.url = url.trim_end_matches('/').to_owned();
         view.vault_servers.insert(server.name.clone(), Arc::new(server));
     }
+
     let unseal: Unseal =
         Arc::new(move |context, secret| Box::pin(std::future::ready(backup.unseal(&context, &secret.sealed))));
     let token = args
@@ -105,6 +108,7 @@ fn read_keys(args: &DecryptArgs) -> Result<Keys, CliError> {
         unseal: &unseal,
         token: token.as_deref(),
     };
+
     let runtime = sys::runtime()?;
     Ok(view
         .storage_keys
@@ -124,17 +128,20 @@ fn decrypt_file(keys: &Keys, file: &File, target: Option<PathBuf>) -> Result<(),
         key.as_ref()
             .map_err(|error| format!("{error} (--vault-url and --vault-token-file replace those in the backup)"))?,
     )?;
+
     let mut output = None;
     if let Some(target) = target {
         if target.symlink_metadata().is_ok() {
             return Err(format!("skipped, because {} exists", target.display()).into());
         }
+
         fs::DirBuilder::new()
             .recursive(true)
             .mode(0o700)
             .create(target.parent().unwrap_or(&target))?;
         output = Some(AtomicFile::create(&target, 0o600)?);
     }
+
     for index in 0.. {
         let is_last = block.len() < BLOCK_BYTES;
         let chunk = cipher.open(index, is_last, &mut block)?;
@@ -144,6 +151,7 @@ fn decrypt_file(keys: &Keys, file: &File, target: Option<PathBuf>) -> Result<(),
         }
         block = read_up_to(file, BLOCK_BYTES)?;
     }
+
     let Some(output) = output else { return Ok(()) };
     output.file.set_modified(file.metadata()?.modified()?)?;
     Ok(output.commit()?)
@@ -152,12 +160,14 @@ fn decrypt_file(keys: &Keys, file: &File, target: Option<PathBuf>) -> Result<(),
 /// Runs the command.
 pub fn run(args: &DecryptArgs, format: Format) -> Result<(), CliError> {
     let keys = read_keys(args)?;
+
     let mut files = 0;
     let mut failed = 0;
     let base = match args.from.parent() {
         Some(parent) if !args.from.is_dir() => parent,
         _ => &args.from,
     };
+
     for (path, file) in walk(&args.from) {
         let target = args
             .to
@@ -175,16 +185,19 @@ pub fn run(args: &DecryptArgs, format: Format) -> Result<(), CliError> {
             }
         }
     }
+
     let verb = if args.to.is_some() { "Decrypted" } else { "Verified" };
     output::print_message(
         format,
         &format!("{verb} {files} of {} files.", files + failed),
         &json!({ "files": files, "failed": failed }),
     )?;
+
     if failed > 0 {
         return Err(CliError::failed("some files cannot be recovered")
             .with_hint("the warnings give the reasons; see docs/how-to/encryption.md"));
     }
+
     Ok(())
 }
 
@@ -230,6 +243,7 @@ pub fn warn_of_missing_keys(view: &View) -> bool {
     for storage in view.storages.values() {
         let Some(posix) = storage.spec.posix() else { continue };
         let root = Path::new(&posix.root);
+
         let is_unknown = |key: &str| view.storage_keys.get(key).is_none();
         let migration = view.operational.migrations.running(&storage.name);
         let is_encrypted = storage.spec.encryption.enabled;
@@ -237,6 +251,7 @@ pub fn warn_of_missing_keys(view: &View) -> bool {
             warn_of_files(root, deadline, is_unknown);
             continue;
         }
+
         let mut markers = key_markers(root);
         markers.retain(|key| is_unknown(key));
         if !markers.is_empty()
@@ -246,15 +261,18 @@ pub fn warn_of_missing_keys(view: &View) -> bool {
             unaware.push(&storage.name);
         }
     }
+
     for name in &unaware {
         output::warn(format!(
             "storage {name} was encrypted after this backup, so clients and transfers would get those files as ciphertext, and new files would not be encrypted. The node starts drained: restore a newer backup. If there is none, run `argosy storage set {name} --encryption-enabled true`, which cannot be undone, before `argosy node undrain` and `argosy node job resume`"
         ));
     }
+
     for name in view.storages.keys().filter(|name| view.is_encrypted(name)) {
         output::warn(format!(
             "storage {name} is checked for files with newer keys once jobs are resumed; see `argosy storage encryption {name}`"
         ));
     }
+
     !unaware.is_empty()
 }

@@ -97,12 +97,14 @@ fn read_token(global: &GlobalArgs, args: &TokenArgs) -> Result<Option<Token>, Cl
 /// Returns the identity in `data`, and whether it is new. Only a token that it was not created with replaces it.
 fn load_or_create(data: &Path, token: Option<Token>) -> Result<(Identity, bool), CliError> {
     switch_to_owner(data)?;
+
     let path = data.join(IDENTITY_FILE);
     let stored = match std::fs::read(&path) {
         Ok(content) => serde_json::from_slice::<Identity>(&content).ok(),
         Err(error) if error.kind() == ErrorKind::NotFound => None,
         Err(error) => return Err(CliError::failed(format!("cannot read {}", path.display())).with_source(error)),
     };
+
     match (stored, token) {
         (Some(identity), None) => Ok((identity, false)),
         (Some(identity), Some(token)) if identity.node_key == token.node_key => Ok((identity, false)),
@@ -122,6 +124,7 @@ fn load_or_create(data: &Path, token: Option<Token>) -> Result<(Identity, bool),
                     previous.display()
                 ));
             }
+
             let identity = Identity::generate(&token).map_err(CliError::other)?;
             sys::create_private_dir(data)?;
             sys::write_file(&path, &serde_json::to_vec(&identity).map_err(CliError::other)?, 0o600)?;
@@ -135,8 +138,10 @@ fn serve(identity: Identity, listen: SocketAddr) -> Result<(), CliError> {
     let is_json = std::env::var("ARGOSY_LOG_FORMAT").is_ok_and(|format| format == "json");
     let filter = std::env::var("ARGOSY_LOG_FILTER").unwrap_or_else(|_| "info".to_owned());
     log_to_stderr(&filter, if is_json { LogFormat::Json } else { LogFormat::Text }).map_err(CliError::other)?;
+
     argosy_storage::posix::raise_descriptor_limit();
     let runtime = sys::runtime()?;
+
     let result = runtime.block_on(async {
         let listen_for = |kind| signal(kind).map_err(|error| CliError::other(ServeError::Signal(error)));
         let mut terminate = listen_for(SignalKind::terminate())?;
@@ -147,21 +152,26 @@ fn serve(identity: Identity, listen: SocketAddr) -> Result<(), CliError> {
                 _ = interrupt.recv() => {}
             }
         };
+
         let server = Server::start(identity, listen).map_err(|error| {
             CliError::failed(format!("cannot start the gateway on {listen}"))
                 .with_hint("--listen needs an address of this machine, and a free port")
                 .with_source(error)
         })?;
+
         notify_systemd(NotifyState::Ready);
         stop_requested().await;
+
         notify_systemd(NotifyState::Stopping);
         tracing::info!("gateway is stopping once no more data flows; send the signal again to stop now");
         tokio::select! {
             () = server.stop() => {}
             () = stop_requested() => {}
         }
+
         Ok(())
     });
+
     runtime.shutdown_background();
     result
 }

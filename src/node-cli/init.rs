@@ -107,8 +107,10 @@ impl NewNodeArgs {
             shutdown_delay: None,
             drain_timeout: Duration::ZERO,
         };
+
         super::owner::switch_to_owner(data)?;
         create_data_dir(data)?;
+
         // Lock first, so that a node that another command is still creating is not reported as unfinished.
         let lock = lock_data_dir(data)?;
         if config::is_unfinished(data) {
@@ -116,6 +118,7 @@ impl NewNodeArgs {
             let message = format!("{} is missing", file.display());
             return Err(CliError::new(Exit::Precondition, message).with_hint(config::UNFINISHED_INIT_HINT));
         }
+
         if config.cluster_dir().exists() {
             let data = data.display();
             let message = format!("{data} already contains a node");
@@ -124,6 +127,7 @@ impl NewNodeArgs {
                  from its cluster, it cannot rejoin: move the directory away and try again"
             )));
         }
+
         Ok((config, lock))
     }
 }
@@ -202,8 +206,10 @@ pub fn run(data: &Path, args: &InitArgs, passphrase: Option<Passphrase>, format:
     let url = argosy_api::console_link_url(&crate::admin_authority(&config), &link);
     let authority = trust::fingerprint_of_file(&config.cluster_dir().join("ca.crt")).ok();
     let authority = authority.map(|fingerprint| fingerprint.to_string());
+
     let name = &config.name;
     let data = config.data_dir.display().to_string();
+
     let mut message = format!("Created node `{name}`, the first node of a new cluster, in {data}.\n");
     if sealed {
         message += "The node key is sealed. The passphrase is required at every start.\n";
@@ -216,6 +222,7 @@ pub fn run(data: &Path, args: &InitArgs, passphrase: Option<Passphrase>, format:
          run:\n";
     message += &format!("  {}", start_command(&config.data_dir));
     message += &format!("\nThen open the console with this link, which works once within {LINK_LIFETIME}:\n  {url}");
+
     let output_value = json!({
         "node": name,
         "data": data,
@@ -225,6 +232,7 @@ pub fn run(data: &Path, args: &InitArgs, passphrase: Option<Passphrase>, format:
         "authority": authority,
         "console": url,
     });
+
     // Standard output may be a file on a full disk, and the token is not stored anywhere else.
     output::print_message(format, &message, &output_value).map_err(|error| {
         CliError::failed("the node was created, but its API token could not be printed")
@@ -275,6 +283,7 @@ async fn propose_initial_objects(
     let admin = name("admin")?;
     let token_name = name("first")?;
     let now = Clock::system().now();
+
     let mut puts = Vec::new();
     let mut key_names = Vec::new();
     for (key_name, algorithm) in HOST_KEYS {
@@ -285,6 +294,7 @@ async fn propose_initial_objects(
             private,
             algorithm,
         } = generated.map_err(CliError::other)?.map_err(CliError::other)?;
+
         let sealed = cluster
             .seal(&Secret::context(Kind::HostKey, &key_name), private.as_bytes())
             .map_err(CliError::other)?;
@@ -296,9 +306,11 @@ async fn propose_initial_objects(
             created_at: now,
             rotation: Default::default(),
         };
+
         puts.push((key_name.clone(), Spec::HostKey(host_key)));
         key_names.push(key_name);
     }
+
     let secret = argosy_crypto::new_token().map_err(CliError::other)?;
     let administrator = Administrator::new(AdminRole::Owner);
     let token = ApiToken {
@@ -307,11 +319,13 @@ async fn propose_initial_objects(
         expires_at: None,
         tenants: AllowList::Any,
     };
+
     let issuer = Actor::Administrator {
         name: admin.clone(),
         token: token_name.clone(),
         secret_hash: token.secret_hash,
     };
+
     let keys = cluster.clone();
     let cluster_secret: SharedSecret = Arc::new(move |context| keys.derive(context));
     let link = Link::new(argosy_util::crypto::random().map_err(CliError::other)?, issuer, now);
@@ -319,12 +333,14 @@ async fn propose_initial_objects(
         token: secret.to_string(),
         link: link.seal(&cluster_secret).map_err(CliError::other)?,
     };
+
     puts.extend([
         (name(SETTINGS_NAME)?, Spec::Settings(Settings::default())),
         (name("sftp")?, Spec::Service(Service::sftp(sftp_port, key_names))),
         (admin, Spec::Administrator(administrator)),
         (token_name, Spec::ApiToken(token)),
     ]);
+
     let command = Command {
         actor: argosy_node::local_user::node_actor(&config.name),
         from: None,
@@ -334,6 +350,7 @@ async fn propose_initial_objects(
             ..Transaction::default()
         },
     };
+
     let request = RequestId(argosy_util::crypto::random().map_err(CliError::other)?);
     match cluster.propose(request, command.encode(), INITIAL_COMMIT_TIMEOUT).await {
         Ok(committed) => match committed.outcome {

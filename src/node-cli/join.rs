@@ -43,6 +43,7 @@ pub fn create(
         learner: args.learner,
         passphrase,
     };
+
     let runtime = sys::runtime()?;
     let joined = runtime.block_on(Cluster::<Catalog>::join(&options));
     let id = match joined {
@@ -52,6 +53,7 @@ pub fn create(
             return Err(CliError::explained(error));
         }
     };
+
     write_config(&config)?;
     Ok((config, id))
 }
@@ -66,6 +68,7 @@ pub fn run(
 ) -> Result<(), CliError> {
     let sealed = passphrase.is_some();
     let (config, id) = create(data, args, token, passphrase)?;
+
     let name = &config.name;
     let data = config.data_dir.display().to_string();
     let mut message = format!(
@@ -80,6 +83,7 @@ pub fn run(
     } else {
         "The node becomes a voter once it has caught up. Check its progress with `argosy status`."
     };
+
     let output_value = json!({ "node": name, "id": id.0, "data": data, "sealed": sealed, "learner": args.learner });
     output::print_message(format, &message, &output_value)
 }

@@ -120,6 +120,7 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for MemoryLayer {
         if matches!(*metadata.level(), Level::DEBUG | Level::TRACE) {
             return;
         }
+
         let mut spans = String::new();
         for span in context
             .event_scope(event)
@@ -133,6 +134,7 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for MemoryLayer {
                 spans += &format!("{}{}: ", span.name(), object.fields);
             }
         }
+
         let mut fields = Fields(json!({}));
         event.record(&mut fields);
         recent_log::add(

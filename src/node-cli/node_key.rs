@@ -56,8 +56,10 @@ pub fn run(data: &Path, command: &NodeKeyCommand, format: Format) -> Result<(), 
         NodeKeyCommand::Seal(args) => (&args.unlock, Some(args)),
         NodeKeyCommand::Unseal(unlock) => (unlock, None),
     };
+
     let current_passphrase = unlock.current_passphrase(config.passphrase_file.as_deref())?;
     let new_passphrase = seal_args.map(SealArgs::passphrase).transpose()?;
+
     super::owner::switch_to_owner(data)?;
     Cluster::<Catalog>::reseal(
         &config.cluster_dir(),
@@ -65,6 +67,7 @@ pub fn run(data: &Path, command: &NodeKeyCommand, format: Format) -> Result<(), 
         new_passphrase.as_ref(),
     )
     .map_err(CliError::explained)?;
+
     let name = &config.name;
     let message = match new_passphrase {
         Some(_) => format!(
@@ -75,6 +78,7 @@ pub fn run(data: &Path, command: &NodeKeyCommand, format: Format) -> Result<(), 
             "Unsealed the key of node `{name}`. It is stored unencrypted, in a file readable only by its owner."
         ),
     };
+
     output::print_message(
         format,
         &message,

@@ -80,8 +80,10 @@ impl Cutoff {
 pub fn recover(data: &Path, args: &RecoverArgs, format: Format) -> Result<(), CliError> {
     let config = crate::load_config(data)?;
     let passphrase = args.unlock.current_passphrase(config.passphrase_file.as_deref())?;
+
     super::owner::switch_to_owner(data)?;
     let node = StoppedNode::<Catalog>::open(&config.cluster_dir(), passphrase.as_ref()).map_err(CliError::explained)?;
+
     if node.is_only_member() {
         let message = format!(
             "Node `{}` is already the only member of its cluster, so nothing was changed. To start it, run:\n  {}",
@@ -90,6 +92,7 @@ pub fn recover(data: &Path, args: &RecoverArgs, format: Format) -> Result<(), Cl
         );
         return output::print_message(format, &message, &json!({ "node": config.name, "changed": false }));
     }
+
     let runtime = sys::runtime()?;
     let running = runtime
         .block_on(node.check_recoverable())
@@ -100,12 +103,14 @@ pub fn recover(data: &Path, args: &RecoverArgs, format: Format) -> Result<(), Cl
     for name in running {
         eprintln!("warning: node `{name}` is still running; it will stop when the recovered node rejects it");
     }
+
     if data.join(argosy_server::drain::MARKER_FILE).exists() {
         eprintln!("warning: this node is drained; after starting it, run `argosy node undrain`");
     }
     if node.lacks_data_key() {
         eprintln!("warning: this node lacks the newest data key; secrets that were sealed with it must be set again");
     }
+
     let cutoff = Cutoff::of(&node)?;
     let removed = node.other_members();
     if !args.yes {
@@ -114,13 +119,16 @@ pub fn recover(data: &Path, args: &RecoverArgs, format: Format) -> Result<(), Cl
             removed.join(", "),
             cutoff.describe()
         );
+
         if !confirm::is_interactive() {
             return Err(CliError::usage("the recovery needs confirmation")
                 .with_hint("check that all other nodes are powered down, then pass --yes"));
         }
         confirm::prompt("Are all other nodes powered down?")?;
     }
+
     let epoch = runtime.block_on(start_epoch(node, &config, "recover", &cutoff))?;
+
     let headline = format!("Recovered node `{}` and removed {}.", config.name, removed.join(", "));
     report(
         &config,
@@ -137,20 +145,24 @@ pub fn restore(data: &Path, args: &RestoreArgs, format: Format) -> Result<(), Cl
     let (backup, backup_passphrase) = open(&args.backup)?;
     let passphrase = args.node.unlock.initial_passphrase()?;
     let (config, _lock) = args.node.prepare(data)?;
+
     let options = InitOptions {
         dir: data.join(STAGING_DIR),
         name: config.name.clone(),
         peer_address: config.peer_address.clone(),
         passphrase,
     };
+
     let build = || {
         let restored = StoppedNode::<Catalog>::restore(&options, backup, &backup_passphrase);
         let (node, summary) = restored.map_err(|error| read_error(&args.backup, &error))?;
         if crate::decrypt::warn_of_missing_keys(&node.view()) {
             sys::write_file(&data.join(argosy_server::drain::MARKER_FILE), b"", 0o600)?;
         }
+
         let cutoff = Cutoff::of(&node)?;
         let epoch = sys::runtime()?.block_on(start_epoch(node, &config, "restore", &cutoff))?;
+
         // The rename is the last step, so an interrupted restore can simply be repeated.
         write_config(&config)?;
         std::fs::rename(&options.dir, config.cluster_dir())
@@ -158,10 +170,12 @@ pub fn restore(data: &Path, args: &RestoreArgs, format: Format) -> Result<(), Cl
             .map_err(|error| sys::SysError::Write(config.cluster_dir(), error))?;
         Ok::<_, CliError>((summary, cutoff, epoch))
     };
+
     let _ = std::fs::remove_dir_all(&options.dir);
     let built = build();
     let _ = std::fs::remove_dir_all(&options.dir);
     let (summary, cutoff, epoch) = built?;
+
     let headline = format!(
         "Restored the backup of {} as node `{}`, in {}.",
         UnixMillis(summary.created_ms).to_rfc3339(),
@@ -195,6 +209,7 @@ async fn start_epoch(
         kind: Kind::JoinToken,
         name,
     };
+
     let reason = format!("{operation} at revision {}", cutoff.revision);
     let view = node.view();
     let encrypted = view.storages.keys().filter(|name| view.is_encrypted(name)).cloned();
@@ -202,12 +217,14 @@ async fn start_epoch(
         storage,
         change: MigrationOp::Start(MigrationMode::Check),
     });
+
     let is_restore = operation == "restore";
     let expected = if is_restore { own_storages(&view) } else { Vec::new() };
     let expectations = expected.into_iter().map(|storage| OperationalOp::Files {
         storage,
         change: FilesOp::Expect,
     });
+
     let command = Command {
         actor: argosy_node::local_user::node_actor(&config.name),
         from: None,
@@ -230,9 +247,11 @@ async fn start_epoch(
             ..Transaction::default()
         },
     };
+
     if let Outcome::Rejected(rejection) = node.apply(&command.encode()).map_err(CliError::other)? {
         return Err(CliError::failed(format!("failed to pause the jobs: {rejection}")));
     }
+
     node.start_epoch().await.map_err(CliError::explained)
 }
 
@@ -246,9 +265,11 @@ fn report(
     format: Format,
 ) -> Result<(), CliError> {
     let revision = cutoff.revision;
+
     if let Err(error) = Journal::archive(&config.events_dir(), &config.replicas_dir()) {
         eprintln!("warning: failed to start a new event journal: {}", error.source);
     }
+
     match Journal::open(&config.events_dir(), &config.name, Clock::system()) {
         Ok(journal) => {
             journal.stop_after(Event::EpochStarted {
@@ -260,6 +281,7 @@ fn report(
         }
         Err(error) => eprintln!("warning: {error}"),
     }
+
     let files = if operation == "restore" {
         "This backup has no files. Restore those that `argosy status` reports as missing; see docs/operations/backup.md."
     } else {
@@ -276,6 +298,7 @@ fn report(
         cutoff.describe(),
         start_command(&config.data_dir),
     );
+
     value["node"] = json!(config.name);
     value["changed"] = json!(true);
     value["epoch"] = json!(epoch);
@@ -285,5 +308,6 @@ fn report(
             .last_change
             .map(|(revision, at)| json!({ "revision": revision, "at": at }))
     );
+
     output::print_message(format, &message, &value)
 }

@@ -40,26 +40,32 @@ impl From<ServeError> for CliError {
 pub fn run(data: &Path, unlock: &UnlockArgs) -> Result<(), CliError> {
     let exit_on_signal = bootstrap::create_node_if_missing(data, unlock)?;
     let admission = bootstrap::admission(data)?;
+
     let config = super::load_config(data)?;
     log_to_stderr(&config.log_filter, config.log_format)?;
+
     let passphrase = unlock.current_passphrase(config.passphrase_file.as_deref())?;
     super::owner::switch_to_owner(data)?;
+
     let runtime = sys::runtime()?;
     let result: Result<(), CliError> = runtime.block_on(async {
         let mut terminate = signal(SignalKind::terminate()).map_err(ServeError::Signal)?;
         let mut interrupt = signal(SignalKind::interrupt()).map_err(ServeError::Signal)?;
         drop(exit_on_signal);
+
         let node = Node::start(config, passphrase, admission)
             .await
             .map_err(CliError::explained)?;
         // Readiness for clients is not awaited: a drained node, or the first node after an outage, must start too.
         notify_systemd(NotifyState::Ready);
         apply_file::follow(data, &node);
+
         let reason = tokio::select! {
             _ = terminate.recv() => Ok("SIGTERM"),
             _ = interrupt.recv() => Ok("SIGINT"),
             failure = node.failed() => Err(failure),
         };
+
         notify_systemd(NotifyState::Stopping);
         let reason = match reason {
             Ok(signal) => tokio::select! {
@@ -70,6 +76,7 @@ pub fn run(data: &Path, unlock: &UnlockArgs) -> Result<(), CliError> {
             },
             Err(failure) => Err(failure),
         };
+
         match reason {
             Ok(signal) => {
                 node.stop(signal).await;
@@ -87,6 +94,7 @@ pub fn run(data: &Path, unlock: &UnlockArgs) -> Result<(), CliError> {
             }
         }
     });
+
     // Do not wait for blocking tasks: a hung disk must not keep the process alive.
     runtime.shutdown_background();
     result

@@ -178,6 +178,7 @@ impl NodeConfig {
     fn parse(data_dir: &Path, text: &str, environment: &dyn Fn(&str) -> Option<String>) -> Result<Self, ParseError> {
         let invalid = |error| ParseError::Toml(Box::new(error));
         let mut table: toml::Table = toml::from_str(text).map_err(invalid)?;
+
         for key in [
             "name",
             "site",
@@ -196,10 +197,12 @@ impl NodeConfig {
                 table.insert(key.to_owned(), toml::Value::String(value));
             }
         }
+
         if let Some(value) = environment("ARGOSY_ENABLE_SCRIPTS") {
             let value = value.parse().map_or(toml::Value::String(value), toml::Value::Boolean);
             table.insert("enable_scripts".to_owned(), value);
         }
+
         for key in ["admin_proxy_networks", "admin_names", "script_folders"] {
             if let Some(value) = environment(&format!("ARGOSY_{}", key.to_uppercase())) {
                 let items = value.split(',').map(str::trim).filter(|item| !item.is_empty());
@@ -209,18 +212,22 @@ impl NodeConfig {
                 );
             }
         }
+
         let raw: RawConfig = table.try_into().map_err(invalid)?;
         let shutdown_delay = raw.shutdown_delay.map(|delay| delay.0);
         if shutdown_delay > Some(MAX_SHUTDOWN_DELAY.0) {
             return Err(ParseError::ShutdownDelayTooLong);
         }
+
         let script_folders = raw.script_folders.unwrap_or_default();
         if script_folders.iter().any(|folder| folder.is_relative()) {
             return Err(ParseError::RelativeScriptFolder);
         }
+
         if raw.output_dir.as_deref().is_some_and(Path::is_relative) {
             return Err(ParseError::RelativeOutputDir);
         }
+
         let admin_names = raw.admin_names.unwrap_or_default();
         if let Some(name) = admin_names
             .iter()
@@ -228,6 +235,7 @@ impl NodeConfig {
         {
             return Err(ParseError::AdminName(name.clone()));
         }
+
         let peer_address = raw.peer_address.ok_or(ParseError::MissingKey("peer_address"))?;
         Ok(Self {
             data_dir: data_dir.to_owned(),
@@ -315,6 +323,7 @@ impl NodeConfig {
         } else {
             format!("peer_listen = \"{}\"", self.peer_listen)
         };
+
         format!(
             "# Settings for this node only. All other configuration is shared by the cluster; see `argosy --help`.\n\
             # Environment variables override keys, for example ARGOSY_SERVICE_ADDRESS. Restart the node to apply changes.\n\

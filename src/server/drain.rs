@@ -155,6 +155,7 @@ impl NodeDrain {
     /// Changes the mode, after making the change durable. Blocks.
     fn change(&self, request: DrainRequest) -> io::Result<()> {
         let _guard = self.change_lock.lock();
+
         let current = *self.mode.borrow();
         let now = Instant::now();
         let mode = match request {
@@ -165,6 +166,7 @@ impl NodeDrain {
             DrainRequest::Force => DrainMode::Forced,
             DrainRequest::Undrain => DrainMode::Serving,
         };
+
         let drained = mode != DrainMode::Serving;
         if drained != (current != DrainMode::Serving) {
             self.store(drained).map_err(|error| {
@@ -178,6 +180,7 @@ impl NodeDrain {
                 Event::NodeUndrained
             });
         }
+
         self.mode.send_replace(mode);
         Ok(())
     }

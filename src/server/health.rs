@@ -17,8 +17,10 @@ impl Components {
         general.extend(self.supervisor.failures());
         general.extend(ready::journal_problem(&self.node.journal));
         general.extend(self.replication.problems());
+
         let mut advice = self.replica_problems.borrow().clone();
         advice.extend(general.into_iter().map(NodeFailure::general));
+
         let mut warnings = [
             self.provider_monitor.warnings(),
             self.scanners.warnings(),
@@ -26,6 +28,7 @@ impl Components {
         ]
         .concat();
         warnings.extend(self.apply_failure.borrow().clone());
+
         let (storages_revision, storages) = self.probes.reports();
         warnings.extend(storages.iter().filter_map(|(name, report)| {
             let endpoint = &report.object_store.as_ref().filter(|store| store.failed_over)?.endpoint;
@@ -33,12 +36,14 @@ impl Components {
                 "storage {name} uses {endpoint}, because the node's own endpoint has failed"
             ))
         }));
+
         let sessions = self.registry.count();
         let view = self.node.view();
         let refuses_jobs = self.node.status().health.not_ready.is_some()
             || ready::journal_refusal(&view, &self.node.journal).is_some();
         let gateways_revision = self.gateways.revision();
         let gateways = self.gateways.reports();
+
         let enforced = self.enforced.borrow();
         EnforcementReport {
             revision: enforced.revision.min(gateways_revision),
@@ -131,6 +136,7 @@ impl Components {
         let view = self.node.view();
         let now = self.node.clock.now();
         let unhealthy = self.vfs.unhealthy_storages();
+
         metrics::build(samples);
         metrics::cluster(samples, &self.node.status());
         metrics::enforcement(samples, &self.enforced.borrow());
@@ -141,17 +147,21 @@ impl Components {
             &[],
             ready::is_vote_only(&view, &self.node.name),
         );
+
         let sessions = self.registry.list();
         let sessions = sessions.iter().map(|session| (session.protocol(), &session.service));
         metrics::sessions(samples, &view, sessions);
+
         metrics::storages(samples, view.storages.keys(), |name| unhealthy.contains(name));
         metrics::change_requests(samples, &view, now);
+
         argosy_auth::lockout::leader::report_metrics(samples, &view, now);
         argosy_certificates::metrics::report_metrics(samples, &view);
         argosy_encryption::report_metrics(samples, &view);
         argosy_node::jobs::report_metrics(samples, &view);
         argosy_vfs::quota::background::report_metrics(samples, &view, &self.vfs);
         argosy_vfs::removal::report_metrics(samples, &view);
+
         self.clocks.report_metrics(samples);
         self.gateways.report_metrics(samples);
         self.probes.report_metrics(samples);

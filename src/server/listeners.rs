@@ -102,6 +102,7 @@ impl Opener for PortOpener {
             let listener = Listener::open(address, service.clone(), server, self.listener_context(kind))
                 .map_err(|error| OpenPortError::Bind { address, error })?;
             let this = self.clone();
+
             let name = service.clone();
             let connections = listener.connections();
             let add_gateway = move |gateway: &Name| {
@@ -109,6 +110,7 @@ impl Opener for PortOpener {
                 let server = opener.build_server(&name, kind, keys.clone()).ok()?;
                 Some(connections.add_gateway(name.clone(), gateway.clone(), server, opener.listener_context(kind)))
             };
+
             let gateways = self.gateways.clone();
             gateways.open_service(service.clone(), Box::new(add_gateway));
             Ok(Box::new(ListenerPort {

@@ -37,6 +37,7 @@ pub fn mailer(node: NodeHandle) -> AccountMailer {
                 let reason = Reason::new(ReasonCode::Limit, "the tenant has sent too much mail; try again later");
                 return Box::pin(std::future::ready(Err(reason)));
             }
+
             let mail = Mail {
                 to: vec![to],
                 subject,

@@ -16,6 +16,7 @@ pub fn hooks(
     gateways: Arc<argosy_gateway::Links>,
 ) -> VfsHooks {
     let metrics = &node.metrics;
+
     let measured = budget.clone();
     metrics.on_scrape("object_store_memory", move |samples| {
         samples.gauge(
@@ -25,6 +26,7 @@ pub fn hooks(
             measured.used() as f64,
         );
     });
+
     let requests = metrics.counter_vec(
         "argosy_storage_requests_total",
         "Requests to object stores and remote servers. The result is ok, not-found, conflict, denied, untrusted, \
@@ -36,6 +38,7 @@ pub fn hooks(
         "Duration of requests to object stores, including their bodies, and to remote servers, until data flows.",
         ["operation", "storage"],
     );
+
     let unseal = unsealer(node);
     let shared = budget.clone();
     let node_name = node.name.clone();
@@ -54,6 +57,7 @@ pub fn hooks(
             }),
         }
     };
+
     VfsHooks {
         remote_factory: Some(super::remote_storages::backend_factory(node, gateways, context.clone())),
         object_context: Some(Box::new(context)),

@@ -23,8 +23,10 @@ pub fn not_ready_reasons(
     if enforced.revision == 0 {
         reasons.push("waiting for the initial configuration".to_owned());
     }
+
     // A node with a stale view rejects every login, while other nodes may still accept them.
     reasons.extend(view.staleness_error(age).map(|reason| reason.to_string()));
+
     let services = view.services.iter();
     let services = services.filter(|(_, service)| service.spec.is_enabled_on(node));
     let mut failed = services.map(|(name, _)| enforced.failures.contains_key(&format!("service/{name}")));
@@ -32,12 +34,14 @@ pub fn not_ready_reasons(
     if first_failed.is_none() && enforced.revision > 0 {
         reasons.push("no service is enabled on this node".to_owned());
     }
+
     // Report failures only if every service has failed. Otherwise one service whose port is in use on every node would
     // take all nodes out of rotation.
     if first_failed == Some(true) && failed.all(|failed| failed) {
         let failures = enforced.failures.iter();
         reasons.extend(failures.map(|(object, reason)| format!("{object}: {reason}")));
     }
+
     reasons
 }
 

@@ -47,6 +47,7 @@ pub fn backend_factory(
     object_context: impl Fn(&Object<Storage>) -> ObjectContext + Send + Sync + 'static,
 ) -> argosy_vfs::RemoteBackendFactory {
     let partners = Arc::<Mutex<BTreeMap<Name, Partner>>>::default();
+
     let measured = partners.clone();
     let scraped = node.clone();
     node.metrics.on_scrape("remote_storages", move |samples| {
@@ -61,6 +62,7 @@ pub fn backend_factory(
             );
         }
     });
+
     let journal = node.journal.clone();
     let node = node.clone();
     Box::new(move |storage, environment| {
@@ -70,6 +72,7 @@ pub fn backend_factory(
             partners.retain(|name, _| view.storages.contains_key(name));
             partners.entry(storage.name.clone()).or_default().clone()
         };
+
         let ObjectContext { unseal, observer, .. } = object_context(storage);
         let context = RemoteContext {
             unseal,

@@ -50,6 +50,7 @@ pub fn reconciler(
     let name = &node.name;
     let clock = &node.clock;
     let journal = &node.journal;
+
     let context = ServiceContext {
         name: name.clone(),
         gateway: None,
@@ -65,6 +66,7 @@ pub fn reconciler(
         account_sessions: Arc::new(node.clone()),
         timeouts: Default::default(),
     };
+
     let opener = PortOpener::new(cx, context, listeners, sweeper);
     Reconciler {
         view: node.views(),

@@ -74,6 +74,7 @@ pub fn start_housekeeping(cx: &Components, stop: StopSignal) -> Vec<JoinHandle<(
     // Survives restarts, so that a restart does not make the cleanup trust a clock that has jumped ahead.
     let jump_detector = staging_gc::ClockJumpDetector::new(cx.node.clock.now(), Instant::now());
     let jump_detector = Arc::new(parking_lot::Mutex::new(jump_detector));
+
     let mut workers = cx.workers(stop);
     workers.spawn_graceful("clock-skew", |cx, stop| cx.clocks.run(cx.node, stop));
     workers.spawn_graceful("session-slots", |cx, stop| {
@@ -116,6 +117,7 @@ pub fn start_housekeeping(cx: &Components, stop: StopSignal) -> Vec<JoinHandle<(
     workers.spawn_graceful("staging-gc", move |cx, stop| {
         staging_gc::run(cx.vfs, cx.node, cx.clocks, jump_detector.clone(), stop)
     });
+
     workers.tasks
 }
 
@@ -204,6 +206,7 @@ fn job_context(cx: Components) -> JobContext {
         Arc::new(argosy_as2::ReceiptJob(cx.as2)),
         Arc::new(cx.transfer_job),
     ];
+
     JobContext { node, kinds }
 }
 
@@ -243,6 +246,7 @@ where
 {
     let (checked, sessions_checked) = watch::channel(0);
     let (drained, until_drained) = watch::channel(false);
+
     let sessions = reconciler.sessions.clone();
     let view = reconciler.view.clone();
     let revisions = reconciler.revisions.clone();
@@ -251,6 +255,7 @@ where
             .clone()
             .run(view.clone(), revisions.clone(), checked.clone(), stop)
     });
+
     // The reconciler owns the open ports. It outlives each run, so a restart neither closes nor rebinds them.
     let state = Arc::new((tokio::sync::Mutex::new(reconciler), OnceCell::new()));
     let services = supervisor.spawn("service-reconciler", Essential, stop, move |stop| {
@@ -263,6 +268,7 @@ where
             reconciler.lock().await.run(sessions_checked, stop).await;
         }
     });
+
     tokio::spawn(async move {
         let _ = services.await;
         drained.send_replace(true);

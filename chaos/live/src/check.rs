@@ -52,6 +52,7 @@ impl CheckContext<'_> {
             }
             std::thread::sleep(Duration::from_millis(100));
         }
+
         let load = self.load;
         let keys = self.load.keys();
         std::thread::scope(|scope| {
@@ -65,6 +66,7 @@ impl CheckContext<'_> {
                 });
             }
         });
+
         match records::check_histories(self.load) {
             Ok(violations) => result.violations.extend(violations),
             Err(error) => result.violations.push(Violation::new("recovery-time", error)),
@@ -79,8 +81,10 @@ impl CheckContext<'_> {
         result.violations.extend(registers.violations);
         result.inconclusive.extend(registers.inconclusive);
         result.violations.extend(stale_leader::check(&result.operations));
+
         let observed = self.files.results();
         self.check_files(&observed, result);
+
         if result.not_run.is_none() {
             let limit = recovery_time::limit_at(self.options.nemesis.round_trip());
             result
@@ -100,6 +104,7 @@ impl CheckContext<'_> {
                     .extend(transfers_survive::check(failed, failed_downloads, &observed.errors));
             }
         }
+
         for node in &self.cluster.nodes {
             let log = std::fs::read_to_string(&node.log).unwrap_or_default();
             if let Some(line) = log.lines().find(|line| line.contains("panicked at")) {

@@ -215,15 +215,19 @@ impl Cluster {
             program: options.program.to_owned(),
             token: String::new(),
         };
+
         let root = folder.join("files");
         std::fs::create_dir_all(&root).map_err(|error| harness_error!("{}: {error}", folder.display()))?;
+
         // Mount before any node starts: later mounts are not visible in an existing namespace.
         if options.disks {
             cluster.disks.push(Disk::new(&root, STORAGE_DISK_BYTES)?);
         }
+
         for index in 0..options.nodes + options.learners {
             cluster.add_node(index, options)?;
         }
+
         Ok(cluster)
     }
 
@@ -255,20 +259,24 @@ impl Cluster {
 
     fn add_node(&mut self, index: usize, options: &ClusterOptions<'_>) -> Result<(), HarnessError> {
         self.net.add_node(index)?;
+
         let name = format!("n{}", index + 1);
         let node_dir = self.folder.join(&name);
         if options.disks {
             self.disks.push(Disk::new(&node_dir, NODE_DISK_BYTES)?);
         }
+
         self.nodes.push(Node {
             data: node_dir.join("data"),
             log: self.folder.join(format!("{name}.log")),
             name,
             process: Mutex::default(),
         });
+
         if let Some(clocks) = &self.clocks {
             clocks.set_offset(&self.nodes[index].name, 0)?;
         }
+
         if index == 0 {
             let port = SFTP_PORT.to_string();
             let output = self.run_setup(index, "init", &["--sftp-port", &port], "")?;
@@ -279,9 +287,11 @@ impl Cluster {
                 .map_err(|error| harness_error!("{}: {error}", self.ca_file().display()))?;
             return self.serve(index);
         }
+
         if index >= options.nodes {
             return self.join(index, 0, &["--learner"]);
         }
+
         self.join(index, 0, &[])?;
         self.wait_voters(0, index + 1)
     }
@@ -326,6 +336,7 @@ impl Cluster {
         let peer = self.net.peer_address(index).to_string();
         let admin = format!("{address}:{ADMIN_PORT}");
         let address = address.to_string();
+
         let args = [
             subcommand,
             "--data",
@@ -361,6 +372,7 @@ impl Cluster {
         if let Some(mut stdin) = child.stdin.take() {
             std::io::Write::write_all(&mut stdin, input.as_bytes()).map_err(io_error)?;
         }
+
         let output = child.wait_with_output().map_err(io_error)?;
         if output.status.success() {
             Ok(String::from_utf8_lossy(&output.stdout).into_owned())
@@ -379,6 +391,7 @@ impl Cluster {
     pub fn spawn(&self, index: usize, wrapper: &[&str]) -> Result<(), HarnessError> {
         let node = &self.nodes[index];
         let io_error = |error: std::io::Error| harness_error!("cannot start {}: {error}", node.name);
+
         let out = File::options()
             .create(true)
             .append(true)
@@ -399,6 +412,7 @@ impl Cluster {
             .stdout(out.try_clone().map_err(io_error)?)
             .stderr(out);
         let child = command.spawn().map_err(io_error)?;
+
         let pid = child.id();
         *node.process() = Some(child);
         self.net.register_process(index, pid)
@@ -476,6 +490,7 @@ impl Cluster {
     pub fn change(&self, index: usize, method: &str, path: &str, body: Option<&Value>) -> Result<Value, HarnessError> {
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
         let id = format!("{:032x}", now.unwrap_or_default().as_nanos());
+
         let deadline = Instant::now() + CHANGE_TIMEOUT;
         loop {
             let headers = [("idempotency-key", id.as_str())];
@@ -496,6 +511,7 @@ impl Cluster {
                 }
                 Err(error) => format!("{method} {path} at n{}: {error}", index + 1),
             };
+
             if Instant::now() > deadline {
                 return Err(reason.into());
             }
@@ -525,14 +541,17 @@ impl Cluster {
     /// Returns the error of the first step that fails.
     pub fn encrypt(&mut self) -> Result<(), HarnessError> {
         const PASSPHRASE: &str = "a long backup passphrase";
+
         let path = self.folder.join("key.backup");
         let data = self.nodes[0].data.to_string_lossy();
         let cli = |args: &[&str], input| self.run_cli(0, &[args, &["--data", &data]].concat(), input);
+
         cli(
             &["storage", "set", "files", "--encryption-enabled", "true", "--wait"],
             "",
         )?;
         cli(&["storage", "encryption", "files", "--wait"], "")?;
+
         cli(
             &[
                 "backup",
@@ -543,6 +562,7 @@ impl Cluster {
             ],
             PASSPHRASE,
         )?;
+
         let read = || {
             BackupContent::<Catalog>::read(
                 std::fs::File::open(&path)?,
@@ -551,6 +571,7 @@ impl Cluster {
         };
         let backup = read().map_err(|error| harness_error!("{}: {error}", path.display()))?;
         self.codec = Codec::from_backup(&backup.view, "files", |context, sealed| backup.unseal(context, sealed));
+
         Ok(())
     }
 

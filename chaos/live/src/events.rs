@@ -127,6 +127,7 @@ impl EventTarget {
             records: self.records_since_creation(node),
             destroyed_at: None,
         }));
+
         let deadline = Instant::now() + DELIVERY_TIMEOUT;
         loop {
             let accepted = self.server.accepted.lock().clone();
@@ -138,6 +139,7 @@ impl EventTarget {
                     Err(violation) => violations.push(violation),
                 }
             }
+
             let is_complete = violations.is_empty() && lost_tails.iter().all(|tail| tail.check().is_none());
             if is_complete || Instant::now() > deadline {
                 violations.extend(events_delivered::check_arrivals(&journals, uploads));
@@ -149,6 +151,7 @@ impl EventTarget {
                 };
                 return (deliveries, violations);
             }
+
             std::thread::sleep(Duration::from_secs(1));
         }
     }

@@ -99,6 +99,7 @@ pub fn send_request(
     for (name, value) in headers {
         head += &format!("{name}: {value}\r\n");
     }
+
     if !body.is_empty() {
         if !headers
             .iter()
@@ -109,11 +110,14 @@ pub fn send_request(
         head += &format!("content-length: {}\r\n", body.len());
     }
     head += "\r\n";
+
     let mut stream = connect(server).map_err(|error| RequestError::NotSent(error.to_string()))?;
     let sent = stream.write_all(head.as_bytes()).and_then(|()| stream.write_all(body));
+
     // Read even if sending failed: a server may reject a body before it has read all of it.
     let mut raw = Vec::new();
     let read = stream.read_to_end(&mut raw);
+
     let no_response = |step: &str| RequestError::NoResponse(format!("{step} after {} bytes", raw.len()));
     match (parse(&raw), sent, read) {
         (Some(response), _, _) => Ok(response),

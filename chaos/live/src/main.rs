@@ -236,10 +236,12 @@ fn run_cluster(options: &ClusterArgs) -> OverallResult {
         eprintln!("specify --scenario NAME or --all");
         return OverallResult::NotRun;
     }
+
     // Clean up the mounts of all earlier runs, unless another harness is running and may still be using some of them.
     if live::other_harnesses().is_empty() {
         live::unmount_leftovers(&options.folder);
     }
+
     let mut overall = OverallResult::Passed;
     let mut index = live::RunIndex::default();
     for (position, (seed, nemesis)) in runs.iter().enumerate() {
@@ -248,13 +250,16 @@ fn run_cluster(options: &ClusterArgs) -> OverallResult {
         if let Err(error) = &outcome {
             eprintln!("{} seed {seed} could not be run: {error}", nemesis.name());
         }
+
         index.add(*nemesis, *seed, &outcome);
         // Write the index after every run, so that an interrupted session keeps its results.
         if let Err(error) = index.write(&options.folder) {
             eprintln!("{error}");
         }
+
         overall = overall.max(OverallResult::from_run(&outcome.map(|result| result.verdict())));
     }
+
     println!("\n{}", index.table());
     println!("all reports: {}", options.folder.join("index.html").display());
     overall
@@ -265,15 +270,18 @@ fn run_cluster_once(options: &ClusterArgs, nemesis: Nemesis, seed: u64) -> Resul
     if options.bucket.is_some() && nemesis.needs_posix_storage() {
         return Err(harness_error!("the scenario needs a file system; omit --bucket"));
     }
+
     let folder = options.folder.join(format!("{}-{seed}", nemesis.name()));
     live::unmount_leftovers(&folder);
     let folder = recreate_dir(&folder)?;
+
     let nodes = node_count(options, nemesis);
     println!(
         "{} seed {seed}: {nodes} nodes, {} minutes",
         nemesis.name(),
         options.minutes
     );
+
     let result = live::run(&live::RunOptions {
         nemesis,
         seed,
@@ -285,6 +293,7 @@ fn run_cluster_once(options: &ClusterArgs, nemesis: Nemesis, seed: u64) -> Resul
         program: absolute(&options.program)?,
         folder: folder.clone(),
     })?;
+
     println!("{}", result.summary());
     if let Some(reason) = &result.not_run {
         println!("  could not be run to completion: {reason}");
@@ -294,9 +303,11 @@ fn run_cluster_once(options: &ClusterArgs, nemesis: Nemesis, seed: u64) -> Resul
         println!("  to reproduce: {}", replay_command(options, nemesis, seed));
     }
     println!("  report: {}", folder.join("report.html").display());
+
     if matches!(result.verdict(), RunVerdict::Passed | RunVerdict::Inconclusive) {
         remove_run_data(&folder);
     }
+
     Ok(result)
 }
 

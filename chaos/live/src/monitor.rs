@@ -116,9 +116,11 @@ pub fn monitor_nodes(cluster: &Cluster, load: &LoadContext, pauses: bool, observ
                     .entry(node.name.clone())
                     .or_insert(load.started.elapsed());
             }
+
             let Some(status) = cluster.status(index) else { continue };
             let mut observations = observations.lock();
             let observations = &mut *observations;
+
             if status["role"] == "leader" {
                 let term = status["term"].as_u64().unwrap_or(0);
                 if term > observations.leaders.latest_term() {
@@ -128,6 +130,7 @@ pub fn monitor_nodes(cluster: &Cluster, load: &LoadContext, pauses: bool, observ
                 let id = status["node"]["id"].as_u64().unwrap_or(index as u64 + 1);
                 observations.violations.extend(observations.leaders.observe(term, id));
             }
+
             let hash = status["state_hash"]
                 .as_str()
                 .and_then(|text| u128::from_str_radix(text, 16).ok());
@@ -137,6 +140,7 @@ pub fn monitor_nodes(cluster: &Cluster, load: &LoadContext, pauses: bool, observ
                     .extend(observations.states.observe(&node.name, applied, hash));
             }
         }
+
         std::thread::sleep(POLL_INTERVAL);
     }
 }

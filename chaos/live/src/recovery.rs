@@ -23,6 +23,7 @@ pub fn measure_recovery(
 ) -> Vec<RecoveryTime> {
     let deadline = fault_end + recovery_time::MAX_RECOVERY_TIME * 3;
     let mut results = Vec::new();
+
     std::thread::scope(|scope| {
         let mut probes = Vec::new();
         for (index, node) in cluster.nodes.iter().enumerate() {
@@ -35,6 +36,7 @@ pub fn measure_recovery(
                 }
                 None
             };
+
             let api = cluster.api(index);
             let ready = move || {
                 api.as_ref()
@@ -44,9 +46,11 @@ pub fn measure_recovery(
                 let name = &node.name;
                 scope.spawn(move || probe(&mut || has_served(load, name, fault_end)))
             }));
+
             probes.push((format!("{}: admin API", node.name), {
                 scope.spawn(move || probe(&mut || ready()))
             }));
+
             for protocol in Protocol::ONE_PER_PORT {
                 probes.push((format!("{}: {}", node.name, protocol.name()), {
                     // Check that the port is open first. Starting ten clients per second and port in vain would starve
@@ -60,12 +64,14 @@ pub fn measure_recovery(
                 }));
             }
         }
+
         results.extend(
             probes
                 .into_iter()
                 .map(|(name, probe)| (name, probe.join().ok().flatten())),
         );
     });
+
     results
 }
 

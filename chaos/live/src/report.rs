@@ -29,6 +29,7 @@ fn page(options: &RunOptions, result: &RunResult) -> String {
         verified,
         failed_downloads,
     } = result.files;
+
     let body = format!(
         "<h1>{title}: <span class={class}>invariants {verdict}</span></h1>\n<p>{} nodes, {}, {} admin operations. \
         Uploads: {acknowledged} acknowledged, {failed} failed, {verified} read back intact, {failed_downloads} not read back. \
@@ -55,6 +56,7 @@ fn page(options: &RunOptions, result: &RunResult) -> String {
         render_recovery(result),
         render_sessions(result),
     );
+
     html::page(&format!("{title}: {verdict}"), &body)
 }
 
@@ -150,6 +152,7 @@ fn render_sessions(result: &RunResult) -> String {
             );
         }
     }
+
     text
 }
 

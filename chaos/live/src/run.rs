@@ -199,9 +199,11 @@ pub fn run(options: &RunOptions) -> Result<RunResult, HarnessError> {
         clocks: options.nemesis.needs_clocks(),
         bucket: options.bucket,
     })?;
+
     if options.encrypted {
         cluster.encrypt()?;
     }
+
     let apis = (0..cluster.nodes.len())
         .map(|index| cluster.api(index))
         .collect::<Result<_, _>>()?;
@@ -211,6 +213,7 @@ pub fn run(options: &RunOptions) -> Result<RunResult, HarnessError> {
     let files = FileWorkload::new(addresses, options.folder.clone(), cluster.key_file());
     let mut load = LoadContext::new(apis);
     load.timeout += options.nemesis.round_trip() * 4;
+
     let baseline = resource_usage::measure_nodes(&cluster);
     let mut result = RunResult::default();
     let (faults, mut observations) = run_under_load(options, &cluster, (&load, &files), &mut result);
@@ -219,6 +222,7 @@ pub fn run(options: &RunOptions) -> Result<RunResult, HarnessError> {
     result.violations.extend(faults.violations);
     result.sessions = faults.sessions;
     result.not_run = faults.not_run;
+
     let context = CheckContext {
         options,
         cluster: &cluster,
@@ -226,21 +230,26 @@ pub fn run(options: &RunOptions) -> Result<RunResult, HarnessError> {
         files: &files,
         baseline: &baseline,
     };
+
     if result.not_run.is_none() {
         context.settle(&mut result);
         check_revocation(&context, &mut result);
     }
+
     result
         .violations
         .extend(revoked::check(&result.sessions, MAX_REVOCATION_DELAY));
     context.check_invariants(&mut result);
+
     result.violations.append(&mut observations.violations);
     result.leaders.append(&mut observations.leader_changes);
     result.account_for_interference(&observations);
+
     // System calls did fail on the storage threads, but only a failed upload proves that one of them hit an upload.
     if options.nemesis == Nemesis::EioFiles && result.files.failed == 0 && result.not_run.is_none() {
         result.not_run = Some("no upload was affected by a failed system call".to_owned());
     }
+
     result.duration = load.started.elapsed();
     report::write(options, &result)?;
     Ok(result)
@@ -251,6 +260,7 @@ pub fn run(options: &RunOptions) -> Result<RunResult, HarnessError> {
 fn check_revocation(context: &CheckContext<'_>, result: &mut RunResult) {
     let stop = AtomicBool::new(false);
     let host_load = Mutex::new(std::mem::take(&mut result.host_load));
+
     let outcome: Result<_, HarnessError> = std::thread::scope(|scope| {
         let _stop_guard = StopOnDrop(&stop);
         scope.spawn(|| monitor::monitor_host(context.cluster, &stop, &host_load));
@@ -263,6 +273,7 @@ fn check_revocation(context: &CheckContext<'_>, result: &mut RunResult) {
         ))
     });
     result.host_load = host_load.into_inner();
+
     match outcome {
         Ok((sessions, logins)) => {
             result.sessions.extend(sessions);
@@ -295,8 +306,10 @@ fn run_under_load(
 ) -> (FaultLoopResult, NodeObservations) {
     let observations = Mutex::new(NodeObservations::default());
     let host_load = Mutex::new(HostLoad::default());
+
     let faults = std::thread::scope(|scope| {
         let _stop_guard = StopOnDrop(&load.stop);
+
         let is_lan = options.nemesis.round_trip().is_zero();
         let clients = if is_lan { ADMIN_CLIENTS } else { DISTANT_ADMIN_CLIENTS };
         for process in 0..clients {
@@ -305,16 +318,19 @@ fn run_under_load(
         for process in 1..=2 {
             scope.spawn(move || files.run_transfers(load, process, options.seed));
         }
+
         if let Some(bucket) = &cluster.bucket {
             scope.spawn(move || files.run_transfers(load, MULTIPART_CLIENT, options.seed));
             if !options.nemesis.spares_transfers() {
                 bucket.inject_faults(options.seed);
             }
         }
+
         scope.spawn(|| files.run_logins(load));
         scope.spawn(|| files.watch_storage(load, cluster));
         scope.spawn(|| monitor::monitor_nodes(cluster, load, options.nemesis.pauses_nodes(), &observations));
         scope.spawn(|| monitor::monitor_host(cluster, &load.stop, &host_load));
+
         let fault_loop = fault_loop::FaultLoop {
             options,
             cluster,
@@ -323,6 +339,7 @@ fn run_under_load(
         };
         fault_loop.run()
     });
+
     if let Some(bucket) = &cluster.bucket {
         bucket.heal();
     }

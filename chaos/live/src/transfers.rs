@@ -131,6 +131,7 @@ impl Workload {
             if self.identify(&self.root.join(format!("inbox/{name}.txt"))).is_some() {
                 continue;
             }
+
             std::thread::scope(|scope| {
                 for (node, usable_at) in usable_at
                     .iter_mut()
@@ -276,9 +277,11 @@ impl From<Violation> for Abort {
 fn inject_faults(cluster: &Cluster, workload: &Workload, count: usize, report: &mut Report) -> Result<(), Abort> {
     let mut rng = SimRng::new(1);
     let names = workload.bucket.as_ref().map_or(NAMES, |_| BUCKET_NAMES);
+
     for (round, kind) in OwnerFault::ALL.into_iter().cycle().take(count).enumerate() {
         workload.await_receipts(names)?;
         let index = wait_for("the transfer has an owner", || owner(cluster, TRANSFER, 0))?;
+
         // A takeover is slowest if an election must come first.
         let is_leader = round % 2 == 1;
         let leader = if is_leader { index } else { (index + 1) % NODES };
@@ -286,6 +289,7 @@ fn inject_faults(cluster: &Cluster, workload: &Workload, count: usize, report: &
             let path = format!("/api/v1/nodes/{}/transfer-leader", cluster.nodes[leader].name);
             cluster.change(leader, "POST", &path, None).map_err(Abort::Harness)?;
         }
+
         workload.await_receipts(1 + rng.below(names))?;
         let started = Instant::now();
         let mut fault = ActiveFault::default();
@@ -297,19 +301,23 @@ fn inject_faults(cluster: &Cluster, workload: &Workload, count: usize, report: &
                     .map_err(Abort::Harness)?;
             }
         }
+
         std::thread::sleep(Duration::from_secs(1));
         report.interruptions += usize::from(workload.has_published_source());
+
         let successor = || owner(cluster, TRANSFER, (index + 1) % NODES).filter(|successor| *successor != index);
         let successor = wait_for("another node owns the transfer", successor)?;
         workload.await_receipts(1)?;
         let elapsed = started.elapsed();
         report.takeovers.entry(kind).or_default().push(elapsed);
+
         let [from, to] = [index, successor].map(|index| &cluster.nodes[index].name);
         let role = if is_leader { "leader" } else { "follower" };
         println!(
             "  {kind:?} {role} {from}: {to} resumed the work after {:.1} s",
             elapsed.as_secs_f64()
         );
+
         // The former owner continues either during the recovery or after its names have been used again.
         workload.await_receipts(rng.below(2) * 2 * names)?;
         fault
@@ -319,12 +327,14 @@ fn inject_faults(cluster: &Cluster, workload: &Workload, count: usize, report: &
             .wait_ready(index)
             .map_err(|error| Violation::new("recovery-time", error))?;
     }
+
     workload.is_draining.store(true, Ordering::Relaxed);
     // The producer may be in the middle of a round.
     std::thread::sleep(Duration::from_secs(1));
     wait_for("the source is empty", || {
         workload.list("inbox").is_empty().then_some(())
     })?;
+
     report
         .violations
         .extend(ActiveFault::default().unexpected_exits(cluster));
@@ -347,6 +357,7 @@ pub fn run(program: &Path, folder: &Path, faults: usize, bucket: Option<Store>) 
         clocks: false,
         bucket,
     })?;
+
     let mut workload = Workload::default();
     if let Some(storage) = &cluster.bucket {
         workload.root = ACCOUNT.into();
@@ -357,6 +368,7 @@ pub fn run(program: &Path, folder: &Path, faults: usize, bucket: Option<Store>) 
         workload.root = folder.join("files").join(ACCOUNT);
         std::fs::create_dir_all(workload.root.join("inbox")).map_err(HarnessError::new)?;
     }
+
     let spec = json!({
         "source": {"storage": "files", "path": format!("/{ACCOUNT}/inbox"), "stable_for": "0s"},
         "trigger": {"interval": "100ms"},
@@ -364,6 +376,7 @@ pub fn run(program: &Path, folder: &Path, faults: usize, bucket: Option<Store>) 
         "after": "delete",
     });
     cluster.put(&format!("/api/v1/transfers/{TRANSFER}"), &spec)?;
+
     let mut report = Report::default();
     let stop = AtomicBool::new(false);
     let (injected, worked) = std::thread::scope(|scope| {
@@ -376,8 +389,10 @@ pub fn run(program: &Path, folder: &Path, faults: usize, bucket: Option<Store>) 
         drop(stop_guard);
         (injected, thread.join())
     });
+
     let worked = worked.map_err(|_| harness_error!("the workload panicked"))?;
     worked.map_err(|error| harness_error!("the workload failed: {error}"))?;
+
     // After an abort, files may still be waiting at the source.
     let is_drained = injected.is_ok();
     let unacknowledged = workload.unacknowledged.into_inner();
@@ -386,6 +401,7 @@ pub fn run(program: &Path, folder: &Path, faults: usize, bucket: Option<Store>) 
         Err(Abort::Violation(violation)) => report.violations.push(violation),
         Err(Abort::Harness(error)) => return Err(error),
     }
+
     report.violations.append(&mut workload.violations.into_inner());
     for (number, count) in workload.receipts.into_inner().into_iter().enumerate() {
         let allowed = u64::from(is_drained && !unacknowledged.contains(&number))..=1;
@@ -394,8 +410,10 @@ pub fn run(program: &Path, folder: &Path, faults: usize, bucket: Option<Store>) 
             .violations
             .extend(exactly_once::check(format!("file {number}"), count, allowed));
     }
+
     if report.violations.is_empty() && report.interruptions < faults.div_ceil(4) {
         return Err(harness_error!("too few faults interrupted a delivery: {report}"));
     }
+
     Ok(report)
 }

@@ -44,6 +44,7 @@ pub fn check(torn: &[String], files: &[FinalFileState]) -> Vec<Violation> {
             }
             _ => continue,
         };
+
         let origin = file
             .origin
             .as_ref()
@@ -51,6 +52,7 @@ pub fn check(torn: &[String], files: &[FinalFileState]) -> Vec<Violation> {
         let message = format!("{}: {message}{}", file.name, origin.unwrap_or_default());
         violations.push(Violation::new("atomic-uploads", message));
     }
+
     violations
 }
 

@@ -68,14 +68,17 @@ pub fn check(expected: &ExpectedEvents, delivered: &[EventRecord]) -> Result<Opt
     let Some(journal) = expected.records.first().map(|record| &record.journal) else {
         return Ok(None);
     };
+
     let positions = expected.records.iter().enumerate();
     let positions: HashMap<u64, usize> = positions.map(|(index, record)| (record.sequence, index)).collect();
+
     let mut count = 0;
     for event in delivered.iter().filter(|event| event.journal == *journal) {
         // Events from before the handler or after the journal was read are not compared.
         let Some(&index) = positions.get(&event.sequence) else {
             continue;
         };
+
         let id = || format!("{journal}-{}", event.sequence);
         if *event != expected.records[index] {
             return Err(violation(format!("{} differs from the event in the journal", id())));
@@ -87,8 +90,10 @@ pub fn check(expected: &ExpectedEvents, delivered: &[EventRecord]) -> Result<Opt
                 id()
             )));
         }
+
         count = count.max(index + 1);
     }
+
     let missing = &expected.records[count..];
     match (expected.destroyed_at, missing.first()) {
         (None, None) => Ok(None),

@@ -72,11 +72,13 @@ pub fn check(nodes: &[(String, ResourceUsage, ResourceUsage)], operations: u64) 
                 violations.push(Violation::new("no-leaks", message));
             }
         }
+
         if !after.unfinished.is_empty() {
             let message = format!("{node}: unfinished files: {}", after.unfinished.join(", "));
             violations.push(Violation::new("no-leaks", message));
         }
     }
+
     violations
 }
 

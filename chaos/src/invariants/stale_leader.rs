@@ -43,6 +43,7 @@ pub fn check(operations: &[Operation]) -> Vec<Violation> {
     });
     let mut written: Vec<(&Operation, u64)> = written.collect();
     let mut violations = duplicate_revisions(&written);
+
     // In order of completion, collect the highest revision acknowledged up to each point in time.
     written.sort_unstable_by_key(|(operation, _)| operation.completed);
     let mut newest: Vec<(Duration, u64, u64)> = Vec::new();
@@ -51,6 +52,7 @@ pub fn check(operations: &[Operation]) -> Vec<Violation> {
             newest.push((operation.completed, *revision, operation.number));
         }
     }
+
     for (operation, revision) in &written {
         let before = newest.partition_point(|(completed, ..)| *completed < operation.invoked);
         let Some((_, other_revision, other)) = newest[..before].last() else {
@@ -65,6 +67,7 @@ pub fn check(operations: &[Operation]) -> Vec<Violation> {
             violations.push(Violation::new("stale-leader", message).with_operations(vec![*other, operation.number]));
         }
     }
+
     violations
 }
 

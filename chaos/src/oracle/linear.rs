@@ -73,8 +73,10 @@ impl Events {
             order.push((call.from, false, index));
             order.extend(call.to.map(|to| (to, true, index)));
         }
+
         // At equal times, calls sort before returns, so the operations overlap.
         order.sort_unstable();
+
         let count = order.len() + 1;
         let mut events = Self {
             call: vec![0; count],
@@ -83,6 +85,7 @@ impl Events {
             next: (0..count).map(|index| (index + 1) % count).collect(),
             prev: (0..count).map(|index| (index + count - 1) % count).collect(),
         };
+
         for (index, (_, is_return, call)) in order.into_iter().enumerate() {
             events.call[index + 1] = call;
             events.is_return[index + 1] = is_return;
@@ -90,6 +93,7 @@ impl Events {
                 events.return_event[call] = Some(index + 1);
             }
         }
+
         events
     }
 
@@ -140,6 +144,7 @@ fn search<M: Model>(calls: &[Call<M::Step>], max_visited_bytes: usize) -> Linear
     let mut best: (usize, u64, Vec<u64>) = (0, 0, Vec::new());
     let mut state = M::initial_state();
     let mut cursor = events.next[HEAD];
+
     for _ in 0..MAX_STEPS {
         if remaining == 0 {
             return Linearizability::Linearizable;
@@ -147,6 +152,7 @@ fn search<M: Model>(calls: &[Call<M::Step>], max_visited_bytes: usize) -> Linear
         if visited.len() > max_visited {
             break;
         }
+
         let call = events.call[cursor];
         if cursor != HEAD && !events.is_return[cursor] {
             if let Some(next_state) = M::step(&state, &calls[call].step) {
@@ -160,9 +166,11 @@ fn search<M: Model>(calls: &[Call<M::Step>], max_visited_bytes: usize) -> Linear
                 }
                 linearized[call / 64] &= !(1 << (call % 64));
             }
+
             cursor = events.next[cursor];
             continue;
         }
+
         // Reached the return of a call that is not linearized yet, so an earlier choice was wrong. Backtrack.
         if path.len() >= best.0 {
             let numbers = path.iter().map(|(index, _)| calls[events.call[*index]].number);
@@ -170,12 +178,14 @@ fn search<M: Model>(calls: &[Call<M::Step>], max_visited_bytes: usize) -> Linear
             numbers.drain(..numbers.len().saturating_sub(8));
             best = (path.len(), calls[call].number, numbers);
         }
+
         let Some((last, previous_state)) = path.pop() else {
             return Linearizability::Violated {
                 stuck_at: best.1,
                 after: best.2,
             };
         };
+
         let call = events.call[last];
         state = previous_state;
         linearized[call / 64] &= !(1 << (call % 64));
@@ -183,6 +193,7 @@ fn search<M: Model>(calls: &[Call<M::Step>], max_visited_bytes: usize) -> Linear
         events.unlift(last);
         cursor = events.next[last];
     }
+
     Linearizability::Inconclusive
 }
 

@@ -98,6 +98,7 @@ pub fn calls_by_register(operations: &[Operation]) -> BTreeMap<String, Vec<Call<
             observed_revisions.insert(observed.value, observed.revision);
         }
     }
+
     let mut calls: BTreeMap<String, Vec<Call<RegisterStep>>> = BTreeMap::new();
     for operation in operations {
         let (step, completed) = match (&operation.action, &operation.outcome) {
@@ -121,6 +122,7 @@ pub fn calls_by_register(operations: &[Operation]) -> BTreeMap<String, Vec<Call<
             }
             _ => continue,
         };
+
         let nanos = |time: std::time::Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
         calls.entry(operation.key.clone()).or_default().push(Call {
             number: operation.number,
@@ -129,6 +131,7 @@ pub fn calls_by_register(operations: &[Operation]) -> BTreeMap<String, Vec<Call<
             to: completed.then(|| nanos(operation.completed)),
         });
     }
+
     calls
 }
 

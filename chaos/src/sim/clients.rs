@@ -63,6 +63,7 @@ impl Client {
     async fn execute(&mut self, key: u64, action: Action) {
         let number = self.history.next_number();
         let invoked = now();
+
         let pending = Operation {
             number,
             process: self.process,
@@ -75,10 +76,12 @@ impl Client {
             tries: 0,
         };
         self.history.record_invocation(pending.clone());
+
         let (node, outcome, tries) = match action {
             Action::Read => self.read(key).await,
             Action::Write { expected } => self.write(number, key, expected).await,
         };
+
         match &outcome {
             Outcome::Read(Some(RegisterValue { revision, .. }))
             | Outcome::Written { revision }
@@ -87,6 +90,7 @@ impl Client {
             } => self.registers.observe(key, *revision),
             _ => {}
         }
+
         self.history.record_completion(Operation {
             node: format!("node {node}"),
             completed: now(),
@@ -113,6 +117,7 @@ impl Client {
         let mut last_error = String::new();
         let mut via = 0;
         let level = self.random_feature_level();
+
         let put = Put {
             number,
             key,
@@ -120,6 +125,7 @@ impl Client {
             expected,
             level,
         };
+
         for tries in 1..=MAX_ATTEMPTS {
             via = self.random_node();
             match self
@@ -143,8 +149,10 @@ impl Client {
                 }
                 Err(error) => drop(unknown.get_or_insert(error.to_string())),
             }
+
             sleep(Duration::from_millis(10 + self.rng.below(150))).await;
         }
+
         let outcome = match unknown {
             Some(reason) => Outcome::Unknown(reason),
             None => Outcome::Failed(last_error),

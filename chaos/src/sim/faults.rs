@@ -112,6 +112,7 @@ pub async fn inject(fault: Fault, cluster: &SimCluster, rng: &mut SimRng, next_i
     let random_node = rng.pick(&all).copied().unwrap_or(1);
     let leader = cluster.leader().unwrap_or(random_node);
     let others: Vec<u64> = all.iter().copied().filter(|id| *id != leader).collect();
+
     match fault {
         Fault::LeaderLosesPower => cluster.crash(leader, true),
         Fault::LeaderKilled => cluster.crash(leader, false),

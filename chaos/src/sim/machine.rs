@@ -158,6 +158,7 @@ impl<const LEVEL: u32> StateMachine for Registers<LEVEL> {
                 changes: Vec::new(),
             };
         }
+
         let revision = context.revision;
         let position = self.state.writes.len() as u64;
         let content = RegisterValue {
@@ -166,6 +167,7 @@ impl<const LEVEL: u32> StateMachine for Registers<LEVEL> {
         };
         self.state.registers.insert(put.key, content);
         self.state.writes.push_back((put.number, revision));
+
         let mut changes = vec![
             row(REGISTER_PREFIX, put.key, &[put.number, revision]),
             row(WRITE_PREFIX, position, &[put.number, revision]),
@@ -179,6 +181,7 @@ impl<const LEVEL: u32> StateMachine for Registers<LEVEL> {
             // Behavior of the newer release, enabled once the cluster's feature level is raised.
             changes.push(row(b'n', put.key, &[position, put.key]));
         }
+
         Applied {
             outcome: PutOutcome::Written,
             changes,

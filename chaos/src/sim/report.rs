@@ -46,6 +46,7 @@ impl RunTrace {
 pub fn page(result: &SearchResult, replay: impl Fn(u64) -> String) -> String {
     let label = result.verdict().as_str();
     let class = result.verdict().css_class();
+
     let total = &result.total;
     let totals = [
         ("seeds", result.seeds),
@@ -60,6 +61,7 @@ pub fn page(result: &SearchResult, replay: impl Fn(u64) -> String) -> String {
         ("terms", total.terms),
     ];
     let totals = totals.map(|(label, count)| vec![label.to_owned(), count.to_string()]);
+
     let gaps = result
         .gaps_by_fault()
         .into_iter()
@@ -72,6 +74,7 @@ pub fn page(result: &SearchResult, replay: impl Fn(u64) -> String) -> String {
         html::table(&["", ""], totals),
         html::table(&["fault", "runs", "median", "worst"], gaps),
     );
+
     for (title, seeds) in [("Violations", &result.failures), ("Inconclusive", &result.inconclusive)] {
         if seeds.is_empty() {
             continue;
@@ -85,6 +88,7 @@ pub fn page(result: &SearchResult, replay: impl Fn(u64) -> String) -> String {
             body += &format!("<pre>{}</pre>\n", html::escape(&replay(*seed)));
         }
     }
+
     for (seed, trace) in &result.traces {
         let render_findings = |seeds: &[(u64, Vec<Violation>)], class, prefix| {
             let entry = seeds.iter().find(|(entry_seed, _)| entry_seed == seed);
@@ -92,6 +96,7 @@ pub fn page(result: &SearchResult, replay: impl Fn(u64) -> String) -> String {
                 render_violations(&trace.operations, findings, class, prefix)
             })
         };
+
         body += &format!(
             "<h1>Seed {seed}</h1>\n{}{}{}",
             render_findings(&result.failures, "violated", ""),
@@ -99,6 +104,7 @@ pub fn page(result: &SearchResult, replay: impl Fn(u64) -> String) -> String {
             trace.to_html(),
         );
     }
+
     html::page("Simulated seeds", &body)
 }
 

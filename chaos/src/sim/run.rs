@@ -218,12 +218,15 @@ impl Run {
         if let Err(error) = self.run_phases().await {
             self.violations.push(Violation::new("run", error));
         }
+
         let operations = self.history.operations_with_in_flight();
         let registers = linearizable::check(&operations);
         self.violations.extend(registers.violations);
         self.violations.extend(stale_leader::check(&operations));
+
         let mut monitor = self.monitor.lock();
         self.violations.append(&mut monitor.violations);
+
         if self.trace {
             let relevant = self
                 .violations
@@ -235,6 +238,7 @@ impl Run {
                 .filter(|operation| relevant.contains(&operation.number));
             relevant.for_each(|operation| println!("{operation}"));
         }
+
         let count = |predicate: fn(&Outcome) -> bool| {
             operations
                 .iter()
@@ -252,12 +256,14 @@ impl Run {
             duration: now(),
             inconclusive: registers.inconclusive,
         };
+
         let run_trace = RunTrace {
             duration: report.duration,
             faults: self.injected_faults,
             leader_changes: std::mem::take(&mut monitor.leader_changes),
             operations,
         };
+
         let result = if self.violations.is_empty() {
             Ok(report)
         } else {
@@ -268,9 +274,11 @@ impl Run {
 
     async fn run_phases(&mut self) -> Result<(), HarnessError> {
         self.form_cluster().await?;
+
         let registers = RegisterPool::new(OPERATIONS_PER_KEY);
         self.spawn_clients(0..self.plan.clients, self.plan.max_pause, &registers);
         sim::spawn(monitor_nodes(self.cluster.clone(), self.monitor.clone()));
+
         let deadline = now() + self.plan.fault_phase;
         let initial_term = self.plan.faults.is_empty().then(|| self.newest_term());
         let mut upgrade_at = self.plan.mixed_versions.then(|| now() + self.plan.fault_phase / 2);
@@ -280,10 +288,12 @@ impl Run {
             }
             self.run_one_fault().await?;
         }
+
         if let Some(term) = initial_term {
             let violations = leader_stability::check("a run without faults", term, self.newest_term());
             self.violations.extend(violations);
         }
+
         if self.plan.max_pause > MAX_LIVENESS_PAUSE {
             // Slow clients would take too long to reach every node, which would overstate the recovery time.
             self.spawn_clients(
@@ -292,6 +302,7 @@ impl Run {
                 &registers,
             );
         }
+
         self.check_liveness().await?;
         self.check_final_state().await
     }
@@ -320,6 +331,7 @@ impl Run {
     async fn form_cluster(&self) -> Result<(), HarnessError> {
         let members = self.plan.nodes + self.plan.learners;
         self.cluster.net.set_wan_latency(self.plan.wan_latency);
+
         for id in 1..=members {
             self.cluster.net.set_datacenter(id, id.max(self.plan.near_nodes));
             if self.plan.mixed_versions && id == self.plan.nodes {
@@ -329,6 +341,7 @@ impl Run {
             }
             self.cluster.start(id).await?;
         }
+
         self.cluster
             .bootstrap(1)
             .await
@@ -336,10 +349,12 @@ impl Run {
         for id in 2..=members {
             faults::finish_joining(&self.cluster, id, id <= self.plan.nodes).await;
         }
+
         if !self.plan.mixed_versions {
             let raised = self.cluster.raise_feature_level(1, 2).await;
             raised.map_err(|error| harness_error!("failed to raise the feature level: {error}"))?;
         }
+
         Ok(())
     }
 
@@ -382,14 +397,17 @@ impl Run {
             }
             return Ok(());
         };
+
         let term = self.newest_term();
         let started = now();
         let expect_stable_leader = fault.preserves_leader() && self.cluster.leaders().len() == 1;
         if self.trace {
             println!("{:8.3} s: {} (term {term})", now().as_secs_f64(), fault.name());
         }
+
         faults::inject(fault, &self.cluster, &mut self.rng, &mut self.next_id).await;
         sleep(Duration::from_millis(100 + self.rng.below(2_500))).await;
+
         if expect_stable_leader {
             let violations = leader_stability::check(&fault.name(), term, self.newest_term());
             self.violations.extend(violations);
@@ -399,12 +417,15 @@ impl Run {
                 self.round_trip(),
             ));
         }
+
         faults::heal(&self.cluster).await?;
         self.injected_faults.push((started, now(), fault));
         sleep(Duration::from_millis(500 + self.rng.below(1_500))).await;
+
         let gap = self.gap_since(started);
         let longest = self.gaps.entry(fault).or_default();
         *longest = gap.max(*longest);
+
         Ok(())
     }
 
@@ -427,14 +448,17 @@ impl Run {
     /// Clears all faults, and checks that every node serves requests and that writes succeed in time.
     async fn check_liveness(&mut self) -> Result<(), HarnessError> {
         faults::heal(&self.cluster).await?;
+
         let healed_at = now();
         let mut recovery_times: BTreeMap<u64, Duration> = BTreeMap::new();
         let mut first_write = None;
         let nodes = self.cluster.ids();
+
         while (recovery_times.len() < nodes.len() || first_write.is_none())
             && now() < healed_at + recovery_time::MAX_RECOVERY_TIME * 3
         {
             sleep(Duration::from_millis(20)).await;
+
             let operations = self.history.operations();
             let recent = operations
                 .iter()
@@ -446,6 +470,7 @@ impl Run {
                 if is_write && first_write.is_none() {
                     first_write = Some(operation.completed - healed_at);
                 }
+
                 let served = is_write || matches!(operation.outcome, Outcome::Read(_));
                 let node = nodes.iter().find(|id| operation.node == format!("node {id}"));
                 if let Some(node) = node
@@ -455,6 +480,7 @@ impl Run {
                 }
             }
         }
+
         let nodes = nodes
             .iter()
             .map(|id| (format!("node {id}"), recovery_times.get(id).copied()));
@@ -471,12 +497,14 @@ impl Run {
             .and_then(|id| self.cluster.status(id))
             .map(|status| status.members);
         let members = members.ok_or("no leader at the end of the run")?;
+
         let operations = self.history.operations();
         let last_revision = operations.iter().filter_map(|operation| match operation.outcome {
             Outcome::Written { revision } => Some(revision),
             _ => None,
         });
         let last_revision = last_revision.max().unwrap_or(0);
+
         let deadline = now() + CONVERGENCE_TIMEOUT;
         let is_lagging = |cluster: &SimCluster, id: u64| {
             cluster
@@ -491,6 +519,7 @@ impl Run {
             }
             sleep(Duration::from_millis(20)).await;
         }
+
         let applied: Vec<AppliedWrites> = members
             .iter()
             .filter_map(|id| applied_writes(&self.cluster, *id))
@@ -499,6 +528,7 @@ impl Run {
         self.violations.extend(acknowledged::check(&operations, &applied));
         self.violations.extend(applied_once::check(&applied));
         self.violations.extend(no_false_failure::check(&operations, &applied));
+
         Ok(())
     }
 }
@@ -520,12 +550,14 @@ async fn monitor_nodes(cluster: SimCluster, monitor: Arc<Mutex<MonitorState>>) {
             let node = format!("node {id}");
             let mut monitor = monitor.lock();
             let monitor = &mut *monitor;
+
             if status.is_leader {
                 if status.term > monitor.leaders.latest_term() {
                     monitor.leader_changes.push((now(), id));
                 }
                 monitor.violations.extend(monitor.leaders.observe(status.term, id));
             }
+
             let hash = u128::from_be_bytes(status.state_hash);
             monitor
                 .violations
@@ -536,10 +568,12 @@ async fn monitor_nodes(cluster: SimCluster, monitor: Arc<Mutex<MonitorState>>) {
                 .violations
                 .extend(no_crash::check(&node, status.fatal.as_deref()));
             monitor.violations.truncate(20);
+
             if status.snapshot > 0 {
                 monitor.snapshots.insert(id, status.snapshot);
             }
         }
+
         sleep(MONITOR_INTERVAL).await;
     }
 }

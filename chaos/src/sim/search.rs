@@ -117,6 +117,7 @@ pub fn search(config: &SearchConfig) -> SearchResult {
     let next = AtomicU64::new(config.first_seed);
     let results = Mutex::new(SearchResult::default());
     let lock = || results.lock();
+
     std::thread::scope(|scope| {
         for _ in 0..config.threads.max(1) {
             scope.spawn(|| {
@@ -126,13 +127,16 @@ pub fn search(config: &SearchConfig) -> SearchResult {
                     if seed >= config.first_seed + config.seeds || lock().failures.len() >= config.max_failures {
                         return;
                     }
+
                     let (result, trace) = run(&(config.plan)(seed));
                     let passed = result.as_ref().is_ok_and(|report| report.inconclusive.is_empty());
+
                     let mut results = lock();
                     if !passed || config.seeds == 1 {
                         results.traces.insert(seed, trace);
                     }
                     results.add(seed, result);
+
                     if config.progress && results.seeds.is_multiple_of(50) {
                         let seeds = results.seeds;
                         let failed = results.failures.len();
@@ -143,10 +147,12 @@ pub fn search(config: &SearchConfig) -> SearchResult {
             });
         }
     });
+
     let mut results = results.into_inner();
     results.elapsed = started.elapsed();
     results.failures.sort_by_key(|(seed, _)| *seed);
     results.inconclusive.sort_by_key(|(seed, _)| *seed);
+
     results
 }
 

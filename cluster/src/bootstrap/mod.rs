@@ -79,9 +79,11 @@ pub async fn discover(options: &DiscoverOptions, on_wait: impl Fn(&str)) -> Resu
             "the list of peers must contain this node's peer address, {address}"
         )));
     }
+
     let mut peers = options.peers.clone();
     peers.sort_by_cached_key(ToString::to_string);
     peers.dedup();
+
     let ballot = load_ballot(&options.vote_file)?;
     let disk = ballot.disk;
     let node = Arc::new(EmptyNode {
@@ -93,9 +95,11 @@ pub async fn discover(options: &DiscoverOptions, on_wait: impl Fn(&str)) -> Resu
         ballot: ballot.into(),
         vote_file: options.vote_file.clone(),
     });
+
     let (_no_members, table) = watch::channel(Arc::default());
     let credentials = TlsCredentials::of_empty_node(&options.key);
     let listener = listen(options.peer_listen, &credentials, table, node.clone()).await?;
+
     let ask = |peer: PeerAddress, request: RequestV1| async move {
         let time_limit = match request {
             RequestV1::Admit { .. } => ADMIT_TIMEOUT,
@@ -104,6 +108,7 @@ pub async fn discover(options: &DiscoverOptions, on_wait: impl Fn(&str)) -> Resu
         let reply = bootstrap_request(&peer, &options.key, request.encode(), time_limit).await?;
         ReplyV1::decode(&reply).map_err(|error| format!("{peer}: {error}"))
     };
+
     let mut last_reason = String::new();
     loop {
         match node.applicant.decide(disk, ask).await {
@@ -118,6 +123,7 @@ pub async fn discover(options: &DiscoverOptions, on_wait: impl Fn(&str)) -> Resu
             }
             Err(_) => {}
         }
+
         tokio::time::sleep(RETRY_DELAY).await;
     }
 }

@@ -109,6 +109,7 @@ impl Applicant {
             address: self.address.clone(),
         };
         let replies = join_all(others.iter().map(|peer| ask((*peer).clone(), query.clone()))).await;
+
         let mut members = Vec::new();
         let mut clusters = BTreeSet::new();
         let mut voters = Vec::new();
@@ -130,9 +131,11 @@ impl Applicant {
                 other => problems.push(describe(peer, other)),
             }
         }
+
         if clusters.len() > 1 {
             return Err("the peers belong to different clusters; correct the list of peers".to_owned());
         }
+
         if !members.is_empty() {
             let mut refusals = Vec::new();
             for (peer, former) in members {
@@ -146,21 +149,25 @@ impl Applicant {
                 refusals.join("; ")
             ));
         }
+
         if !problems.is_empty() {
             let problems = problems.join("; ");
             return Err(format!(
                 "no member answers, and a new cluster needs all peers: {problems}"
             ));
         }
+
         if let Some(first) = self.peers.first().filter(|first| **first != self.address) {
             return Err(format!("all peers are empty, and {first} is to create the cluster"));
         }
+
         for (peer, voter) in voters {
             match ask(peer.clone(), RequestV1::Vote { voter, founder: disk }).await {
                 Ok(ReplyV1::Voted) => {}
                 other => return Err(format!("cannot create a cluster: {}", describe(peer, other))),
             }
         }
+
         Ok(Decision::Init)
     }
 }

@@ -86,6 +86,7 @@ impl World {
         if !self.reaches(from, to) || (self.is_lossy && self.random.below(10) == 0) {
             return None;
         }
+
         let applicant = self.applicant(to);
         let slot = self.machines[from].slot;
         match (self.machines[to].stage, self.machines[to].cluster, request) {
@@ -164,6 +165,7 @@ async fn run_node(world: Rc<RefCell<World>>, machine: usize) {
     let world = &*world;
     let applicant = world.borrow().applicant(machine);
     let disk = world.borrow().machines[machine].ballot.disk;
+
     let ask = |peer: PeerAddress, request: RequestV1| async move {
         pause(world).await;
         let reply = world.borrow_mut().deliver(machine, &peer, &request);
@@ -175,12 +177,14 @@ async fn run_node(world: Rc<RefCell<World>>, machine: usize) {
         }
         Ok(reply)
     };
+
     let decision = loop {
         if let Ok(decision) = applicant.decide(disk, ask).await {
             break decision;
         }
         pause(world).await;
     };
+
     world.borrow_mut().machines[machine].stage = Stage::Creating;
     pause(world).await;
     world.borrow_mut().create(machine, decision);

@@ -195,6 +195,7 @@ pub(crate) fn sign_csr(
             limits::MAX_CSR_BYTES
         )));
     }
+
     let csr = CertificateSigningRequestParams::from_der(&CertificateSigningRequestDer::from(csr))
         .map_err(|e| rcgen_error("parse the certificate signing request", e))?;
     let name = dns_name(cluster, node);
@@ -205,6 +206,7 @@ pub(crate) fn sign_csr(
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     params.use_authority_key_identifier_extension = true;
+
     let issuer = Issuer::from_ca_cert_der(&ca.certificate, &ca.key_pair)
         .map_err(|e| rcgen_error("read the CA certificate", e))?;
     let certificate = params

@@ -255,6 +255,7 @@ fn parse_identity(
     if lines.next() != Some(IDENTITY_HEADER) {
         return Err(IdentityFileError::UnknownFormat);
     }
+
     let mut field = |name: &str| {
         let line = lines
             .next()
@@ -267,6 +268,7 @@ fn parse_identity(
                 line: line.to_owned(),
             })
     };
+
     let cluster = field("cluster")?.parse()?;
     let node = NodeId(field("node")?.parse().map_err(IdentityFileError::NodeId)?);
     let name = field("name")?;
@@ -315,6 +317,7 @@ pub(super) mod tests {
         let ca = CertificateAuthority::generate(cluster).unwrap();
         let key = NodeKey::generate().unwrap();
         let certificate = sign_csr(&ca, cluster, NodeId(3), &key.create_csr().unwrap()).unwrap();
+
         let identity = Identity {
             cluster,
             node: NodeId(3),
@@ -329,10 +332,12 @@ pub(super) mod tests {
             certificate,
             ca_certificate: ca.certificate().clone(),
         };
+
         let data_key = Zeroizing::new([5; 32]);
         let ca_key = ca.to_pkcs8();
         let secrets = SecretsV1::new(&key.to_pkcs8(), Some(&ca_key), Some((1, &data_key)));
         identity.create(dir, &secrets, None, None).unwrap();
+
         identity
     }
 

@@ -239,8 +239,10 @@ fn read(dir: &Path, passphrase: Option<&Passphrase>) -> Result<(SecretsV1, Optio
     let path = dir.join(SECRET_FILE);
     let context = format!("failed to read key file {}", path.display());
     let to_error = |reason: &dyn Explain| NodeError::new(Message::caused(&context, reason));
+
     let bytes = read_bounded(&path, limits::MAX_SECRET_FILE_BYTES).map_err(|e| to_error(&e.to_string()))?;
     let bytes = Zeroizing::new(bytes);
+
     let (format, body) = bytes
         .strip_prefix(MAGIC)
         .and_then(<[u8]>::split_first)
@@ -252,6 +254,7 @@ fn read(dir: &Path, passphrase: Option<&Passphrase>) -> Result<(SecretsV1, Optio
         );
         return Err(to_error(&reason));
     }
+
     let (body, checksum) = body
         .split_last_chunk::<4>()
         .ok_or_else(|| to_error(&"the file is truncated"))?;
@@ -261,10 +264,12 @@ fn read(dir: &Path, passphrase: Option<&Passphrase>) -> Result<(SecretsV1, Optio
             "restore the file from a backup or rejoin the cluster",
         )));
     }
+
     let decode = |body: &[u8]| postcard::from_bytes(body).map_err(|e| to_error(&e.to_string()));
     if *format == PLAINTEXT {
         return Ok((decode(body)?, None));
     }
+
     let passphrase = passphrase.ok_or_else(|| {
         to_error(&Message::hinted(
             "the file is sealed and no passphrase was given",

@@ -125,6 +125,7 @@ impl<R: Read> Decryptor<R> {
             Some([version]) => return Err(BackupError::UnknownFormat(*version)),
             _ => return Err(BackupError::NotBackup),
         }
+
         let mut sealed = [0; SEALED_KEY_BYTES];
         let mut checksum = [0; 4];
         input.read_exact(&mut sealed)?;
@@ -132,10 +133,12 @@ impl<R: Read> Decryptor<R> {
         if crc32c::crc32c(&sealed).to_be_bytes() != checksum {
             return Err(BackupError::Damaged);
         }
+
         let (_, key) = SealingKey::decrypt(passphrase, &sealed).map_err(|error| match error {
             SealError::WrongPassphrase => BackupError::WrongPassphrase,
             _ => BackupError::Damaged,
         })?;
+
         Ok(Self {
             input,
             key: ChunkKey::new(&key)?,

@@ -68,10 +68,12 @@ impl JoinToken {
     /// Parses a token, ignoring surrounding whitespace. Errors never include the input.
     pub(crate) fn parse(text: &str) -> Result<Self, NodeError> {
         let invalid = |reason: &dyn Explain| NodeError::new(Message::caused("not a join token", reason));
+
         let text = text.trim();
         if text.len() > limits::MAX_TOKEN_CHARS {
             return Err(invalid(&"the text is too long"));
         }
+
         let encoded = text
             .strip_prefix(PREFIX)
             .ok_or_else(|| invalid(&"missing prefix \"argosy-join-\""))?;
@@ -81,12 +83,14 @@ impl JoinToken {
                 "copy the complete token again",
             ))
         })?;
+
         let (body, checksum) = bytes.split_last_chunk::<4>().ok_or_else(|| {
             invalid(&Message::hinted(
                 "the text is truncated",
                 "copy the complete token again",
             ))
         })?;
+
         if body.first().is_some_and(|version| *version != VERSION) {
             return Err(invalid(&Message::hinted(
                 "unsupported version from a newer release",
@@ -99,6 +103,7 @@ impl JoinToken {
                 "copy the complete token again",
             )));
         }
+
         Self::read(&mut Reader(&body[1..]))
             .ok_or_else(|| invalid(&Message::hinted("malformed contents", "create a new token")))
     }

@@ -37,6 +37,7 @@ impl<M: StateMachine> Node<M> {
             let request = MembershipRequestV1::SetAddress(self.id, self.identity.peer_address.clone());
             return self.change_membership(request).await;
         }
+
         let peers: Vec<NodeId> = self.peers.borrow().keys().copied().collect();
         let mut errors = Vec::new();
         for peer in &peers {
@@ -52,9 +53,11 @@ impl<M: StateMachine> Node<M> {
                 errors.push(error.to_string());
             }
         }
+
         if errors.len() == peers.len() {
             return Err(NodeError::new(errors.join("; ")));
         }
+
         Ok(())
     }
 
@@ -123,12 +126,14 @@ impl<M: StateMachine> Node<M> {
         let Some(old) = metrics.members.get(&node) else {
             return MembershipReplyV1::Failed("it is not a member".into());
         };
+
         if old.peer_address == address {
             return MembershipReplyV1::Done;
         }
         if metrics.voters != metrics.settled_voters {
             return MembershipReplyV1::Failed("a change of the voters is in progress".into());
         }
+
         let record = NodeRecord {
             peer_address: address.clone(),
             ..old.clone()
@@ -136,6 +141,7 @@ impl<M: StateMachine> Node<M> {
         if let Err(error) = self.core.replace_record(node, record).await {
             return MembershipReplyV1::Failed(Message::new(error.to_string()));
         }
+
         tracing::info!(%node, from = %old.peer_address, to = %address, "changed the address of a member");
         MembershipReplyV1::Done
     }

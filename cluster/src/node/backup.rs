@@ -195,7 +195,9 @@ impl<M: StateMachine> Cluster<M> {
         let node: &Arc<Node<M>> = self.node();
         let slot = timeout(limits::BACKUP_STALL_TIMEOUT, node.backup_slots.clone().acquire_owned()).await;
         let slot = slot.ok().and_then(Result::ok).ok_or(BackupError::Busy)?;
+
         let state = node.core.freeze().await.map_err(io::Error::other)?;
+
         // Keys are read after the state, so that they include every key that the state needs.
         let metrics = node.core.metrics();
         let has_diverged = metrics.repairing || matches!(metrics.verdict, StateVerdict::Minority(_));
@@ -206,6 +208,7 @@ impl<M: StateMachine> Cluster<M> {
         } else {
             None
         };
+
         let manifest = ManifestV1 {
             keys: keys.ok_or(BackupError::Unsynchronized)?,
             summary: BackupSummary {
@@ -216,17 +219,20 @@ impl<M: StateMachine> Cluster<M> {
                 created_ms: now_ms,
             },
         };
+
         let (sender, chunks) = mpsc::channel(limits::MAX_QUEUED_BACKUP_CHUNKS);
         let output = ChunkSender {
             chunks: sender,
             runtime: Handle::current(),
             deadline: Instant::now() + limits::BACKUP_TIMEOUT,
         };
+
         let summary = manifest.summary.clone();
         let writer = tokio::task::spawn_blocking(move || {
             let _slot = slot;
             write(output, &passphrase, &manifest, &state)
         });
+
         Ok(Backup {
             summary,
             chunks,

@@ -56,16 +56,19 @@ impl<M: StateMachine> Node<M> {
         if let Some(hint) = search.hint.take().filter(|hint| Some(*hint) != search.avoid) {
             return Ok(hint);
         }
+
         let started = Instant::now();
         let mut last_probe: Option<Instant> = None;
         loop {
             if let Some(reason) = self.core.fatal().reason() {
                 return Err(NoLeaderError::Failed(reason.to_string()));
             }
+
             let metrics = self.core.status();
             if metrics.role == Role::Stopped {
                 return Err(NoLeaderError::Stopped);
             }
+
             // If contact with the leader was lost, ping it first like every other voter. Connecting to a partitioned
             // leader would take much longer to fail.
             let in_contact = metrics.quorum || metrics.role == Role::Leader;
@@ -75,6 +78,7 @@ impl<M: StateMachine> Node<M> {
             {
                 return Ok(leader);
             }
+
             if metrics.voters.is_empty() {
                 // The node has just started, or has joined and not yet received the membership.
                 if started.elapsed() >= limits::UNKNOWN_CLUSTER_TIMEOUT {
@@ -93,6 +97,7 @@ impl<M: StateMachine> Node<M> {
                     return Ok(leader);
                 }
             }
+
             if Instant::now() >= deadline {
                 return Err(NoLeaderError::Timeout);
             }
@@ -128,6 +133,7 @@ impl<M: StateMachine> Node<M> {
         let majority = voters.len() / 2 + 1;
         let mut reachable = BTreeSet::from_iter(voters.contains(&self.id).then_some(self.id));
         let mut reported_leaders = BTreeSet::from_iter(self.core.metrics().leader);
+
         let mut pings: FuturesUnordered<_> = voters
             .iter()
             .filter(|voter| **voter != self.id)
@@ -143,12 +149,14 @@ impl<M: StateMachine> Node<M> {
                 return Ok(Some(*leader));
             }
         }
+
         if reachable.len() < majority {
             return Err(NoLeaderError::NoQuorum {
                 reachable: reachable.len(),
                 voters: voters.len(),
             });
         }
+
         Ok(None)
     }
 

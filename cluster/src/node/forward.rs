@@ -52,15 +52,18 @@ impl<M: StateMachine> Node<M> {
         if command.len() > MAX_COMMAND_BYTES {
             return Err(ProposeError::TooLarge { bytes: command.len() });
         }
+
         let deadline = Instant::now() + timeout.min(RETRY_TIMEOUT);
         let unknown = |reason: String| ProposeError::OutcomeUnknown { request, reason };
         let mut command = AppCommand::new(request, command);
         command.body_hash = body_hash.unwrap_or(command.body_hash);
         let envelope = Envelope::App(command);
+
         let result = self.submit(envelope, deadline).await.map_err(|error| match error {
             SubmitError::Unavailable(reason) => ProposeError::Unavailable { reason },
             SubmitError::Unknown(reason) => unknown(reason),
         })?;
+
         match result {
             ApplyResult::App { revision, outcome } => {
                 let outcome = M::decode_outcome(&outcome.0)
@@ -88,6 +91,7 @@ impl<M: StateMachine> Node<M> {
         let mut search = LeaderSearch::default();
         // Once an attempt may have been appended, the outcome stays unknown even if later attempts are rejected.
         let mut uncertain: Option<String> = None;
+
         loop {
             let attempt = match self.find_leader(&mut search, deadline).await {
                 Ok(leader) => {
@@ -97,6 +101,7 @@ impl<M: StateMachine> Node<M> {
                 Err(error) if uncertain.is_none() => return Err(SubmitError::Unavailable(error.to_string())),
                 Err(error) => Attempt::NotSent(error.to_string()),
             };
+
             let reason = match attempt {
                 Attempt::Replied(ForwardReplyV1::Applied(result)) => {
                     return ApplyResult::decode(&result.0).map_err(|e| SubmitError::Unknown(e.to_string()));
@@ -123,6 +128,7 @@ impl<M: StateMachine> Node<M> {
                 }
                 Attempt::NotSent(reason) => reason,
             };
+
             if Instant::now() >= deadline {
                 return Err(match uncertain {
                     Some(first) => SubmitError::Unknown(first),

@@ -131,6 +131,7 @@ impl<M: StateMachine> BatchSender<M> {
             message,
             limits::FORWARD_TIMEOUT,
         );
+
         let unknown = |reason: String| Attempt::Replied(ForwardReplyV1::Unknown(reason));
         match call.await.map(|response| ForwardRepliesV1::decode(&response)) {
             Ok(Ok(replies)) if replies.0.len() == batch.len() => {

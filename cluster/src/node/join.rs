@@ -40,10 +40,12 @@ impl<M: StateMachine> Node<M> {
                 limits::MAX_TOKEN_TTL.as_secs() / 86_400
             )));
         }
+
         // The token must pin the newest CA.
         let confirmed = self.linearize(limits::TOKEN_ISSUE_TIMEOUT).await;
         confirmed.map_err(|error| NodeError::new(format!("failed to issue a join token: {error}")))?;
         self.adopt_ca().await?;
+
         let mut addresses = vec![self.identity.peer_address.clone()];
         addresses.extend(self.peers.borrow().values().map(|peer| peer.address.clone()));
         let token = JoinToken {
@@ -53,6 +55,7 @@ impl<M: StateMachine> Node<M> {
             secret: Zeroizing::new(random()?),
             addresses,
         };
+
         let command = ClusterCommand::IssueJoinToken {
             token: token.id,
             secret_hash: token_secret_hash(&token.secret),
@@ -75,6 +78,7 @@ impl<M: StateMachine> Node<M> {
         check_node_name(&request.name).map_err(|e| StatusError::new(REJECTED, e))?;
         check_peer_address(&request.peer_address).map_err(|e| StatusError::new(REJECTED, e))?;
         self.check_token(&request).await?;
+
         // Joins are rare, so each node handles only one at a time.
         let Ok(_guard) = self.admission_slot.try_acquire() else {
             return Err(StatusError::new(
@@ -82,12 +86,14 @@ impl<M: StateMachine> Node<M> {
                 Message::hinted("another node is joining", "try again shortly"),
             ));
         };
+
         let deadline = Instant::now() + limits::MEMBERSHIP_TIMEOUT;
         let mut search = LeaderSearch::default();
         loop {
             let leader = self.find_leader(&mut search, deadline).await;
             let leader = leader.map_err(|reason| StatusError::new(503, reason.to_string()))?;
             search.avoid = Some(leader);
+
             let rejection = if leader == self.id {
                 match self.admit_as_leader(&request).await {
                     Ok(reply) => return Ok(reply.encode()),
@@ -105,6 +111,7 @@ impl<M: StateMachine> Node<M> {
                     Err(error) => StatusError::new(503, error.to_string()),
                 }
             };
+
             if rejection.status == REJECTED || rejection.status == 400 || Instant::now() >= deadline {
                 return Err(rejection);
             }
@@ -168,6 +175,7 @@ impl<M: StateMachine> Node<M> {
     /// Redeems the token, allocates a node ID, signs the certificate and adds the node as a learner.
     async fn add_member(self: &Arc<Self>, request: &JoinRequestV1) -> Result<JoinReplyV1, StatusError> {
         let _guard = self.membership_lock.lock().await;
+
         let metrics = self.core.metrics();
         if metrics.leader != Some(self.id) {
             return Err(StatusError::new(NOT_LEADER, "this node is not the leader"));
@@ -178,8 +186,10 @@ impl<M: StateMachine> Node<M> {
                 format!("the cluster already has {} members", metrics.members.len()),
             ));
         }
+
         let ca = self.adopt_ca().await.and_then(|()| self.authority());
         let ca = ca.map_err(|e| StatusError::new(503, e))?;
+
         let command = AdmitNode {
             token: request.token,
             secret_hash: token_secret_hash(&request.secret),
@@ -188,16 +198,19 @@ impl<M: StateMachine> Node<M> {
             peer_address: request.peer_address.to_string(),
             request_hash: sha256(&request.csr.0),
         };
+
         // Only a request with a known token may cause a write to the log.
         if !self.knows_token(request) {
             return Err(unknown_token_error());
         }
+
         let node = match self.core.propose_cluster(ClusterCommand::AdmitNode(command)).await {
             Ok(ApplyResult::Admitted { node }) => NodeId(node),
             Ok(ApplyResult::Rejected(reason)) => return Err(StatusError::new(REJECTED, reason)),
             Ok(other) => return Err(StatusError::new(500, format!("unexpected result {other:?}"))),
             Err(error) => return Err(map_core_error(error)),
         };
+
         let certificate = sign_csr(&ca, self.identity.cluster, node, &request.csr.0)
             .map_err(|e| StatusError::new(REJECTED, e.to_string()))?;
         let record = NodeRecord {
@@ -206,11 +219,13 @@ impl<M: StateMachine> Node<M> {
             fingerprint: fingerprint(&certificate),
             next_fingerprint: None,
         };
+
         if request.learner {
             self.set_permanent_learner(node, true).await.map_err(map_core_error)?;
         }
         self.core.add_learner(node, record).await.map_err(map_core_error)?;
         self.refresh_peers();
+
         tracing::info!(%node, name = request.name, address = %request.peer_address, "node admitted");
         Ok(JoinReplyV1 {
             node,
@@ -242,10 +257,12 @@ pub(super) async fn join(options: &JoinOptions) -> Result<NodeId, NodeError> {
     check_empty(&options.dir)?;
     check_node_name(&options.name)?;
     check_peer_address(&options.peer_address)?;
+
     let key = NodeKey::generate()?;
     let passphrase = options.passphrase.clone();
     // Do everything that can fail locally before contacting the cluster.
     let seal = super::keys::run_blocking(move || passphrase.as_ref().map(SealingKey::new).transpose()).await?;
+
     let request = JoinRequestV1 {
         token: token.id,
         secret: *token.secret,
@@ -255,6 +272,7 @@ pub(super) async fn join(options: &JoinOptions) -> Result<NodeId, NodeError> {
         csr: Blob(key.create_csr()?.into()),
     };
     let reply = request_join(&token, &request).await?;
+
     let to_error = |reason: &str| NodeError::new(format!("invalid response to the join request: {reason}"));
     let certificate = CertificateDer::from(reply.certificate.0.to_vec());
     let ca_certificate = CertificateDer::from(reply.ca_certificate.0.to_vec());
@@ -264,6 +282,7 @@ pub(super) async fn join(options: &JoinOptions) -> Result<NodeId, NodeError> {
     if node_of_certificate(&certificate).map_err(|e| to_error(&e.to_string()))? != (token.cluster, reply.node) {
         return Err(to_error("the certificate was issued for a different node"));
     }
+
     let identity = Identity {
         cluster: token.cluster,
         node: reply.node,
@@ -273,9 +292,11 @@ pub(super) async fn join(options: &JoinOptions) -> Result<NodeId, NodeError> {
         certificate,
         ca_certificate,
     };
+
     let dir = options.dir.clone();
     let secrets = SecretsV1::new(&key.to_pkcs8(), None, None);
     super::keys::run_blocking(move || identity.create(&dir, &secrets, seal.as_ref(), None)).await?;
+
     Ok(reply.node)
 }
 
@@ -302,6 +323,7 @@ async fn request_join(token: &JoinToken, request: &JoinRequestV1) -> Result<Join
             }
         }
     }
+
     Err(NodeError::new(Message::hinted(
         format!(
             "none of the token's {} addresses accepted the join request (last error: {last_error})",

@@ -64,6 +64,7 @@ impl<M: StateMachine> Node<M> {
             needs_ca_key: self.key_store.ca_key().is_none(),
         };
         let request = request.encode();
+
         let peers: Vec<NodeId> = self
             .peers
             .borrow()
@@ -77,6 +78,7 @@ impl<M: StateMachine> Node<M> {
             removed: false,
             last_error: "no other members are known".into(),
         };
+
         let mut requests: FuturesUnordered<_> = peers
             .into_iter()
             .map(|node| {
@@ -116,6 +118,7 @@ impl<M: StateMachine> Node<M> {
                 }
             }
         }
+
         report
     }
 
@@ -139,11 +142,13 @@ impl<M: StateMachine> Node<M> {
     /// distributed.
     pub(super) fn handle_keys_request(&self, from: NodeId, body: &Bytes) -> Result<Bytes, StatusError> {
         let request = KeysRequestV1::decode(body).map_err(|e| StatusError::new(400, e.to_string()))?;
+
         // The active key may have been generated because the requester was removed, and the peer table lags slightly
         // behind the membership. Check the membership here, after reading the key ID.
         let newest = self.core.cluster_rows().data_key_id();
         let metrics = self.core.metrics();
         let is_member = metrics.members.contains_key(&from);
+
         let ring = self.key_store.ring();
         let missing_ids = ring
             .ids()
@@ -232,6 +237,7 @@ impl<M: StateMachine> Node<M> {
         let offer = KeyOfferV1 { id, key: *key }.encode();
         let key_store = self.key_store.clone();
         run_blocking(move || key_store.add_data_key(id, &key)).await?;
+
         let mut stored = usize::from(holders.contains(&self.id));
         let majority = holders.len() / 2 + 1;
         let mut offered: FuturesUnordered<_> = holders
@@ -250,9 +256,11 @@ impl<M: StateMachine> Node<M> {
                 }
             }
         }
+
         if stored >= majority {
             return Ok(id);
         }
+
         if id_is_free {
             *self.pending_key() = Some((id, holders.to_vec()));
         }
@@ -300,6 +308,7 @@ pub(super) async fn run_blocking<T: Send + 'static>(
 pub(super) async fn key_pull_loop<M: StateMachine>(node: Arc<Node<M>>) {
     let mut logged = false;
     let mut rejected_since: Option<Instant> = None;
+
     loop {
         let lacking = node.lacks_keys();
         // This includes a leader that has lost its quorum.
@@ -313,6 +322,7 @@ pub(super) async fn key_pull_loop<M: StateMachine>(node: Arc<Node<M>>) {
                 logged = true;
                 tracing::info!(last_error = report.last_error, "cluster keys are missing; retrying");
             }
+
             let rejected = superseded || report.indicates_removal(node.core.metrics().quorum);
             let since = rejected.then(|| *rejected_since.get_or_insert_with(Instant::now));
             rejected_since = since;
@@ -331,6 +341,7 @@ pub(super) async fn key_pull_loop<M: StateMachine>(node: Arc<Node<M>>) {
         } else {
             rejected_since = None;
         }
+
         tokio::time::sleep(limits::RECONCILE_INTERVAL).await;
     }
 }

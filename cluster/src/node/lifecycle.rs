@@ -178,6 +178,7 @@ impl<M: StateMachine> RunningNode<M> {
     /// Builds the node and spawns its tasks. Runs on the Raft runtime.
     async fn assemble(options: StartOptions, app: AppDispatcher) -> Result<(Arc<Node<M>>, PeerListener), NodeError> {
         Identity::load(&options.dir)?;
+
         let dir = options.dir.clone();
         let passphrase = options.passphrase.clone();
         let key_store = keys::run_blocking(move || KeyStore::open(&dir, passphrase.as_ref())).await?;
@@ -185,12 +186,14 @@ impl<M: StateMachine> RunningNode<M> {
             tracing::warn!("a passphrase was given, but node.key is not sealed; run `argosy node key seal` to seal it");
         }
         let key_store = Arc::new(key_store);
+
         // Opening the key store may have updated the certificates.
         let mut identity = Identity::load(&options.dir)?;
         if let Some(address) = &options.peer_address {
             check_peer_address(address)?;
             identity.peer_address = address.clone();
         }
+
         let credentials = TlsCredentials::new(
             identity.cluster,
             identity.certificate.clone(),
@@ -202,11 +205,13 @@ impl<M: StateMachine> RunningNode<M> {
         let client = Arc::new(Client::new(&credentials, table.clone())?);
         let leads_with_quorum = Arc::new(AtomicBool::new(false));
         let fatal = FatalLatch::default();
+
         let dir = options.dir.clone();
         let store_fatal = fatal.clone();
         let storage = keys::run_blocking(move || store::open(&dir, on_disk::<M>, &store_fatal)).await?;
         let log_stats = storage.log.stats();
         let disk_reserve = storage.reserve;
+
         let config = CoreConfig {
             node: identity.node,
             heartbeat: options.heartbeat,
@@ -218,6 +223,7 @@ impl<M: StateMachine> RunningNode<M> {
         let transport = RaftTransport::new(client.clone(), leads_with_quorum.clone());
         let core = NodeCore::<M>::start(config, transport, storage.log, storage.state, fatal).await;
         let core = core.map_err(|e| NodeError::new(format!("failed to start Raft: {e}")))?;
+
         let node = Arc::new(Node {
             id: identity.node,
             credentials: credentials.clone(),
@@ -254,9 +260,11 @@ impl<M: StateMachine> RunningNode<M> {
             identity,
         });
         node.refresh_peers();
+
         let rpc_server = Arc::new(RpcServer(node.clone()));
         let listener = listen(options.peer_listen, &credentials, table, rpc_server).await?;
         node.bootstrap_if_needed(&options.dir).await?;
+
         node.spawn_critical("revision publisher", relay_revisions(node.clone()));
         node.spawn_critical("peer table refresh", peer_refresh_loop(node.clone()));
         node.spawn_critical("epoch check", super::recovery::epoch_check_loop(node.clone()));
@@ -267,6 +275,7 @@ impl<M: StateMachine> RunningNode<M> {
         if options.peer_address.is_some() {
             node.spawn_critical("address announcement", super::address::announcement_loop(node.clone()));
         }
+
         tracing::info!(
             node = %node.id,
             cluster = %node.identity.cluster,
@@ -358,6 +367,7 @@ impl<M: StateMachine> Node<M> {
     pub(super) fn refresh_peers(&self) {
         // Lock first, so that the later of two concurrent refreshes sees the newer membership.
         let mut learned_peers = self.learned_peers.lock();
+
         let metrics = self.core.metrics();
         let mut table: PeerTable = metrics
             .members
@@ -366,6 +376,7 @@ impl<M: StateMachine> Node<M> {
             .collect();
         let is_member = table.contains_key(&self.id);
         let rows = self.core.cluster_rows();
+
         if !is_member {
             let was_admitted = rows.node_name(self.id.0).is_some() || rows.was_removed(self.id);
             // The membership does not include this node yet, so use the members from the join response.
@@ -376,6 +387,7 @@ impl<M: StateMachine> Node<M> {
                 }
             }
         }
+
         if is_member && metrics.quorum {
             learned_peers.clear();
         }
@@ -385,12 +397,14 @@ impl<M: StateMachine> Node<M> {
                 table.entry(id).or_insert(peer);
             }
         }
+
         let announced = self.announced.lock().clone();
         if let Some((id, address)) = announced
             && let Some(peer) = table.get_mut(&id)
         {
             peer.address = address;
         }
+
         table.remove(&self.id);
         self.peers.send_if_modified(|current| {
             let changed = **current != table;
@@ -399,6 +413,7 @@ impl<M: StateMachine> Node<M> {
             }
             changed
         });
+
         let is_confirmed_leader = metrics.role == Role::Leader && metrics.quorum;
         self.leads_with_quorum.store(is_confirmed_leader, Ordering::Relaxed);
         if is_confirmed_leader {
@@ -489,6 +504,7 @@ async fn disk_monitor_loop<M: StateMachine>(node: Arc<Node<M>>, reserve: Arc<Dis
             }
             task_reserve.check_space()
         });
+
         match task.await {
             Ok(Ok(low)) => node.core.set_low_space(low),
             Ok(Err(error)) => tracing::warn!(%error, "failed to check the free disk space"),
@@ -498,6 +514,7 @@ async fn disk_monitor_loop<M: StateMachine>(node: Arc<Node<M>>, reserve: Arc<Dis
                 Err(_) => tracing::debug!("the runtime is shutting down"),
             },
         }
+
         checks += 1;
         tokio::time::sleep(limits::DISK_CHECK_INTERVAL).await;
     }

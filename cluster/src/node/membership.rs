@@ -76,6 +76,7 @@ impl<M: StateMachine> Node<M> {
             MembershipRequestV1::Transfer(None) => "transfer leadership".to_owned(),
         };
         let to_error = |reason: Message| NodeError::new(Message::caused(format!("cannot {action}"), &reason));
+
         let deadline = Instant::now() + limits::MEMBERSHIP_TIMEOUT;
         let mut search = LeaderSearch::default();
         loop {
@@ -84,6 +85,7 @@ impl<M: StateMachine> Node<M> {
                 .await
                 .map_err(|e| to_error(Message::new(e.to_string())))?;
             search.avoid = Some(leader);
+
             let reply = if leader == self.id {
                 self.change_membership_as_leader(request.clone()).await
             } else {
@@ -110,11 +112,13 @@ impl<M: StateMachine> Node<M> {
                     }
                 }
             };
+
             match reply {
                 MembershipReplyV1::Done => return Ok(()),
                 MembershipReplyV1::Failed(reason) => return Err(to_error(reason)),
                 MembershipReplyV1::NotLeader(hint) => search.hint = hint,
             }
+
             if Instant::now() >= deadline {
                 return Err(to_error("timed out waiting for a leader".into()));
             }
@@ -163,6 +167,7 @@ impl<M: StateMachine> Node<M> {
         if metrics.role != Role::Leader {
             return MembershipReplyV1::NotLeader(metrics.leader);
         }
+
         match request {
             MembershipRequestV1::Transfer(to) => {
                 if let Some(to) = to.filter(|to| *to != self.id)
@@ -299,6 +304,7 @@ impl<M: StateMachine> Node<M> {
         if metrics.voters.len() < 2 {
             return MembershipReplyV1::Failed("there is no other voter".into());
         }
+
         let to = match to {
             None => self.choose_successor(metrics).await,
             explicit => explicit,
@@ -306,6 +312,7 @@ impl<M: StateMachine> Node<M> {
         if let Err(error) = self.core.transfer_leadership(to).await {
             return MembershipReplyV1::Failed(Message::new(error.to_string()));
         }
+
         let deadline = Instant::now() + self.max_election_timeout * 4;
         while Instant::now() < deadline {
             let current = self.core.metrics();
@@ -314,6 +321,7 @@ impl<M: StateMachine> Node<M> {
             }
             tokio::time::sleep(limits::LEADER_POLL_INTERVAL).await;
         }
+
         MembershipReplyV1::Failed(
             "timed out waiting for the other voter to take over; this node is still the leader".into(),
         )
@@ -353,10 +361,12 @@ impl<M: StateMachine> Node<M> {
         if !metrics.members.contains_key(&node) && !has_name {
             return Err(RemoveNodeError::NotMember(node));
         }
+
         let remaining: Vec<NodeId> = metrics.voters.iter().copied().filter(|voter| *voter != node).collect();
         if remaining.is_empty() {
             return Err(RemoveNodeError::OnlyVoter(node));
         }
+
         let reachable = self.count_reachable(&remaining).await;
         if reachable < remaining.len() / 2 + 1 {
             return Err(RemoveNodeError::WouldLoseQuorum {
@@ -364,6 +374,7 @@ impl<M: StateMachine> Node<M> {
                 voters: remaining.len(),
             });
         }
+
         let key_id = self.distribute_new_key(&remaining, limits::KEYS_TIMEOUT).await?;
         self.core.remove(node).await?;
         self.refresh_peers();
@@ -406,9 +417,11 @@ impl<M: StateMachine> Node<M> {
             *self.orphans.lock() = OrphanTracker::default();
             return Ok(());
         }
+
         let Ok(_guard) = self.membership_lock.try_lock() else {
             return Ok(());
         };
+
         // Read the metrics again, because a change may have completed before the lock was acquired.
         let metrics = self.core.metrics();
         if metrics.applied_term != metrics.term {
@@ -419,6 +432,7 @@ impl<M: StateMachine> Node<M> {
             // No change is running, so an earlier leader stopped between the two steps of a joint consensus change.
             return self.core.finish_joint_consensus().await;
         }
+
         if self.app.is_drained()
             && let Some(successor) = self.choose_successor(&metrics).await
             && self.transfer_leadership(Some(successor), &metrics).await == MembershipReplyV1::Done
@@ -426,6 +440,7 @@ impl<M: StateMachine> Node<M> {
             tracing::info!(%successor, "transferred leadership because this node is drained");
             return Ok(());
         }
+
         self.remove_expired_orphan(&metrics, Instant::now()).await;
         for node in metrics.members.keys().filter(|node| !metrics.voters.contains(node)) {
             if !self.core.cluster_rows().is_permanent_learner(*node) && self.is_promotable(*node, &metrics).await {
@@ -433,9 +448,11 @@ impl<M: StateMachine> Node<M> {
                 tracing::info!(%node, "promoted learner to voter");
             }
         }
+
         if metrics.feature_level < M::MAX_FEATURE_LEVEL && metrics.feature_level > 0 {
             self.raise_feature_level(&metrics).await?;
         }
+
         Ok(())
     }
 

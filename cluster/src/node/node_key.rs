@@ -47,6 +47,7 @@ impl<M: StateMachine> Cluster<M> {
             })?;
             KeyChangeV1::decode(&reply).map_err(|e| NodeError::new(e.to_string()))?
         };
+
         let request = MembershipRequestV1::ChangeKey(last_step.clone());
         // This step closes the connections that use the old key, which may include the one that it is sent on.
         if node.change_membership(request.clone()).await.is_err() {
@@ -57,6 +58,7 @@ impl<M: StateMachine> Cluster<M> {
                 ))
             })?;
         }
+
         Ok(last_step.to.0)
     }
 }
@@ -71,8 +73,10 @@ impl<M: StateMachine> Node<M> {
 
     async fn announce_and_install_key(self: Arc<Self>) -> Result<KeyChangeV1, NodeError> {
         let unchanged = |reason: String| NodeError::new(format!("{reason}; the node keeps its key"));
+
         let slot = self.key_rotation_slot.try_acquire();
         let _slot = slot.map_err(|_| NodeError::new("the key of this node is already being rotated"))?;
+
         let unreachable = self.members_that_fail(serve::PING, Bytes::new()).await;
         if !unreachable.is_empty() {
             return Err(unchanged(format!(
@@ -81,14 +85,17 @@ impl<M: StateMachine> Node<M> {
                 unreachable.join(", ")
             )));
         }
+
         self.authority()?;
         let metrics = self.core.metrics();
         if metrics.leader == Some(self.id) && metrics.voters.len() > 1 {
             // A leader would reject changes while all its connections are being replaced.
             self.change_membership(MembershipRequestV1::Transfer(None)).await?;
         }
+
         let confirmed = self.linearize(limits::ROTATION_STEP_TIMEOUT).await;
         confirmed.map_err(|error| unchanged(error.to_string()))?;
+
         let key = NodeKey::generate()?;
         let old = self.credentials.fingerprint();
         let new = key.fingerprint();
@@ -98,16 +105,19 @@ impl<M: StateMachine> Node<M> {
             from: recorded.ok_or_else(|| unchanged("the node is not a member".into()))?,
             to: (old, Some(new)),
         };
+
         let announced = self
             .change_membership(MembershipRequestV1::ChangeKey(announcement))
             .await;
         announced.map_err(|error| unchanged(error.to_string()))?;
+
         let node = self.clone();
         run_blocking(move || {
             let _guard = node.credentials_lock.lock();
             node.install_credentials(&key, &node.authority()?)
         })
         .await?;
+
         tracing::info!(fingerprint = hex::encode(new), "switched to a new node key");
         Ok(self.last_step(old, new))
     }
@@ -146,6 +156,7 @@ impl<M: StateMachine> Node<M> {
         let Some(record) = record.filter(|record| [change.from, change.to].contains(&fingerprints(record))) else {
             return MembershipReplyV1::Failed("the node was removed or has another key by now".into());
         };
+
         let record = NodeRecord {
             fingerprint: change.to.0,
             next_fingerprint: change.to.1,
@@ -155,12 +166,14 @@ impl<M: StateMachine> Node<M> {
             Ok(index) => index,
             Err(error) => return MembershipReplyV1::Failed(Message::new(error.to_string())),
         };
+
         let deadline = Instant::now() + limits::ROTATION_STEP_TIMEOUT;
         loop {
             let current = self.core.metrics();
             let is_stored = |id: &NodeId| *id == self.id || current.replicated.get(id).is_some_and(|at| *at >= index);
             let missing = current.members.iter().filter(|(id, _)| !is_stored(id));
             let missing: Vec<&str> = missing.map(|(_, record)| record.name.as_str()).collect();
+
             if missing.is_empty() && current.last_log >= index {
                 return MembershipReplyV1::Done;
             }

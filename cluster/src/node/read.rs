@@ -57,6 +57,7 @@ impl<M: StateMachine> Node<M> {
                     reason: error.to_string(),
                 })?;
             search.avoid = Some(leader);
+
             let reason = match self.read_index(leader, deadline).await {
                 Ok(ReadReplyV1::Index(index)) => return Ok(index),
                 Ok(ReadReplyV1::NotLeader(hint)) => {
@@ -66,6 +67,7 @@ impl<M: StateMachine> Node<M> {
                 Ok(ReadReplyV1::Unavailable(reason)) => return Err(ReadError { reason }),
                 Err(reason) => reason.to_string(),
             };
+
             if Instant::now() >= deadline {
                 return Err(ReadError { reason });
             }
@@ -134,6 +136,7 @@ impl<M: StateMachine> Node<M> {
     pub(super) fn status(&self) -> ClusterStatus {
         let metrics = self.core.metrics();
         let (log_fsyncs, log_fsync_seconds) = self.log_fsyncs();
+
         let quorum = match metrics.role {
             Role::Leader => metrics.quorum,
             Role::Stopped => false,
@@ -141,6 +144,7 @@ impl<M: StateMachine> Node<M> {
         };
         // Raft remembers a leader until another one is elected, which never happens without a quorum.
         let has_leader = quorum || self.leader_contact.age() < self.max_election_timeout;
+
         let peers = metrics
             .members
             .keys()
@@ -157,6 +161,7 @@ impl<M: StateMachine> Node<M> {
             };
             (*id, member)
         });
+
         ClusterStatus {
             cluster: self.identity.cluster.to_string(),
             node: self.id,

@@ -132,6 +132,7 @@ impl<M: StateMachine> StoppedNode<M> {
         if members.is_empty() || ClusterKeys::of(&self.identity, &self.key_store).is_none() {
             return Err(RecoverError::Unsynchronized);
         }
+
         members.remove(&own);
         let table: PeerTable = members.iter().map(|(id, record)| (*id, to_peer(record))).collect();
         let (_sender, table) = watch::channel(Arc::new(table));
@@ -142,8 +143,10 @@ impl<M: StateMachine> StoppedNode<M> {
             self.key_store.node_key(),
         )?;
         let client = Client::new(&credentials, table)?;
+
         let query = |id: &NodeId| client.call(*id, Lane::Peer, serve::POSITION, Bytes::new(), limits::SURVIVOR_TIMEOUT);
         let responses = join_all(members.keys().map(query)).await;
+
         let mut reachable = BTreeSet::from([own]);
         let mut positions = Vec::new();
         for ((id, record), response) in members.into_iter().zip(responses) {
@@ -161,11 +164,13 @@ impl<M: StateMachine> StoppedNode<M> {
                 Ok(Err(_)) | Err(_) => {}
             }
         }
+
         let mut names: Vec<_> = positions.iter().map(|(name, _)| name.clone()).collect();
         if self.state.is_quorum(&reachable) || positions.iter().any(|(_, position)| position.quorum) {
             names.insert(0, self.identity.name.clone());
             return Err(RecoverError::QuorumReachable(names));
         }
+
         let logs = positions.into_iter().map(|(name, position)| (position.last_log, name));
         check_newest(self.state.last_log(), logs).map(|()| names)
     }

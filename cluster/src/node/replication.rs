@@ -48,6 +48,7 @@ pub(super) fn send_appends(
         message.put_slice(&append);
         message.freeze()
     });
+
     // The append stream applies the backoff for a recently unreachable member, so wait for its first item before
     // connecting.
     let connect = async move {
@@ -60,6 +61,7 @@ pub(super) fn send_appends(
             .await;
         Some(connected.map_err(raft_error))
     };
+
     let replies = futures_util::stream::once(connect).flat_map(move |connected| match connected {
         None => futures_util::stream::empty().boxed(),
         Some(Err(error)) => futures_util::stream::iter([Err(error)]).boxed(),
@@ -92,6 +94,7 @@ fn read_replies(messages: IncomingMessages, in_flight: InFlight) -> ReplyStream 
             return Some((Err(CallError::Broken(reason)), None));
         }
     };
+
     unfold(Some((messages, in_flight)), next).boxed()
 }
 

@@ -195,6 +195,7 @@ impl<M: StateMachine> Node<M> {
         if let Some(route) = path.strip_prefix(APP_PREFIX) {
             return self.app.call(from, route, body).await;
         }
+
         match path {
             SUCCESSOR if self.stopping.load(Ordering::Relaxed) => {
                 Err(StatusError::new(503, "this node is also stopping"))
@@ -287,6 +288,7 @@ impl<M: StateMachine> Node<M> {
                 .call(node, Lane::Peer, &format!("{APP_PREFIX}{route}"), request, max_wait)
                 .await
         };
+
         response.map_err(|error| match error {
             CallError::Rejected {
                 status: NOT_A_MEMBER | REMOVED | SUPERSEDED,

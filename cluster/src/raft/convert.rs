@@ -86,10 +86,12 @@ pub fn membership_from_wire(stored: &MembershipV1) -> Result<Membership, CodecEr
     if stored.voters.is_empty() && stored.nodes.is_empty() {
         return Ok(Membership::default());
     }
+
     let invalid = |reason: String| CodecError {
         item: "membership",
         reason,
     };
+
     let mut nodes = std::collections::BTreeMap::new();
     for (id, node) in &stored.nodes {
         let peer_address = node
@@ -106,6 +108,7 @@ pub fn membership_from_wire(stored: &MembershipV1) -> Result<Membership, CodecEr
             },
         );
     }
+
     Membership::new(stored.voters.clone(), nodes).map_err(|error| invalid(error.to_string()))
 }
 

@@ -91,6 +91,7 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
     {
         let stopped = |reason: String| CoreError::Stopped { reason };
         let raft_config = setup::raft_config(&config).map_err(|error| stopped(error.to_string()))?;
+
         let machine = Machine::<M>::new(
             state.recovered,
             state.applied.clone(),
@@ -99,6 +100,7 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
         )
         .map_err(|error| stopped(error.to_string()))?;
         let published = machine.published();
+
         let peer_transport = Box::new(transport.clone());
         let links = Arc::<Mutex<PeerLinks>>::default();
         let network = Network::<RT, T>::new(transport, links.clone());
@@ -120,9 +122,11 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
                 peer_transport,
             }),
         };
+
         drop(TypeConfig::<RT>::spawn(core.clone().watch_for_failure()));
         drop(TypeConfig::<RT>::spawn(core.clone().run_state_checks()));
         drop(TypeConfig::<RT>::spawn(core.clone().run_timers()));
+
         Ok(core)
     }
 
@@ -172,12 +176,14 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
                 });
             }
         }
+
         let command = ClusterCommand::Bootstrap {
             name: record.name,
             node,
             feature_level,
             data_key_id,
         };
+
         let deadline = TypeConfig::<RT>::now() + BOOTSTRAP_TIMEOUT;
         loop {
             match self.propose_cluster(command.clone()).await {
@@ -330,10 +336,12 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
         let invalid_message = |error: crate::CodecError| CoreError::Message {
             reason: error.to_string(),
         };
+
         #[cfg(feature = "injected-bugs")]
         if let Some(response) = self.injected_response(rpc, &body) {
             return response;
         }
+
         match rpc {
             Rpc::Append => {
                 self.check_format("append", &body)?;
@@ -341,6 +349,7 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
                 for entry in &request.entries {
                     self.check_format("log entry", &entry.envelope.0)?;
                 }
+
                 let request = convert::append_from_wire(request).map_err(invalid_message)?;
                 let reply = convert::append_reply_to_wire(&raft.append_entries(request).await.map_err(stopped_error)?);
                 if injected_bugs::is_active(Bug::StaleLeaderAcks)
@@ -348,6 +357,7 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
                 {
                     return Err(CoreError::Message { reason: String::new() });
                 }
+
                 if !matches!(reply, crate::envelope::wire::AppendReplyV1::HigherVote(_)) {
                     self.record_leader_contact();
                 }
@@ -418,6 +428,7 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
     /// A corrupt snapshot is rejected. A snapshot in a newer format stops this node.
     pub async fn receive_snapshot(&self, head: Bytes, data: SnapshotData) -> Result<Bytes, CoreError> {
         self.check_format("snapshot header", &head)?;
+
         if RepairHeaderV1::matches_kind(&head) {
             let core = self.clone();
             let repair_data = data;
@@ -425,8 +436,10 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
             repair.await?;
             return Ok(RepairReplyV1::Sent.encode());
         }
+
         let invalid_message = |reason: String| CoreError::Message { reason };
         let header = SnapshotHeaderV1::decode(&head).map_err(|error| invalid_message(error.to_string()))?;
+
         let reader = SnapshotReader::new(data.clone());
         let verified = match &data {
             // Verify on a blocking thread so that reading a large file does not delay heartbeats.
@@ -437,6 +450,7 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
             std::io::ErrorKind::Unsupported => self.raise_incompatible(&error),
             _ => invalid_message(error.to_string()),
         })?;
+
         let snapshot = to_raft_snapshot(&state, data).map_err(|error| invalid_message(error.to_string()))?;
         let raft = self.inner.raft.clone();
         let vote = convert::vote_from_wire(&header.vote);
@@ -445,6 +459,7 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
         let reply = reply.map_err(|error| CoreError::Stopped {
             reason: error.to_string(),
         })?;
+
         self.record_leader_contact();
         let vote = convert::vote_to_wire(&reply.vote);
         Ok(SnapshotReplyV1 { vote }.encode())

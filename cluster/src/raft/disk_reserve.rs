@@ -96,12 +96,14 @@ impl DiskReserve {
     /// low. Blocks briefly.
     pub fn check_space(&self) -> io::Result<bool> {
         self.preallocate();
+
         let free = (self.free)(&self.log)?;
         let mut reserved = self.reserve.exists();
         if !reserved && !self.state().unsupported && free >= LOG_RESERVE_BYTES + SPACE_RECOVERED_BYTES {
             // Do not hold the state lock here. The append path takes it and must not wait for this fsync.
             reserved = self.create_reserve()?;
         }
+
         let mut state = self.state();
         let was_low = state.low;
         let threshold = if was_low {
@@ -110,6 +112,7 @@ impl DiskReserve {
             SPACE_LOW_BYTES
         };
         state.low = free < threshold || !(reserved || state.unsupported) || (was_low && state.preallocated.is_none());
+
         if state.low && !was_low {
             tracing::error!(
                 folder = %self.log.display(),
@@ -120,6 +123,7 @@ impl DiskReserve {
         } else if was_low && !state.low {
             tracing::info!(free_mib = free >> 20, "the data directory has enough free space again");
         }
+
         Ok(state.low)
     }
 
@@ -136,9 +140,11 @@ impl DiskReserve {
                 newest = Some(name);
             }
         }
+
         let Some(newest) = newest.filter(|newest| state.preallocated.as_ref() != Some(newest)) else {
             return Ok(());
         };
+
         let file = OpenOptions::new().write(true).open(self.log.join(&newest))?;
         let reserve_blocks = || (self.allocate)(&file, FallocateFlags::KEEP_SIZE, LOG_PREALLOCATE_BYTES);
         let mut reserved = reserve_blocks();
@@ -152,6 +158,7 @@ impl DiskReserve {
             Err(Errno::OPNOTSUPP | Errno::NOSYS) => self.mark_unsupported(state),
             Err(error) => return Err(error.into()),
         }
+
         state.preallocated = Some(newest);
         Ok(())
     }

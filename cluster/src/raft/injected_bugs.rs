@@ -24,16 +24,20 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
     pub(super) fn injected_response(&self, rpc: Rpc, body: &Bytes) -> Option<Result<Bytes, CoreError>> {
         let drop_request = || Some(Err(CoreError::Message { reason: String::new() }));
         let is_vote_request = matches!(rpc, Rpc::Vote | Rpc::PreVote);
+
         if self.applied() <= MIN_APPLIED {
             return None;
         }
+
         if is_vote_request && injected_bugs::is_active(Bug::NeverVotesForOthers) {
             return drop_request();
         }
+
         if is_vote_request && injected_bugs::is_active(Bug::StopsOnElection) {
             self.fatal().raise("another node requested a vote".to_owned());
             return drop_request();
         }
+
         if is_vote_request && injected_bugs::is_active(Bug::VotesTwice) {
             let request = VoteRequestV1::decode(body).ok()?;
             let vote = request.vote;
@@ -45,6 +49,7 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
             };
             return Some(Ok(reply.encode()));
         }
+
         // Drop most appends from a newer leader, so that other candidates have time to be elected too.
         let has_newer_term = || AppendV1::decode(body).is_ok_and(|append| append.vote.term > self.metrics().term);
         if rpc == Rpc::Append && injected_bugs::is_active(Bug::VotesTwice) && has_newer_term() {
@@ -52,6 +57,7 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
                 .then(drop_request)
                 .flatten();
         }
+
         if rpc == Rpc::Append && injected_bugs::is_active_every(Bug::SpuriousElection, APPENDS_PER_ELECTION) {
             let raft = self.inner.raft.clone();
             // Skip the pre-vote, which is what prevents a correct node from disrupting the leader.
@@ -59,12 +65,14 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
                 drop(raft.trigger().elect(false).await);
             }));
         }
+
         let is_leader = || self.status().role == Role::Leader;
         if (is_vote_request || rpc == Rpc::Append) && injected_bugs::is_active(Bug::StaleLeaderAcks) && is_leader() {
             return (!injected_bugs::is_active_every(Bug::StaleLeaderAcks, 10))
                 .then(drop_request)
                 .flatten();
         }
+
         None
     }
 

@@ -79,6 +79,7 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
         };
         let configs = raft.committed_membership_config.membership().get_joint_config();
         let settled = configs.iter().take(1).flatten();
+
         Metrics {
             role,
             leader: raft.current_leader.map(NodeId),

@@ -343,6 +343,7 @@ impl<RT: AsyncRuntime, T: PeerTransport> RaftNetworkV2<TypeConfig<RT>> for Conne
         let head = SnapshotHeaderV1 {
             vote: convert::vote_to_wire(&vote),
         };
+
         let data = snapshot.snapshot;
         let transfer = self
             .transport
@@ -351,12 +352,14 @@ impl<RT: AsyncRuntime, T: PeerTransport> RaftNetworkV2<TypeConfig<RT>> for Conne
             openraft_rt::Select2::First(closed) => return Err(StreamingError::Closed(closed)),
             openraft_rt::Select2::Second(response) => response,
         };
+
         if let Err(CallError::Broken(reason)) = &response {
             if !std::mem::replace(&mut self.snapshot_failure_logged, true) {
                 tracing::warn!(node = %self.peer.id, %reason, "failed to send a snapshot; retrying until it is accepted");
             }
             check_for_corruption::<RT>(data).await;
         }
+
         let response = response.map_err(rpc_error)?;
         let reply = SnapshotReplyV1::decode(&response).map_err(|error| NetworkError::new(&error))?;
         Ok(SnapshotResponse::new(convert::vote_from_wire(&reply.vote)))

@@ -59,11 +59,13 @@ where
         permits: Semaphore::new(MAX_APPENDS_IN_FLIGHT),
     });
     let (cancel_on_drop, cancelled) = oneshot::channel();
+
     let next = move |(mut input, shared): (S, Arc<Shared>)| async move {
         shared.permits.acquire().await.ok()?.forget();
         let mut request = input.next().await?;
         let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
         let mut previous = request.prev_log_id;
+
         let omitted = request.entries.partition_point(|entry| entry.log_id.index < applied);
         if let Some(entry) = request.entries.drain(..omitted).next_back() {
             // The member checks this ID as usual, so a wrong `applied` is safe. A conflict then says nothing about the
@@ -71,9 +73,11 @@ where
             request.prev_log_id = Some(entry.log_id);
             previous = None;
         }
+
         shared.ranges().push_back((previous, last));
         Some((convert::append_to_wire(&request).encode(), (input, shared)))
     };
+
     let appends = futures_util::stream::unfold((input, shared.clone()), next).take_until(cancelled);
     let in_flight = InFlightAppends {
         shared,
@@ -107,17 +111,20 @@ fn decode_reply<RT: AsyncRuntime>(
     bool,
 ) {
     let protocol_error = |reason: &str| RPCError::Network(NetworkError::new(&CallError::Broken(reason.to_owned())));
+
     let reply = match reply.map(|reply| AppendReplyV1::decode(&reply)) {
         Err(error) => return (Err(rpc_error(error)), false),
         Ok(Err(error)) => return (Err(RPCError::Network(NetworkError::new(&error))), false),
         Ok(Ok(reply)) => reply,
     };
+
     let Some((previous, last)) = range else {
         return (
             Err(protocol_error("received a reply without a matching request")),
             false,
         );
     };
+
     match (reply, previous) {
         (AppendReplyV1::Success, _) => (Ok(Ok(last)), true),
         (AppendReplyV1::Partial(upto), _) => {

@@ -100,14 +100,17 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
         let weak = Arc::downgrade(&self.inner);
         let config = self.inner.config.clone();
         drop(self);
+
         let started = TypeConfig::<RT>::now();
         let mut next_election = started;
         loop {
             TypeConfig::<RT>::sleep(config.heartbeat).await;
+
             // Hold only a weak reference while sleeping, so that a stopped node releases its files immediately.
             let Some(inner) = weak.upgrade() else { return };
             let core = Self { inner };
             let status = core.status();
+
             let triggered = match (status.role, status.leader) {
                 (Role::Stopped, _) => return,
                 (Role::Leader, _) => core.inner.raft.trigger().heartbeat().await,
@@ -124,6 +127,7 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
                 }
                 _ => continue,
             };
+
             if triggered.is_err() {
                 return;
             }

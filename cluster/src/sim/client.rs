@@ -104,6 +104,7 @@ impl SimCluster {
     ) -> Result<Committed<M::Outcome>, ProposeError> {
         let command = AppCommand::new(request, Bytes::from(M::encode_command(command)));
         let envelope = Envelope::App(command).encode();
+
         let unavailable = |reason: String| ProposeError::Unavailable { reason };
         let unknown = |reason: String| {
             if injected_bugs::is_active(Bug::UnknownReportedAsFailed) {
@@ -112,6 +113,7 @@ impl SimCluster {
                 ProposeError::OutcomeUnknown { request, reason }
             }
         };
+
         let result = self
             .run_on_leader(via, timeout, |leader| leader.propose(envelope))
             .await;
@@ -119,6 +121,7 @@ impl SimCluster {
             RequestError::NotSent(reason) => unavailable(reason),
             RequestError::Broken(reason) => unknown(reason),
         })?;
+
         match response {
             Ok(ApplyResult::App { revision, outcome }) => match M::decode_outcome(&outcome.0) {
                 Ok(outcome) => Ok(Committed { revision, outcome }),

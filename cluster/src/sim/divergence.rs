@@ -69,6 +69,7 @@ fn diverged_follower_is_quarantined_and_repaired_under_load() {
             write_many(&sim, 0..20).await;
             corrupt(&sim, 3, 4, 999).await;
             let diverged = sim.core(3).unwrap();
+
             let writer = async {
                 // Write more than one snapshot interval so that the log is purged during the repair.
                 for operation in 20..120 {
@@ -78,10 +79,12 @@ fn diverged_follower_is_quarantined_and_repaired_under_load() {
             };
             let watcher = wait_until("node 3 quarantines its state", || quarantined_count(&sim, 3) == 1);
             futures_util::future::join(writer, watcher).await;
+
             wait_until("node 3 is repaired", || is_repaired(&diverged)).await;
             write_many(&sim, 120..130).await;
             assert_converged(&sim).await;
             assert_eq!(NODES.map(|id| quarantined_count(&sim, id)), [0, 0, 1]);
+
             // The repaired state is also on disk.
             sim.crash(3, true);
             write_many(&sim, 130..140).await;
@@ -97,6 +100,7 @@ fn diverged_leader_rejects_writes_steps_down_and_is_repaired() {
     for seed in SEEDS {
         scenario_with_seed(seed, |sim| async move {
             write_many(&sim, 0..20).await;
+
             let id = sim.leader().unwrap();
             let diverged = sim.core(id).unwrap();
             corrupt(&sim, id, 4, 999).await;
@@ -104,6 +108,7 @@ fn diverged_leader_rejects_writes_steps_down_and_is_repaired() {
                 diverged.metrics().verdict != StateVerdict::Agreed
             })
             .await;
+
             let rejected = write_once(&diverged, 500).await;
             assert!(
                 matches!(
@@ -112,8 +117,10 @@ fn diverged_leader_rejects_writes_steps_down_and_is_repaired() {
                 ),
                 "{rejected:?}"
             );
+
             wait_until("the former leader is repaired", || is_repaired(&diverged)).await;
             assert_ne!(sim.leader(), Some(id));
+
             write_many(&sim, 20..40).await;
             assert_converged(&sim).await;
             assert_eq!(quarantined_count(&sim, id), 1);
@@ -127,6 +134,7 @@ fn divergence_without_majority_stops_writes_and_wipes_nothing() {
         scenario_with_seed(seed, |sim| async move {
             write_many(&sim, 0..20).await;
             sleep(500).await;
+
             corrupt(&sim, 2, 4, 888).await;
             corrupt(&sim, 3, 4, 999).await;
             for id in NODES {
@@ -134,11 +142,13 @@ fn divergence_without_majority_stops_writes_and_wipes_nothing() {
                 let detected = || matches!(core.metrics().verdict, StateVerdict::NoMajority { .. });
                 wait_until("divergence is detected", detected).await;
             }
+
             let rejected = write_once(&wait_for_leader(&sim).await, 500).await;
             let Err(CoreError::Unavailable { reason }) = rejected else {
                 panic!("{rejected:?}")
             };
             assert!(reason.contains("nothing is wiped"), "{reason}");
+
             ScopedRuntime::sleep(Duration::from_secs(5)).await;
             for (id, expected) in [(1, 4), (2, 888), (3, 999)] {
                 let core = sim.core(id).unwrap();

@@ -193,6 +193,7 @@ impl LedgerSim {
             }
             ScopedRuntime::sleep(Duration::from_millis(20)).await;
         }
+
         let acknowledged = self.observed.lock().acknowledged.clone();
         let max_revision = acknowledged.values().map(|(revision, _)| *revision).max().unwrap_or(0);
         for id in NODES {
@@ -205,11 +206,13 @@ impl LedgerSim {
             check_ledger(id, &core, &acknowledged)?;
             check_history(id, &core)?;
         }
+
         let last = self.core(1)?.metrics();
         let observed = self.observed.lock();
         if let Some(violation) = observed.violations.first() {
             return Err(violation.clone().into());
         }
+
         Ok(RunReport {
             acknowledged: acknowledged.len() as u64,
             retried: observed.retried,
@@ -287,6 +290,7 @@ async fn run_client(client: u64, net: SimNetwork, observed: Arc<Mutex<Observatio
         let request = RequestId(((u128::from(client) << 64) | u128::from(number)).to_be_bytes());
         let command = AppCommand::new(request, Bytes::from(Ledger::encode_command(&operation)));
         let envelope = Envelope::App(command).encode();
+
         let mut attempts = 0;
         loop {
             attempts += 1;
@@ -295,6 +299,7 @@ async fn run_client(client: u64, net: SimNetwork, observed: Arc<Mutex<Observatio
                 target = 1 + rng.below(3);
                 continue;
             };
+
             match ScopedRuntime::timeout(ATTEMPT_TIMEOUT, core.propose(envelope.clone())).await {
                 Ok(Ok(ApplyResult::App { revision, outcome })) => {
                     let mut observed = observed.lock();
@@ -326,6 +331,7 @@ async fn monitor_invariants(net: SimNetwork, observed: Arc<Mutex<Observations>>)
             let metrics = core.metrics();
             let mut observed = observed.lock();
             let observed = &mut *observed;
+
             if metrics.role == Role::Leader {
                 let leader = *observed.leaders.entry(metrics.term).or_insert(id);
                 if leader != id {
@@ -335,12 +341,14 @@ async fn monitor_invariants(net: SimNetwork, observed: Arc<Mutex<Observations>>)
                     ));
                 }
             }
+
             let hash = *observed.hashes.entry(metrics.applied).or_insert(metrics.state_hash);
             if hash != metrics.state_hash {
                 observed
                     .violations
                     .push(format!("the state of node {id} diverged at index {}", metrics.applied));
             }
+
             observed.snapshots = observed.snapshots.max(metrics.snapshot);
             if let Some(reason) = core.fatal().reason() {
                 observed
@@ -348,6 +356,7 @@ async fn monitor_invariants(net: SimNetwork, observed: Arc<Mutex<Observations>>)
                     .push(format!("node {id} reported a fatal error: {reason}"));
             }
         }
+
         ScopedRuntime::sleep(Duration::from_millis(5)).await;
     }
 }

@@ -151,6 +151,7 @@ impl<F: Future> Future for ScopedTask<F> {
                 return Poll::Pending;
             }
         }
+
         let previous_scope = CURRENT_SCOPE.replace(Some(self.scope.clone()));
         let mut slot = self.cell.0.lock();
         let polled = catch_unwind(AssertUnwindSafe(|| match slot.as_mut() {
@@ -162,6 +163,7 @@ impl<F: Future> Future for ScopedTask<F> {
         }
         drop(slot);
         CURRENT_SCOPE.set(previous_scope);
+
         polled.unwrap_or_else(|panic| {
             let text = panic.downcast_ref::<String>().cloned();
             let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));

@@ -51,6 +51,7 @@ impl SledStore {
     ) -> io::Result<(Self, Option<RecoveredState>)> {
         let path = dir.join("state");
         let clean_marker = dir.join("state.clean");
+
         let clean = take_clean_marker(dir, &clean_marker)?;
         if clean {
             match catch_panic(|| Self::load(&path, &clean_marker, on_disk, &fatal)) {
@@ -64,6 +65,7 @@ impl SledStore {
         } else if path.exists() {
             tracing::info!("unclean shutdown detected; rebuilding the applied state from the snapshot and log");
         }
+
         quarantine::rotate_in(dir, &path)?;
         quarantine::free_space_for_rebuild(dir)?;
         let store = catch_panic(|| Self::create(&path, &clean_marker, on_disk, &fatal))?;
@@ -102,10 +104,12 @@ impl SledStore {
     ) -> io::Result<(Self, RecoveredState)> {
         let store = Self::create(path, clean_marker, on_disk, fatal)?;
         let invalid_data = |reason: &str| io::Error::new(io::ErrorKind::InvalidData, reason.to_owned());
+
         let mut head = None;
         let mut rows = Rows::new();
         let mut hash = 0_u128;
         let tree = store.buffer.tree();
+
         // Look up each record separately. A single iterator would leave the entire tree in sled's cache.
         let mut next = tree.first()?;
         while let Some((key, value)) = next {
@@ -115,17 +119,20 @@ impl SledStore {
                 head = Some(stored.map_err(|error| invalid_data(&error.to_string()))?);
                 continue;
             }
+
             packs::for_each_row(on_disk, &key, &value, |key, value| {
                 hash = hash.wrapping_add(row_hash(key, value));
                 rows.insert(Arc::from(key), in_memory_value(on_disk, key, value));
             })?;
             packs::trigger_eviction(&tree, &key, value.len())?;
         }
+
         let head: StateHeaderV1 =
             head.ok_or_else(|| invalid_data("the state header is missing or was written by an older release"))?;
         if head.rows != rows.len() as u64 || head.state_hash != hash.to_be_bytes() {
             return Err(invalid_data("the rows do not match the recorded state hash"));
         }
+
         store.drop_stale_trees()?;
         Ok((store, RecoveredState { head, rows }))
     }

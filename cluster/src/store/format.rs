@@ -31,9 +31,11 @@ pub fn write(out: &mut impl Write, state: &StateSnapshot) -> io::Result<()> {
         inner: out,
         context: Context::new(&SHA256),
     };
+
     out.write_all(MAGIC)?;
     out.write_all(&FORMAT_VERSION.to_be_bytes())?;
     write_block(&mut out, &state.head.encode())?;
+
     let mut pending = Vec::with_capacity(SNAPSHOT_BLOCK_BYTES);
     state.for_each_row(|key, value| {
         put_length_prefixed(&mut pending, key)?;
@@ -47,6 +49,7 @@ pub fn write(out: &mut impl Write, state: &StateSnapshot) -> io::Result<()> {
     if !pending.is_empty() {
         write_block(&mut out, &pending)?;
     }
+
     out.write_all(&0_u32.to_be_bytes())?;
     let HashingWriter { inner, context } = out;
     inner.write_all(context.finish().as_ref())
@@ -88,11 +91,13 @@ fn parse(input: impl Read, on_row: impl FnMut(&[u8], &[u8]) -> io::Result<()>) -
         inner: io::BufReader::with_capacity(SNAPSHOT_BLOCK_BYTES, input),
         context: Context::new(&SHA256),
     };
+
     let mut magic = [0; 8];
     input.read_exact(&mut magic)?;
     if &magic != MAGIC {
         return Err(corrupt("invalid magic number"));
     }
+
     let version = input.read_u32()?;
     if version != FORMAT_VERSION {
         // Distinguish a newer format from a corrupt version field. If only that field is damaged, the rest verifies
@@ -111,6 +116,7 @@ fn parse(input: impl Read, on_row: impl FnMut(&[u8], &[u8]) -> io::Result<()>) -
             },
         );
     }
+
     parse_blocks(input, on_row)
 }
 
@@ -126,6 +132,7 @@ fn parse_blocks<R: Read>(
         return Err(unsupported(&error.to_string()));
     }
     let head = StateHeaderV1::decode(&Bytes::from(head)).map_err(|error| corrupt(&error.to_string()))?;
+
     while let Some(block) = input.read_block()? {
         let mut rest = block.as_slice();
         while !rest.is_empty() {
@@ -134,12 +141,14 @@ fn parse_blocks<R: Read>(
             on_row(key, value)?;
         }
     }
+
     let HashingReader { mut inner, context } = input;
     let mut checksum = [0; 32];
     inner.read_exact(&mut checksum)?;
     if checksum != context.finish().as_ref() {
         return Err(corrupt("checksum mismatch"));
     }
+
     Ok(head)
 }
 

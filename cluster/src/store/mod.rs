@@ -42,13 +42,16 @@ pub fn open(dir: &Path, on_disk: OnDiskPredicate, fatal: &FatalLatch) -> Result<
     let open_error = |component: &str, error: &dyn std::fmt::Display| {
         NodeError::new(format!("failed to open the {component} in {}: {error}", dir.display()))
     };
+
     let reserve = Arc::new(DiskReserve::new(dir.join("log"), dir.join("reserve")));
     reserve.release_if_full().map_err(|error| open_error("log", &error))?;
+
     let snapshots = SnapshotDir::open(&dir.join("snapshots")).map_err(|error| open_error("snapshots", &error))?;
     let newest = snapshots
         .find_newest()
         .map_err(|error| open_error("newest snapshot", &error))?;
     let snapshot_index = newest.and_then(|head| head.last).map(|last| last.index);
+
     let opened = SledStore::open(dir, snapshot_index, on_disk, fatal.clone());
     let (applied, saved) = opened.map_err(|error| open_error("applied state", &error))?;
     let restored = match saved {
@@ -57,6 +60,7 @@ pub fn open(dir: &Path, on_disk: OnDiskPredicate, fatal: &FatalLatch) -> Result<
             .restore(&applied, on_disk)
             .map_err(|error| open_error("newest snapshot", &error))?,
     };
+
     let snapshot_dir = snapshots.clone();
     let log = DiskLog::open(&dir.join("log"), reserve.clone(), fatal.clone())
         .map_err(|error| match error {
@@ -71,6 +75,7 @@ pub fn open(dir: &Path, on_disk: OnDiskPredicate, fatal: &FatalLatch) -> Result<
         })?
         .with_retention(move || snapshot_dir.previous_snapshot_index());
     let recovered_index = restored.head.last.map(|id| id.index);
+
     let problem = if recovered_index < log.purged() {
         Some(format!(
             "starts after entry {}, but no intact snapshot or state covers the earlier entries (the newest \
@@ -87,6 +92,7 @@ pub fn open(dir: &Path, on_disk: OnDiskPredicate, fatal: &FatalLatch) -> Result<
     if let Some(problem) = problem {
         return Err(damaged_log_error(dir, &problem));
     }
+
     Ok(Storage {
         log,
         reserve,

@@ -93,12 +93,14 @@ pub(super) fn write<'a>(
             limit_unflushed(tree, size((key, value)))?;
             continue;
         }
+
         let pack = find_pack(tree, key)?;
         let next = tree.get_gt(pack_key(key))?;
         let in_same_pack = |(other, _): &Change<'_>| {
             let is_before_next = next.as_ref().is_none_or(|(next, _)| *pack_key(other) < **next);
             is_before_next && other.first() == key.first() && is_packed(on_disk, other)
         };
+
         let mut batch = vec![(key, value)];
         let mut bytes = PACK_BYTES + size((key, value));
         while batch.len() < APPLIED_BATCH_ROWS
@@ -108,9 +110,11 @@ pub(super) fn write<'a>(
             batch.push(change);
             bytes += size(change);
         }
+
         update_pack(tree, pack, &batch)?;
         limit_unflushed(tree, bytes)?;
     }
+
     Ok(())
 }
 
@@ -149,12 +153,14 @@ fn update_pack(tree: &Tree, existing: Option<(IVec, IVec)>, changes: &[Change<'_
         }
         None => None,
     };
+
     for (key, value) in changes {
         match value {
             Some(value) => rows.insert(key, value),
             None => rows.remove(key),
         };
     }
+
     // Use an atomic batch. A reader visits several tree nodes in sequence to find a pack, and could miss a row that
     // moves concurrently.
     let mut batch = sled::Batch::default();
@@ -166,6 +172,7 @@ fn update_pack(tree: &Tree, existing: Option<(IVec, IVec)>, changes: &[Change<'_
         batch.insert(key.as_slice(), pack.as_slice());
     }
     tree.apply_batch(batch)?;
+
     packs
         .iter()
         .try_for_each(|(key, pack)| trigger_eviction(tree, key, pack.len()))

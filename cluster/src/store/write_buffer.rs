@@ -91,6 +91,7 @@ impl WriteBuffer {
             reserve_space,
             fatal,
         });
+
         let writer = buffer.clone();
         std::thread::Builder::new()
             .name("argosy-applied".to_owned())
@@ -120,6 +121,7 @@ impl WriteBuffer {
         let failed = state.failure.is_some();
         let was_empty = state.layers.is_empty();
         let was_small = state.bytes < APPLIED_WRITE_BYTES;
+
         let layer = state.open_layer();
         let bytes_before = layer.bytes;
         let layer_changes = Arc::make_mut(&mut layer.changes);
@@ -131,10 +133,12 @@ impl WriteBuffer {
             layer_changes.insert(change.key, change.value);
         }
         state.bytes += state.layers.back().map_or(0, |layer| layer.bytes - bytes_before);
+
         // In all other cases the thread is waiting for its timer and should not be woken for every change.
         if was_empty || (was_small && state.bytes >= APPLIED_WRITE_BYTES) {
             self.work.notify_one();
         }
+
         if failed && state.bytes > MAX_APPLIED_PENDING_BYTES {
             self.fatal.raise(format!(
                 "failed to store the applied state: {}; the in-memory buffer is full. Check the disk and its \
@@ -142,6 +146,7 @@ impl WriteBuffer {
                 state.failure.as_deref().unwrap_or_default()
             ));
         }
+
         while state.bytes > MAX_APPLIED_PENDING_BYTES && state.failure.is_none() && state.phase == Phase::Running {
             self.written.wait(&mut state);
         }
@@ -269,6 +274,7 @@ impl WriteBuffer {
             if state.phase == Phase::Aborting || state.phase == Phase::Stopped {
                 return None;
             }
+
             if state.failure.is_some() {
                 if state.phase == Phase::Draining {
                     return None;
@@ -276,6 +282,7 @@ impl WriteBuffer {
                 self.work.wait(&mut state);
                 continue;
             }
+
             let draining = state.phase == Phase::Draining;
             let blocked = state.is_blocked_by_freeze();
             let large = state.bytes >= APPLIED_WRITE_BYTES;

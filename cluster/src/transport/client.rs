@@ -139,6 +139,7 @@ impl Client {
                 body.len()
             )));
         }
+
         let deadline = Instant::now() + time_limit;
         let result = self.send(peer, lane, path, full_body(body.clone()), deadline).await;
         match result {
@@ -273,12 +274,14 @@ impl Client {
             .map_err(timed_out)?;
         let peer = self.shared.peers.borrow().get(&node).cloned();
         let peer = peer.ok_or(ConnectError::NotMember(node))?;
+
         if let Some((connected_peer, sender)) = &guard.connection {
             if *connected_peer == peer && !sender.is_closed() {
                 return Ok(sender.clone());
             }
             guard.connection = None;
         }
+
         if let Some(failure) = guard
             .last_failure
             .as_ref()
@@ -290,6 +293,7 @@ impl Client {
                 source: failure.error.clone(),
             });
         }
+
         // Spawn the attempt so that it outlives the caller's deadline. Otherwise callers with short deadlines might
         // never get a connection.
         let connecting = connect_slot(
@@ -325,6 +329,7 @@ async fn connect_slot(
         connect_peer(&shared, (node, lane), &peer, address, &reachability)
     })
     .await;
+
     match attempt {
         Ok(sender) => {
             slot.last_failure = None;
@@ -334,6 +339,7 @@ async fn connect_slot(
         Err(error) => {
             reachability.record_failure();
             let error = Arc::new(error);
+
             let backoff = slot
                 .last_failure
                 .as_ref()
@@ -344,6 +350,7 @@ async fn connect_slot(
                 retry_at: Instant::now() + backoff,
                 backoff,
             });
+
             Err(ConnectError::Attempt {
                 node,
                 address: peer.address,
@@ -387,11 +394,13 @@ async fn connect_peer(
 ) -> Result<Sender, ConnectError> {
     let started = Instant::now();
     let tls = connect_tls(address, shared.tls.clone(), server_name(shared.cluster, node)?).await?;
+
     let chain = tls.get_ref().1.peer_certificates().unwrap_or_default();
     let (named, fingerprint) = tls::peer_identity(shared.cluster, chain)?;
     if named != node || !peer.has_key(fingerprint) {
         return Err(ConnectError::CertificateMismatch);
     }
+
     let keep_alive_timeout = match lane {
         Lane::Snapshot => limits::BUSY_KEEP_ALIVE_TIMEOUT,
         Lane::Consensus | Lane::Peer => {
@@ -401,10 +410,12 @@ async fn connect_peer(
         }
     };
     let (sender, connection) = handshake(tls, keep_alive_timeout).await?;
+
     let mut peers = shared.peers.clone();
     let peer = peer.clone();
     let reachability = reachability.clone();
     let generation = reachability.record_connected();
+
     shared.runtime.spawn(async move {
         let peer_changed = |table: &Arc<PeerTable>| {
             let current = table.get(&node);
@@ -418,6 +429,7 @@ async fn connect_peer(
         }
         reachability.record_closed(generation);
     });
+
     Ok(sender)
 }
 
@@ -484,6 +496,7 @@ async fn send_request(
         Ok(Err(error)) => return Err(CallError::NotSent(format!("the connection was closed: {error}"))),
         Ok(Ok(())) => {}
     }
+
     sender.try_send_request(request).await.map_err(|mut error| {
         let unsent = error.take_message().is_some();
         let reason = describe(&error.into_error());
@@ -543,10 +556,12 @@ pub(crate) async fn bootstrap_request(
     time_limit: Duration,
 ) -> Result<Bytes, String> {
     let failed = |error: &dyn std::fmt::Display| format!("{address}: {error}");
+
     let config = TlsCredentials::of_empty_node(key)
         .client_config()
         .map_err(|e| failed(&e))?;
     let name = ServerName::try_from(tls::BOOTSTRAP_NAME).map_err(|e| failed(&e))?;
+
     let attempt = |address: SocketAddr| {
         let tls = connect_tls(address, config.clone(), name.clone());
         async move {
@@ -557,6 +572,7 @@ pub(crate) async fn bootstrap_request(
             handshake(tls, limits::BUSY_KEEP_ALIVE_TIMEOUT).await
         }
     };
+
     let (sender, connection) = connect_any(address, attempt).await.map_err(|e| failed(&e))?;
     let connection_task = tokio::spawn(connection);
     let response = exchange(sender, "/bootstrap", full_body(body), Instant::now() + time_limit).await;

@@ -86,8 +86,10 @@ pub(crate) async fn listen(
         };
         NodeError::new(format!("failed to listen for other nodes on {address}: {e}{hint}"))
     };
+
     let listener = TcpListener::bind(address).await.map_err(bind_error)?;
     let address = listener.local_addr().map_err(bind_error)?;
+
     let server = Server {
         cluster: credentials.cluster,
         bootstrap_key: credentials.bootstrap_key.clone(),
@@ -98,6 +100,7 @@ pub(crate) async fn listen(
         handshake_limiter: HandshakeLimiter::default(),
         member_sources: Arc::default(),
     };
+
     let task = tokio::spawn(server.accept_loop(listener));
     Ok(PeerListener { address, task })
 }
@@ -147,6 +150,7 @@ impl Server {
                 },
                 Some(_) = connections.join_next() => continue,
             };
+
             match self
                 .handshake_limiter
                 .try_acquire(remote.ip(), self.is_member_address(remote))
@@ -178,6 +182,7 @@ impl Server {
             Ok(Err(error)) => return tracing::debug!(%remote, error = describe(&error), "TLS handshake failed"),
             Err(_) => return tracing::debug!(%remote, "TLS handshake timed out"),
         };
+
         let caller = match tls.get_ref().1.peer_certificates() {
             None => Caller::Anonymous(remote),
             Some(chain) if self.bootstrap_key.as_ref().is_some_and(|key| key.is_in(chain)) => Caller::Bootstrap(remote),
@@ -189,6 +194,7 @@ impl Server {
                 Err(error) => Caller::Rejected(StatusError::new(NOT_A_MEMBER, error.to_string())),
             },
         };
+
         match caller {
             Caller::Member(node, fingerprint) => {
                 let Ok(_permit) = self.member_connections.clone().try_acquire_owned() else {
@@ -196,6 +202,7 @@ impl Server {
                 };
                 drop(handshake_permit);
                 self.member_sources.lock().insert(node, remote.ip());
+
                 let mut peers = self.peers.clone();
                 let removed = async {
                     let is_removed = |table: &Arc<PeerTable>| check_member(table, node, fingerprint).is_err();
@@ -262,6 +269,7 @@ impl Server {
         if request.method() != Method::POST {
             return Err(StatusError::new(405, "only POST is allowed"));
         }
+
         let body = request.into_body();
         match caller {
             Caller::Rejected(rejection) => Err(rejection),
@@ -279,6 +287,7 @@ impl Server {
             Caller::Member(node, fingerprint) => {
                 let membership = check_member(&self.peers.borrow(), node, fingerprint);
                 membership.map_err(|error| self.rejection(node, error))?;
+
                 if path.starts_with("/stream/") {
                     let (head, rest) = IncomingUpload::open(body).await?;
                     self.service

@@ -64,10 +64,12 @@ impl IncomingUpload {
         if !self.pending.is_empty() {
             return Ok(Some(std::mem::take(&mut self.pending)));
         }
+
         loop {
             if self.body.is_end_stream() {
                 return Ok(None);
             }
+
             let frame = timeout(limits::STREAM_IDLE_TIMEOUT, self.body.frame())
                 .await
                 .map_err(|_| StatusError::new(408, "timed out waiting for stream data"))?;
@@ -79,6 +81,7 @@ impl IncomingUpload {
             if data.is_empty() {
                 continue;
             }
+
             self.bytes_left = self
                 .bytes_left
                 .checked_sub(data.len() as u64)

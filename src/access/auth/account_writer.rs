@@ -31,6 +31,7 @@ async fn propose_and_record(node: &NodeHandle, change: CredentialChange) -> Resu
     let protocol = change.protocol;
     let action = change.action;
     let subject = change.subject.clone();
+
     match propose_change(node, change).await {
         Ok(revision) => node.journal.record_for(
             id,
@@ -54,6 +55,7 @@ async fn propose_and_record(node: &NodeHandle, change: CredentialChange) -> Resu
                 protocol,
                 ..Requester::default()
             };
+
             let reason = error.to_string();
             node.journal.record(match error {
                 AccountWriteError::Unknown(_) => Event::ChangeOutcomeUnknown { requester, reason },
@@ -66,6 +68,7 @@ async fn propose_and_record(node: &NodeHandle, change: CredentialChange) -> Resu
             return Err(error);
         }
     }
+
     Ok(())
 }
 

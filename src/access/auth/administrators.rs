@@ -135,9 +135,11 @@ impl Authenticator {
         let view = self.inner.node.view();
         let throttle = &self.throttle;
         let client_ip = attempt.peer.ip();
+
         let providers = view.identity_providers.values();
         let mut chain = self.provider_chain(providers.filter(|provider| has_administrators(&provider.spec)));
         chain.sort_by_key(|provider| provider.object.spec.radius().is_some());
+
         let (name, is_local) = match &attempt.credential {
             AdminCredential::Password { password, .. } if password.is_empty() => return Err(AuthError::EmptyPassword),
             AdminCredential::Password { username, .. } if view.administrators.contains_key(username.as_str()) => {
@@ -146,9 +148,11 @@ impl Authenticator {
             AdminCredential::Password { username, .. } => (external_name(username), chain.is_empty()),
             AdminCredential::SignOn(identity) => (external_name(identity.username.as_str()), false),
         };
+
         self.check_passwords_accepted(&name, client_ip)?;
         // The time of a refusal must not reveal whether the name is local.
         let refuse_at = (!chain.is_empty()).then(|| Instant::now() + MIN_PASSWORD_REFUSAL + padding(&chain));
+
         let slot = if is_local {
             throttle.reserve_slot(&name, client_ip).await
         } else {
@@ -156,6 +160,7 @@ impl Authenticator {
         };
         let slot = slot.ok_or(AuthError::Busy)?;
         self.check_passwords_accepted(&name, client_ip)?;
+
         let this = self.clone();
         let delay = self.delay(&name, client_ip);
         // Run in a separate task, so that the attempt is counted even if the client disconnects.
@@ -175,6 +180,7 @@ impl Authenticator {
             let totp = this.check_administrator_code(&user, attempt.code, attempt.peer).await?;
             Ok((user, totp))
         });
+
         let result = task.await.unwrap_or(Err(AuthError::VerificationFailed));
         if let (Err(_), Some(refuse_at)) = (&result, refuse_at) {
             sleep_until(refuse_at).await;
@@ -200,10 +206,12 @@ impl Authenticator {
     ) -> Result<AdminUser, AuthError> {
         let inner = &self.inner;
         let throttle = &self.throttle;
+
         let administrator = inner.node.view().administrators.get(username).cloned();
         let stored = administrator.as_ref().and_then(|object| object.spec.password.clone());
         let stored = stored.map(|hash| hash.0);
         let id = throttle.attempt_id(name, stored.as_deref().unwrap_or_default(), password, client_ip);
+
         let matches = match throttle.earlier_match(id) {
             Some(matches) => matches,
             None => {
@@ -216,6 +224,7 @@ impl Authenticator {
                 }
             }
         };
+
         let result = self.check_administrator_lockout(name, client_ip);
         let result = result.and(match administrator {
             None => Err(AuthError::UnknownAccount),
@@ -227,6 +236,7 @@ impl Authenticator {
                 revision: object.revision,
             }),
         });
+
         if result.is_err() {
             throttle.record_failure_once(id, matches, name, client_ip).await;
         }
@@ -246,14 +256,17 @@ impl Authenticator {
             Ok(()) => self.ask_about_administrator(chain, username, &password, peer).await,
             Err(error) => Err(error),
         };
+
         let canonical = match &answer {
             Ok(identity) => Some(&identity.username),
             Err(AuthError::Provider(_, ProviderError::Denied { username, .. })) => username.as_ref(),
             Err(_) => None,
         };
         let name = canonical.map_or_else(|| name.to_owned(), |canonical| external_name(canonical.as_str()));
+
         let answer = self.check_administrator_lockout(&name, peer.ip()).and(answer);
         let result = answer.and_then(|identity| self.admit_administrator(identity));
+
         if result.as_ref().is_err_and(|error| !error.is_outage()) {
             let throttle = &self.throttle;
             let id = throttle.attempt_id(&name, "", &password, peer.ip());
@@ -266,6 +279,7 @@ impl Authenticator {
                 _ => throttle.record_failure_once(id, false, &name, peer.ip()).await,
             }
         }
+
         result
     }
 
@@ -282,6 +296,7 @@ impl Authenticator {
         if password.len() > MAX_PASSWORD_BYTES {
             return Err(AuthError::WrongPassword);
         }
+
         let attempt = LoginAttempt {
             username,
             credential: LoginCredential::Password(password.clone()),
@@ -290,12 +305,14 @@ impl Authenticator {
             service: Name::parse(SERVICE).map_err(|_| AuthError::VerificationFailed)?,
             peer,
         };
+
         for provider in chain {
             match provider.authenticate(&attempt, &Trace::default()).await {
                 Err(ProviderError::UnknownUser | ProviderError::Unsupported) => {}
                 result => return result.map_err(|error| AuthError::Provider(provider.object.name.clone(), error)),
             }
         }
+
         Err(AuthError::UnknownAccount)
     }
 
@@ -328,9 +345,11 @@ impl Authenticator {
             AdminUser::External(identity) => external_name(identity.username.as_str()),
         };
         self.check_administrator_lockout(&name, peer.ip())?;
+
         let view = self.inner.node.view();
         TotpUser::from(user).check_spelling(&view)?;
         let enrolled = user.totp(&view);
+
         let proved = match (enrolled, code) {
             (None, _) | (_, Code::NotNeeded) => enrolled,
             (Some(_), Code::Missing) => return Err(TotpError::CodeRequired.into()),
@@ -342,6 +361,7 @@ impl Authenticator {
                 Some(verified?)
             }
         };
+
         self.throttle.record_success(&name, peer.ip());
         Ok(proved)
     }

@@ -26,6 +26,7 @@ pub async fn run(node: NodeHandle) {
 /// Returns the changes to at most [`limits::MAX_CLEANUP_ACCOUNTS`] accounts.
 fn removal(view: &View, now: UnixMillis) -> Transaction {
     let mut transaction = Transaction::default();
+
     let accounts = view.accounts.with_temporary_credentials();
     let accounts = accounts.filter(|account| {
         account
@@ -34,6 +35,7 @@ fn removal(view: &View, now: UnixMillis) -> Transaction {
             .iter()
             .any(|credential| credential.expires_at <= now)
     });
+
     for account in accounts.take(limits::MAX_CLEANUP_ACCOUNTS) {
         let mut spec = account.spec.clone();
         spec.temporary_credentials
@@ -47,6 +49,7 @@ fn removal(view: &View, now: UnixMillis) -> Transaction {
             .push((key, Precondition::Revision(account.revision)));
         transaction.puts.push((account.name.clone(), Spec::Account(spec)));
     }
+
     transaction
 }
 

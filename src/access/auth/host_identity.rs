@@ -110,14 +110,17 @@ pub fn parse_host_certificate(
     if line.len() > MAX_KEY_BYTES {
         return Err(HostIdentityError::TooLarge(line.len()));
     }
+
     let mut certificate = Certificate::from_openssh(line.trim()).map_err(HostIdentityError::InvalidCertificate)?;
     if certificate.cert_type() != CertType::Host {
         return Err(HostIdentityError::UserCertificate);
     }
+
     let key = PublicKey::from_openssh(public).map_err(HostIdentityError::InvalidPublicKey)?;
     if key.key_data() != certificate.public_key() {
         return Err(HostIdentityError::KeyMismatch);
     }
+
     verify_ca_signature(&certificate)?;
     let expires_at = timestamp_from_seconds(certificate.valid_before());
     if !allow_expired && expires_at.is_some_and(|expires_at| expires_at <= now) {
@@ -127,9 +130,11 @@ pub fn parse_host_certificate(
     if timestamp_from_seconds(certificate.valid_after()).is_none_or(|start| now < start) {
         return Err(HostIdentityError::NotYetValid);
     }
+
     if !certificate.critical_options().is_empty() {
         return Err(HostIdentityError::CriticalOptions);
     }
+
     certificate.set_comment("");
     certificate
         .to_openssh()

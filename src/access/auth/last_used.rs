@@ -26,11 +26,13 @@ pub async fn run(node: NodeHandle, registry: Arc<Registry>, mut stop: StopSignal
         if is_last && !node.status().quorum {
             return;
         }
+
         let timeout = if is_last {
             limits::FINAL_USAGE_REPORT_TIMEOUT
         } else {
             limits::USAGE_REPORT_TIMEOUT
         };
+
         let now = node.clock.now();
         let (day, unreported) = unreported_accounts(&node.view(), registry.take_used(), now);
         for batch in unreported.chunks(MAX_USAGE_REPORT_ACCOUNTS) {
@@ -43,6 +45,7 @@ pub async fn run(node: NodeHandle, registry: Arc<Registry>, mut stop: StopSignal
                 registry.mark_used(batch.iter().cloned());
             }
         }
+
         if is_last {
             return;
         }

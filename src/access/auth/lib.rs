@@ -358,6 +358,7 @@ impl Authenticator {
         let random: [u8; 16] = argosy_util::crypto::random()?;
         let dummy_hash = hash_password(&format!("{:032x}", u128::from_le_bytes(random)))?;
         let throttle = Arc::new(Throttle::new(node.views(), node.clock.clone(), deps.leader));
+
         Ok(Self {
             inner: Arc::new(Inner {
                 gateway_throttle: Arc::new(throttle.for_gateways()),
@@ -459,16 +460,19 @@ impl Authenticator {
         if password.is_empty() {
             return Err(AuthError::EmptyPassword);
         }
+
         // A client of a service must not be able to lock out an administrator or a share link.
         if is_reserved_name(username) {
             return Err(AuthError::InvalidName);
         }
+
         // Every rejection that is not counted must happen here, before anything depends on the password.
         self.check_passwords_accepted(username, client_ip)?;
         let slot = self.throttle.reserve_slot(username, client_ip).await;
         let slot = slot.ok_or(AuthError::Busy)?;
         self.check_passwords_accepted(username, client_ip)?;
         let delay = self.delay(username, client_ip);
+
         // Run in a separate task, so that the attempt is counted even if the client disconnects during hashing.
         let this = self.clone();
         let username = username.to_owned();
@@ -479,6 +483,7 @@ impl Authenticator {
                 .await
         });
         let result = task.await.unwrap_or(Err(AuthError::VerificationFailed));
+
         // The delay follows the check, so that it does not hold up the other clients at this address.
         if delay.is_zero() || (result.is_ok() && has_session()) {
             return result;
@@ -509,11 +514,13 @@ impl Authenticator {
         {
             return result;
         }
+
         let inner = &self.inner;
         let throttle = &self.throttle;
         let stored = stored_hash(&inner.node.view(), username);
         let hash = stored.as_ref().unwrap_or(&inner.dummy_hash);
         let id = throttle.attempt_id(username, stored.as_deref().unwrap_or_default(), password, client_ip);
+
         let matches = match throttle.earlier_match(id) {
             Some(matches) => matches,
             None if self.can_skip_hash(username, hash, password, (service, client_ip)) => true,
@@ -537,11 +544,13 @@ impl Authenticator {
                 }
             }
         };
+
         // Check the lockout again, because attempts on other nodes may have failed in the meantime.
         let result = match throttle.lockout(username, client_ip, AuthMethod::Password) {
             Some(Lockout::Immediate(error) | Lockout::AfterVerification(error)) => Err(error),
             None => self.check_password_login(username, stored.as_deref(), matches, service, client_ip),
         };
+
         if let Ok(PasswordOutcome::Authenticated(_)) = result {
             self.start_rehash(username, hash, password, client_ip);
         }
@@ -551,6 +560,7 @@ impl Authenticator {
         } else {
             throttle.record_failure_once(id, matches, username, client_ip).await;
         }
+
         result
     }
 
@@ -566,18 +576,21 @@ impl Authenticator {
         let view = self.inner.node.view();
         let account = view.account(username).ok_or(AuthError::UnknownAccount)?;
         let hash = stored.ok_or(AuthError::NoPassword)?;
+
         if stored_hash(&view, username).as_deref().map(password::digest) != Some(password::digest(hash)) {
             return Err(AuthError::PasswordChangedDuringLogin);
         }
         if !matches {
             return Err(AuthError::WrongPassword);
         }
+
         let context = self.auth_context(&view, service, client_ip);
         self.check_staleness()?;
         context.check_login_allowed(&account)?;
         if inherit::required_auth(&view, &account.spec) == RequiredAuth::Key {
             return Err(AuthError::PasswordNotAllowed);
         }
+
         let principal = Principal::local(
             account.name.clone(),
             Credential::Password {

@@ -189,6 +189,7 @@ impl Authenticator {
         if !is_exempt && !requests.try_count(&network, self.inner.node.clock.now()) {
             return false;
         }
+
         let this = self.clone();
         spawn(async move {
             let id = this.inner.node.view().account(&username).map(|account| account.id);
@@ -206,6 +207,7 @@ impl Authenticator {
                 },
             );
         });
+
         true
     }
 
@@ -213,9 +215,11 @@ impl Authenticator {
         let resets = &self.inner.password_resets[self.ingress()];
         let view = self.inner.node.view();
         let now = self.inner.node.clock.now();
+
         let account = view.account(username);
         let account = account.ok_or_else(|| Reason::from(&AuthError::UnknownAccount))?;
         let to = self.reset_address(&view, &account, client)?;
+
         let _permit = resets
             .pending
             .try_acquire()
@@ -224,6 +228,7 @@ impl Authenticator {
             let text = format!("the account was already sent {MAX_RESET_LINKS_PER_ACCOUNT} links within an hour");
             return Err(Reason::new(ReasonCode::Limit, text));
         }
+
         let groups = inherit::group_names(&view, Some(account.clone()));
         let own = view.services.get(&client.service).map(|service| &service.spec);
         let service = own
@@ -234,6 +239,7 @@ impl Authenticator {
         let (Some(url), Some(token)) = (url, token) else {
             return Err(Reason::new(ReasonCode::Unavailable, "this node cannot create a link"));
         };
+
         let body = format!(
             "Someone asked to reset the password of your file transfer account \"{}\".\n\n\
              To choose a new password, open this link. It works once, for {RESET_LINK_MINUTES} minutes.\n\n\
@@ -241,6 +247,7 @@ impl Authenticator {
              If you did not ask for this, ignore this message. Your password has not changed.\n",
             account.name
         );
+
         let subject = "Reset your password".to_owned();
         let tenant = account.spec.tenant.as_deref().cloned();
         self.send_mail(AccountMail {
@@ -259,6 +266,7 @@ impl Authenticator {
             .check_staleness()
             .and_then(|()| context.check_login_allowed(account));
         allowed.map_err(|error| Reason::from(&error))?;
+
         let text = match &account.spec.email {
             _ if !view.settings().mail.password_reset => "password reset is turned off",
             _ if account.spec.password.is_none() => "the account has no password",
@@ -284,9 +292,11 @@ impl Authenticator {
     pub fn open_link(&self, token: &str, client: &LinkClient) -> Option<Link> {
         let view = self.inner.node.view();
         let now = self.inner.node.clock.now();
+
         let (name, secret) = token.split_once('.')?;
         let account = view.account(std::str::from_utf8(&URL_SAFE_NO_PAD.decode(name).ok()?).ok()?)?;
         let spec = &account.spec;
+
         let expires_at = match secret.split_once('.') {
             Some((expires_at, _)) => {
                 let expires_at = expires_at.parse().ok()?;
@@ -303,6 +313,7 @@ impl Authenticator {
                     .expires_at
             }
         };
+
         let is_valid =
             now < expires_at && view.is_account_enabled(spec) && spec.expires_at.is_none_or(|expiry| now < expiry);
         is_valid.then(|| Link {
@@ -321,12 +332,14 @@ impl Authenticator {
         let account = &link.account;
         let sets_password = link.offers_password() && !input.password.is_empty();
         let adds_key = link.offers_key() && !input.key.trim().is_empty();
+
         let invalid = |message: &str| Err(SelfServiceError::Invalid(message.into()));
         if link.needs_both() && !(sets_password && adds_key) {
             return invalid("This account needs both a password and an SSH key");
         } else if !sets_password && !adds_key {
             return invalid("Enter a password or an SSH public key");
         }
+
         let mut change = CredentialChange {
             account: account.name.clone(),
             spec: Account {
@@ -343,6 +356,7 @@ impl Authenticator {
             },
             subject: String::new(),
         };
+
         if adds_key {
             let key = self.parse_new_key(NewKey {
                 line: input.key,
@@ -352,12 +366,14 @@ impl Authenticator {
             append_key(&mut change.spec, &key)?;
             change.subject = key_fingerprint(&key);
         }
+
         // A weak password must not cost a one-time code. Earlier passwords are compared only after the code.
         let policy = inherit::password_rules(&self.inner.node.view(), &account.spec);
         let violations = password_policy::violations(&policy, &input.password, account.name.as_str());
         if sets_password && !violations.is_empty() {
             return Err(policy_error(&violations));
         }
+
         if link.needs_code
             && self
                 .verify_code(code_owner(account), input.code, client.peer)
@@ -370,6 +386,7 @@ impl Authenticator {
             );
             return Err(SelfServiceError::Forbidden(message));
         }
+
         self.count_self_service_change(&account.name)?;
         if sets_password {
             let client_ip = client.peer.ip();
@@ -381,6 +398,7 @@ impl Authenticator {
                 Err(PasswordChangeError::Policy(violations)) => return Err(policy_error(&violations)),
                 Err(_) => return Err(unavailable()),
             }
+
             let bytes = Zeroizing::new(input.password.as_bytes().to_vec());
             let hash = self
                 .inner
@@ -396,6 +414,7 @@ impl Authenticator {
                 .password_state
                 .after_change(previous, now, policy.history_count);
         }
+
         let writer = &self.inner.account_writer;
         writer.write(change).await.map_err(|error| match error {
             AccountWriteError::Stale => {

@@ -28,6 +28,7 @@ impl Authenticator {
     ) -> LoginCheck {
         let of_account = inherit::rule_sets(view, &account.spec).map(|rules| rules.allowed_networks);
         let lists = Vec::from_iter(of_account.chain([&service.spec.allowed_networks]));
+
         // If two networks overlap, one contains the first address of the other.
         let candidates = || {
             lists
@@ -38,17 +39,21 @@ impl Authenticator {
         let allowed = || candidates().find(|address| lists.iter().all(|list| list.allows_address(*address)));
         let address = address.or_else(allowed).or_else(|| candidates().next());
         let address = address.map_or(Ipv4Addr::UNSPECIFIED.into(), |address| address.to_canonical());
+
         let lockout = |method| {
             let lockout = self.throttle.lockout(account.name.as_str(), address, method);
             lockout.map(|(Lockout::Immediate(error) | Lockout::AfterVerification(error))| error)
         };
+
         let context = self.auth_context(view, &service.name, address);
         let allowed = self
             .check_staleness()
             .and_then(|()| context.check_login_allowed(account));
         let refusal = lockout(AuthMethod::Key).or(allowed.err());
+
         let change = password_policy::required_change_reason(view, account, context.now);
         let password_refusal = lockout(AuthMethod::Password).or(change.map(AuthError::MustChangePassword));
+
         LoginCheck {
             password_refusal: if refusal.is_none() && account.spec.password.is_some() {
                 password_refusal

@@ -101,6 +101,7 @@ impl Authenticator {
     ) -> Result<AuthProgress, AuthError> {
         let view = self.inner.node.view();
         let context = self.auth_context(&view, service, client_ip);
+
         let subject = |principal: &Principal| principal.external.as_ref().map(|identity| identity.subject.clone());
         let credential = match previous {
             None => new.credential,
@@ -112,6 +113,7 @@ impl Authenticator {
             }
             Some(previous) => Credential::Both(Box::new((previous.credential.clone(), new.credential))),
         };
+
         self.check_staleness()?;
         let principal = Principal {
             credential,
@@ -120,6 +122,7 @@ impl Authenticator {
                 .or(previous.and_then(|previous| previous.second_factor)),
             ..new
         };
+
         let account = context.check_principal(&principal)?;
         let required = inherit::required_auth(context.view, &account.spec);
         match revalidate::check_required_auth(required, &principal.credential) {

@@ -175,9 +175,11 @@ impl Pbkdf2Hash {
             "-sha512" => ("sha512", pbkdf2::PBKDF2_HMAC_SHA512, 64),
             _ => return Err(Unsupported),
         };
+
         let [rounds, salt, output] = fields else {
             return Err(Malformed);
         };
+
         let padded = |text: &str| STANDARD.decode(text).map_err(|_| Malformed);
         let passlib = |text: &str| STANDARD_NO_PAD.decode(text.replace('.', "+")).map_err(|_| Malformed);
         let (salt, output) = match passlib(output) {
@@ -187,9 +189,11 @@ impl Pbkdf2Hash {
             _ => (salt.as_bytes().to_vec(), padded(output)?),
         };
         require(!salt.is_empty() && output.len() >= MIN_HASH_OUTPUT_BYTES)?;
+
         let rounds: NonZeroU32 = rounds.parse().map_err(|_| Malformed)?;
         let work = u64::from(rounds.get()) * output.len().div_ceil(block_bytes) as u64;
         check_cost("the number of rounds", work, MAX_PBKDF2_ROUNDS)?;
+
         Ok(Self {
             digest,
             algorithm,

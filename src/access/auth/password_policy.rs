@@ -119,10 +119,12 @@ fn entropy_bits(password: &str) -> u32 {
         let step = i64::from(u32::from(pair[1])) - i64::from(u32::from(pair[0]));
         predictable[index + 1] |= step.abs() <= 1;
     }
+
     for end in 3..lower.len() {
         let last = &lower[end - 2..=end];
         predictable[end] |= lower[..end].windows(3).any(|earlier| earlier == last);
     }
+
     for word in WEAK_WORDS {
         let word: Vec<char> = word.chars().collect();
         for (index, found) in lower.windows(word.len()).enumerate() {
@@ -131,6 +133,7 @@ fn entropy_bits(password: &str) -> u32 {
             }
         }
     }
+
     let bits: f64 = f64::from(alphabet_size(password)).log2();
     let sum: f64 = predictable
         .iter()

@@ -125,12 +125,14 @@ impl From<&AuthError> for Reason {
             | E::Incomplete
             | E::NoCredential => ReasonCode::MethodNotAllowed,
         };
+
         let provider = match error {
             E::Provider(_, ProviderError::UnknownUser | ProviderError::Unsupported) => None,
             E::Provider(provider, _) => Some(provider.clone()),
             E::Challenge(pending) => Some(pending.prompt.provider.clone()),
             _ => None,
         };
+
         Self {
             provider,
             ..Self::new(code, error)

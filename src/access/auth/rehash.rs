@@ -35,16 +35,19 @@ impl Authenticator {
         let Some(algorithm) = password_formats::imported_algorithm(hash) else {
             return;
         };
+
         // Such input can match without being the exact password, which would then stop working.
         if password.contains('\0') || (algorithm == "bcrypt" && password.len() >= BCRYPT_PASSWORD_BYTES) {
             return;
         }
+
         if !self.inner.node.status().quorum {
             return;
         }
         let Some(reservation) = self.reserve_rehash(username) else {
             return;
         };
+
         let imported = hash.to_owned();
         let password = Zeroizing::new(password.as_bytes().to_vec());
         spawn(async move {
@@ -58,6 +61,7 @@ impl Authenticator {
             else {
                 return;
             };
+
             let account = this.inner.node.view().accounts.get(username.as_str());
             if let Some(account) = account
                 && account

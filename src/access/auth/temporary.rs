@@ -65,6 +65,7 @@ impl Authenticator {
         if !password.starts_with(PASSWORD_PREFIX) {
             return None;
         }
+
         let view = self.inner.node.view();
         let throttle = &self.throttle;
         let account = view.account(username)?;
@@ -75,6 +76,7 @@ impl Authenticator {
             },
         );
         credential.temporary()?;
+
         let principal = Principal::local(account.name.clone(), credential);
         let result = match throttle.lockout(username, client_ip, AuthMethod::Password) {
             Some(Lockout::Immediate(error) | Lockout::AfterVerification(error)) => Err(error),
@@ -86,12 +88,14 @@ impl Authenticator {
                 .check_principal(&principal)
                 .map(drop),
         };
+
         if result.is_ok() {
             self.record_correct_password(username, client_ip);
         } else {
             let id = throttle.attempt_id(username, PASSWORD_PREFIX, password, client_ip);
             throttle.record_failure_once(id, true, username, client_ip).await;
         }
+
         Some(result.map(|()| PasswordOutcome::Authenticated(principal)))
     }
 }

@@ -57,12 +57,14 @@ pub async fn build(provider: &Object<IdentityProvider>, node: &NodeHandle) -> Re
             plaintext.map_err(|error| ProviderError::Unavailable(format!("failed to decrypt a secret: {error}")))?;
         secrets.push((secret, plaintext));
     }
+
     let context = ProviderContext {
         name: provider.name.clone(),
         spec: provider.spec.clone(),
         clock: node.clock.clone(),
         secrets,
     };
+
     match &context.spec.source {
         // LDAP and Active Directory
         ProviderSource::Ldap(spec) => Ok(Arc::new(ldap::LdapClient::new(&context, spec)?)),

@@ -373,6 +373,7 @@ impl Registry {
     pub fn register(self: &Arc<Self>, id: SessionId, new: NewSession) -> Result<RegisteredSession, SessionLimitError> {
         let account_id = new.principal.id();
         let mut live = self.lock();
+
         // The holders of an account's share links are counted separately, so that they cannot lock it out.
         let is_visitor = new.principal.credential.share().is_some();
         let is_own = |session: &Session| session.account_id == account_id && session.is_visitor() == is_visitor;
@@ -383,6 +384,7 @@ impl Registry {
         {
             return Err(SessionLimitError::Account);
         }
+
         let mut service_sessions = 0;
         let mut own = 0;
         let mut of_tenant = 0;
@@ -391,6 +393,7 @@ impl Registry {
             own += usize::from(is_own(session));
             of_tenant += usize::from(session.tenant == new.tenant);
         }
+
         let max_service_sessions = new.max_service_sessions as usize;
         if service_sessions >= max_service_sessions {
             return Err(SessionLimitError::Service);
@@ -398,10 +401,12 @@ impl Registry {
         if new.max_account_sessions.is_none() && is_reserved_for_others(own, service_sessions, max_service_sessions) {
             return Err(SessionLimitError::ReservedForOthers);
         }
+
         // A tenant sets `max_sessions` itself, so that is no exemption here.
         if new.tenant.is_some() && is_reserved_outside_tenant(of_tenant, service_sessions, max_service_sessions) {
             return Err(SessionLimitError::Service);
         }
+
         let session = Arc::new(Session {
             id,
             account_id,
@@ -430,10 +435,12 @@ impl Registry {
             awaiting_slot: AtomicBool::new(new.max_account_sessions.is_some()),
             shared_slot: OnceLock::new(),
         });
+
         live.insert(id, session.clone());
         #[cfg(feature = "injected-bugs")]
         leak();
         self.started.fetch_add(1, Ordering::Relaxed);
+
         Ok(RegisteredSession {
             session,
             registry: self.clone(),

@@ -59,6 +59,7 @@ pub fn add_routes(router: &mut PeerRouter, node: &NodeHandle, registry: &Arc<Reg
 pub async fn broadcast_updates(node: NodeHandle, registry: Arc<Registry>, mut stop: StopSignal) {
     let mut timer = tokio::time::interval(BROADCAST_INTERVAL);
     timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
     let mut done = false;
     while !done {
         let full_update = tokio::select! {
@@ -69,10 +70,12 @@ pub async fn broadcast_updates(node: NodeHandle, registry: Arc<Registry>, mut st
                 false
             }
         };
+
         let updates = registry.take_slot_updates(full_update);
         if updates.is_empty() {
             continue;
         }
+
         let node = node.clone();
         let calls = async move { node.call_others(UPDATE_SLOTS, &updates, BROADCAST_INTERVAL).await };
         let is_stopping = *stop.borrow();

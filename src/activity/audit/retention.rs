@@ -79,33 +79,40 @@ impl Retention {
             time: stored.ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()),
             read_at: Instant::now(),
         };
+
         let mut in_manifest = None;
         let mut is_failing = false;
+
         for round in 0_u64.. {
             let journal = &self.replication.node.journal;
             journal.set_account_budget(self.replication.node.view().audit_settings().account_budget());
             journal.summarize_failures();
+
             let now = clock.advance(self.replication.node.clock.now_lower_bound(), Instant::now());
             let mut result = self.expire(now).await;
             if round % INTERVALS_PER_CHECKPOINT == 1 {
                 result = result.and(self.checkpoint().await);
             }
+
             let committed = Some(self.committed());
             if committed != in_manifest {
                 let written = self.write_manifest().await;
                 in_manifest = if written.is_ok() { committed } else { None };
                 result = result.and(written);
             }
+
             if let Some(now) = now
                 && round.is_multiple_of(INTERVALS_PER_CLOCK_UPDATE)
             {
                 let store = move |this: &Replication| write_json(&this.audit_dir.join(CLOCK_FILE_NAME), &now);
                 result = result.and(on_disk(&self.replication, store).await);
             }
+
             if let (Err(error), false) = (&result, is_failing) {
                 tracing::warn!(%error, "failed to checkpoint the audit log or to apply its retention; retrying");
             }
             is_failing = result.is_err();
+
             tokio::time::sleep(RETENTION_INTERVAL).await;
         }
     }
@@ -119,6 +126,7 @@ impl Retention {
         let committed = self.committed();
         let node = self.replication.node.name.clone();
         let is_leader = self.replication.node.is_leader();
+
         let operations = on_disk(&self.replication, move |this| {
             let mut operations = Vec::new();
             for JournalExtent { id, head, .. } in this.store.journals() {
@@ -126,16 +134,19 @@ impl Retention {
                 let is_local = id == this.store.local();
                 let is_due = is_leader && head.sequence > state.end();
                 let mut is_wrong = false;
+
                 if let Some(last) = heads(&state).pop()
                     && (is_due || is_local)
                 {
                     is_wrong = head.sequence < last.sequence || this.contradicts(&id, last)?;
                 }
+
                 if is_local {
                     let reason =
                         is_wrong.then(|| format!("it does not match the checkpoint of record {}", state.end()));
                     this.set_conflict(&id, &node, reason);
                 }
+
                 // A leader whose data directory was rolled back must not make its own version the reference.
                 if is_due && !is_wrong && !(is_local && this.has_conflict(&id)) {
                     let sequence = head.sequence;
@@ -147,20 +158,24 @@ impl Retention {
                     ));
                 }
             }
+
             Ok(operations)
         });
+
         self.commit(operations.await?).await
     }
 
     async fn expire(&self, now: Option<UnixMillis>) -> io::Result<()> {
         let settings = self.replication.node.view().audit_settings();
         let committed = self.committed();
+
         let ago = |age: TimeSpan| now.map_or(UnixMillis(i64::MIN), |now| now - age.0);
         let protected_from = settings
             .min_age
             .non_zero()
             .map_or(UnixMillis(i64::MAX), |_| ago(settings.min_age));
         let cutoff = ago(settings.max_age);
+
         let known = committed.clone();
         let mut expiries = on_disk(&self.replication, move |this| {
             // It is repeated in the next round, and a full disk must not prevent the expiry.
@@ -171,6 +186,7 @@ impl Retention {
             plan(&this.store, |id| this.is_active(id), cutoff, protected_from, excess)
         })
         .await?;
+
         // The checkpoints of a journal that no longer exists expire too.
         for (id, state) in committed.0.iter() {
             if let (Ok(id), Some(last)) = (id.parse(), state.checkpoints.last())
@@ -184,17 +200,21 @@ impl Retention {
                 expiries.insert(id, Expiry { through, limit, time });
             }
         }
+
         let expiries: Vec<_> = expiries.into_iter().take(MAX_OPERATIONAL_OPS).collect();
         if expiries.is_empty() {
             return Ok(());
         }
+
         let new = expiries
             .iter()
             .filter(|(id, expiry)| expiry.through > committed.get(id).expired);
         let operations = new.map(|(id, expiry)| (id.to_string(), JournalOp::Expire(expiry.through)));
         self.commit(operations.collect()).await?;
+
         // Deleting frees the space for the manifest, so a failure must not prevent it.
         let written = self.write_manifest().await;
+
         let deleted = on_disk(&self.replication, move |this| {
             let newest = expiries.iter().map(|(_, expiry)| expiry.time).max();
             let noted = note_expiry(this, newest);
@@ -204,6 +224,7 @@ impl Retention {
                 } else {
                     this.store.expire(&id, through)?
                 }
+
                 if limit == "max_size" {
                     this.early_expiries.add(1);
                     let text = format!(
@@ -212,6 +233,7 @@ impl Retention {
                     );
                     this.node.journal.set_warning(AuditWarning::EarlyExpiry, Some(text));
                 }
+
                 let journal = id.to_string();
                 this.node.journal.record(Event::AuditExpired {
                     journal,
@@ -219,8 +241,10 @@ impl Retention {
                     limit,
                 });
             }
+
             noted.or_else(|_| note_expiry(this, newest))
         });
+
         deleted.await.and(written)
     }
 
@@ -306,6 +330,7 @@ fn plan(
             [oldest, ..] if oldest.first <= head && !is_active(&journal.id) => (oldest.first, head),
             _ => return Ok(None),
         };
+
         // Both ends count, because the writer's clock may have been set back in between.
         let mut time = UnixMillis(i64::MIN);
         for sequence in [first, through] {
@@ -314,6 +339,7 @@ fn plan(
         }
         Ok(Some(Candidate { time, through }))
     };
+
     let mut queue = BTreeMap::new();
     for journal in store.journals() {
         let segments = store.segments(&journal.id)?;
@@ -321,6 +347,7 @@ fn plan(
             queue.insert((time, journal.id.clone()), (through, journal, segments));
         }
     }
+
     let mut expiries = BTreeMap::new();
     while let Some(((time, id), (through, journal, mut segments))) = queue.pop_first()
         && (time < cutoff || (excess > 0 && time < protected_from))
@@ -332,6 +359,7 @@ fn plan(
             queue.insert((time, id), (through, journal, segments));
         }
     }
+
     Ok(expiries)
 }
 

@@ -71,6 +71,7 @@ impl Filter {
         fn any<T>(values: &[T], matches: impl FnMut(&T) -> bool) -> bool {
             values.is_empty() || values.iter().any(matches)
         }
+
         let spec = &self.spec;
         let severity = || Severity::deserialize(StrDeserializer::<value::Error>::new(&event.severity));
         let address = || Some(event.peer.as_deref()?.parse::<SocketAddr>().ok()?.ip().to_canonical());
@@ -81,6 +82,7 @@ impl Filter {
                 .iter()
                 .flat_map(|path| [path].into_iter().chain(&event.target))
         };
+
         event.is_in(self.tenants.as_ref())
             && any(&spec.events, |name| *name == event.event)
             && !spec.exclude_events.iter().any(|name| *name == event.event)

@@ -132,7 +132,9 @@ fn environment(escaping: Escaping, position: Arc<Mutex<JsonPosition>>) -> Enviro
         let position = *position.lock();
         Ok(output.write_str(&escape(value, escaping, position)?)?)
     });
+
     environment.remove_filter("safe");
+
     // These would escape a second time.
     let redundant: &[&str] = match escaping {
         Escaping::Json => &["tojson"],
@@ -142,6 +144,7 @@ fn environment(escaping: Escaping, position: Arc<Mutex<JsonPosition>>) -> Enviro
     for name in redundant {
         environment.add_filter(*name, |value: Value| value);
     }
+
     environment.add_filter("basename", |path: Value| {
         let name = path.as_str().and_then(|path| path.rsplit('/').next());
         name.map_or(Value::UNDEFINED, Value::from)
@@ -153,6 +156,7 @@ fn environment(escaping: Escaping, position: Arc<Mutex<JsonPosition>>) -> Enviro
             None => Value::UNDEFINED,
         }
     });
+
     environment
 }
 

@@ -137,6 +137,7 @@ impl Declaration {
         let mut query = Vec::new();
         let mut headers = Vec::new();
         let mut body = None;
+
         for (part, value) in self.parts.iter().zip(values) {
             match part.place {
                 Place::Path => {
@@ -155,9 +156,11 @@ impl Declaration {
                 Place::Body | Place::OptionalBody => body = Some(value),
             }
         }
+
         if !query.is_empty() {
             target = format!("{target}?{}", query.join("&"));
         }
+
         Request {
             method: self.method,
             target,

@@ -46,15 +46,18 @@ impl Attribution {
             ..Self::default()
         };
         attribution.add_partners(event, view);
+
         let Some((kind, name)) = event.subject() else {
             return attribution;
         };
+
         let objects = view.objects(kind);
         match kind {
             Kind::Account => attribution.account_id = objects.id(name),
             Kind::Tenant => {}
             _ => attribution.object_id = objects.id(name),
         }
+
         let tenant = match kind {
             _ if view.tenants.is_empty() => None,
             Kind::Tenant => view.tenants.get(name),
@@ -62,6 +65,7 @@ impl Attribution {
         };
         attribution.tenant = tenant.map(|tenant| tenant.name.clone());
         attribution.tenant_id = tenant.map(|tenant| tenant.id);
+
         attribution
     }
 

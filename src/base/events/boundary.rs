@@ -114,6 +114,7 @@ pub(crate) fn confine<'a>(
     let Some(tenant) = attribution.tenant.clone() else {
         return Cow::Borrowed(event);
     };
+
     let boundary = Boundary { view, tenant: &tenant };
     if boundary.is_crossed_by(event) || boundary.may_be_of_predecessor(event, now) {
         attribution.tenant = None;
@@ -121,10 +122,12 @@ pub(crate) fn confine<'a>(
         attribution.retain_partners(&|_| false);
         return Cow::Borrowed(event);
     }
+
     // A change has a tenant only if all its objects are in it, and its partner may be deleted by now.
     if !matches!(event, Event::CatalogChanged { .. }) {
         attribution.retain_partners(&|partner| boundary.has(Kind::Partner, partner));
     }
+
     let mut event = event.clone();
     match &mut event {
         Event::FileOperation(operation) => {
@@ -147,6 +150,7 @@ pub(crate) fn confine<'a>(
         }
         _ => {}
     }
+
     Cow::Owned(event)
 }
 

@@ -169,6 +169,7 @@ impl Counters {
 
     pub(super) fn count(&self, event: &Event) {
         self.count_failure(event);
+
         match event {
             Event::LoginAccepted {
                 method,
@@ -198,6 +199,7 @@ impl Counters {
                 let outcome = code.outcome().as_str();
                 let labels = [cause, name, outcome, operation.protocol, operation.service.as_str()];
                 self.operations.with(labels).add(1);
+
                 if operation.details.share.is_some() {
                     if operation.verb == crate::FileVerb::Downloaded {
                         self.shares.with(["downloaded"]).add(1);
@@ -205,6 +207,7 @@ impl Counters {
                         self.shares.with(["uploaded"]).add(1);
                     }
                 }
+
                 // An indirect arrival repeats the duration of the operation that caused it.
                 if operation.outcome == EventOutcome::Success && !operation.is_indirect_arrival() {
                     let histogram = if TRANSFERS.contains(&name) {

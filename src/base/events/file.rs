@@ -98,6 +98,7 @@ impl FileOperation {
             &mut self.details.storage_path,
             &mut self.details.target_storage_path,
         ];
+
         for path in others.into_iter().flatten().chain([&mut self.path]) {
             let text = String::from_utf8_lossy(path.as_bytes());
             let mut size = 0;
@@ -112,6 +113,7 @@ impl FileOperation {
                 };
                 size > MAX_FAILED_PATH_BYTES
             });
+
             if let Some((end, _)) = end {
                 let start = text[..end].replace(char::REPLACEMENT_CHARACTER, "?");
                 *path = VirtualPath::parse(format!("{start}/…").as_bytes()).unwrap_or_default();

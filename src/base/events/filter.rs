@@ -118,14 +118,17 @@ impl Filter {
     fn add(&mut self, name: &str, value: &str, now: UnixMillis, zone: &TimeZone) -> Result<(), FilterError> {
         let invalid = |reason: &str| FilterError::new(name, reason);
         let one_of = |known: &[&str]| invalid(&format!("must be one of {}", known.join(", ")));
+
         if value.is_empty() || value.len() > MAX_VALUE_BYTES {
             return Err(invalid(&format!("must have 1 to {} bytes", MAX_VALUE_BYTES)));
         }
+
         let mut accept = |values: &[&str]| {
             let accepted = self.keywords.entry(name.to_owned()).or_default();
             accepted.extend(values.iter().map(|value| value.to_lowercase()));
             false
         };
+
         let is_repeated = match name {
             "since" | "until" => {
                 let time = parse_time(value, name == "until", now, zone).ok_or_else(|| {
@@ -189,6 +192,7 @@ impl Filter {
             }
             _ => return Err(invalid("is not a parameter of a search")),
         };
+
         if is_repeated {
             Err(invalid("can be given only once"))
         } else {

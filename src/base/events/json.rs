@@ -41,6 +41,7 @@ pub(super) fn render(
         Some(partner) if !event.names_partner() => Some(partner.as_str()),
         _ => None,
     };
+
     let mut json = Vec::with_capacity(LINE_CAPACITY);
     serde_json::to_writer(
         &mut json,

@@ -124,6 +124,7 @@ pub fn field(event: &Value, name: &str) -> String {
 pub fn headline(event: &Value, audience: Audience) -> String {
     let name = plain(&event["event"]);
     let has_failed = event["outcome"] != Outcome::Success.as_str();
+
     let sentence = EventType::parse(&name)
         .and_then(EventType::sentence)
         .filter(|sentence| sentence.applies == Applies::Always || !has_failed)
@@ -147,6 +148,7 @@ pub fn headline(event: &Value, audience: Audience) -> String {
             .find(|text| !text.is_empty());
         return label(&name) + &outcome + &about.map(|about| format!(": {about}")).unwrap_or_default();
     };
+
     let parts = sentence.split(['{', '}']).enumerate();
     parts
         .map(|(index, part)| {
@@ -169,6 +171,7 @@ pub fn message(event: &Value, audience: Audience) -> String {
             .chain(OMITTED.split(' '))
             .all(|known| known != *name)
     };
+
     match audience {
         // After the steps of a transfer, the size and the hash are not those that the account knows.
         Audience::Account => fields.truncate(if event["transfer"].is_string() {
@@ -185,6 +188,7 @@ pub fn message(event: &Value, audience: Audience) -> String {
                 .map(|name| (name.as_str(), label(name))),
         ),
     }
+
     let lines = fields
         .into_iter()
         .map(|(name, label)| (label, field(event, name)))

@@ -278,6 +278,7 @@ impl Cursor {
         let mut low = 0;
         let mut high = self.file.get_ref().metadata()?.len();
         let mut last = None;
+
         while low + BLOCK_BYTES < high {
             let middle = low.midpoint(high);
             // The rest of the line at `middle` does not parse, because only the start of a line has an `id`.
@@ -293,6 +294,7 @@ impl Cursor {
                 None => high = middle,
             }
         }
+
         self.seek(low)?;
         while let Some(record) = self.next_record()? {
             if !is_before(&record) {
@@ -302,6 +304,7 @@ impl Cursor {
             low = self.offset;
             last = Some(record);
         }
+
         Ok(last)
     }
 }

@@ -163,12 +163,14 @@ impl JournalStore {
         mut visit: impl FnMut(Record),
     ) -> io::Result<()> {
         let segments = self.segments(id)?;
+
         // The cursor after the previous record, and that record's sequence number.
         let mut previous: Option<(Cursor, u64)> = None;
         for sequence in sequences {
             let Some(segment) = segments.iter().rfind(|segment| segment.first <= sequence) else {
                 continue;
             };
+
             let is_near = |(cursor, after): &(Cursor, u64)| {
                 cursor.first == segment.first && sequence.saturating_sub(*after) <= limits::MAX_SKIPPED_RECORDS
             };
@@ -182,6 +184,7 @@ impl JournalStore {
                     cursor
                 }
             };
+
             while let Some(record) = cursor.next_record()? {
                 if record.sequence() == sequence {
                     visit(record);
@@ -193,6 +196,7 @@ impl JournalStore {
                 }
             }
         }
+
         Ok(())
     }
 
@@ -234,19 +238,23 @@ impl JournalStore {
         if *id == self.local {
             return Err(AppendError::LocalJournal);
         }
+
         let mut open_segments = self.open_segments.lock();
         let head = self.head(id);
         if head.sequence == 0 && self.extents.journals.lock().len() >= limits::MAX_JOURNALS {
             return Err(AppendError::TooManyJournals);
         }
+
         let is_known =
             |record: &&Record| record.head() == head || (record.sequence() < head.sequence && record.journal() == *id);
         let mut rest = &records[records.iter().take_while(is_known).count()..];
         check_chain(id, head, rest, allow_gap || head.sequence == 0)?;
+
         // A replica is divided by the time of its records, so that history that arrives at once expires by day.
         let time = |record: &Record| record.time().unwrap_or(UnixMillis(0));
         while let Some(next) = rest.first() {
             self.check_replica(&mut open_segments, id)?;
+
             let current = open_segments.remove(id);
             let segment = match current.filter(|segment| !segment.is_complete(0, time(next))) {
                 Some(segment) => segment,
@@ -256,6 +264,7 @@ impl JournalStore {
                 }
             };
             let segment = open_segments.entry(id.clone()).or_insert(segment);
+
             let mut lines = Vec::new();
             let mut head = head;
             while let Some((record, tail)) = rest.split_first()
@@ -266,14 +275,17 @@ impl JournalStore {
                 head = record.head();
                 rest = tail;
             }
+
             let synced_bytes = segment.bytes;
             segment.append(&lines)?;
             if let Err(error) = segment.file.sync_data() {
                 segment.truncate(synced_bytes);
                 return Err(error.into());
             }
+
             self.extents.advance(id, segment.first, head, lines.len() as u64);
         }
+
         Ok(())
     }
 
@@ -388,11 +400,13 @@ impl Reader {
         let mut bytes = 0;
         let mut after = self.after;
         let mut may_be_stale = self.cursor.is_some();
+
         let mut cursor = match self.cursor.take() {
             Some(cursor) => Some(cursor),
             None => self.open_after(after)?,
         };
         cursor.as_mut().map(Cursor::refresh).transpose()?;
+
         while let Some(current) = &mut cursor
             && after < head
             && records.len() < max_records
@@ -408,6 +422,7 @@ impl Reader {
                 };
                 continue;
             };
+
             // Believing a damaged sequence number would hide all records up to that number.
             let sequence = record.sequence();
             if sequence == after + 1 || (sequence > after && record.has_valid_hash()) {
@@ -420,6 +435,7 @@ impl Reader {
                 records.push(record);
             }
         }
+
         self.after = after;
         self.cursor = cursor;
         Ok(records)

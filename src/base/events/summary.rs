@@ -49,6 +49,7 @@ fn other_fields<'a>(event: &'a Value, names: &'a str) -> impl Iterator<Item = (&
 pub fn details(event: &Value) -> String {
     let mut parts = Vec::new();
     let pair = |(name, value): (&String, &Value)| format!("{}={}", sanitize(name), plain(value));
+
     if event["path"].is_string() && event["account"].is_string() && event["transfer"].is_null() {
         parts.push(plain(&event["path"]));
         parts.extend(
@@ -87,11 +88,13 @@ pub fn details(event: &Value) -> String {
     } else {
         parts.extend(other_fields(event, NOT_IN_DETAILS).map(pair));
     }
+
     parts.extend(
         event["reason"]
             .is_string()
             .then(|| format!("({})", plain(&event["reason"]))),
     );
+
     let text = parts.join(" ");
     match text.char_indices().nth(MAX_DETAILS_WIDTH) {
         Some((end, _)) => format!("{}...", &text[..end]),

@@ -58,6 +58,7 @@ fn take_arm(variant: &mut Variant) -> Result<TokenStream> {
         }
     });
     let pattern = quote!(Self::#name { #(#bindings),* });
+
     let Some(error) = take_attribute(&mut variant.attrs, "error") else {
         return Err(Error::new_spanned(name, "the variant needs an `#[error(...)]`"));
     };
@@ -65,6 +66,7 @@ fn take_arm(variant: &mut Variant) -> Result<TokenStream> {
         variant.attrs.push(error);
         return Ok(quote!(#pattern => ::argosy_util::error::Explain::explain(_0)));
     }
+
     let detail = error.parse_args_with(parse_text)?;
     let hint = match take_attribute(&mut variant.attrs, "hint") {
         Some(hint) if is_transparent(&hint) => {
@@ -81,6 +83,7 @@ fn take_arm(variant: &mut Variant) -> Result<TokenStream> {
         }
         None => quote!(None),
     };
+
     Ok(quote!(#pattern => ::argosy_util::error::Message { detail: #detail, hint: #hint }))
 }
 

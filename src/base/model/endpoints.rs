@@ -57,8 +57,10 @@ pub fn services<'a>(
 pub fn for_account(view: &View, account: &Name, groups: &[Name], fallback_host: &str) -> Vec<Endpoint> {
     let host = public_host(view).unwrap_or(fallback_host.trim_matches(['[', ']']));
     let mut endpoints = Vec::new();
+
     let mut services: Vec<_> = services(view, account, groups).collect();
     services.sort_by_key(|service| (service.spec.kind != ServiceKind::Sftp, !service.spec.kind.is_tls()));
+
     for Object { name, spec, .. } in services {
         let mut add = |protocol: &str, path: &str| {
             endpoints.push(Endpoint {
@@ -70,6 +72,7 @@ pub fn for_account(view: &View, account: &Name, groups: &[Name], fallback_host: 
                 fingerprints: fingerprints(view, spec),
             });
         };
+
         match spec.kind {
             ServiceKind::Sftp => add("SFTP", ""),
             ServiceKind::Ftp => add("FTP (not encrypted)", ""),
@@ -90,6 +93,7 @@ pub fn for_account(view: &View, account: &Name, groups: &[Name], fallback_host: 
             }
         }
     }
+
     endpoints
 }
 

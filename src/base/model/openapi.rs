@@ -129,11 +129,13 @@ impl OperationDoc {
             .map(|name| parameter("path", name, path_schema(name), ""))
             .collect();
         parameters.extend(self.parameters.iter().cloned());
+
         let mut responses = self.responses.clone();
         let problem = json!({ "$ref": "#/components/responses/Problem" });
         for status in ["4XX", "5XX"] {
             responses.entry(status).or_insert_with(|| problem.clone());
         }
+
         let id_parts: Vec<_> = segments.map(|segment| segment.trim_matches(['{', '}'])).collect();
         let mut operation = json!({
             "operationId": format!("{}-{}", method.to_ascii_lowercase(), id_parts.join("-")),

@@ -36,10 +36,12 @@ fn simplify(schema: &mut Value) {
             common.values_mut().for_each(simplify);
             node.remove("unevaluatedProperties");
         }
+
         variants.iter_mut().for_each(simplify);
         simplify_union(node, variants);
         return;
     }
+
     if let Some(Value::Array(types)) = node.get_mut("type")
         && remove_all(types, |name| name == "null")
     {
@@ -50,6 +52,7 @@ fn simplify(schema: &mut Value) {
             remove_all(values, Value::is_null);
         }
     }
+
     let required = node.get("required").cloned().unwrap_or_default();
     if let Some(Value::Object(properties)) = node.get_mut("properties") {
         for (name, property) in properties {
@@ -58,6 +61,7 @@ fn simplify(schema: &mut Value) {
             }
         }
     }
+
     for_each_child(schema, simplify);
 }
 

@@ -233,6 +233,7 @@ pub fn check(settings: &SshSettings, host_keys: &[&str]) -> Result<(), SshSettin
             field: list.field(),
             reason,
         };
+
         let mut seen = BTreeSet::new();
         for name in list.configured(settings) {
             check_algorithm(list, name, settings).map_err(|error| invalid(error.explain()))?;
@@ -244,6 +245,7 @@ pub fn check(settings: &SshSettings, host_keys: &[&str]) -> Result<(), SshSettin
             }
         }
     }
+
     let offered = enabled_algorithms(settings, AlgorithmList::HostKeys);
     if !host_keys.is_empty() && !host_keys.iter().any(|host_key| allows_host_key(settings, host_key)) {
         let source = if settings.host_key_algorithms.is_empty() {
@@ -264,6 +266,7 @@ pub fn check(settings: &SshSettings, host_keys: &[&str]) -> Result<(), SshSettin
             ),
         });
     }
+
     check_rsa_overlap(settings, host_keys)
 }
 
@@ -275,6 +278,7 @@ fn check_rsa_overlap(settings: &SshSettings, host_keys: &[&str]) -> Result<(), S
         names.retain(|name| can_sign_with(RSA_SHA1, name));
         names
     };
+
     let hosts = rsa(AlgorithmList::HostKeys);
     let users = rsa(AlgorithmList::Signatures);
     let offers_rsa_host_key =
@@ -292,6 +296,7 @@ fn check_rsa_overlap(settings: &SshSettings, host_keys: &[&str]) -> Result<(), S
             ),
         });
     }
+
     Ok(())
 }
 
@@ -303,6 +308,7 @@ fn check_algorithm(list: AlgorithmList, name: &str, settings: &SshSettings) -> R
     if is_supported || name == DSA && list == AlgorithmList::Signatures && settings.legacy_dsa {
         return Ok(());
     }
+
     let sanitized = String::from_iter(name.escape_debug().take(MAX_NAME_CHARS));
     if ["ext-info-", "kex-strict-"]
         .iter()
@@ -313,6 +319,7 @@ fn check_algorithm(list: AlgorithmList, name: &str, settings: &SshSettings) -> R
     if name == DSA && list == AlgorithmList::Signatures {
         return Err(AlgorithmError::Dsa(sanitized));
     }
+
     let weak = ["none", "clear", DSA, RSA_SHA1].contains(&name)
         || [
             "3des",

@@ -87,6 +87,7 @@ async fn read_request<'c>(
 ) -> Option<(&'c Challenge, Option<rustls::server::Accepted>)> {
     let mut acceptor = Acceptor::default();
     let mut parsed = 0;
+
     loop {
         if buffered.first() == Some(&TLS_HANDSHAKE) {
             while parsed < buffered.len() {
@@ -97,6 +98,7 @@ async fn read_request<'c>(
                 let Some(accepted) = acceptor.accept().ok()? else {
                     continue;
                 };
+
                 let hello = accepted.client_hello();
                 let name = hello.server_name()?.to_ascii_lowercase();
                 let is_validation = hello.alpn()?.eq([ALPN_PROTOCOL]);
@@ -115,6 +117,7 @@ async fn read_request<'c>(
         } else if !HTTP_PREFIX.starts_with(buffered) {
             return None;
         }
+
         let room = MAX_ACME_REQUEST_BYTES.saturating_sub(buffered.len());
         buffered.reserve(room);
         (&mut *socket)

@@ -105,8 +105,10 @@ impl Admission {
         destination: Option<SocketAddr>,
     ) {
         let from = SocketAddr::new(from.ip().to_canonical(), from.port());
+
         let admission = self.clone();
         let drain = self.connections.subscribe();
+
         let pending = PendingConnection {
             socket,
             from,
@@ -116,6 +118,7 @@ impl Admission {
             state: Arc::default(),
             drain: drain.clone(),
         };
+
         let token = self.connections.token();
         let serve = async move {
             let _token = token;
@@ -133,6 +136,7 @@ impl Admission {
                 }
             }
         };
+
         tokio::spawn(serve.instrument(span::connection(self.recorder.service().as_str())));
     }
 
@@ -144,9 +148,11 @@ impl Admission {
             Err(NotAdmitted::Validation) => return,
             Err(NotAdmitted::Rejected(reason)) => return self.reject(pending, reason).boxed().await,
         };
+
         let peer = pending.peer;
         let state = pending.state.clone();
         span::record_peer(&peer);
+
         let serving = async {
             let accepted = self.establish(pending, permit, guard).boxed().await;
             let serving = accepted.map(|accepted| self.serve.clone().serve(accepted));
@@ -154,11 +160,13 @@ impl Admission {
                 serving.await;
             }
         };
+
         tokio::select! {
             biased;
             () = serving => {}
             () = self.eviction_deadline(&state) => {}
         }
+
         if state.is_evicted() {
             self.recorder.record_rejected(peer, &RejectReason::Evicted);
         } else if state.is_probe() {
@@ -176,12 +184,15 @@ impl Admission {
         if pending.socket.direct().is_some() && contains(&policy.proxy_networks, pending.from.ip()) {
             self.read_proxy_header(pending).await?;
         }
+
         if let Some(source) = &self.challenges
             && acme::answer(&mut pending.socket, &mut pending.buffered, &source().await).await
         {
             return Err(NotAdmitted::Validation);
         }
+
         self.check_address(pending.peer, &policy)?;
+
         let state = pending.state.clone();
         let applicant = Applicant::new(pending.peer.ip(), policy.unauthenticated, policy.connections, state);
         let mut drain = pending.drain.clone();
@@ -198,6 +209,7 @@ impl Admission {
             total,
             per_address: u32::MAX,
         };
+
         let state = Arc::new(ConnectionState::default());
         let applicant = Applicant::new(
             pending.from.ip(),
@@ -205,6 +217,7 @@ impl Admission {
             limits(0),
             state.clone(),
         );
+
         let _permit = self
             .header_permits
             .acquire(applicant)
@@ -214,12 +227,14 @@ impl Admission {
             read = read::read(&mut pending.socket, Instant::now() + PROXY_HEADER_TIMEOUT) => read,
             () = state.evicted() => return Err(RejectReason::Evicted.into()),
         };
+
         let (header, buffered) = read.map_err(RejectReason::Proxy)?.ok_or(NotAdmitted::Probe)?;
         pending.buffered = buffered;
         if let ProxyHeader::Client { source, destination } = header {
             pending.peer = source;
             pending.destination = Some(destination);
         }
+
         Ok(())
     }
 
@@ -245,9 +260,11 @@ impl Admission {
         {
             return self.recorder.record_probe();
         }
+
         self.recorder.record_rejected(pending.peer, &reason);
         let RejectReason::Limit(_) = reason else { return };
         let Some(reply) = self.serve.busy_reply() else { return };
+
         if lingering.is_none() {
             if let (Security::Plain, Some(socket)) = (&reply.security, pending.socket.direct()) {
                 let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
@@ -255,6 +272,7 @@ impl Admission {
             }
             return;
         }
+
         let recorder = self.recorder.clone();
         let mut stream = Stream::new(pending.socket, pending.buffered, pending.peer, recorder, None, None);
         let send = async move {
@@ -264,11 +282,13 @@ impl Admission {
                 // Some HTTP clients discard a response that arrives before they have sent the request.
                 let _ = timeout(PROBE_TIMEOUT, stream.read_u8()).await;
             }
+
             stream.write_all(&reply.message).await?;
             stream.shutdown().await?;
             // Closing with unread data would reset the connection before the client has read the message.
             tokio::io::copy(&mut stream.take(MAX_LINGER_BYTES), &mut tokio::io::sink()).await
         };
+
         let _ = timeout(LINGER_TIMEOUT, send).await;
     }
 
@@ -303,12 +323,14 @@ impl Admission {
             state,
             drain,
         } = pending;
+
         let accepted_at = Instant::now();
         let local = socket.tcp().local_addr().ok()?;
         if let Err(error) = socket.tcp().set_nodelay(true) {
             tracing::debug!(%peer, %error, "connection closed before it was served");
             return None;
         }
+
         let recorder = self.recorder.clone();
         let stream = Stream::new(socket, buffered, peer, recorder, Some(guard), Some(state.clone()));
         let stream = match self.secure(stream).await {
@@ -324,6 +346,7 @@ impl Admission {
                 return None;
             }
         };
+
         self.recorder.record_accepted();
         Some(AcceptedConnection {
             stream,

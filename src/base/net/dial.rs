@@ -150,6 +150,7 @@ impl Dialer {
             port: first_port,
             source: None,
         };
+
         let mut stream = if self.gateways.is_empty() {
             Socket::Direct(connect_checked(&target, self.timeout, self.policy, observer).await?)
         } else {
@@ -159,6 +160,7 @@ impl Dialer {
                 .map_or(Ok(()), |address| self.policy.check(address))?;
             self.relay(target, observer).await?
         };
+
         if let Some(proxy) = &self.proxy {
             let handshake = match proxy.protocol {
                 ProxyProtocol::Socks5 => timeout(self.timeout, proxy.socks5(&mut stream, host, port)).await,
@@ -167,6 +169,7 @@ impl Dialer {
             handshake.map_err(|_| DialError::Timeout(self.timeout, "the proxy"))??;
             observer(DialStep::Proxied);
         }
+
         Ok(stream)
     }
 
@@ -303,12 +306,14 @@ impl Proxy {
         const NO_LOGIN: u8 = 0;
         const PASSWORD: u8 = 2;
         let invalid = || DialError::ProxyProtocol("SOCKS5");
+
         let greeting: &[u8] = if self.login.is_some() {
             &[5, 2, NO_LOGIN, PASSWORD]
         } else {
             &[5, 1, NO_LOGIN]
         };
         stream.write_all(greeting).await?;
+
         match (read_array(stream).await?, &self.login) {
             ([5, NO_LOGIN], _) => {}
             // RFC 1929.
@@ -324,6 +329,7 @@ impl Proxy {
             ([5, _], _) => return Err(DialError::ProxyLogin),
             _ => return Err(invalid()),
         }
+
         let mut request = vec![5, 1, 0];
         match host.parse() {
             Ok(IpAddr::V4(address)) => request.extend([1].into_iter().chain(address.octets())),
@@ -335,6 +341,7 @@ impl Proxy {
         }
         request.extend(port.to_be_bytes());
         stream.write_all(&request).await?;
+
         let bound_address_bytes = match read_array(stream).await? {
             [5, 0, _, 1] => 4,
             [5, 0, _, 4] => 16,
@@ -351,12 +358,14 @@ impl Proxy {
             }
             _ => return Err(invalid()),
         };
+
         stream.read_exact(&mut vec![0; bound_address_bytes + 2]).await?;
         Ok(())
     }
 
     async fn http_connect(&self, stream: &mut Socket, host: &str, port: u16) -> Result<(), DialError> {
         let invalid = || DialError::ProxyProtocol("HTTP");
+
         let target = authority(host, port);
         let mut request = Zeroizing::new(format!("CONNECT {target} HTTP/1.1\r\nHost: {target}\r\n"));
         if let Some((user, password)) = &self.login {
@@ -369,6 +378,7 @@ impl Proxy {
         }
         request.push_str("\r\n");
         stream.write_all(request.as_bytes()).await?;
+
         // One byte at a time, because the server's greeting can follow in the same segment.
         let mut head = Vec::new();
         while !head.ends_with(b"\n\r\n") && !head.ends_with(b"\n\n") {
@@ -377,6 +387,7 @@ impl Proxy {
             }
             head.extend(read_array::<1>(stream).await?);
         }
+
         let line = head.split(|byte| *byte == b'\n').next().unwrap_or_default();
         match line.strip_prefix(b"HTTP/1.").and_then(|rest| rest.get(2..)) {
             Some([b'2', ..]) => Ok(()),

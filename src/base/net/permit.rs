@@ -130,6 +130,7 @@ impl Permits {
         let site = applicant.site;
         let state = applicant.state.clone();
         let id = self.table.lock().enqueue(applicant);
+
         let permit = Permit {
             site,
             permits: self.clone(),
@@ -140,6 +141,7 @@ impl Permits {
             permits: self.clone(),
             id,
         };
+
         loop {
             if self.table.lock().try_admit(id, Instant::now())? {
                 return Ok((permit, guard));
@@ -231,21 +233,25 @@ impl Table {
                 self.admit(id, now);
                 break;
             };
+
             if let Some(victim) = self.choose_victim(applicant, limit, now) {
                 self.evict(victim);
                 continue;
             }
+
             // Sessions last too long to wait for their end.
             let is_final = matches!(limit, ConnectionLimitError::PerAddress(..)) || self.holders.is_empty();
             if is_final || now >= applicant.since + QUEUE_TIMEOUT {
                 self.dequeue(id);
                 return Err(limit);
             }
+
             if self.queue.len() <= MAX_QUEUED_CONNECTIONS {
                 return Ok(false);
             }
             self.shorten_queue();
         }
+
         if self.holders.contains_key(&id) {
             Ok(true)
         } else {
@@ -258,26 +264,32 @@ impl Table {
         let site = applicant.site;
         let unauthenticated = applicant.unauthenticated;
         let connections = applicant.connections;
+
         let count = self.connections_by_network.get(network);
         if connections.per_address > 0 && count >= connections.per_address {
             return Err(ConnectionLimitError::PerAddress(network, count));
         }
+
         let count = self.held_by_network.get(network);
         if count >= unauthenticated.per_address {
             return Err(ConnectionLimitError::UnauthenticatedPerAddress(network, count));
         }
+
         let count = self.held_by_site.get(site);
         if count >= unauthenticated.per_address.saturating_mul(SITE_LIMIT_FACTOR) {
             return Err(ConnectionLimitError::UnauthenticatedPerSite(site, count));
         }
+
         let count = saturate(self.holders.len());
         if count >= unauthenticated.total {
             return Err(ConnectionLimitError::Unauthenticated(count));
         }
+
         let count = saturate(self.connections.len());
         if connections.total > 0 && count >= connections.total {
             return Err(ConnectionLimitError::Total(count));
         }
+
         Ok(())
     }
 
@@ -310,6 +322,7 @@ impl Table {
                 })
             }
         };
+
         victim.map(|(id, _)| *id)
     }
 

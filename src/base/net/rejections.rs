@@ -184,6 +184,7 @@ impl ConnectionRecorder {
         if let RejectReason::Proxy(error) = rejection {
             self.counters.proxy_errors.with([error.label()]).add(1);
         }
+
         let service = self.service.clone();
         let gateway = self.gateway.clone();
         self.limiter

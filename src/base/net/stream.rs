@@ -173,6 +173,7 @@ impl Stream {
         let Inner::Plain(transport) = self.inner else {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "TLS is already active").into());
         };
+
         let handshake = TlsAcceptor::from(config.clone()).accept_with(transport, |connection| {
             connection.set_resumption_data(resumption_data);
         });
@@ -190,6 +191,7 @@ impl Stream {
                 {
                     state.set_disconnected();
                 }
+
                 // rustls sends an alert for the errors that it detects.
                 let alert_sent = error.get_ref().is_some_and(|cause| cause.is::<rustls::Error>());
                 let permit = if alert_sent {
@@ -308,6 +310,7 @@ impl ReadWithOverflow for Stream {
         let Some(socket) = socket else {
             return Pin::new(self).poll_read(context, buffer).map_ok(|()| 0);
         };
+
         loop {
             ready!(socket.poll_read_ready(context))?;
             let slices = &mut [
@@ -467,6 +470,7 @@ impl AsyncRead for TcpTransport {
                 (_, socket) => Pin::new(socket).poll_read(context, buffer),
             };
         }
+
         let before = buffer.filled().len();
         if this.buffered.is_empty() {
             ready!(Pin::new(&mut this.socket).poll_read(context, buffer))?;
@@ -475,6 +479,7 @@ impl AsyncRead for TcpTransport {
             buffer.put_slice(&this.buffered[..length]);
             this.buffered.drain(..length);
         }
+
         let Some(detector) = &mut this.detector else {
             return Poll::Ready(Ok(()));
         };

@@ -71,16 +71,19 @@ pub async fn run(node: NodeHandle, mut stop: StopSignal) {
         if !node.is_leader() {
             continue;
         }
+
         let newest = node.data_key_id();
         let view = node.view();
         if checked == Some((newest, view.revision)) {
             continue;
         }
+
         let current = Some((newest, view.revision));
         let Ok(stale) = blocking(move || stale_objects(&view, newest)).await else {
             continue;
         };
         checked = if stale.is_empty() { current } else { None };
+
         for object in stale {
             let kind = object.spec.kind();
             let name = &object.name;

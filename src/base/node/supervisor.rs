@@ -238,6 +238,7 @@ impl Supervisor {
     async fn supervise(self, name: &'static str, mut stop: StopSignal, run: Worker) {
         let mut failures = 0_u32;
         let mut logged = None;
+
         loop {
             let is_last = is_set(&stop);
             let mut attempt = tokio::spawn(run(stop.clone()).instrument(tracing::info_span!("worker", name)));
@@ -253,6 +254,7 @@ impl Supervisor {
                     attempt.await
                 }
             };
+
             let error = match result.map_err(JoinError::try_into_panic) {
                 Ok(Some(error)) => error,
                 Ok(None) if is_set(&stop) => break,
@@ -265,11 +267,13 @@ impl Supervisor {
                 // The task was cancelled: the runtime is shutting down.
                 Err(Err(_)) => break,
             };
+
             let error = truncate(&error, MAX_ERROR_CHARS);
             if logged.as_ref() != Some(&error) {
                 tracing::error!(worker = name, error, "worker failed");
                 logged = Some(error.clone());
             }
+
             failures = failures.saturating_add(1);
             let (while_down, after_restart) = if failures < CRASH_LOOP_FAILURES {
                 (WorkerState::Restarting, WorkerState::Running)
@@ -280,15 +284,18 @@ impl Supervisor {
                 worker.state = while_down;
                 worker.last_error = Some(error);
             });
+
             if is_last {
                 break;
             }
+
             let _ = tokio::time::timeout(self.policy.delay(failures), stop.wait_for(|stop| *stop)).await;
             self.update(name, |worker| {
                 worker.state = after_restart;
                 worker.restarts = worker.restarts.saturating_add(1);
             });
         }
+
         self.update(name, |worker| worker.state = WorkerState::Stopped);
     }
 }

@@ -129,6 +129,7 @@ impl Keyring {
             id: KeyId(u64::from_be_bytes(random()?)),
             secret: random()?.into(),
         };
+
         let location = storage.spec.location().to_string();
         let own = view
             .storage_keys
@@ -150,6 +151,7 @@ impl Keyring {
             wrapped_by: None,
             secret: Secret::default(),
         };
+
         let (name, spec) = self.seal(&view, server_of(&view, &storage.spec), &key, spec).await?;
         Ok(Transaction {
             expected: vec![(
@@ -174,12 +176,14 @@ impl Keyring {
             transaction.puts.extend(update.puts);
             transaction.expected.extend(update.expected);
         }
+
         if transaction.puts.is_empty() {
             if view.newest_key(&storage.name).is_some() {
                 return Ok(());
             }
             transaction = self.generate(storage).await?;
         }
+
         // The location may already hold plain files, or those of another cluster.
         transaction.operational.push(OperationalOp::Migration {
             storage: storage.name.clone(),
@@ -189,6 +193,7 @@ impl Keyring {
             ObjectKey::new(Kind::Storage, &storage.name),
             Precondition::Revision(storage.revision),
         ));
+
         self.node.propose(transaction).commit(COMMIT_TIMEOUT).await?;
         Ok(())
     }
@@ -221,6 +226,7 @@ impl Keyring {
             .and_then(|server| view.vault_servers.get(server.name()));
         let storage = view.storage_of_key(&object.spec);
         let server = storage.map_or(own, |storage| server_of(view, &storage.spec));
+
         let is_wrapped =
             server == own && server.map(|server| server.spec.transit_url("keys")) == object.spec.wrapped_by;
         // A destroyed key only follows its storage to another server, so that it can still be restored.
@@ -228,10 +234,12 @@ impl Keyring {
             self.keys.lock().remove(&object.name);
             return Ok(());
         }
+
         let key = match self.get(&object.name) {
             Some(key) => key,
             None => self.load(view, object).await?,
         };
+
         if is_wrapped {
             if checks_vault && own.is_some() {
                 self.load(view, object).await?;
@@ -243,6 +251,7 @@ impl Keyring {
                 .commit(COMMIT_TIMEOUT)
                 .await?;
         }
+
         Ok(())
     }
 

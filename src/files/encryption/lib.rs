@@ -46,11 +46,13 @@ pub fn warnings(view: &View) -> Vec<Finding> {
             ),
         )
     });
+
     let unsearched = view.operational.migrations.iter().filter_map(|(storage, migration)| {
         let reason = migration.progress.unsearched.first()?;
         let message = format!("the last migration or check of storage {storage} was incomplete: {reason}");
         Some(Finding::about(Kind::Storage, storage, message))
     });
+
     keys.chain(files).chain(unsearched).collect()
 }
 
@@ -67,12 +69,14 @@ pub fn report_metrics(samples: &mut Samples, view: &View) {
         &[],
         unsaved as f64,
     );
+
     samples.gauge(
         "argosy_storage_keys_destroyed",
         "Storage keys that are destroyed and can still be restored.",
         &[],
         view.storage_keys.values().filter(|key| key.spec.is_destroyed()).count() as f64,
     );
+
     for (storage, migration) in view.operational.migrations.iter() {
         samples.gauge(
             "argosy_storage_migration_running",

@@ -54,6 +54,7 @@ pub(crate) async fn write_next_markers(
     is_shared: impl Fn(&Object<Storage>) -> bool,
 ) -> bool {
     let view = node.view();
+
     let mut attempts = Vec::new();
     for storage in view.storages.values().filter(|storage| needs_markers(&view, storage)) {
         let location = storage.spec.location().to_string();
@@ -66,6 +67,7 @@ pub(crate) async fn write_next_markers(
             attempts.push(timeout(TIMEOUT, mark(node, files, key, marked_key(&view, storage))));
         }
     }
+
     let mut is_written = true;
     for result in join_all(attempts).await {
         // The probe reports a storage that fails, and a migration one that has no marker.
@@ -74,6 +76,7 @@ pub(crate) async fn write_next_markers(
             is_written = false;
         }
     }
+
     is_written
 }
 

@@ -250,17 +250,22 @@ impl<'a> Run<'a> {
         if self.storage.spec.read_only || self.storage.spec.is_remote() {
             return Err("the storage is read-only or remote, so its files cannot be rewritten".into());
         }
+
         self.await_markers().await?;
         self.await_members().await;
+
         let earlier = self.temporaries().await?;
         self.pass().await?;
+
         self.enter(MigrationPhase::Waiting).await?;
         let deadline = Instant::now() + UPLOAD_GRACE;
         self.await_uploads(earlier, deadline).await?;
+
         for key in self.older_keys(StorageKeyState::InUse) {
             self.update_key(&key, |spec| spec.state = StorageKeyState::Retiring)
                 .await?;
         }
+
         let mut obstacles = Vec::new();
         if !self.older_keys(StorageKeyState::Retiring).is_empty() {
             // Once a member knows that a key is retiring, it finishes no further file with it.
@@ -268,15 +273,18 @@ impl<'a> Run<'a> {
             obstacles.extend(members.silent.iter().map(|name| format!("node {name} did not answer")));
             obstacles.extend(self.await_uploads(self.temporaries().await?, deadline).await?);
         }
+
         self.enter(MigrationPhase::Verifying).await?;
         self.await_members().await;
         while self.pass().await? {
             sleep(REPORT_INTERVAL).await;
         }
+
         if self.migration.mode == MigrationMode::Encrypt {
             let age = Duration::from_millis(self.node.clock.now().0.abs_diff(self.migration.started_at.0));
             self.files.caller().remove_interrupted_uploads(age).await?;
         }
+
         obstacles.into_iter().for_each(|reason| self.note_unsearched(reason));
         self.release_older_keys().await
     }
@@ -407,15 +415,18 @@ impl<'a> Run<'a> {
     /// Records that the older keys are not in use on the storage, if the search has proved that.
     async fn release_older_keys(&self) -> Result<(), JobError> {
         self.report().await?;
+
         let keys = self.older_keys(StorageKeyState::Retiring);
         if keys.is_empty() {
             return Ok(());
         }
+
         let on_members = self.keys_on_members().await;
         let progress = self.progress.lock().clone();
         if progress.unreadable_files > 0 || !progress.unsearched.is_empty() {
             return Ok(());
         }
+
         for key in keys {
             if on_members.contains(key.name.as_str()) {
                 self.note_unsearched(format!(
@@ -428,6 +439,7 @@ impl<'a> Run<'a> {
                 self.note_unsearched(MissingMarker(key.name.clone()).to_string());
             }
         }
+
         Ok(())
     }
 
@@ -440,13 +452,16 @@ impl<'a> Run<'a> {
             progress.unreadable.clear();
             progress.unsearched.clear();
         }
+
         self.confirm_storage().await?;
+
         let mut folders = vec![VirtualPath::root()];
         let file_system = self.file_system(&VirtualPath::root()).await?;
         while let Some(folder) = folders.pop() {
             let listing = self.files.caller().list_stored(&folder).await;
             // A mount can vanish and return within a pass.
             self.confirm_storage().await?;
+
             let visit = async {
                 let listing = listing?;
                 if self.file_system(&folder).await? != file_system {
@@ -458,6 +473,7 @@ impl<'a> Run<'a> {
                 }
                 self.visit_folder(&folder, listing, &mut folders).await
             };
+
             match visit.await {
                 Err(error) if folder.is_root() => return Err(error.into()),
                 Err(VfsError::StorageDenied(_)) if folder.as_bytes() == b"/lost+found" => {}
@@ -465,6 +481,7 @@ impl<'a> Run<'a> {
             }
             self.confirm_storage().await?;
         }
+
         let failure = self.failure.lock().take();
         failure.map_or(Ok(self.has_work.swap(false, Ordering::Relaxed)), |failure| {
             Err(failure.into())
@@ -499,6 +516,7 @@ impl<'a> Run<'a> {
                     (Err(error), _) => self.note(folder, Err(VfsError::InvalidName(error.explain()))),
                 }
             }
+
             stream::iter(files)
                 .for_each_concurrent(CONCURRENT_FILES, |path| async move {
                     let mut result = self.visit_file(&path).await;
@@ -509,6 +527,7 @@ impl<'a> Run<'a> {
                 })
                 .await;
         }
+
         Ok(())
     }
 
@@ -529,17 +548,21 @@ impl<'a> Run<'a> {
         let examined = self.files.caller().examine(path).await;
         self.progress.lock().examined_files += u64::from(!matches!(examined, Err(VfsError::NotFound)));
         let file = examined?;
+
         if file.predecessor.is_some() {
             self.note_rewritten(&file.stored());
         }
+
         let key = file.key.map(|key| key.to_string());
         if key.as_deref() == Some(self.key.name.as_str()) {
             return Ok(());
         }
+
         self.found_keys.lock().extend(key);
         if self.migration.mode == MigrationMode::Check {
             return Ok(());
         }
+
         let layer = self.files.caller().encryption().ok_or(VfsError::NotFound)?;
         let rewritten = layer.rewrite(&file).await;
         self.has_work
@@ -549,6 +572,7 @@ impl<'a> Run<'a> {
             VfsError::StorageDenied(_) => VfsError::Io(Message::new(error.to_string())),
             error => error,
         })?;
+
         self.note_rewritten(&stored);
         let mut progress = self.progress.lock();
         progress.rewritten_files += 1;

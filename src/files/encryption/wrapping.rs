@@ -85,6 +85,7 @@ impl KeyStore<'_> {
             .unseal(Kind::VaultServer, name, spec.tls.client_key.as_ref())
             .await?;
         let token = self.unseal(Kind::VaultServer, name, spec.access_token.as_ref()).await?;
+
         let exchange = async {
             let client = if url.to_ascii_lowercase().starts_with("https:") {
                 PooledClient::new(
@@ -95,6 +96,7 @@ impl KeyStore<'_> {
             } else {
                 PooledClient::private_only(plain_config()?, LIMITS)?
             };
+
             let mut request = http::Request::post(url).header("x-vault-request", "true");
             if let Some(token) = self.token.map(str::as_bytes).or(token.as_deref().map(Vec::as_slice)) {
                 request = request.header("x-vault-token", token.trim_ascii());
@@ -107,10 +109,12 @@ impl KeyStore<'_> {
                 )
                 .await
         };
+
         let response = exchange.await.map_err(|source| KeyError::Request {
             server: name.clone(),
             source,
         })?;
+
         let body: Value = serde_json::from_slice(response.body()).unwrap_or_default();
         if !response.status().is_success() {
             let message =
@@ -121,6 +125,7 @@ impl KeyStore<'_> {
                 message: argosy_util::text::excerpt(&message, 200),
             });
         }
+
         Ok(body["data"].clone())
     }
 

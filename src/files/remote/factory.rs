@@ -98,8 +98,10 @@ impl LazyConnector {
         let spec = &self.storage.spec;
         let not_remote = || RemoteError::Settings("the storage is not on a remote server".into());
         let remote = spec.remote().ok_or_else(not_remote)?;
+
         let dialer = self.dialer(remote).await?;
         let password = self.unseal(&remote.password).await?;
+
         Ok(match &spec.backend {
             StorageBackend::Ftp(ftp) => Box::new(FtpConnector {
                 dialer,
@@ -131,6 +133,7 @@ impl LazyConnector {
                     (None, Some(user)) => HttpLogin::Basic(user.clone(), password.unwrap_or_default()),
                     (None, None) => HttpLogin::Anonymous,
                 };
+
                 let tls = match self.tls(&http.tls).await {
                     // The node may have no CA certificates.
                     Err(_) if http.url.to_ascii_lowercase().starts_with("http:") => {

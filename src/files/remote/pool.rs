@@ -152,6 +152,7 @@ impl Pool {
             Ok(self.first_login.lock().await)
         })
         .await?;
+
         let _turn = {
             let state = self.state.lock();
             if let Some((error, until)) = &state.failure
@@ -161,7 +162,9 @@ impl Pool {
             }
             (!state.is_working).then_some(turn)
         };
+
         let mut result = self.connector.connect(&self.observer).await;
+
         let mut state = self.state.lock();
         state.is_working = result.is_ok();
         state.failure = match &mut result {
@@ -180,6 +183,7 @@ impl Pool {
             }
             Err(error) => Some((error.clone(), Instant::now() + RECONNECT_DELAY)),
         };
+
         result.map(Arc::from)
     }
 }

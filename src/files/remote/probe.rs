@@ -101,6 +101,7 @@ impl ProbeTarget for Probe {
                     drop(running);
                 });
             }
+
             drop(tokio::time::timeout(MAX_WAIT, self.running.lock()).await);
             let last = self.last.lock().as_ref().map(|last| last.result.clone());
             last.unwrap_or_else(|| {

@@ -118,6 +118,7 @@ impl Request {
         if target.is_some() && !overwrite {
             return Err(StorageError::Exists);
         }
+
         let mut renamed = NewName {
             location: to,
             attributes: None,
@@ -129,6 +130,7 @@ impl Request {
             Some([b'/', ..]) => return Err(StorageError::Unsupported("cannot move a folder into itself".into())),
             _ => {}
         }
+
         if let Some(target) = target {
             self.caller.authorize(Operation::Overwrite, &renamed.location)?;
             match (source.file_type, target.file_type) {
@@ -138,6 +140,7 @@ impl Request {
                 _ => renamed.replaced_size = Some(target.size),
             }
         }
+
         renamed.attributes = Some(source);
         Ok(renamed)
     }

@@ -78,6 +78,7 @@ impl PendingDownload {
         if self.0.read.lock().contiguous_len() < self.0.version.size {
             return;
         }
+
         let Some(key) = stored_at(&self.0.location) else {
             return;
         };
@@ -91,13 +92,16 @@ impl PendingDownload {
             }
             confirmed.insert(key.clone(), self.clone());
         }
+
         spawn(async move {
             let Download { context, readers, .. } = &*self.0;
             let _ = tokio::time::timeout(GRACE_PERIOD, context.session.ended()).await;
             while Arc::strong_count(readers) > 1 {
                 tokio::time::sleep(GRACE_PERIOD).await;
             }
+
             self.0.apply().await;
+
             let mut confirmed = context.inner.confirmed_downloads.lock();
             if confirmed.get(&key).is_some_and(|last| Arc::ptr_eq(&last.0, &self.0)) {
                 confirmed.remove(&key);
@@ -113,6 +117,7 @@ impl Download {
         let rule = &self.rule;
         let mut target = None;
         let result = self.remove(rule, &mut target).await;
+
         if result != Err(VfsError::NotFound) {
             let verb = if rule.action == DownloadAction::Archive {
                 FileVerb::Renamed
@@ -129,6 +134,7 @@ impl Download {
             details.after_download = true;
             event.path = path.clone();
             event.target = target;
+
             context.emit(event);
         }
     }
@@ -139,13 +145,16 @@ impl Download {
         let too_long = || VfsError::InvalidName("the path in the archive is too long".into());
         let stored = |path: &VirtualPath| mounted.storage_path(path).ok_or_else(too_long);
         let endpoint = self.context.inner.endpoint("after-download", &mounted.storage);
+
         let source = stored(path)?;
         if endpoint.version(&source).await? != Some(self.version) {
             return Err(VfsError::NotFound);
         }
+
         let Some(archive) = &rule.archive else {
             return endpoint.remove(&source, self.version, true).await.map(drop);
         };
+
         let plain = path
             .rebase(rule.path.as_ref().unwrap_or(&mounted.mount_point), archive)
             .ok_or_else(too_long)?;
@@ -162,6 +171,7 @@ impl Download {
             .unwrap_or_default()
             .join(&[time.as_bytes(), plain.file_name().unwrap_or_default()].concat());
         endpoint.create_parent(&stored(&plain)?).await?;
+
         for candidate in [plain].into_iter().chain(dated) {
             let how = Move {
                 is_unused: false,
@@ -172,6 +182,7 @@ impl Download {
                 result => return result,
             }
         }
+
         Err(VfsError::Exists)
     }
 }

@@ -83,6 +83,7 @@ async fn remove_expired(caller: &SystemCaller, base: &VirtualPath, now: UnixMill
 async fn remove_tree(caller: &SystemCaller, root: VirtualPath) -> Result<(), VfsError> {
     let mut unlisted = vec![root];
     let mut emptied = Vec::new();
+
     while let Some(folder) = unlisted.pop() {
         let mut listing = caller.list(&folder).await?;
         loop {
@@ -99,8 +100,10 @@ async fn remove_tree(caller: &SystemCaller, root: VirtualPath) -> Result<(), Vfs
                 }
             }
         }
+
         emptied.push(folder);
     }
+
     for folder in emptied.iter().rev() {
         let (backend, request) = caller.request_change(folder)?;
         match backend.remove_folder(&request).await {
@@ -109,6 +112,7 @@ async fn remove_tree(caller: &SystemCaller, root: VirtualPath) -> Result<(), Vfs
             Err(error) => return Err(error),
         }
     }
+
     Ok(())
 }
 

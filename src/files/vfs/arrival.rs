@@ -90,6 +90,7 @@ impl Vfs {
             .clone()
             .change(async move {
                 let attributes = Some(backend.stat(&request, false).await?).filter(|attributes| !attributes.partial);
+
                 let location = Location {
                     path: backend.resolve(&request).await?,
                     mounted: request.mounted,
@@ -100,6 +101,7 @@ impl Vfs {
                     id: None,
                     replaced_size: None,
                 };
+
                 context
                     .about(&new_name.location.path)
                     .await
@@ -149,6 +151,7 @@ impl OpContext {
         result: Result<NewName, VfsError>,
     ) -> Result<(), VfsError> {
         let attributes = result.as_ref().ok().and_then(|new_name| new_name.attributes.as_ref());
+
         let mut context = self.clone();
         let file = attributes.filter(|file| file.file_type == FileType::File);
         context.tracking = match file {
@@ -161,12 +164,15 @@ impl OpContext {
                 }
             }
         };
+
         let mut event = context.describe(verb, from, Some(to), result.as_ref().err());
         event.details.size = file.map(|file| file.size);
         self.emit(event.clone());
+
         if file.is_none() && verb == FileVerb::Renamed {
             self.record_moved_files(&event).await;
         }
+
         context.record_arrival(&result?, route, from).await;
         Ok(())
     }
@@ -183,8 +189,10 @@ impl OpContext {
         if before.file_type != FileType::File || !self.is_final_name(&location.path) {
             return;
         }
+
         let mut event = self.describe_resolved(FileVerb::Arrived, location, None);
         event.details.size = Some(before.size);
+
         if self.inner.hashes_files()
             && let Some((file, current)) = self.open_for_hash(location).await
         {
@@ -201,6 +209,7 @@ impl OpContext {
                     .await;
             }
         }
+
         self.emit_arrival(event, route, Some(source));
     }
 }

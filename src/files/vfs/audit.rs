@@ -173,6 +173,7 @@ impl OpContext {
     fn new_event(&self, verb: FileVerb, path: &VirtualPath, error: Option<&VfsError>) -> FileOperation {
         let groups = self.session.group_names(&(self.inner.view)());
         let interrupted = |reason: &str| EventOutcome::Failed(ReasonCode::Interrupted, reason.to_owned());
+
         FileOperation {
             verb,
             account: self.session.account().clone(),

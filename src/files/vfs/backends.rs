@@ -65,14 +65,17 @@ impl Inner {
                 .filter(is_current)
                 .map(|built| built.backend.clone())
         };
+
         if let Some(backend) = find(&self.backends.by_name.read()) {
             return backend;
         }
+
         let view = (self.view)();
         let mut by_name = self.backends.by_name.write();
         let backend = find(&by_name)
             .unwrap_or_else(|| self.build_backend(storage, &self.posix, self.backends.environment.clone()));
         by_name.retain(|name, _| view.storages.get(name).is_some());
+
         // An operation that started before a change must not displace the newer backend.
         if by_name
             .get(&storage.name)
@@ -86,6 +89,7 @@ impl Inner {
                 },
             );
         }
+
         backend
     }
 
@@ -203,6 +207,7 @@ impl Vfs {
             if (self.inner.view)().is_partner_disabled(storage.spec.partner.as_ref()) {
                 continue;
             }
+
             let inner = self.inner.clone();
             let name = storage.name.clone();
             let cleanup = start(self.inner.backend(storage));
@@ -215,6 +220,7 @@ impl Vfs {
             let name = storage.name.clone();
             running.push(async move { (name, tokio::time::timeout(CLEANUP_TIMEOUT, task).await) });
         }
+
         let mut total = CleanupStats::default();
         for (name, result) in join_all(running).await {
             match result.unwrap_or_else(|_| Ok(Err(VfsError::Io("storage cleanup timed out".into())))) {
@@ -229,6 +235,7 @@ impl Vfs {
                 Err(error) => tracing::error!(%error, "storage cleanup task failed"),
             }
         }
+
         total
     }
 }

@@ -119,6 +119,7 @@ impl Inner {
         if prefix.length() >= attributes.size {
             return (prefix.length() == attributes.size).then(|| prefix.finish());
         }
+
         let mut read_back = ReadBack {
             file,
             size: attributes.size,
@@ -130,16 +131,19 @@ impl Inner {
             Progress::Unfinished => {}
             Progress::Touched | Progress::Failed => return None,
         }
+
         let Ok(permit) = self.background_hashes.clone().try_acquire_owned() else {
             tracing::warn!(path = %event.path, "not hashing a large file, because too many others are being hashed");
             return None;
         };
+
         let inner = self.clone();
         let event = event.clone();
         spawn(async move {
             read_back.finish(&inner, event).await;
             drop(permit);
         });
+
         None
     }
 }

@@ -198,6 +198,7 @@ impl OpContext {
         self.session.check().map_err(VfsError::Revoked)?;
         let view = (self.inner.view)();
         self.inner.check_serving(&view)?;
+
         let revoked = |reason: &str| VfsError::Revoked(CloseReason::Revoked(reason.to_owned()));
         let mut access_cache = self.access_cache.lock();
         let identity = self.session.identity();
@@ -205,6 +206,7 @@ impl OpContext {
             std::ptr::eq(cached.access.view(), &raw const *view)
                 && cached.identity.as_ref().map(Arc::as_ptr) == identity.as_ref().map(Arc::as_ptr)
         };
+
         let access = match &access_cache.cached {
             Some(cached) if is_current(cached) => cached.access.clone(),
             _ => {
@@ -220,6 +222,7 @@ impl OpContext {
             }
         };
         drop(access_cache);
+
         let account = access.account();
         if !account.enabled {
             return Err(revoked("the account is disabled"));
@@ -233,6 +236,7 @@ impl OpContext {
         {
             return Err(revoked("the account or its token has expired"));
         }
+
         Ok(access)
     }
 
@@ -460,16 +464,19 @@ pub(super) fn locate_in_mount(view: &View, mount: &Mount, path: &VirtualPath) ->
         ))));
     };
     check_partner(view, &storage.name)?;
+
     if mount.folder.components().any(is_reserved) {
         return Err(VfsError::Io(Message::new(format!(
             "the mount at {} refers to a reserved folder",
             mount.path
         ))));
     }
+
     // A server that runs Windows would resolve such a name to a file that has other grants.
     if storage.spec.is_remote() {
         check_names(&storage.spec, path.components().skip(mount.path.components().count()))?;
     }
+
     Ok(MountedPath {
         path: path.clone(),
         storage: storage.clone(),

@@ -263,11 +263,13 @@ impl Endpoint {
         let Some(name) = &self.storage().spec.scanner else {
             return Ok(());
         };
+
         let view = (self.0.inner.view)();
         let (Some(scanner), Some(client)) = (view.scanners.get(name.name()), self.0.inner.hooks.scanner.as_ref())
         else {
             return Err(VfsError::NotScanned("the scanner is unavailable".into()));
         };
+
         let is_unreadable = AtomicBool::new(false);
         let content = content.inspect_err(|_| is_unreadable.store(true, Ordering::Relaxed));
         let request = ScanRequest {
@@ -277,6 +279,7 @@ impl Endpoint {
             size,
             content: content.boxed(),
         };
+
         let error = match client.scan(request).await {
             ScanVerdict::Clean => return Ok(()),
             ScanVerdict::Infected(threat) => return Err(VfsError::Infected { threat }),
@@ -285,6 +288,7 @@ impl Endpoint {
             }
             ScanVerdict::Failed(reason) => VfsError::NotScanned(reason),
         };
+
         if scanner.spec.on_failure != ScanFailurePolicy::Accept || is_unreadable.load(Ordering::Relaxed) {
             return Err(error);
         }

@@ -277,12 +277,14 @@ impl OpenFile {
         let owner = self.current().await?;
         let change = change.clone();
         let context = self.inner().context.for_new_operation();
+
         if owner.0.file.state() != FileState::Staged {
             context
                 .admit()
                 .await
                 .inspect_err(|error| owner.0.mark_incomplete(error))?;
         }
+
         let recorded = finish_on_drop(async move {
             let file = &owner.0;
             match file.set_attributes(&change).await {
@@ -295,6 +297,7 @@ impl OpenFile {
                 ),
             }
         });
+
         if recorded.await? {
             self.inner().context.inner.acknowledge(Ok(())).await
         } else {
@@ -308,6 +311,7 @@ impl OpenFile {
     /// Any other upload stays unpublished until its commit.
     pub async fn sync(&self) -> Result<(), VfsError> {
         self.inner().context.check_active()?;
+
         let file = self.current().await?;
         if !file.publishes_on_sync() {
             if file.kind == FileKind::Edit {
@@ -315,10 +319,12 @@ impl OpenFile {
             }
             return file.file.sync().await;
         }
+
         let mut successor = self.successor.lock().await;
         if file.mark_closed() {
             return self.open_successor(&mut successor).boxed().await.map(drop);
         }
+
         self.is_committed.store(true, Ordering::SeqCst);
         // This remains if the future is dropped.
         *successor = Successor::Failed(VfsError::Io("a sync of the file was interrupted".into()));
@@ -327,6 +333,7 @@ impl OpenFile {
             *successor = Successor::Failed(error.clone());
             return Err(error);
         }
+
         *successor = Successor::Unopened(Some(path));
         drop(file);
         // An open file follows a rename. The next call reports a failure.

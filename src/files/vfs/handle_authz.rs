@@ -110,11 +110,13 @@ impl OpenFileInner {
         // If another handle is publishing the upload, check the original path rather than block on the lock.
         let location = self.file.current_location();
         let location = location.as_ref().unwrap_or(&self.file.open_result().location);
+
         check_mounted(access, &location.mounted, permission.operation, "file")?;
         for path in location.paths() {
             authorize(access, permission.operation, path)?;
             context.check_file_filters_in(access, path)?;
         }
+
         let service = &context.session.service;
         let max = access.max_upload_size(service).unwrap_or(u64::MAX);
         let direction = match permission.operation {
@@ -126,6 +128,7 @@ impl OpenFileInner {
             .any(Option::is_some);
         let expires_at = access.expires_at().map_or(i64::MAX, |at| at.0);
         let checked_revision = access.view().revision.wrapping_add(1);
+
         let _guard = permission.update_lock.lock();
         permission.max_upload_size.store(max, Ordering::Relaxed);
         permission.rate_limited.store(rate_limited, Ordering::Relaxed);
@@ -147,6 +150,7 @@ impl OpenFileInner {
         if permission.is_unthrottled() {
             return Ok(Charge::default());
         }
+
         let _waiting = WaitGuard::new(&permission.waiting);
         let inner = &self.context.inner;
         let session = &self.context.session;
@@ -157,12 +161,14 @@ impl OpenFileInner {
                 inner.rate_limiter.acquire(&inner.view, session, direction, bytes).await,
             )
         };
+
         let admitted = async {
             tokio::select! {
                 acquired = acquire => Ok(acquired),
                 reason = session.closed() => Err(VfsError::Revoked(reason)),
             }
         };
+
         // A call that yielded to the scheduler before it has joined the queue could be overtaken by a later one.
         let (_queue_guard, charge) = tokio::task::unconstrained(admitted).await?;
         self.check_permission(Some(permission))?;

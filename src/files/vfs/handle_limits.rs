@@ -88,6 +88,7 @@ impl HandleLimiter {
                 "try again later",
             )));
         }
+
         let account_count = counts.by_account.get(account).copied().unwrap_or_default();
         if is_reserved_for_others(account_count, counts.total, self.max_total) {
             return Err(VfsError::Busy(Message::hinted(
@@ -95,6 +96,7 @@ impl HandleLimiter {
                 "close some first",
             )));
         }
+
         let tenant_count = tenant.map(|tenant| counts.by_tenant.get(tenant).copied().unwrap_or_default());
         if tenant_count.is_some_and(|own| is_reserved_outside_tenant(own, counts.total, self.max_total)) {
             return Err(VfsError::Busy(Message::hinted(
@@ -102,6 +104,7 @@ impl HandleLimiter {
                 "try again later",
             )));
         }
+
         let count = counts.by_session.entry(session).or_default();
         if *count >= MAX_OPEN_FILES_PER_SESSION {
             return Err(VfsError::Busy(Message::hinted(
@@ -109,6 +112,7 @@ impl HandleLimiter {
                 "close one first",
             )));
         }
+
         *count += 1;
         *counts.by_account.entry(account.clone()).or_default() += 1;
         if let Some(tenant) = tenant {
@@ -116,6 +120,7 @@ impl HandleLimiter {
         }
         counts.total += 1;
         drop(counts);
+
         Ok(OpenSlot {
             limiter: self.clone(),
             session,

@@ -60,6 +60,7 @@ impl Vfs {
             read: true,
             ..OpenOptions::default()
         };
+
         let opened = Self::open_file(&context, path, &options).await;
         let result = match opened {
             Ok(file) => {
@@ -69,6 +70,7 @@ impl Vfs {
             }
             Err(error) => Err(error),
         };
+
         context
             .about(path)
             .await
@@ -146,11 +148,13 @@ impl OpenFile {
         let mut copied = 0;
         let _ = target.io_state.copied_from.set(source.mounted().path.clone());
         let mut within_storage = source.mounted().storage.name == target.mounted().storage.name;
+
         while copied < length {
             let read_offset = source_offset + copied;
             let write_offset = target_offset.saturating_add(copied);
             source.check_read(read_offset, 0)?;
             target.check_write(write_offset, 0)?;
+
             // At the size limit, the buffered copy finds out whether the source has more data.
             let step = target.clamp_to_size_limit(write_offset, (length - copied).min(BULK_STEP_BYTES));
             let mut step_copied = None;
@@ -173,11 +177,13 @@ impl OpenFile {
                     read as u64
                 }
             };
+
             if step_copied == 0 {
                 break;
             }
             copied += step_copied;
         }
+
         Ok(copied)
     }
 }
@@ -191,6 +197,7 @@ async fn checked_copy_length(
     target_offset: u64,
 ) -> Result<u64, VfsError> {
     let (source_attributes, target_attributes) = tokio::try_join!(source.file.attributes(), target.file.attributes())?;
+
     let available = source_attributes.size.saturating_sub(source_offset);
     let same_file = source
         .file
@@ -203,6 +210,7 @@ async fn checked_copy_length(
         None if !same_file => u64::MAX - source_offset.max(target_offset),
         requested => requested.map_or(available, |requested| requested.min(available)),
     };
+
     let target_offset = if target.append {
         target_attributes.size
     } else {
@@ -216,6 +224,7 @@ async fn checked_copy_length(
             "cannot copy between overlapping ranges of the same file".into(),
         ));
     }
+
     Ok(length)
 }
 
@@ -246,6 +255,7 @@ impl HashJob {
             if chunk.is_empty() {
                 break;
             }
+
             let mut rest = chunk.as_ref();
             while !rest.is_empty() {
                 let in_block = self
@@ -259,9 +269,11 @@ impl HashJob {
                     self.finish_block()?;
                 }
             }
+
             // A backend that reads ahead may never make this task wait.
             tokio::task::yield_now().await;
         }
+
         if self.has_pending {
             self.finish_block()?;
         }

@@ -65,8 +65,10 @@ impl LatestListing {
             entries: VecDeque::new(),
             is_confirmed: false,
         }));
+
         // This comes first, so that a concurrent write discards the listing.
         *self.0.lock() = Some(listed.clone());
+
         let mut listing = vfs.list(session, path).await?;
         if let Some(folder) = listing.mounted().cloned()
             && !folder.storage.spec.capabilities().mounted
@@ -82,6 +84,7 @@ impl LatestListing {
                 }
             });
         }
+
         Ok(listing)
     }
 

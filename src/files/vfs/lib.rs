@@ -200,6 +200,7 @@ impl Vfs {
                 journal: journal.clone(),
             }),
         };
+
         Self {
             inner: Arc::new(Inner {
                 hooks,
@@ -290,6 +291,7 @@ impl Vfs {
                 _ => Ok(listing::virtual_folder(self.inner.clock.now())),
             };
         };
+
         context.authorize_stat(path)?;
         let (backend, request) = context.request(mounted);
         match backend.stat(&request, follow).await {
@@ -323,6 +325,7 @@ impl Vfs {
                     Ok(found) => return found.file_type == FileType::Folder,
                     Err(error) => return !matches!(error, VfsError::NotFolder | VfsError::OutOfTokenScope(_)),
                 }
+
                 let ancestors: Vec<_> = std::iter::successors(Some(folder.clone()), VirtualPath::parent).collect();
                 for path in ancestors.iter().rev() {
                     let may_create = self.context(session).authorize(Operation::MakeFolder, path).is_ok();
@@ -332,6 +335,7 @@ impl Vfs {
                 }
                 self.attributes(session, &folder, true).await != Err(VfsError::NotFound)
             };
+
             if tokio::time::timeout(limits::START_FOLDER_TIMEOUT, is_usable)
                 .await
                 .unwrap_or(true)
@@ -394,17 +398,21 @@ impl Vfs {
         if options.write && context.leads_to_mount(path)? {
             return Err(VfsError::IsFolder);
         }
+
         let options = &OpenOptions {
             inspect: options.inspect || options.write && !context.scanners(&request.mounted)?.is_empty(),
             ..options.clone()
         };
+
         let slot = context.inner.handle_limiter.acquire(&context.session)?;
         context.check_orphans(&request.mounted.clone().into()).await?;
         context.publish_own_edits(&request.mounted).await?;
+
         let (mut file, mut kind) = FileKind::open(&*backend, &request, options).await?;
         if file.open_result().is_resumed && !options.write {
             return Err(VfsError::Denied(Operation::Read));
         }
+
         let mut context = context.clone();
         let opened = file.open_result();
         if let Some(attributes) = &opened.attributes {
@@ -413,6 +421,7 @@ impl Vfs {
                 attributes,
             );
         }
+
         let edits_in_place = backend.capabilities().edits_in_place;
         if let Some(base) = opened.attributes.clone()
             && options.write
@@ -421,6 +430,7 @@ impl Vfs {
             file = context.open_edit(file, base, options).await?;
             kind = FileKind::Edit;
         }
+
         let mut file = OpenFileInner::new(&context, file, kind, options.append, slot);
         file.is_reading_partial = options.read && file.file.open_result().is_resumed;
         file.ends_when_published = !edits_in_place;
@@ -463,18 +473,21 @@ impl Vfs {
             // `Write` is enough for the session's own upload. Which permission applies is known only after the lookup.
             let mounted = context.locate_authorized(Operation::SetAttributes, &path);
             let mounted = mounted.or_else(|error| context.locate_authorized(Operation::Write, &path).or(Err(error)))?;
+
             if let Some(edit) = context.own_edit(&mounted).await
                 && follow
                 && (change.size.is_some() || edit.changed_size().is_some())
             {
                 return edit.set_attributes(&change).await;
             }
+
             // Resizing a published file needs `Overwrite`, but resizing the client's own upload does not.
             let edits_in_place = context.inner.backend(&mounted.storage).capabilities().edits_in_place;
             let needs_copy = change.size.is_some() && (!edits_in_place || !context.scanners(&mounted)?.is_empty());
             let mut in_place = context.clone();
             in_place.denies_overwrite = needs_copy;
             let (backend, request) = in_place.request(mounted);
+
             let apply = backend.set_attributes(&request, &change, follow);
             match context.charge_resize(&request.mounted, change.size, apply).await {
                 Err(VfsError::Denied(Operation::Overwrite)) if needs_copy && follow => {
@@ -483,6 +496,7 @@ impl Vfs {
                 result => result,
             }
         };
+
         self.context(session)
             .change_path(FileVerb::AttributesSet, path, apply)
             .await
@@ -557,6 +571,7 @@ impl Vfs {
     ) -> Result<Option<u64>, VfsError> {
         let (backend, request) = context.request(context.locate_entry(Operation::Delete, path, VfsError::IsFolder)?);
         let spec = &request.mounted.storage.spec;
+
         let removal = async {
             let expected = if spec.capabilities().conditional_changes {
                 expected
@@ -569,6 +584,7 @@ impl Vfs {
                 Some(_) => Err(tree::changed_error()),
             }
         };
+
         let edit = context.own_edit(&request.mounted).await;
         let size = context.charge_removal(&request.mounted, removal.boxed()).await?;
         if let Some(edit) = edit
@@ -576,6 +592,7 @@ impl Vfs {
         {
             edit.abandon().await;
         }
+
         Ok(size)
     }
 
@@ -635,6 +652,7 @@ impl Vfs {
             let context = self.context(session);
             let from = from.clone();
             let to = to.clone();
+
             if let Ok((source, target)) = Self::locate_rename(&context, &from, &to)
                 && context.rename_needs_scan(&source, &target) == Ok(true)
             {
@@ -644,6 +662,7 @@ impl Vfs {
                     .await
                     .record_result(FileVerb::Renamed, &from, Some(&to), result);
             }
+
             context
                 .clone()
                 .change(async move {
@@ -703,6 +722,7 @@ impl Vfs {
         let context = self.context(session);
         let text = Bytes::copy_from_slice(target);
         let link = link.clone();
+
         context
             .clone()
             .change(async move {
@@ -710,15 +730,18 @@ impl Vfs {
                     let (backend, request) =
                         context.request(context.locate_entry(Operation::Links, &link, VfsError::Exists)?);
                     check_new_name(&request.mounted)?;
+
                     // Writing through the link can create its target.
                     let path = VirtualPath::parse(&text).unwrap_or_default();
                     check_new_name(&MountedPath {
                         path,
                         ..request.mounted.clone()
                     })?;
+
                     context.admit_entry(&request.mounted).await?;
                     backend.create_symlink(&request, text.clone()).await
                 };
+
                 let result = create.await;
                 let folder = result.as_ref().unwrap_or(&link).parent();
                 let target = VirtualPath::resolve(&folder.unwrap_or_else(VirtualPath::root), &text).ok();

@@ -65,6 +65,7 @@ impl Vfs {
 impl Listing {
     async fn open(context: &OpContext, path: &VirtualPath) -> Result<Self, VfsError> {
         context.admit().await?;
+
         let access = context.access()?;
         let relation = mount_relation(&access, path);
         let mut listing = Self {
@@ -73,6 +74,7 @@ impl Listing {
             stored: None,
             remembered: Weak::new(),
         };
+
         let Some(mounted) = context.locate(path)? else {
             return if relation == MountRelation::Ordinary {
                 Err(VfsError::NotFound)
@@ -80,6 +82,7 @@ impl Listing {
                 Ok(listing)
             };
         };
+
         context.authorize(Operation::List, path)?;
         let slot = context.inner.handle_limiter.acquire(&context.session)?;
         let (backend, request) = context.request(mounted);
@@ -87,7 +90,9 @@ impl Listing {
             Err(VfsError::NotFound) if relation == MountRelation::LeadsToMount => return Ok(listing),
             folder => folder?,
         };
+
         listing.stat_mounts(&access, &*backend, &request.mounted).await;
+
         let ignores_case = context.inner.posix.case_insensitive(&request.mounted.storage);
         let key = |name: &Bytes| if ignores_case { fold_case(name) } else { name.to_vec() };
         let hidden = listing.mounts.keys().map(key).collect();
@@ -142,9 +147,11 @@ impl Listing {
             }
         }
         drop(access);
+
         let max = max.clamp(1, MAX_BATCH_ENTRIES);
         let mounts = std::iter::from_fn(|| self.mounts.pop_first()).take(max);
         let mut entries: Vec<_> = mounts.map(|(name, attributes)| Entry { name, attributes }).collect();
+
         while let Some(stored) = self.stored.as_mut()
             && entries.len() < max
         {
@@ -156,6 +163,7 @@ impl Listing {
                 break;
             }
         }
+
         if let Some(remembered) = self.remembered.upgrade() {
             remembered.lock().add(&entries);
         }

@@ -44,8 +44,10 @@ impl Vfs {
         use Operation::{Append, Delete, List, Overwrite, Read, RemoveFolder, Rename, Write};
         let access = access.with_case_insensitive(self.inner.posix.detected_case_insensitive());
         let mut explanation = access.explain(operation, path);
+
         let has_mounts = mount_relation(&access, path) != MountRelation::Ordinary;
         let is_filtered = matches!(operation, Read | Write | Overwrite | Append | Rename);
+
         (explanation.allowed, explanation.rule) = if let Err(error) = check_not_reserved(path, is_reserved) {
             (false, error.to_string())
         } else if let Some(mount) = access.mount_of(path)
@@ -68,6 +70,7 @@ impl Vfs {
         } else {
             return explanation;
         };
+
         explanation
     }
 }

@@ -33,13 +33,16 @@ impl Vfs {
             return Ok(None);
         };
         authorize_locate(&context, path, for_write)?;
+
         let (backend, request) = context.request(mounted);
         let resolved = match backend.resolve(&request).await {
             Err(VfsError::NotFound) if context.leads_to_mount(path)? => return Ok(None),
             resolved => resolved?,
         };
+
         // The target of a link may have fewer permissions than the link.
         authorize_locate(&context, &resolved, for_write)?;
+
         let storage = &request.mounted.storage;
         let path = request.mounted.storage_path(&resolved);
         let path = path.ok_or_else(|| VfsError::InvalidName("the path is too long for this storage".into()))?;
@@ -74,9 +77,11 @@ impl Vfs {
         let Some(mounted) = context.locate(folder)? else {
             return Ok(vec![Bytes::new(); names.len()]);
         };
+
         context.authorize(Operation::List, folder)?;
         let (backend, request) = context.request(mounted);
         let mut values = backend.properties_in(&request, names.clone()).await?;
+
         let access = context.access()?;
         let is_ordinary = |name: &Bytes| {
             folder
@@ -89,6 +94,7 @@ impl Vfs {
                 value.clear();
             }
         }
+
         Ok(values)
     }
 

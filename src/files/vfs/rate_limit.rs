@@ -147,6 +147,7 @@ impl Request {
             account: self.session.account_id().clone(),
             direction: self.direction,
         });
+
         let rate = || {
             let limit = self.rates_from(index).next().flatten()?;
             Some(
@@ -154,8 +155,10 @@ impl Request {
                     .map_or(limit, |flow| shares.share(flow, limit, Instant::now())),
             )
         };
+
         let bucket = self.limiter.bucket(owner, self.direction, rate().unwrap_or(1));
         let guard = bucket.queue.clone().lock_owned().await;
+
         while let Some(rate) = rate() {
             let now = Instant::now();
             let taken = bucket.balance.lock().take(self.bytes, rate, now);
@@ -170,6 +173,7 @@ impl Request {
                 Err(wait) => tokio::time::sleep(wait.min(RATE_RECHECK_INTERVAL)).await,
             }
         }
+
         guard
     }
 
@@ -206,9 +210,11 @@ impl RateLimiter {
             direction,
             bytes,
         };
+
         if request.rates_from(0).all(|rate| rate.is_none()) {
             return Charge::default();
         }
+
         // This future is not polled while its client is not reading responses, which would block everything queued
         // behind it, including other connections of the same session. A separate task leaves the queues regardless. The
         // task is aborted if the caller is dropped.
@@ -226,6 +232,7 @@ impl RateLimiter {
         if let Some(bucket) = buckets.by_owner.get(&key) {
             return bucket.clone();
         }
+
         let now = Instant::now();
         if buckets.by_owner.len() >= buckets.prune_at.max(MIN_BUCKETS_BEFORE_PRUNE) {
             buckets.by_owner.retain(|_, bucket| {
@@ -235,6 +242,7 @@ impl RateLimiter {
             });
             buckets.prune_at = 2 * buckets.by_owner.len();
         }
+
         let balance = Balance {
             bytes: burst(rate),
             updated_at: now,

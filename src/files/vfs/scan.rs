@@ -225,6 +225,7 @@ impl SealedUpload<'_> {
         let (Some(scanner), Some(client)) = (view.scanners.get(name), self.context.inner.hooks.scanner.as_ref()) else {
             return Err(unavailable());
         };
+
         let permits = &self.context.inner.scan_permits;
         let spec = &scanner.spec;
         let permit = permits.acquire(
@@ -239,6 +240,7 @@ impl SealedUpload<'_> {
             ))
         };
         let _permit = permit.await.ok_or_else(busy)?;
+
         let _tenant_permit = match &self.context.session.tenant {
             Some(tenant) => {
                 let key = tenant.clone().into();
@@ -253,6 +255,7 @@ impl SealedUpload<'_> {
             }
             None => None,
         };
+
         let read_error = OnceLock::new();
         let content = self
             .content()
@@ -264,10 +267,12 @@ impl SealedUpload<'_> {
             size: self.size,
             content: content.boxed(),
         };
+
         let verdict = client.scan(request).await;
         if let Some(error) = read_error.get() {
             return Err(error.clone());
         }
+
         let (reason, error) = match verdict {
             ScanVerdict::Clean => return Ok(()),
             ScanVerdict::Infected(threat) => return Err(self.reject(&view, scanner, threat).await),
@@ -277,6 +282,7 @@ impl SealedUpload<'_> {
             }
             ScanVerdict::Failed(reason) => (reason, unavailable()),
         };
+
         let is_accepted = scanner.spec.on_failure == ScanFailurePolicy::Accept;
         let mut event = self.event(
             FileVerb::NotScanned,
@@ -312,6 +318,7 @@ impl SealedUpload<'_> {
         let inner = &self.context.inner;
         let storage = view.storages.get(quarantine.storage.name()).ok_or(VfsError::NotFound)?;
         let caller = inner.for_job("quarantine", storage);
+
         let now = jiff::Timestamp::from_millisecond(inner.clock.now().0).unwrap_or_default();
         let id = argosy_storage::names::random_bits().unwrap_or_default();
         let owner = argosy_util::crypto::sha256(self.context.session.account_id().to_string().as_bytes());
@@ -319,10 +326,12 @@ impl SealedUpload<'_> {
             "-{:08x}.infected",
             owner.first_chunk().copied().map_or(0, u32::from_be_bytes)
         );
+
         let _measuring = inner.quarantine_lock.lock().await;
         if !self.fits(&caller, quarantine, &suffix).await? {
             return Ok(());
         }
+
         let name = format!("{}-{id:08x}{suffix}", now.strftime("%Y%m%dT%H%M%SZ"));
         let path = |name: &str| {
             let path = quarantine.folder.join(name.as_bytes());
@@ -330,12 +339,14 @@ impl SealedUpload<'_> {
         };
         let copy = path(&name)?;
         let note_path = path(&format!("{name}.json"))?;
+
         caller
             .clone()
             .encrypted_like(&self.location.mounted.storage.name)
             .create_file(&copy, self.content())
             .await?;
         event.details.quarantine_path = Some(copy.to_string());
+
         let note = serde_json::to_vec_pretty(&*event).map_err(|error| VfsError::Io(Message::new(error.to_string())));
         caller
             .create_file(&note_path, stream::iter([note.map(Bytes::from)]))

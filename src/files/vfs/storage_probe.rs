@@ -112,9 +112,11 @@ impl StorageProbes {
         let mut tasks = JoinSet::new();
         let mut running: BTreeMap<Name, (u64, AbortHandle)> = BTreeMap::new();
         let mut storage_count = 0;
+
         loop {
             revisions.mark_unchanged();
             let view = node.view();
+
             running.retain(|name, (revision, task)| {
                 let is_current = view.storages.get(name).is_some_and(|new| {
                     new.revision == *revision && !view.is_partner_disabled(new.spec.partner.as_ref())
@@ -124,11 +126,13 @@ impl StorageProbes {
                 }
                 is_current
             });
+
             let added = self.update(&view, &vfs, |name| running.contains_key(name));
             if !added.is_empty() || running.len() != storage_count {
                 vfs.forget_unused_roots(view.clone()).await;
             }
             storage_count = running.len() + added.len();
+
             for entry in added {
                 let storage = entry.storage.clone();
                 let prober = Prober {
@@ -140,6 +144,7 @@ impl StorageProbes {
                 };
                 running.insert(storage.name.clone(), (storage.revision, tasks.spawn(prober.run())));
             }
+
             drop(view);
             tokio::select! {
                 changed = revisions.changed() => if changed.is_err() { return },
@@ -168,6 +173,7 @@ impl StorageProbes {
                         disabled.push(storage.name.clone());
                         continue;
                     }
+
                     let old = old.filter(|old| old.storage.spec.location() == storage.spec.location());
                     let entry = Entry {
                         storage: storage.clone(),
@@ -181,6 +187,7 @@ impl StorageProbes {
                 }
             },
         );
+
         added
     }
 
@@ -293,6 +300,7 @@ impl StorageProbes {
                 &[("storage", name.as_str())],
                 entry.storage.spec.is_remote() && !entry.storage.spec.required,
             );
+
             if let Some(store) = entry.target.object_store() {
                 samples.gauge(
                     "argosy_storage_failed_over",
@@ -309,6 +317,7 @@ impl StorageProbes {
                     );
                 }
             }
+
             for cause in [Unreachable, Unwritable, NotShared, ClockSkew, Full] {
                 samples.gauge(
                     "argosy_storage_probe_failed",
@@ -381,8 +390,10 @@ impl Prober {
     async fn probe_repeatedly(&self, failure: watch::Sender<Option<Instant>>) {
         let mut previous = self.entry.result.clone();
         let mut failed_over = false;
+
         loop {
             let result = self.probe(previous).await;
+
             if let Some(store) = self
                 .entry
                 .target
@@ -398,6 +409,7 @@ impl Prober {
                     tracing::info!(%storage, endpoint, "using the preferred endpoint again");
                 }
             }
+
             self.vfs
                 .record_probe(&self.entry.storage.name, result.reason.as_deref());
             self.modify_entry(|entry| {
@@ -405,6 +417,7 @@ impl Prober {
                 entry.healthy_peer.take_if(|_| result.failed_since.is_none());
             });
             failure.send_replace(result.failed_since);
+
             let interval = match result.failed_since {
                 Some(_) => limits::STORAGE_RETRY_INTERVAL,
                 None => limits::STORAGE_PROBE_INTERVAL,
@@ -442,16 +455,19 @@ impl Prober {
             .map(|previous| (previous.sightings, previous.failed_since))
             .unwrap_or_default();
         let mut finding = self.check(&mut sightings).await;
+
         // Confirm a new mismatch, in case the file system takes a moment to show a change to other nodes.
         if failed_since.is_none() && finding.sharing == Sharing::Separate {
             sleep(limits::STORAGE_RETRY_INTERVAL).await;
             finding = self.check(&mut sightings).await;
         }
+
         let Finding { fault, sharing } = finding;
         // A storage that has not responded would only make this wait as well.
         if !matches!(fault, Some(Fault::Access(ProbeError::Unreachable(_)))) {
             let _ = timeout(limits::STORAGE_ACCESS_TIMEOUT, self.entry.target.conclude(sharing)).await;
         }
+
         let state = fault.as_ref().map_or(StorageState::Healthy, Fault::state);
         ProbeResult {
             revision: self.entry.storage.revision,
@@ -471,13 +487,16 @@ impl Prober {
         if spec.read_only || spec.is_remote() || is_missing {
             return Finding::without_marker(error);
         }
+
         let marker = match with_timeout(target.create_marker()).await {
             Ok(marker) => marker,
             // A full disk explains why nothing can be written.
             Err(unwritable) => return Finding::without_marker(error.or(Some(unwritable))),
         };
+
         sightings.extend(self.ask_peers(Question::HasMarker(marker)).await);
         let removed = with_timeout(target.remove_marker(marker)).await;
+
         match self.count_votes(sightings) {
             Ok(sharing) => Finding {
                 fault: error.or(removed.err()).map(Fault::Access),

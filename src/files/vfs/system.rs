@@ -189,6 +189,7 @@ impl SystemCaller {
             ..OpenOptions::default()
         };
         let file = backend.open(&request, &options).await?;
+
         let write = async {
             let mut content = std::pin::pin!(content);
             let mut size = 0;
@@ -199,6 +200,7 @@ impl SystemCaller {
             }
             Ok::<_, E>(size)
         };
+
         let size = match write.await {
             Ok(size) => size,
             Err(error) => {
@@ -206,8 +208,10 @@ impl SystemCaller {
                 return Err(error);
             }
         };
+
         file.commit().await?;
         self.inner.record_unlimited(&request.mounted, Amount::file(size));
+
         self.inner.journal.record(Event::JobFileCreated {
             job: self.job.to_string(),
             storage: self.storage.name.clone(),

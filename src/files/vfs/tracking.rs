@@ -88,6 +88,7 @@ impl OpContext {
         if renamed.outcome != EventOutcome::Success {
             return None;
         }
+
         let folder = self.storage_location(&renamed.path)?;
         let deadline = tokio::time::Instant::now() + MAX_MOVED_FILES_WAIT;
         for Placement { tracking, copy } in self
@@ -102,6 +103,7 @@ impl OpContext {
             else {
                 continue;
             };
+
             tokio::time::timeout_at(deadline, self.admit()).await.ok()?.ok()?;
             let mut event = self.describe(FileVerb::Moved, &old, Some(&new), None);
             event.details.tracking = Some(tracking);
@@ -110,6 +112,7 @@ impl OpContext {
             self.emit(event);
             tokio::task::consume_budget().await;
         }
+
         Some(())
     }
 }

@@ -132,15 +132,18 @@ impl Job for BackupJob {
         Box::pin(async move {
             // The revision of the schedule whose last backup failed, and the time of the next attempt.
             let mut retry: Option<(u64, tokio::time::Instant)> = None;
+
             loop {
                 let schedule = job.node.view().backup_schedules.get(&name).cloned();
                 let schedule = schedule.ok_or("the schedule was deleted")?;
                 let written = lease.load::<Written>(STATE_KEY).await?;
                 let mut runs = Runs::read(&job.node, &JobId::new(JOB_KIND, &name)).await?;
+
                 let now = tokio::time::Instant::now();
                 let may_try = retry.is_none_or(|(revision, at)| revision != schedule.revision || now >= at);
                 let has_new_key = job.node.view().storage_keys.values().any(|key| !key.spec.backed_up);
                 let is_regular = is_due(&schedule.spec, written.as_ref(), job.node.clock.now());
+
                 if !schedule.spec.enabled {
                     lease.report(None).await?;
                 } else if runs.is_requested() || (may_try && (retry.is_some() || has_new_key || is_regular)) {
@@ -148,10 +151,12 @@ impl Job for BackupJob {
                     let error = job.record(&schedule, result.unwrap_or(Err(ScheduleError::Timeout)));
                     let retry_at = tokio::time::Instant::now() + RETRY_DELAY.min(schedule.spec.interval.0);
                     retry = error.is_some().then_some((schedule.revision, retry_at));
+
                     let written = lease.load::<Written>(STATE_KEY).await?;
                     runs.interval_start = written.as_ref().and_then(Written::newest).map(UnixMillis);
                     runs.finish(&lease, job.node.clock.now(), error).await?;
                 }
+
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         })
@@ -169,12 +174,15 @@ impl BackupJob {
         let spec = &schedule.spec;
         let storage = self.node.view().storages.get(spec.storage.name()).cloned();
         let storage = storage.ok_or(ScheduleError::NoStorage)?;
+
         let is_extra = !is_due(spec, written.as_ref(), self.node.clock.now());
         let summary = self.write(schedule, &storage).await?;
+
         // Otherwise a few rotations or requests would displace all earlier backups.
         if is_extra {
             return Ok(summary);
         }
+
         let written = written.filter(|written| written.is_in_folder_of(spec) && written.epoch == summary.epoch);
         let mut written = written.unwrap_or_else(|| Written {
             storage: storage.name.clone(),
@@ -182,6 +190,7 @@ impl BackupJob {
             epoch: summary.epoch,
             times: Vec::new(),
         });
+
         // After a clock change, the name of an earlier backup that someone has removed can be used again.
         written.times.retain(|time| time / 1000 != summary.created_ms / 1000);
         written.times.push(summary.created_ms);
@@ -189,6 +198,7 @@ impl BackupJob {
             .times
             .split_off(written.times.len().saturating_sub(MAX_TRACKED_BACKUPS));
         lease.store(STATE_KEY, &written).await?;
+
         let expired = written.times.len().saturating_sub(spec.max_backups.max(1) as usize);
         if expired > 0 {
             let retained = written.times.split_off(expired);
@@ -202,6 +212,7 @@ impl BackupJob {
             }
             lease.store(STATE_KEY, &written).await?;
         }
+
         Ok(summary)
     }
 

@@ -58,8 +58,10 @@ impl ExpiryMonitor {
         if self.last_check.is_some_and(fresh) {
             return;
         }
+
         self.last_check = Some((view.revision, now));
         let items = expiring_items(view);
+
         // Forget warnings that were emitted early because the clock was ahead, so that they are repeated when they are
         // due.
         let still_applies =
@@ -135,6 +137,7 @@ fn threshold(item: &ExpiringItem, now: UnixMillis) -> Option<u32> {
 
 fn expiring_items(view: &View) -> BTreeSet<ExpiringItem> {
     let mut items = BTreeSet::new();
+
     for (name, object) in view.certificates.iter() {
         let chain = object.spec.issued.iter().flat_map(|issued| &issued.chain);
         // Use the certificate in the chain that expires first.
@@ -153,6 +156,7 @@ fn expiring_items(view: &View) -> BTreeSet<ExpiringItem> {
             }),
         }));
     }
+
     for (name, object) in view.host_keys.iter() {
         let expiry = object
             .spec
@@ -167,6 +171,7 @@ fn expiring_items(view: &View) -> BTreeSet<ExpiringItem> {
             max_days: u32::MAX,
         }));
     }
+
     for (name, object) in view.authorities.iter() {
         let certificates = object
             .spec
@@ -180,6 +185,7 @@ fn expiring_items(view: &View) -> BTreeSet<ExpiringItem> {
             expires_at: metadata.not_after,
             max_days: u32::MAX,
         }));
+
         for metadata in object.spec.crls.iter().filter_map(|crl| crl.metadata()) {
             let Some(next) = metadata.next_update else { continue };
             // Skip thresholds above half the CRL's lifetime. Otherwise a weekly CRL would always be about to expire.
@@ -193,6 +199,7 @@ fn expiring_items(view: &View) -> BTreeSet<ExpiringItem> {
             });
         }
     }
+
     items
 }
 

@@ -85,6 +85,7 @@ pub fn of_account(view: &View, account: &Object<Account>) -> Vec<Credential> {
     let owner = Owner(Kind::Account, &account.name);
     let spec = &account.spec;
     let changed_at = spec.password_state.changed_at;
+
     let mut all = Vec::from_iter(
         spec.expires_at
             .map(|time| owner.has("account", &account.name, "").valid(None, Some(time))),
@@ -95,16 +96,19 @@ pub fn of_account(view: &View, account: &Object<Account>) -> Vec<Credential> {
             changed_at.zip(max_password_age).map(|(time, age)| time + age.0),
         )
     }));
+
     all.extend(
         spec.keys
             .iter()
             .map(|key| owner.ssh_key("ssh-key", &key.key).valid(None, key.expires_at)),
     );
+
     all.extend(spec.tokens.iter().map(|token| {
         owner
             .has("token", &token.name, TOKEN_ALGORITHM)
             .valid(Some(token.created_at), token.expires_at)
     }));
+
     for temporary in &spec.temporary_credentials {
         let algorithm = temporary
             .key
@@ -116,12 +120,14 @@ pub fn of_account(view: &View, account: &Object<Account>) -> Vec<Credential> {
                 .valid(Some(temporary.created_at), Some(temporary.expires_at)),
         );
     }
+
     all.extend(spec.certificates.iter().map(|rule| match rule {
         CertificateRule::Subject(name) | CertificateRule::AlternativeName(name) => {
             owner.has("certificate-rule", name, "")
         }
         CertificateRule::Fingerprint(fingerprint) => owner.has("certificate-rule", hex::encode(fingerprint), ""),
     }));
+
     all
 }
 
@@ -157,6 +163,7 @@ pub fn of_administrators(view: &View) -> Vec<Credential> {
             .has("api-token", name, TOKEN_ALGORITHM)
             .valid(None, token.spec.expires_at)
     });
+
     let keys = view.pgp_keys.iter().map(|(name, key)| {
         Owner(Kind::PgpKey, name)
             .has(
@@ -166,6 +173,7 @@ pub fn of_administrators(view: &View) -> Vec<Credential> {
             )
             .valid(Some(key.spec.created_at), key.spec.expires_at)
     });
+
     let certificates = view.partners_with_as2().flat_map(|(partner, as2)| {
         let mut certificates = as2.verifying_certificates();
         let others = as2
@@ -178,6 +186,7 @@ pub fn of_administrators(view: &View) -> Vec<Credential> {
             .into_iter()
             .filter_map(move |one| Some(owner.certificate("as2-certificate", one.metadata()?)))
     });
+
     tokens.chain(keys).chain(certificates).collect()
 }
 
@@ -203,12 +212,14 @@ pub fn of_cluster(view: &View) -> Vec<Credential> {
         }));
         all.push(key_only);
     }
+
     for (name, certificate) in view.certificates.iter() {
         let chain = certificate.spec.issued.iter().flat_map(|issued| &issued.chain);
         all.extend(
             chain.filter_map(|link| Some(Owner(Kind::Certificate, name).certificate("certificate", link.metadata()?))),
         );
     }
+
     for (name, authority) in view.authorities.iter() {
         let owner = Owner(Kind::Authority, name);
         all.extend(authority.spec.keys.iter().map(|key| owner.ssh_key("ssh-ca-key", key)));
@@ -220,12 +231,14 @@ pub fn of_cluster(view: &View) -> Vec<Credential> {
                 .filter_map(|ca| Some(owner.certificate("ca-certificate", ca.metadata()?))),
         );
     }
+
     all.extend(view.join_tokens.iter().map(|(name, token)| {
         Owner(Kind::JoinToken, name)
             .has("join-token", name, "random")
             .valid(None, Some(token.spec.expires_at))
     }));
     all.extend(outbound(view));
+
     all
 }
 
@@ -251,6 +264,7 @@ pub fn outbound(view: &View) -> Vec<Credential> {
 pub fn of_object(view: &View, key: &ObjectKey) -> Vec<Credential> {
     let owner = Owner(key.kind, &key.name);
     let mut all = Vec::new();
+
     match key.kind {
         Kind::Account => {
             if let Some(account) = view.accounts.get(&key.name) {
@@ -282,11 +296,13 @@ pub fn of_object(view: &View, key: &ObjectKey) -> Vec<Credential> {
         }
         _ => {}
     }
+
     if matches!(key.kind, Kind::Partner | Kind::Storage)
         && let Some(object) = view.object(key)
     {
         add_outbound(&mut all, &owner, &object.spec.to_value());
     }
+
     all
 }
 

@@ -26,6 +26,7 @@ fn verdict(latest: &Latest, view: &View, tenants: Option<&TenantSet>) -> Option<
     {
         return None;
     }
+
     let (state, progress) = match event {
         Event::DeadlineMet { progress } => (DeadlineState::OnTime, progress),
         Event::DeadlineMissed { progress } => (DeadlineState::Missed, progress),
@@ -36,6 +37,7 @@ fn verdict(latest: &Latest, view: &View, tenants: Option<&TenantSet>) -> Option<
         Event::DeadlineRecovered { progress } => (DeadlineState::Late, progress),
         _ => return None,
     };
+
     let current = view.expected_files.get(&progress.deadline);
     Some(Verdict {
         is_current: current.is_some_and(|object| Some(object.id) == attribution.object_id),
@@ -89,6 +91,7 @@ pub async fn list(
         (verdicts.len() == AuditIndex::MAX_SUBJECTS)
             .then(|| "the period has too many due times; choose a shorter one".to_owned()),
     );
+
     let (mut deadlines, early): (Vec<_>, _) = verdicts
         .values()
         .filter_map(|latest| verdict(latest, view, tenants))
@@ -105,6 +108,7 @@ pub async fn list(
             .find(|met| met.due == next.due && met.deadline == next.deadline);
         deadlines.push(met.cloned().unwrap_or(next));
     }
+
     deadlines.sort_by_key(|due| std::cmp::Reverse(due.due));
     Ok(DueTimes { deadlines, gaps })
 }

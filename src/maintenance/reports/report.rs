@@ -81,6 +81,7 @@ pub fn produce(index: Arc<AuditIndex>, request: ReportRequest) -> BoxFuture<'sta
     Box::pin(async move {
         let name = request.name;
         let view = request.view.clone();
+
         let (since, until) = name
             .has_period()
             .then_some((request.period.start, request.period.end))
@@ -105,11 +106,13 @@ pub fn produce(index: Arc<AuditIndex>, request: ReportRequest) -> BoxFuture<'sta
             columns: Vec::new(),
             rows: Vec::new(),
         };
+
         let partner = request.filter.partner.as_deref();
         report
             .notes
             .extend(partner.map(|partner| format!("Only the partner {partner}.")));
         let partner = partner.map(|partner| PartnerFilter::new(partner, &view));
+
         let summary = Summary::new(name, &request.period, &view.settings().time_zone, request.now);
         let mut builder = Builder {
             request,
@@ -119,6 +122,7 @@ pub fn produce(index: Arc<AuditIndex>, request: ReportRequest) -> BoxFuture<'sta
             summary,
             bytes: 0,
         };
+
         let mut presented = Vec::new();
         if name.has_period() {
             builder.find_gaps().await?;
@@ -130,6 +134,7 @@ pub fn produce(index: Arc<AuditIndex>, request: ReportRequest) -> BoxFuture<'sta
             ReportName::Credentials => presented = credentials::presented(&builder.index, &view).await?,
             ReportName::DormantAccounts | ReportName::Access => {}
         }
+
         // These decode every account.
         let finish = move || {
             match name {
@@ -138,15 +143,18 @@ pub fn produce(index: Arc<AuditIndex>, request: ReportRequest) -> BoxFuture<'sta
                 ReportName::Credentials => builder.credentials(presented),
                 ReportName::Volume | ReportName::Deadlines | ReportName::Changes => {}
             }
+
             if builder.bytes > MAX_REPORT_BYTES {
                 builder
                     .report
                     .gaps
                     .push("the report is too long, and was cut off; choose one account or a shorter period".to_owned());
             }
+
             builder.summary.write_to(&mut builder.report);
             builder.report
         };
+
         Ok(blocking(finish).await.map_err(IndexError::from)?)
     })
 }
@@ -214,6 +222,7 @@ impl Builder {
 
     async fn find_gaps(&mut self) -> Result<(), SearchError> {
         let page = self.index.search(self.search(GAP_EVENTS, MAX_GAPS)).await?;
+
         let gaps = &mut self.report.gaps;
         gaps.extend(
             page.expired_until
@@ -221,6 +230,7 @@ impl Builder {
                 .map(|time| format!("the events up to {} have expired", format_time(time))),
         );
         gaps.extend(page.missing.iter().map(ToString::to_string));
+
         for record in &page.events {
             let time = record.time().map(format_time).unwrap_or_default();
             let journal = record.journal();
@@ -236,10 +246,12 @@ impl Builder {
                 ),
             });
         }
+
         gaps.extend(
             page.next
                 .map(|_| format!("there may be more; search for `{}`", EventType::EventsLost.name())),
         );
+
         Ok(())
     }
 
@@ -249,27 +261,32 @@ impl Builder {
             "Files from no partner count for their account, or for the storage on which a transfer found them. Delivered \
              files count for both ends. Failures include files that were delivered later.",
         );
+
         let volumes = self.volumes(self.request.period.clone()).await?;
         for Volume { name, kind, sum } in volumes {
             self.push_volume(&name, kind, &sum);
         }
+
         let intervals = self.summary.intervals.clone();
         for interval in intervals {
             let start = interval.start;
             let volumes = self.volumes(interval.clone()).await?;
             let mut sums = Vec::from_iter(volumes.into_iter().map(|volume| volume.sum));
             let received: u64 = sums.iter().map(|sum| sum.arrived.files).sum();
+
             // A delivery counts for both its ends, so the sum over all partners would be too high.
             if self.partner.is_none() && self.request.filter.account.is_none() {
                 let cluster = self.index.totals(Scope::Cluster, interval, self.tenant_ids()).await?;
                 sums = cluster.into_values().collect();
             }
+
             let delivered: u64 = sums.iter().map(|sum| sum.delivered.files).sum();
             let failed: u64 = sums.iter().map(|sum| sum.failed.files).sum();
             self.summary.add("delivered", delivered);
             self.summary.add("still_failed", failed);
             self.summary.plot(start, &[received, delivered, failed]);
         }
+
         Ok(())
     }
 
@@ -282,6 +299,7 @@ impl Builder {
         let tenants = self.tenant_ids();
         let index = &self.index;
         let mut volumes = Vec::new();
+
         if self.request.filter.account.is_some() {
             for (name, sum) in index.totals(Scope::Account, period, tenants).await? {
                 if self.request.filter.accepts(&name) && self.accepts_partner_of(Kind::Account, &name) {
@@ -294,6 +312,7 @@ impl Builder {
             }
             return Ok(volumes);
         }
+
         for (subject, sum) in index.totals(Scope::Partner, period.clone(), tenants.clone()).await? {
             if let Some((name, id)) = subject.split_once('/')
                 && let Some(id) = ObjectId::parse(id)
@@ -307,9 +326,11 @@ impl Builder {
                 });
             }
         }
+
         if self.partner.is_some() {
             return Ok(volumes);
         }
+
         for (scope, kind) in [(Scope::Account, "account"), (Scope::Storage, "storage")] {
             for (name, sum) in index
                 .totals_without_partners(scope, period.clone(), tenants.clone())
@@ -318,6 +339,7 @@ impl Builder {
                 volumes.push(Volume { name, kind, sum });
             }
         }
+
         Ok(volumes)
     }
 
@@ -341,6 +363,7 @@ impl Builder {
             "partner deadline account transfer due on_time late missed percent_on_time",
             "Late files arrived after their due time. Missed files had not arrived by the next one, or by now.",
         );
+
         let ReportRequest {
             period,
             view,
@@ -357,10 +380,12 @@ impl Builder {
             *now,
         )
         .await?;
+
         let mut states = BTreeMap::<_, Vec<_>>::new();
         self.report.gaps.extend(found.gaps);
         deadlines::retain(&mut found.deadlines, filter, view);
         let outcomes = [DeadlineState::OnTime, DeadlineState::Late, DeadlineState::Missed];
+
         for due in found.deadlines {
             self.summary
                 .plot(due.due, &outcomes.map(|state| u64::from(state == due.state)));
@@ -369,6 +394,7 @@ impl Builder {
                 .or_default()
                 .push(due.state);
         }
+
         for ((partner, _, deadline, account, transfer), states) in states {
             let [on_time, late, missed] =
                 outcomes.map(|wanted| states.iter().filter(|state| **state == wanted).count());
@@ -384,6 +410,7 @@ impl Builder {
                 100 * on_time / states.len()
             ]));
         }
+
         Ok(())
     }
 
@@ -392,11 +419,13 @@ impl Builder {
             "administrator time address revision objects changes approved_by reason",
             "The history of changes has the old and new values of each revision.",
         );
+
         let mut search = self.search(&[EventType::CatalogChanged], PAGE_SIZE);
         search.filter.partners.extend(self.partner.clone());
         if let Some(tenants) = &self.request.tenants {
             search.filter.limit_to(tenants, &self.request.view);
         }
+
         loop {
             let page = self.index.search(search.clone()).await?;
             self.report.gaps.extend(
@@ -405,14 +434,17 @@ impl Builder {
                     .take(MAX_GAPS)
                     .map(|id| format!("the event {id} was changed or removed")),
             );
+
             for record in &page.events {
                 self.add_change(record);
             }
+
             search.after = page.next;
             if search.after.is_none() {
                 break;
             }
         }
+
         self.report
             .rows
             .sort_by_cached_key(|row| row.get("administrator").map(plain));
@@ -433,6 +465,7 @@ impl Builder {
         else {
             return;
         };
+
         let filter = &self.request.filter;
         let mut keys = objects.iter().filter_map(ChangeStep::object);
         if filter.account.is_some() && !keys.any(|key| key.kind == Kind::Account && filter.accepts(key.name.as_str())) {
@@ -443,6 +476,7 @@ impl Builder {
             }
             return;
         }
+
         let approved_by = if justification.emergency_override {
             Some("nobody (emergency override)")
         } else {
@@ -466,6 +500,7 @@ impl Builder {
             "account last_login enabled expires_at changed_at email description",
             "These local accounts have not logged in since the start of the period. Logins are tracked in whole days.",
         );
+
         let view = self.request.view.clone();
         let day = TimeSpan::days(1).signed_millis();
         for name in self.accounts() {
@@ -498,16 +533,19 @@ impl Builder {
             "storage folder account path permissions exceptions enabled expires_at",
             "A row applies to its folder and everything below it, unless the account has a row for a subfolder.",
         );
+
         let view = self.request.view.clone();
         for account in self.accounts().iter().filter_map(|name| view.accounts.get(name)) {
             self.add_reach(&account.name.to_string(), account);
         }
+
         if self.request.filter.account.is_some() || self.partner.is_some() {
             return;
         }
         let Some(anyone) = Name::parse(USERNAME_PLACEHOLDER).ok() else {
             return;
         };
+
         for provider in view.identity_providers.values() {
             let spec = &provider.spec;
             let mapped = spec
@@ -531,6 +569,7 @@ impl Builder {
                 );
             }
         }
+
         self.report
             .rows
             .sort_by_cached_key(|row| ["storage", "folder"].map(|column| row.get(column).map(plain)));
@@ -551,6 +590,7 @@ impl Builder {
                 names(operations.into_iter())
             };
             let exceptions = Vec::from_iter(exceptions.iter().flat_map(describe_exception)).join("; ");
+
             self.push(json!([
                 location.storage,
                 location.path.to_string(),
@@ -569,6 +609,7 @@ impl Builder {
             "kind owner name algorithm created_at expires_at partner",
             "The client certificates of accounts are those with which they have logged in.",
         );
+
         let view = self.request.view.clone();
         all.retain(|credential| self.request.filter.accepts(credential.owner.name.as_str()));
         if self.request.filter.account.is_none() {
@@ -580,8 +621,10 @@ impl Builder {
                 .filter_map(|name| view.accounts.get(name))
                 .flat_map(|account| credentials::of_account(&view, &account)),
         );
+
         all.retain(|credential| self.accepts_partner_of(credential.owner.kind, credential.owner.name.as_str()));
         all.sort_by_key(|credential| credential.expires_at.unwrap_or(UnixMillis(i64::MAX)));
+
         for Credential {
             owner,
             kind,

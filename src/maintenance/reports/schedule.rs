@@ -80,16 +80,19 @@ impl Job for ReportJob {
             let mut failures = 0_u32;
             let mut retry_at = Instant::now();
             let mut revision = 0;
+
             loop {
                 let view = job.node.view();
                 let now = job.node.clock.now() - REPLICATION_DELAY;
                 let schedule = view.report_schedules.get(&name).ok_or("the schedule was deleted")?;
                 let cron = CronSchedule::parse(&schedule.spec.cron, &view.settings().time_zone)?;
+
                 let mut reported = stored
                     .as_ref()
                     .filter(|(cron, _)| *cron == schedule.spec.cron)
                     .map_or(schedule.changed_at, |(_, time)| *time);
                 let runs = Runs::read(&job.node, &id).await?;
+
                 if runs.is_requested() {
                     let period = period_until(&schedule.spec, &cron, job.node.clock.now());
                     tokio::time::sleep(REPLICATION_DELAY).await;
@@ -109,10 +112,12 @@ impl Job for ReportJob {
                         retry_at = Instant::now() + backoff::delay(POLL_INTERVAL, MAX_RETRY_DELAY, failures);
                     }
                 }
+
                 let state = (schedule.spec.cron.clone(), reported);
                 if stored.as_ref() != Some(&state) {
                     lease.store(STATE_KEY, &*stored.insert(state)).await?;
                 }
+
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         })
@@ -172,6 +177,7 @@ async fn compose(report: Report, stem: &str) -> Result<Mail, JobError> {
         plural(report.rows.len() as u64, "row"),
         report.statements().join("\n")
     );
+
     let (csv, html) = argosy_util::task::blocking(move || (report.to_csv(), report.to_html())).await?;
     let attachments = vec![
         Attachment {
@@ -185,6 +191,7 @@ async fn compose(report: Report, stem: &str) -> Result<Mail, JobError> {
             text: html,
         },
     ];
+
     Ok(Mail {
         subject,
         body,
@@ -215,6 +222,7 @@ impl ReportJob {
         let result = self.deliver(schedule, period).await;
         let is_done = result.is_ok();
         let error = result.unwrap_or_else(|error| Some(error.to_string()));
+
         let job = JobId::new(self.kind(), &schedule.name);
         let was_failing = self
             .node
@@ -230,6 +238,7 @@ impl ReportJob {
             let job = job.to_string();
             self.node.journal.record(Event::JobFailed { job, reason });
         }
+
         runs.finish(lease, self.node.clock.now(), error).await?;
         Ok(is_done)
     }
@@ -246,6 +255,7 @@ impl ReportJob {
             account: spec.account.as_ref().map(Name::to_string),
             partner: spec.partner.as_deref().map(Name::to_string),
         };
+
         self.index.catch_up().await;
         let report = produce(
             self.index.clone(),
@@ -259,15 +269,18 @@ impl ReportJob {
             },
         )
         .await?;
+
         let stem = format!("{name}-{}", due.to_timestamp().strftime("%Y%m%dT%H%M%SZ"));
         let rows = report.rows.len();
         let mail = compose(report, &stem).await?;
+
         if let Some(storage) = &spec.storage {
             for file in &mail.attachments {
                 let location = StoragePath::new(storage.name(), &spec.folder.join(file.name.as_bytes())?);
                 (self.write_file)(format!("{}/{name}", self.kind()), location, file.text.clone()).await?;
             }
         }
+
         let mut refusal = None;
         if !spec.to.is_empty() {
             let mail = Mail {
@@ -284,6 +297,7 @@ impl ReportJob {
                 result => result?,
             }
         }
+
         self.node.journal.record(Event::ScheduledReport {
             schedule: name.clone(),
             report: spec.report.to_string(),

@@ -50,6 +50,7 @@ impl Summary {
                 "credentials expire_within_30_days expired",
             ),
         };
+
         let totals = totals.split(' ').map(|name| ReportTotal {
             name: name.to_owned(),
             value: 0,
@@ -68,6 +69,7 @@ impl Summary {
             categories: BTreeMap::new(),
             seen: BTreeSet::new(),
         };
+
         if summary.chart.over_time {
             summary.divide(period, zone);
         }
@@ -83,19 +85,23 @@ impl Summary {
             93..=1830 => ("0 0 1 * *", "%b %Y"),
             _ => ("0 0 1 1 *", "%Y"),
         };
+
         let cron = CronSchedule::parse(cron, zone).ok();
         let zone = TimeZone::get(zone).unwrap_or(TimeZone::UTC);
+
         let mut start = period.start;
         while start < period.end {
             let end = match cron.as_ref().and_then(|cron| cron.after(start)) {
                 Some(next) if self.intervals.len() + 1 < MAX_INTERVALS => next.min(period.end),
                 _ => period.end,
             };
+
             let local = start.to_timestamp().to_zoned_datetime(zone.clone());
             self.chart.points.push(ChartPoint {
                 label: local.strftime(format).to_string(),
                 values: vec![0; self.chart.series.len()],
             });
+
             self.intervals.push(start..end);
             start = end;
         }
@@ -127,6 +133,7 @@ impl Summary {
     pub fn add_row(&mut self, row: &Map<String, Value>) {
         let text = |column: &str| row.get(column).map(plain).unwrap_or_default();
         let time = |column: &str| UnixMillis::from_rfc3339(row.get(column)?.as_str()?).ok();
+
         match self.name {
             ReportName::Volume | ReportName::Deadlines => {
                 for (column, cell) in row {

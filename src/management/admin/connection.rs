@@ -50,6 +50,7 @@ pub async fn serve<S>(
     let shutdown = ShutdownSignal(stop.clone());
     let limiter = RequestLimiter::new(&REQUEST_POOL, permit);
     let place = ConnectionPlace::default();
+
     let service = service_fn(move |mut request: http::Request<Incoming>| {
         // The request counts as in flight until its response body has been sent or dropped.
         let in_flight = activity.start_request();
@@ -57,11 +58,13 @@ pub async fn serve<S>(
         request.extensions_mut().insert(shutdown.clone());
         request.extensions_mut().insert(limiter.clone());
         request.extensions_mut().insert(place.clone());
+
         let router = router.clone();
         limiter.clone().serve(request, move |request| async move {
             if let Ok(id) = crate::request::options::request_id(request.headers()) {
                 span::record_request_id(&hex::encode(id.0));
             }
+
             let (request, unread) = body_drain::track(request);
             let Ok(response) = router.oneshot(request).await;
             unread.finish(response).await.map(|body| {
@@ -72,9 +75,11 @@ pub async fn serve<S>(
             })
         })
     });
+
     let builder = builder();
     let connection = builder.serve_connection(TokioIo::new(LingeringStream::new(stream)), service);
     let mut connection = std::pin::pin!(connection);
+
     let result = tokio::select! {
         result = connection.as_mut() => Some(result),
         () = wait_until_idle(&observed_activity, idle) => None,
@@ -87,6 +92,7 @@ pub async fn serve<S>(
             tokio::time::timeout(limits::DRAIN_DEADLINE, connection).await
         }
     };
+
     // Connection errors are caused by the peer, and rejected requests already got a response, so debug level is enough.
     if let Ok(Err(error)) = result {
         tracing::debug!(?origin, %error, "admin connection failed");

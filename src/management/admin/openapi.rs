@@ -45,10 +45,12 @@ fn operation(declaration: &Declaration, kind: Option<Kind>, response: &Value) ->
     let text = declaration.doc.replace("{kind}", kind.map_or("", Kind::as_str));
     let mut paragraphs = text.split("\n\n").map(|paragraph| paragraph.trim().replace('\n', ""));
     let summary = paragraphs.next().unwrap_or_default();
+
     let mut doc = with_response(summary.trim_end_matches('.'), kind, response);
     for part in &declaration.parts {
         doc = with_part(doc, declaration.method, kind, part);
     }
+
     if declaration.accepts("dry_run") {
         let description =
             "Why the change is made, as percent-encoded UTF-8. It is required if the change needs approval.";
@@ -59,6 +61,7 @@ fn operation(declaration: &Declaration, kind: Option<Kind>, response: &Value) ->
             Some(schema_ref("Problem")),
         );
     }
+
     let mut operation = doc.operation(declaration.method, &declaration.path_for(kind), |name| {
         let part = declaration.parts.iter().find(|part| part.name == name);
         let mut schema = part.map_or(Value::Null, |part| publish(&part.schema, Usage::Put));
@@ -67,17 +70,20 @@ fn operation(declaration: &Declaration, kind: Option<Kind>, response: &Value) ->
         }
         schema
     });
+
     if let Some(description) = paragraphs.next() {
         operation["description"] = description.into();
     }
     if declaration.is_open_to_tenants {
         operation["x-tenants"] = true.into();
     }
+
     match (declaration.requirement)(kind) {
         Requirement::Role(role) => operation["x-role"] = role.as_str().into(),
         Requirement::Public => operation["security"] = json!([]),
         Requirement::Authenticated => {}
     }
+
     operation
 }
 
@@ -89,6 +95,7 @@ fn with_response(summary: &str, kind: Option<Kind>, response: &Value) -> Operati
         }
         return OperationDoc::with_media_type(summary, media_type, schema);
     }
+
     match (response["title"].as_str(), kind.map(kind_name)) {
         _ if response["x-redirect"] == true => OperationDoc::without_content(summary, "303", "Redirect"),
         (Some("ObjectPage"), Some(kind)) => OperationDoc::new(summary, schema_ref(&format!("{kind}List"))),
@@ -187,11 +194,13 @@ fn schemas() -> Map<String, Value> {
     }
     problem["required"] = json!(["type", "title", "status", "code", "detail"]);
     let mut schemas = Map::from_iter([("Problem".to_owned(), problem)]);
+
     let [mut object, mut page] = [schema::of::<Object>(), schema::of::<ObjectPage>()]
         .each_ref()
         .map(response_schema);
     let mut put = request_schema(&schema::of::<ObjectPut>());
     let mut patch = json!({ "type": "object", "additionalProperties": false });
+
     for kind in Kind::ALL {
         let name = kind_name(kind);
         let mut add = |suffix: &str, schema: &mut Value, field: &str, value| {
@@ -199,6 +208,7 @@ fn schemas() -> Map<String, Value> {
             schema["properties"][field] = value;
             schemas.insert(format!("{name}{suffix}"), schema.clone());
         };
+
         object["properties"]["kind"] = json!({ "const": kind });
         add("", &mut object, "spec", publish(output_schema(kind), Usage::Response));
         add(
@@ -212,6 +222,7 @@ fn schemas() -> Map<String, Value> {
             add("Patch", &mut patch, "spec", publish(input_schema(kind), Usage::Patch));
         }
     }
+
     schemas
 }
 

@@ -78,10 +78,12 @@ pub fn add_routes(router: &mut PeerRouter, registry: &Arc<Registry>, traffic: &A
         let view = views();
         live.retain(|session| is_in(&view, request.tenants.as_ref(), session));
         let count = live.len();
+
         if let Some(partner) = &request.filter.partner {
             let wanted = PartnerFilter::new(partner, &view);
             live.retain(|session| is_of_partner(&view, &wanted, session));
         }
+
         let rows = live.iter().map(|session| session_row(session, &traffic));
         let limit = request
             .page
@@ -94,6 +96,7 @@ pub fn add_routes(router: &mut PeerRouter, registry: &Arc<Registry>, traffic: &A
             ..SessionPage::default()
         })
     });
+
     router.add(
         CLOSE_SESSION,
         &state,
@@ -103,6 +106,7 @@ pub fn add_routes(router: &mut PeerRouter, registry: &Arc<Registry>, traffic: &A
                 && registry.close(id, CloseReason::Administrator))
         },
     );
+
     router.add(TRAFFIC, traffic, |traffic, _, ()| async move { Ok(traffic.minutes()) });
 }
 

@@ -34,6 +34,7 @@ pub fn reason_code(problem: &Problem) -> ReasonCode {
 pub fn from_rejection(rejection: &Rejection) -> Problem {
     let objects = rejection.objects();
     let problem = |code| Problem::from_error(code, rejection);
+
     let mut problem = match rejection.clone() {
         Rejection::PreconditionFailed { key, current } => match current {
             None => problem(ProblemCode::NotFound).with_object(key),
@@ -65,6 +66,7 @@ pub fn from_rejection(rejection: &Rejection) -> Problem {
         Rejection::Invalid(Violation::NestedHomes { .. }) => problem(ProblemCode::NestedHomes),
         Rejection::Invalid(_) => problem(ProblemCode::Invalid),
     };
+
     let members = &mut *problem.members;
     // A client must not offer a link or a command for a hidden object.
     for related in [&mut members.object, &mut members.refers_to] {
@@ -72,6 +74,7 @@ pub fn from_rejection(rejection: &Rejection) -> Problem {
     }
     members.used_by.take_if(|users| users.is_empty());
     members.objects = (!objects.is_empty()).then_some(objects);
+
     problem
 }
 

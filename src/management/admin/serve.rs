@@ -72,7 +72,9 @@ async fn serve_remote(router: Router, accepted: AcceptedConnection) {
         mut drain,
         ..
     } = accepted;
+
     let (stop, mut stopped) = watch::channel(false);
+
     let serving = async {
         let mut stream = BufReader::with_capacity(limits::FIRST_READ_BYTES, stream);
         // Protocol detection in hyper has no timeout, so a silent peer must be disconnected here.
@@ -82,14 +84,17 @@ async fn serve_remote(router: Router, accepted: AcceptedConnection) {
             Some(Err(_)) => return tracing::debug!(%peer, "admin connection timed out before the first request"),
             _ => return,
         }
+
         let origin = Origin::Remote(peer);
         connection::serve(stream, Some(permit), router, origin, limits::IDLE_DEADLINE, stopped).await;
     };
+
     let forward_shutdown = async {
         drain.started().await;
         stop.send_replace(true);
         std::future::pending::<()>().await;
     };
+
     tokio::select! {
         () = serving => {}
         () = forward_shutdown => {}
@@ -100,11 +105,13 @@ async fn serve_remote(router: Router, accepted: AcceptedConnection) {
 pub async fn serve_socket(listener: Arc<UnixListener>, router: Router, mut stop: watch::Receiver<bool>) {
     let permits = Arc::new(Semaphore::new(limits::MAX_SOCKET_CONNECTIONS));
     let (alive, closed) = mpsc::channel(1);
+
     loop {
         let Some(permit) = unless_stopped(&mut stop, permits.clone().acquire_owned()).await else {
             break;
         };
         let Ok(permit) = permit else { break };
+
         let stream = match unless_stopped(&mut stop, listener.accept()).await {
             None => break,
             Some(Ok((stream, _))) => stream,
@@ -113,6 +120,7 @@ pub async fn serve_socket(listener: Arc<UnixListener>, router: Router, mut stop:
                 continue;
             }
         };
+
         let uid = match check_peer(&stream) {
             Ok(uid) => uid,
             Err(reason) => {
@@ -120,6 +128,7 @@ pub async fn serve_socket(listener: Arc<UnixListener>, router: Router, mut stop:
                 continue;
             }
         };
+
         let router = router.clone();
         let alive = alive.clone();
         let stop = stop.clone();
@@ -130,6 +139,7 @@ pub async fn serve_socket(listener: Arc<UnixListener>, router: Router, mut stop:
                 .await;
         });
     }
+
     drain(alive, closed).await;
 }
 

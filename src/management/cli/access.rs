@@ -38,6 +38,7 @@ impl Run for CheckAccessArgs {
             address,
             service,
         } = self;
+
         let address = address.map(|address| address.to_string());
         let query = AccessQuery {
             path,
@@ -46,6 +47,7 @@ impl Run for CheckAccessArgs {
             service,
         };
         let report = context.call(CheckAccess { name: account, query }).await?;
+
         let services = report.services.iter().map(|ServiceAccess { service, decision }| {
             let verdict = if decision.allowed { "allowed" } else { "denied" };
             format!("{verdict} on {service}: {}", one_line(&decision.rule))
@@ -54,10 +56,12 @@ impl Run for CheckAccessArgs {
         let restrictions = report.restrictions.iter().map(|Restriction { object, field, value }| {
             format!("restricted by {object}: {field} = {}", one_line(value))
         });
+
         context.print(
             &Vec::from_iter(services.chain(restrictions).chain(notes)).join("\n"),
             &report.json,
         )?;
+
         if report.decision.allowed {
             Ok(())
         } else {

@@ -70,6 +70,7 @@ impl Run for ChangeRequestCommand {
                 read: ReadOptions::default(),
             })
         };
+
         match self {
             Self::List { all } => {
                 let filter = || RequestFilter {
@@ -105,6 +106,7 @@ impl Run for ChangeRequestCommand {
                     let question = format!("{}\nApprove this change?", render(&review));
                     prompt_for_plan(context, &question, review.plan.as_ref()).await?;
                 }
+
                 let write = WriteOptions {
                     wait: wait.then_some(Wait::Enforced),
                     timeout: None,
@@ -113,6 +115,7 @@ impl Run for ChangeRequestCommand {
                     // Without a complete review, the empty digest makes the approval fail.
                     digest: Some(digest.or(review.value.digest).unwrap_or_default()),
                 };
+
                 let changed = context.call(ApproveChangeRequest { id, write, approval }).await?;
                 edit::print_result(context, &format!("change request {id} approved and applied"), &changed)
             }
@@ -132,9 +135,11 @@ fn render(review: &RequestReview) -> String {
         reason,
         ..
     } = &review.request;
+
     let at = format_time(review.request.requested_at);
     let reason = one_line(reason);
     let mut text = format!("Change request {id} ({state}), {at}, by {requested_by}\nReason: {reason}\n");
+
     if let Some(decision) = &review.request.decision {
         let reason = decision
             .reason
@@ -148,9 +153,11 @@ fn render(review: &RequestReview) -> String {
             reason.unwrap_or_default()
         );
     }
+
     let Some(plan) = &review.plan else {
         return text + &format!("Objects: {}\n", review.request.subject());
     };
+
     text += &format!("Expires: {}\n\n", format_time(review.request.expires_at));
     text += &diff::render_consequences(&plan.consequences);
     for change in plan.changes.iter().filter(|change| change.action != Action::Unchanged) {

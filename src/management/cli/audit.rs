@@ -109,6 +109,7 @@ fn print_report(format: Format, report: &Report, is_online: bool) -> Result<(), 
             format!("{journal}-{first} to {last}")
         }
     };
+
     let mut lines = Vec::new();
     for gap in &report.gaps {
         let meaning = match gap.reason_code.as_str() {
@@ -120,11 +121,13 @@ fn print_report(format: Format, report: &Report, is_online: bool) -> Result<(), 
             ids(&gap.journal, gap.first, gap.last)
         ));
     }
+
     for finding in &report.findings {
         let kind = output::format_scalar(&json!(finding.kind));
         let records = ids(&finding.journal, finding.first, finding.last);
         lines.push(format!("{kind}: {records} in {}: {}", finding.location, finding.detail));
     }
+
     lines.extend(report.unchecked.iter().map(|reason| format!("not checked: {reason}")));
     lines.push(format!(
         "records: {}, journals: {}, copies: {}, checkpoints: {}, findings: {}",
@@ -134,7 +137,9 @@ fn print_report(format: Format, report: &Report, is_online: bool) -> Result<(), 
         report.checkpoints,
         report.finding_count()
     ));
+
     output::print_message(format, &lines.join("\n"), &json!(report))?;
+
     if report.finding_count() > 0 {
         Err(if is_online {
             CliError::failed("the audit log failed verification")
@@ -155,12 +160,15 @@ async fn export(client: &Client, folder: &Path, format: Format) -> Result<(), Cl
         let message = format!("{} is not empty", folder.display());
         return Err(CliError::usage(message).with_hint("choose another folder"));
     }
+
     let mut download = Download::start(client, &ExportAudit {}.to_request()).await?;
     let manifest: Manifest = download.read_json().await?;
+
     // The manifest comes first, so that an interrupted export fails verification.
     sys::create_private_dir(folder)?;
     let text = serde_json::to_vec_pretty(&manifest).map_err(CliError::other)?;
     sys::write_file(&folder.join(MANIFEST_NAME), &text, 0o600)?;
+
     let mut journals = 0;
     let mut bytes = 0;
     for (id, entry) in manifest.journals.iter().filter(|(_, entry)| !entry.files.is_empty()) {
@@ -174,6 +182,7 @@ async fn export(client: &Client, folder: &Path, format: Format) -> Result<(), Cl
         }
         journals += 1;
     }
+
     let node = &manifest.node;
     let folder = folder.display().to_string();
     let message = format!("exported {journals} journals ({bytes} bytes) from node {node} to {folder}");

@@ -163,6 +163,7 @@ impl CliError {
         let is_partner = members.object.as_ref().is_some_and(|key| key.kind == Kind::Partner);
         let related = [users.first(), members.refers_to.as_ref(), members.object.as_ref()];
         let related = related.into_iter().flatten().next().map(|key| (key.kind, &key.name));
+
         let hint = match (problem.code, related) {
             (ProblemCode::NotFound, Some((kind, name))) => {
                 format!("run `argosy {} list` to see the existing names", command_of(kind, name))
@@ -217,9 +218,11 @@ impl CliError {
             }
             _ => problem.hint.clone().unwrap_or_default(),
         };
+
         for UnreachableNode { node, reason } in members.unreachable.iter().flatten() {
             message += &format!("\n  {node}: {reason}");
         }
+
         Self {
             code: Some(problem.code),
             field: problem.field_error().map(Box::new),

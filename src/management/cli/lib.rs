@@ -225,6 +225,7 @@ pub fn execute<C: Subcommand>(arguments: &[OsString], dispatch: impl FnOnce(Cli<
             return if error.use_stderr() { 2 } else { 0 };
         }
     };
+
     match dispatch(cli) {
         Ok(()) => 0,
         Err(error) => {
@@ -249,6 +250,7 @@ impl Command {
     fn dispatch(self, global: &GlobalArgs, program: &Program) -> Result<(), CliError> {
         let format = global.output;
         let context = || Context::new(global);
+
         match self {
             Self::Generate(command) => command.run(global, program),
             Self::Version => {

@@ -91,6 +91,7 @@ async fn mail(context: &Context, wanted: GetReport, to: Vec<String>) -> Result<(
 impl ReportArgs {
     async fn print(self, context: &Context, name: ReportName) -> Result<(), CliError> {
         warn_of_unknown_partners(context, self.partner.as_slice()).await;
+
         let wanted = GetReport {
             report: name,
             period: self.period.into(),
@@ -102,9 +103,11 @@ impl ReportArgs {
                 revision: self.revision,
             },
         };
+
         if !self.mail_to.is_empty() {
             return mail(context, wanted, self.mail_to).await;
         }
+
         let report = context.call(wanted).await?;
         match context.format {
             _ if self.csv => output::emit(&report.to_csv()),
@@ -125,6 +128,7 @@ impl ReportArgs {
                 let rows = Vec::from_iter(report.rows.iter().map(|row| {
                     Value::from_iter(report.columns.iter().map(|column| (column, Report::cell(row, column))))
                 }));
+
                 let statements = String::from_iter(report.statements().iter().map(|line| one_line(line) + "\n"));
                 output::emit(&format!("{}\n{statements}\n", name.title()))?;
                 output::print_rows(Format::Table, &columns, &rows, &Value::Null)

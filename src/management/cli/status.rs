@@ -59,18 +59,21 @@ fn print(status: &Status) -> Result<(), CliError> {
         ("Reported by", format!("{node} (version {})", status.version)),
         ("Sessions", format!("{} on {node}", status.sessions)),
     ];
+
     output::emit(&(describe::align(&summary, "") + "\n"))?;
     output::print_table(Format::Table, COLUMNS, &status.nodes, &Value::Null)?;
     if !status.gateways.is_empty() {
         output::emit("\n")?;
         output::print_table(Format::Table, GATEWAY_COLUMNS, &status.gateways, &Value::Null)?;
     }
+
     for (heading, items) in [("Problems", &status.problems), ("Warnings", &status.warnings)] {
         let lines: String = items.iter().map(|item| format!("  {}\n", one_line(item))).collect();
         if !lines.is_empty() {
             output::emit(&format!("\n{heading}:\n{lines}"))?;
         }
     }
+
     Ok(())
 }
 
@@ -89,6 +92,7 @@ fn check<'a>(
     } else {
         format!(": {}", causes.join(", "))
     };
+
     match cluster {
         ClusterState::NoQuorum => Err(CliError::unavailable(format!(
             "the node has no quorum{causes}; it rejects changes and runs no transfers; {storages}"

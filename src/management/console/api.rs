@@ -54,6 +54,7 @@ impl Context {
         if let Some(reason) = self.form.trimmed(REASON_FIELD) {
             builder = builder.header(REASON_HEADER, encode(reason));
         }
+
         let request = match &request.body {
             Some(body) => builder
                 .header(header::CONTENT_TYPE, "application/json")
@@ -61,13 +62,16 @@ impl Context {
             None => builder.body(Body::empty()),
         };
         let mut request = request.map_err(Error::invalid)?;
+
         // They hold the client's address, for bans and the audit log, and the connection's request limiter.
         *request.extensions_mut() = self.extensions.clone();
+
         let Ok(response) = self.api.clone().oneshot(request).await;
         let status = response.status();
         if status < StatusCode::BAD_REQUEST && status != StatusCode::ACCEPTED {
             return Ok(response);
         }
+
         let problem = Problem::decode(&read_body(response).await.unwrap_or_default());
         Err(problem.map_or_else(|| Error::new(status, "the admin API rejected the request"), Error::from))
     }

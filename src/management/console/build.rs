@@ -24,6 +24,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     } else {
         println!("cargo::rerun-if-changed={DOCS}/images");
     }
+
     let summary = std::fs::read_to_string(format!("{DOCS}/SUMMARY.md"))?;
     let pages = summary
         .split(['(', ')'])
@@ -38,6 +39,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         let text = std::fs::read_to_string(&path).map_err(|error| format!("cannot read {path}: {error}"))?;
         entries += &format!("({page:?}, {text:?}),");
     }
+
     let output = PathBuf::from(std::env::var("OUT_DIR")?);
     std::fs::write(output.join("docs.rs"), format!("&[{entries}]"))?;
     write_images(&output, &entries)

@@ -117,6 +117,7 @@ impl Chart {
         let axis_end = self.peak().div_ceil(step) as f64 * step as f64;
         let width = 100.0 / self.points.len() as f64;
         let column = width * 0.8 / self.series.len() as f64;
+
         let mut bars = Vec::new();
         for (index, point) in self.points.iter().enumerate() {
             let mut text = point.label.clone();
@@ -135,6 +136,7 @@ impl Chart {
                     });
                 }
             }
+
             bars.push(Bar {
                 text,
                 left: percent(left),
@@ -142,6 +144,7 @@ impl Chart {
                 segments,
             });
         }
+
         bars
     }
 }

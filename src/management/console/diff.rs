@@ -74,6 +74,7 @@ impl ObjectDiff {
         let action = change.action;
         let mut fields = Vec::new();
         let shown = |path: &str, value: &Value| readable(&change.kind, path, value);
+
         for field in &change.fields {
             let path = field.field.strip_prefix("spec.").unwrap_or(&field.field);
             let count = fields.len();
@@ -87,6 +88,7 @@ impl ObjectDiff {
                 fields.push(FieldDiff::exact(path, &field.before, &field.after));
             }
         }
+
         for path in change.secrets_changed.iter().cloned() {
             let flag = format!("{path}_set");
             fields.retain(|field| field.path != flag);
@@ -101,6 +103,7 @@ impl ObjectDiff {
             let after = after.to_owned();
             fields.push(FieldDiff { path, before, after });
         }
+
         Self {
             action,
             warnings: change.warnings.iter().map(visible).collect(),
@@ -117,6 +120,7 @@ fn compare(path: &str, before: &Value, after: &Value, fields: &mut Vec<FieldDiff
     if before == after {
         return;
     }
+
     let names: BTreeSet<_> = sides
         .iter()
         .filter_map(|side| side.as_object())
@@ -134,6 +138,7 @@ fn compare(path: &str, before: &Value, after: &Value, fields: &mut Vec<FieldDiff
         // An allow list can be `any` or `none` on one side.
         let [old, new] = sides.map(|side| if side.is_string() { side } else { &Value::Null });
         compare(path, old, new, fields);
+
         // The common end is left out, so that adding or removing an entry does not show the later ones as changed.
         let old = before.items("");
         let new = after.items("");
@@ -145,6 +150,7 @@ fn compare(path: &str, before: &Value, after: &Value, fields: &mut Vec<FieldDiff
             .count();
         let old = &old[..old.len() - common];
         let new = &new[..new.len() - common];
+
         for index in 0..old.len().max(new.len()) {
             let [old, new] = [old, new].map(|items| items.get(index).unwrap_or(&Value::Null));
             compare(&child(&index), old, new, fields);
@@ -169,6 +175,7 @@ fn compare(path: &str, before: &Value, after: &Value, fields: &mut Vec<FieldDiff
             Value::String(text) if text.trim().len() != text.len() => visible(side),
             _ => visible(side.text("")),
         });
+
         if before == after {
             // The empty lists of an added or removed entry say nothing.
             if !before.is_empty() || sides.iter().any(|side| side.is_string()) {

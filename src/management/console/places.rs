@@ -91,12 +91,14 @@ impl Places {
                 company
             })
         };
+
         let mut places = Self::default();
         for partner in partners {
             if partner.spec["enabled"].as_bool() == Some(false) {
                 places.disabled_partners.insert(partner.name.to_string());
             }
         }
+
         for account in accounts {
             if let Some(company) = company_of(account) {
                 places.companies.insert(account.name.to_string(), company);
@@ -108,6 +110,7 @@ impl Places {
                 label,
             );
         }
+
         for storage in storages {
             if partner_of(storage).is_some_and(|name| places.disabled_partners.contains(name)) {
                 places.disabled_storages.insert(storage.name.to_string());
@@ -116,6 +119,7 @@ impl Places {
                 places.add(storage.name.as_str(), "/", company);
             }
         }
+
         places
     }
 

@@ -172,17 +172,20 @@ impl Review {
     /// Describes the dry run of a form that has submitted `objects`.
     pub fn new(plan: &Plan, objects: &[DesiredObject]) -> Self {
         let mut review = Self::of_effects(plan);
+
         for change in plan.changes.iter().filter(|change| change.action != Action::Unchanged) {
             review.count += 1;
             let Open::Known(kind) = change.kind else {
                 review.diffs.push(ObjectDiff::new(change));
                 continue;
             };
+
             let name = &change.name;
             let object = objects
                 .iter()
                 .find(|object| object.kind == kind && object.name == *name);
             let spec = object.map_or(&Value::Null, |object| &object.spec);
+
             let mut diff = ObjectDiff::new(change);
             review.warnings.extend(diff.warnings.drain(..).map(|warning| {
                 if plan.changes.len() > 2 {
@@ -191,6 +194,7 @@ impl Review {
                     warning
                 }
             }));
+
             // Computed fields, such as a generated key, get other values when the change is saved.
             let schema = form_schema(kind, spec);
             diff.fields
@@ -200,11 +204,13 @@ impl Review {
                 review.count -= 1;
                 continue;
             }
+
             if !spec.is_null() {
                 review.yaml += &format!("---\n{}", to_yaml(kind, name.as_str(), spec));
             }
             review.diffs.push(diff);
         }
+
         review
     }
 }
@@ -231,6 +237,7 @@ pub async fn submit(ctx: &Context, change: &Change) -> Result<Step> {
     if let Some(problem) = &change.invalid_name {
         return Err(problem.clone().into());
     }
+
     let mut document = change.document.clone();
     if let Some(tenant) = ctx.form.trimmed("tenant") {
         let members = document
@@ -239,6 +246,7 @@ pub async fn submit(ctx: &Context, change: &Change) -> Result<Step> {
             .filter(|object| object.kind.metadata().allows_tenant);
         members.for_each(|object| object.spec["tenant"] = json!(tenant));
     }
+
     let confirmation = confirmation(&json!(document.expected));
     let apply = |dry_run| Apply {
         write: write_options(dry_run),
@@ -246,6 +254,7 @@ pub async fn submit(ctx: &Context, change: &Change) -> Result<Step> {
         idempotency: Default::default(),
         document: document.clone(),
     };
+
     // Only the plan tells whether a confirmed change is irreversible.
     let error = match ctx.call(apply(true)).await {
         Ok(reply) => {
@@ -263,6 +272,7 @@ pub async fn submit(ctx: &Context, change: &Change) -> Result<Step> {
                 };
                 return render(&review).map(Step::Dialog);
             }
+
             match ctx.call(apply(false)).await {
                 Ok(reply) => return Ok(Step::Applied(reply)),
                 Err(error) => error,
@@ -270,9 +280,11 @@ pub async fn submit(ctx: &Context, change: &Change) -> Result<Step> {
         }
         Err(error) => error,
     };
+
     if error.members.used_by.is_some() {
         return render(&InUse { error: &error }).map(Step::Dialog);
     }
+
     let expected = error.members.object.as_ref().and_then(|key| {
         document
             .expected

@@ -88,16 +88,19 @@ async fn dispatch(api: Router, pages: Router, forms: Arc<SharedLimit>, request: 
 async fn run(ctx: &mut Context, pages: Router, forms: &SharedLimit, mut parts: Parts, body: Body) -> Result {
     let path = parts.uri.path();
     let is_read = matches!(parts.method, Method::GET | Method::HEAD);
+
     if !is_read && !is_same_origin(ctx) {
         let detail = "the request did not come from a page of this console; reload the page and try again";
         return Err(Error::new(StatusCode::FORBIDDEN, detail));
     }
+
     if let Some(asset) = path.strip_prefix(assets::PREFIX) {
         return assets::serve(asset);
     }
     if matches!(path, "/" | "/console/") {
         return Ok(ctx.redirect("/console", ""));
     }
+
     let is_public = is_within(path, SIGN_IN) || path == SIGN_OUT;
     if !is_public {
         let caller = match ctx.call(WhoAmI {}).await {
@@ -107,6 +110,7 @@ async fn run(ctx: &mut Context, pages: Router, forms: &SharedLimit, mut parts: P
         if caller.must_enroll_totp && path != ENROLL {
             return Ok(ctx.redirect(ENROLL, ""));
         }
+
         ctx.rights = Rights {
             role: caller.role.known().copied().unwrap_or(AdminRole::Viewer),
             tenants: caller.tenants.map(FromIterator::from_iter),
@@ -116,11 +120,13 @@ async fn run(ctx: &mut Context, pages: Router, forms: &SharedLimit, mut parts: P
         ctx.actor = caller.actor;
         ctx.node = caller.node;
         ctx.quorum = caller.quorum;
+
         if ctx.has_approval && !ctx.is_script() {
             let waiting = pages::approvals::pending(ctx, MAX_COUNTED_APPROVALS).await;
             ctx.waiting_approvals = waiting.map_or(0, |requests| requests.len());
         }
     }
+
     let _place = match Party::of(&ctx.actor, &ctx.rights) {
         Some(party) if !is_read && !is_public => Some(admit_form(forms, party.for_role(ctx.rights.role)).await?),
         _ => None,
@@ -136,6 +142,7 @@ async fn run(ctx: &mut Context, pages: Router, forms: &SharedLimit, mut parts: P
         )
         .await?;
     }
+
     parts.extensions.insert(ctx.clone());
     Ok(pages
         .oneshot(Request::from_parts(parts, Body::empty()))

@@ -18,6 +18,7 @@ pub fn for_object(ctx: &Context, kind: impl ToString, name: impl ToString) -> Ve
     let Some(known) = kinds.into_iter().find(|known| known.to_string() == kind) else {
         return Vec::new();
     };
+
     let page = object_url(known, &name);
     let mut links = vec![("Summary", page.clone())];
     if known == Kind::Account {
@@ -31,6 +32,7 @@ pub fn for_object(ctx: &Context, kind: impl ToString, name: impl ToString) -> Ve
         links.push(("Files", url("/console/files", &query)));
         links.push(("Activity", url("/console/activity", &query)));
     }
+
     let current = links
         .iter()
         .position(|(_, link)| link.split('?').next() == Some(ctx.uri.path()))

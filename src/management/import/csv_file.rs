@@ -18,11 +18,13 @@ const DELIMITERS: [u8; 4] = *b",;\t|";
 
 pub fn read(text: &str) -> Result<Import, CliError> {
     let invalid = |error: csv::Error| CliError::failed("invalid CSV").with_source(error);
+
     // Excel reads the delimiter from a first line such as `sep=;`.
     let text = match text.split_once('\n') {
         Some((first, rest)) if first.trim_start_matches('"').starts_with("sep=") => rest,
         _ => text,
     };
+
     let header = DELIMITERS.into_iter().find_map(|delimiter| {
         let mut reader = csv::ReaderBuilder::new()
             .delimiter(delimiter)
@@ -40,6 +42,7 @@ pub fn read(text: &str) -> Result<Import, CliError> {
         CliError::failed("the first row must name the columns, including `name`")
             .with_hint("separate them with commas, semicolons or tabs")
     })?;
+
     let mut seen = BTreeSet::new();
     for (number, column) in (1_usize..).zip(&mut columns) {
         if column.is_empty() {
@@ -48,6 +51,7 @@ pub fn read(text: &str) -> Result<Import, CliError> {
             return Err(CliError::failed(format!("the column `{column}` appears twice")).with_hint("remove one"));
         }
     }
+
     check_quotes(text, delimiter)?;
     let mut reader = csv::ReaderBuilder::new()
         .delimiter(delimiter)
@@ -58,6 +62,7 @@ pub fn read(text: &str) -> Result<Import, CliError> {
         if record.iter().all(str::is_empty) {
             continue;
         }
+
         let mut account = Account::new(record.get(name_column).unwrap_or_default().trim());
         account.rules = Rule::folder("/", Operations::FULL_ACCESS);
         for (column, cell) in columns.iter().zip(&record).filter(|(_, cell)| !cell.trim().is_empty()) {
@@ -70,8 +75,10 @@ pub fn read(text: &str) -> Result<Import, CliError> {
                 account.report(Effect::Disabled, column, advice);
             }
         }
+
         import.accounts.push(account);
     }
+
     Ok(import)
 }
 
@@ -148,5 +155,6 @@ fn set_column(account: &mut Account, column: &str, cell: &str) -> Option<()> {
         }
         _ => account.unsupported(column),
     }
+
     Some(())
 }

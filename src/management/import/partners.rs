@@ -51,6 +51,7 @@ impl Partners {
             }
             return Ok(());
         }
+
         let name =
             Name::parse(&details.name).map_err(|error| Message::new(format!("its partner is invalid: {error}")))?;
         let tenant = account_spec[field!(AccountSpec, tenant)].clone();
@@ -58,6 +59,7 @@ impl Partners {
         if !tenant.is_null() {
             new[field!(Partner, tenant)] = tenant.clone();
         }
+
         let (known, spec) = self.0.entry(skeleton(name.as_str())).or_insert((name.clone(), new));
         if *known != name {
             return Err(Message::new(format!("the name of its partner looks like `{known}`")));
@@ -67,6 +69,7 @@ impl Partners {
                 "an earlier account of partner `{name}` has another tenant"
             )));
         }
+
         account_spec[field!(AccountSpec, partner)] = json!(name);
         for (field, text) in [
             (field!(Partner, company), details.company),
@@ -86,6 +89,7 @@ impl Partners {
                 );
             }
         }
+
         let field = field!(Partner, contacts);
         let mut contacts = spec[field].as_array().cloned().unwrap_or_default();
         let contact = json!(details.contact);
@@ -94,6 +98,7 @@ impl Partners {
             contacts.push(contact);
             set(spec, field, Value::Array(contacts), account);
         }
+
         Ok(())
     }
 

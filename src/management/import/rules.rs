@@ -123,6 +123,7 @@ impl Grants {
         let mut rules = Vec::new();
         let mut losses = Vec::new();
         let mut ceiling = Operations::ALL;
+
         for rule in source {
             if rule.paths.is_none() {
                 losses.push(format!(
@@ -132,6 +133,7 @@ impl Grants {
                 ceiling = filter(ceiling, |operation| !rule.deny.contains(operation));
                 continue;
             }
+
             let capped = filter(rule.allow, |operation| !ceiling.contains(operation));
             rules.push(Rule {
                 allow: filter(rule.allow, |operation| ceiling.contains(operation)),
@@ -139,15 +141,18 @@ impl Grants {
                 ..rule.clone()
             });
         }
+
         for index in 0..rules.len() {
             let rule = &rules[index];
             let overlaps = |other: &&Rule| {
                 let paths = rule.paths.as_ref().zip(other.paths.as_ref());
                 paths.is_some_and(|(left, right)| left.may_overlap(right))
             };
+
             let later = rules[index + 1..].iter().filter(overlaps);
             let allowed_later: Operations = later.flat_map(|other| other.allow.iter()).collect();
             let deny = filter(rule.deny, |operation| allowed_later.contains(operation));
+
             for earlier in rules[..index].iter().filter(overlaps) {
                 let lost = filter(earlier.allow, |operation| deny.contains(operation));
                 if lost != Operations::NONE {
@@ -160,8 +165,10 @@ impl Grants {
                     ));
                 }
             }
+
             rules[index].deny = deny;
         }
+
         Self { rules, losses }
     }
 
@@ -215,6 +222,7 @@ pub fn glob_to_regex(glob: &str, dialect: Dialect, ignore_case: bool) -> Option<
         Dialect::Python => (".*", "", '!'),
     };
     let one_except = |class: &str| format!(r"[^{class}\x80-\xBF][\x80-\xBF]*");
+
     let mut regex = String::new();
     let mut characters = glob.chars();
     while let Some(character) = characters.next() {
@@ -251,6 +259,7 @@ pub fn glob_to_regex(glob: &str, dialect: Dialect, ignore_case: bool) -> Option<
             _ => escape(&character.to_string()),
         };
     }
+
     Some(if ignore_case { format!("(?i:{regex})") } else { regex })
 }
 

@@ -208,10 +208,12 @@ pub fn read(text: &str) -> Result<Import, CliError> {
         return Err(invalid("it is not a JSON object".to_owned()).with_hint("use the output of `/api/v2/dumpdata`"));
     }
     remove_nulls(&mut value);
+
     // The message of the error could quote a secret.
     let dump: Dump = serde_path_to_error::deserialize(value)
         .map_err(|error| invalid(format!("`{}` has the wrong type", error.path())))?;
     let mut import = Import::default();
+
     for (name, _) in dump.other.iter().filter(|(_, value)| is_set(value)) {
         import.report(
             Effect::Skipped,
@@ -222,6 +224,7 @@ pub fn read(text: &str) -> Result<Import, CliError> {
     }
     let advice = "is not part of a backup; check it for hooks, plugins and limits that restrict logins or file access";
     import.report(Effect::Note, "server", "sftpgo.json", advice);
+
     let server = check_server(&dump);
     let groups: BTreeMap<_, _> = dump.groups.iter().map(|group| (group.name.as_str(), group)).collect();
     let folders: BTreeMap<_, _> = dump
@@ -236,37 +239,45 @@ pub fn read(text: &str) -> Result<Import, CliError> {
         .collect();
     for user in &dump.users {
         let mut account = Account::new(&user.username);
+
         let mut layers = vec![Layer {
             settings: &user.settings,
             folders: &user.virtual_folders,
             kind: 0,
         }];
+
         for membership in &user.groups {
             let Some(group) = groups.get(membership.name.as_str()) else {
                 account.report(Effect::Disabled, "groups", "a group is missing; make a complete backup");
                 continue;
             };
+
             account.groups.insert(group.name.clone());
             check_fields(&mut account, "groups.", &membership.other, "");
             check_fields(&mut account, "groups.", &group.other, BOOKKEEPING);
+
             if !(PRIMARY_GROUP..=MEMBERSHIP_GROUP).contains(&membership.kind) {
                 account.unknown_value("groups.type", membership.kind);
                 continue;
             }
+
             layers.push(Layer {
                 settings: &group.user_settings,
                 folders: &group.virtual_folders,
                 kind: membership.kind,
             });
         }
+
         layers.retain(|layer| layer.kind <= SECONDARY_GROUP);
         layers.sort_by_key(|layer| layer.kind);
+
         add_identity(&mut account, user);
         add_filters(&mut account, &layers, dump.version);
         add_limits(&mut account, &layers);
         add_folders(&mut account, &layers, &folders);
         add_start_folder(&mut account, &layers);
         add_permissions(&mut account, &layers);
+
         for layer in &layers {
             check_settings(&mut account, layer.settings);
         }
@@ -276,11 +287,14 @@ pub fn read(text: &str) -> Result<Import, CliError> {
         {
             check_fields(&mut account, "roles.", role, BOOKKEEPING);
         }
+
         for finding in &server.findings {
             account.report(finding.effect, &finding.setting, &finding.advice);
         }
+
         import.accounts.push(account);
     }
+
     Ok(import)
 }
 
@@ -300,6 +314,7 @@ impl Dump {
 fn check_server(dump: &Dump) -> Account {
     let mut account = Account::default();
     check_fields(&mut account, "", &dump.other, OTHER_PARTS);
+
     for entry in dump.entries("ip_lists") {
         check_fields(
             &mut account,
@@ -307,6 +322,7 @@ fn check_server(dump: &Dump) -> Account {
             entry,
             "ipornet description type mode protocols created_at updated_at",
         );
+
         // Mode 1 exempts addresses from the defender (type 2) or from rate limits (type 3).
         let number = |field: &str| entry.get(field).and_then(Value::as_u64);
         if !matches!(number("type"), Some(2 | 3)) || number("mode") != Some(1) {
@@ -314,6 +330,7 @@ fn check_server(dump: &Dump) -> Account {
             account.report(Effect::Disabled, "ip_lists", advice);
         }
     }
+
     for rule in dump
         .entries("event_rules")
         .filter(|rule| rule.get("status").is_none_or(is_set))
@@ -331,6 +348,7 @@ fn check_server(dump: &Dump) -> Account {
             account.report(Effect::Disabled, "event_rules", advice);
         }
     }
+
     account.findings.sort();
     account.findings.dedup();
     account
@@ -373,6 +391,7 @@ fn check_filesystem(account: &mut Account, filesystem: &Filesystem) {
 /// Checks the objects and lists within `settings` for unknown fields and values.
 fn check_settings(account: &mut Account, settings: &Settings) {
     check_filesystem(account, &settings.filesystem);
+
     let filters = &settings.filters;
     check_fields(
         account,
@@ -392,17 +411,20 @@ fn check_settings(account: &mut Account, settings: &Settings) {
         &filters.totp_config.secret.other,
         "mode",
     );
+
     for patterns in &filters.file_patterns {
         check_fields(account, "file_patterns.", &patterns.other, "");
     }
     for period in &filters.access_time {
         check_fields(account, "access_time.", &period.other, "");
     }
+
     for method in &filters.denied_login_methods {
         if !is_listed(LOGIN_METHODS, method) {
             account.unknown_value("denied_login_methods", method);
         }
     }
+
     for path in settings.permissions.keys().filter(|path| !path.starts_with('/')) {
         account.unknown_value("permissions", path);
     }
@@ -473,21 +495,26 @@ fn add_identity(account: &mut Account, user: &User) {
     if !matches!(user.status, 0 | 1) {
         account.unknown_value("status", user.status);
     }
+
     account.email.clone_from(&user.email);
     account.description.clone_from(&user.description);
     account.expires_at = (user.expiration_date > 0).then_some(UnixMillis(user.expiration_date));
+
     if user.password.starts_with(['$', '{']) {
         account.set_hash(&user.password);
     } else if !user.password.is_empty() && user.password != "[**redacted**]" {
         account.set_plain_password(&user.password);
     }
+
     for key in &user.public_keys {
         account.add_keys("public_keys", key, None);
     }
+
     let filters = &user.settings.filters;
     if filters.require_password_change {
         account.set("password_must_change", true);
     }
+
     if filters.totp_config.enabled {
         let advice = "codes are assumed to use SHA-1, and are required on every protocol";
         account.report(Effect::Note, "totp_config", advice);
@@ -500,16 +527,20 @@ fn decrypt(secret: &Secret) -> Option<String> {
     if secret.status == "Plain" {
         return Some(secret.payload.clone());
     }
+
     let salt = hex::decode(&secret.key).ok()?;
     let context = secret.additional_data.as_bytes();
     let seed = sha256(&[&salt[..], context, &salt[..]].concat());
+
     let mut key = [0; 32];
     let info = [context];
     let extracted = hkdf::Salt::new(hkdf::HKDF_SHA256, &salt).extract(&seed);
     extracted.expand(&info, hkdf::HKDF_SHA256).ok()?.fill(&mut key).ok()?;
+
     let sealed = STANDARD.decode(&secret.payload).ok()?;
     let (nonce, rest) = sealed.split_at_checked(24)?;
     let (tag, ciphertext) = rest.split_at_checked(16)?;
+
     // The first 32 bytes of the key stream are the key of the authenticator.
     let mut stream = [&[0; 32][..], ciphertext].concat();
     salsa20::XSalsa20::new_from_slices(&key, nonce)
@@ -521,6 +552,7 @@ fn decrypt(secret: &Secret) -> Option<String> {
     if expected[..] != *tag {
         return None;
     }
+
     String::from_utf8(stream.split_off(32)).ok()
 }
 
@@ -609,6 +641,7 @@ fn add_limits(account: &mut Account, layers: &[Layer<'_>]) {
         primary.map(|layer| limit(layer.settings)).find(|limit| *limit > 0)
     };
     account.set("max_sessions", first(|settings| settings.max_sessions));
+
     let mut restrictions = Map::new();
     for (field, limit, unit) in [
         (
@@ -621,6 +654,7 @@ fn add_limits(account: &mut Account, layers: &[Layer<'_>]) {
     ] {
         restrictions.extend(limit.map(|limit| (field.to_owned(), json!(limit.saturating_mul(unit).to_string()))));
     }
+
     for (setting, field) in [
         ("upload_bandwidth", "upload_rate"),
         ("download_bandwidth", "download_rate"),
@@ -632,6 +666,7 @@ fn add_limits(account: &mut Account, layers: &[Layer<'_>]) {
             account.report(Effect::Note, setting, advice);
         }
     }
+
     let mut hours = Vec::new();
     let periods = Vec::from_iter(layers.iter().flat_map(|layer| &layer.settings.filters.access_time));
     for time in &periods {
@@ -648,6 +683,7 @@ fn add_limits(account: &mut Account, layers: &[Layer<'_>]) {
             ),
         }
     }
+
     if !periods.is_empty() {
         account.report(
             Effect::Note,
@@ -656,6 +692,7 @@ fn add_limits(account: &mut Account, layers: &[Layer<'_>]) {
         );
         restrictions.insert("hours".to_owned(), hours.into());
     }
+
     if !restrictions.is_empty() {
         account.set("restrictions", restrictions);
     }
@@ -704,12 +741,15 @@ fn add_virtual_folder(
         check_fields(account, "virtual_folders.", &folder.other, BOOKKEEPING);
         check_filesystem(account, &folder.filesystem);
     }
+
     let Some(mount) = layer.path(&mapping.virtual_path, account) else {
         return;
     };
+
     let root = layer.expand(&definition.mapped_path, account);
     let is_usable = definition.filesystem.provider == 0 && !root.is_empty() && placeholder(&root).is_none();
     let is_exposed = !mapping.exposed_subpaths.is_empty();
+
     // Only a mapping selects parts, and in only one of the two ways.
     let is_ambiguous = is_exposed && !mapping.subpath.is_empty()
         || !definition.subpath.is_empty() && definition.subpath != mapping.subpath
@@ -719,21 +759,25 @@ fn add_virtual_folder(
     } else {
         std::slice::from_ref(&mapping.subpath)
     };
+
     let join = |base: &str, part: &str| match part.trim_matches('/') {
         "" => base.to_owned(),
         part => format!("{}/{part}", base.trim_end_matches('/')),
     };
+
     for part in parts {
         let part = layer.expand(part, account);
         let path = if is_exposed { join(&mount, &part) } else { mount.clone() };
         if account.folders.contains_key(&path) {
             continue;
         }
+
         let is_plain = !is_ambiguous && placeholder(&part).is_none() && !part.split('/').any(|name| name == "..");
         if !is_plain {
             let advice = format!("does not name a definite part of the folder at `{mount}`; add the mount by hand");
             account.report(Effect::Disabled, "subpath", advice);
         }
+
         // -1 makes the folder count towards the user's quota.
         let is_included = mapping.quota_size < 0 && mapping.quota_files < 0;
         let limit = if is_included {
@@ -741,11 +785,13 @@ fn add_virtual_folder(
         } else {
             quota(mapping.quota_size, mapping.quota_files)
         };
+
         if limit.is_set() && (is_included || !part.is_empty()) {
             let owner = if is_included { "home" } else { "whole folder" };
             let advice = format!("`{path}` shared the quota of the {owner}, and now has its own of the same size");
             account.report(Effect::Note, "quota_size", advice);
         }
+
         account.quotas.insert(path.clone(), limit);
         account
             .folders
@@ -866,10 +912,12 @@ fn add_permissions(account: &mut Account, layers: &[Layer<'_>]) {
 
 fn operations(account: &mut Account, names: &[String]) -> Operations {
     use Operation::{Append, Delete, List, MakeFolder, Overwrite, Read, RemoveFolder, Rename, SetAttributes, Write};
+
     let has = |name: &str| names.iter().any(|known| known == name);
     if has("*") {
         return Operations::FULL_ACCESS;
     }
+
     let mut operations = Vec::new();
     for name in names {
         operations.extend_from_slice(match name.as_str() {
@@ -893,5 +941,6 @@ fn operations(account: &mut Account, names: &[String]) -> Operations {
             }
         });
     }
+
     operations.into_iter().collect()
 }

@@ -96,6 +96,7 @@ impl Section {
 /// Adds the sections of the file at `path`. Its options replace those that `sections` has.
 fn parse_ini(path: &Path, sections: &mut BTreeMap<String, Section>) -> Result<(), CliError> {
     let text = read_source(path)?;
+
     let mut section = None;
     let mut option = None;
     for (index, line) in text.lines().enumerate() {
@@ -103,6 +104,7 @@ fn parse_ini(path: &Path, sections: &mut BTreeMap<String, Section>) -> Result<()
         if content.is_empty() || content.starts_with([';', '#']) {
             continue;
         }
+
         let is_continuation = line.starts_with([' ', '\t']) && option.is_some();
         if let Some(name) = content.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'))
             && !is_continuation
@@ -112,6 +114,7 @@ fn parse_ini(path: &Path, sections: &mut BTreeMap<String, Section>) -> Result<()
             sections.entry(name.to_owned()).or_default();
             continue;
         }
+
         let invalid = || {
             CliError::failed(format!(
                 "{}, line {}: expected `[section]` or `option = value`",
@@ -119,17 +122,20 @@ fn parse_ini(path: &Path, sections: &mut BTreeMap<String, Section>) -> Result<()
                 index + 1
             ))
         };
+
         let options = &mut section.and_then(|name| sections.get_mut(name)).ok_or_else(invalid)?.0;
         let continued = if is_continuation { option.as_ref() } else { None };
         if let Some(value) = continued.and_then(|name| options.get_mut(name)) {
             *value += &format!("\n{content}");
             continue;
         }
+
         let (name, value) = content.split_once(['=', ':']).ok_or_else(invalid)?;
         let name = name.trim().to_lowercase();
         options.insert(name.clone(), value.trim().to_owned());
         option = Some(name);
     }
+
     Ok(())
 }
 
@@ -247,6 +253,7 @@ fn add_host_keys(
             if item.contains(BEGIN) {
                 return Some(item.to_owned());
             }
+
             let path = resolve(item);
             input::read_text(&path)
                 .inspect_err(|_| import.add_host_key_file(&path))
@@ -254,6 +261,7 @@ fn add_host_keys(
         };
         items(value, &[',', '\n']).filter_map(read).collect()
     };
+
     for text in texts {
         if text.contains(BEGIN) {
             text.split(BEGIN)
@@ -415,7 +423,9 @@ fn expand_group_path(path: &str, account: &Account) -> String {
 fn add_keys(account: &mut Account, section: &Section, primary: &Section, resolve: &dyn Fn(&str) -> PathBuf) {
     const CONTENT: &str = "ssh_authorized_keys_content";
     const PATH: &str = "ssh_authorized_keys_path";
+
     account.add_keys(CONTENT, section.own(CONTENT).unwrap_or_default(), None);
+
     let path = match (section.own(PATH), primary.own(PATH)) {
         (Some(path), _) => expand(path, account),
         (None, Some(_)) if !section.0.contains_key(PATH) => {
@@ -428,6 +438,7 @@ fn add_keys(account: &mut Account, section: &Section, primary: &Section, resolve
         (None, Some(path)) if section.inherits(PATH) => expand_group_path(path, account),
         _ => return,
     };
+
     let path = resolve(&path);
     let mut files = match path.read_dir() {
         Ok(entries) => entries
@@ -438,6 +449,7 @@ fn add_keys(account: &mut Account, section: &Section, primary: &Section, resolve
         Err(_) => vec![path],
     };
     files.sort();
+
     for file in files {
         match file.is_file().then(|| input::read_text(&file).ok()).flatten() {
             Some(text) => account.add_keys(PATH, &text, None),
@@ -472,6 +484,7 @@ fn add_networks(account: &mut Account, section: &Section, groups: &[&Section]) {
 fn add_folders(account: &mut Account, section: &Section, groups: &[&Section]) {
     const HOME: &str = "home_folder_path";
     const FOLDERS: &str = "virtual_folders";
+
     let of_group = || groups.first()?.own(HOME).map(|path| expand_group_path(path, account));
     let home = section.own(HOME).map(|path| expand(path, account)).or_else(of_group);
     account
@@ -479,6 +492,7 @@ fn add_folders(account: &mut Account, section: &Section, groups: &[&Section]) {
         .insert("/".to_owned(), home.filter(|home| !home.contains("${")));
     let own = [section];
     let sources = if section.inherits(FOLDERS) { groups } else { &own[..] };
+
     for line in sources
         .iter()
         .filter_map(|source| source.own(FOLDERS))
@@ -493,6 +507,7 @@ fn add_folders(account: &mut Account, section: &Section, groups: &[&Section]) {
             );
             continue;
         };
+
         let directory = Some(directory.trim().to_owned()).filter(|directory| !directory.contains("${"));
         account
             .folders
@@ -545,16 +560,19 @@ fn add_split_permissions(account: &mut Account, section: &Section, groups: &[&Se
     fn unsplit(source: &Section) -> impl Iterator<Item = &str> {
         items(source.get("permissions").unwrap_or_default(), &['\n'])
     }
+
     fn defaults(source: &Section) -> Option<&str> {
         let names = source.get("default_permissions").or(unsplit(source).next());
         names.filter(|names| !items(names, &[',']).any(|name| name.eq_ignore_ascii_case("inherit")))
     }
+
     let own = defaults(section);
     let inherited = if own.is_none() || section.inherits("virtual_folders") {
         groups
     } else {
         &[]
     };
+
     for source in [&section].into_iter().chain(inherited) {
         if source.own("permissions").is_some() && source.get("default_permissions").is_some() {
             account.report(
@@ -563,6 +581,7 @@ fn add_split_permissions(account: &mut Account, section: &Section, groups: &[&Se
                 "is set together with `default_permissions`; remove one",
             );
         }
+
         for line in items(source.get("path_permissions").unwrap_or_default(), &['\n']) {
             add_path_rules(account, line, true);
         }
@@ -570,6 +589,7 @@ fn add_split_permissions(account: &mut Account, section: &Section, groups: &[&Se
             add_path_rules(account, line, defaults(source).is_some());
         }
     }
+
     let of_group = groups
         .first()
         .map(|group| defaults(group).unwrap_or("allow-full-control"));
@@ -584,6 +604,7 @@ fn add_path_rules(account: &mut Account, line: &str, may_allow: bool) {
             .iter()
             .any(|start| text.trim().to_lowercase().starts_with(start))
     };
+
     let end = line
         .match_indices(',')
         .map(|(index, _)| index)
@@ -591,12 +612,14 @@ fn add_path_rules(account: &mut Account, line: &str, may_allow: bool) {
     let (expression, names) = line.split_at(end.or(line.find(',')).unwrap_or(line.len()));
     let operations = operations(account, names);
     let expression = expand(expression.trim(), account);
+
     // Regular expressions, negations and relative globs have no certain equivalent.
     let globs = if expression.starts_with(['/', '*']) {
         items(&expression, &['|']).collect()
     } else {
         vec![expression.as_str()]
     };
+
     for glob in globs {
         let (prefix, suffix) = literal_ends(glob);
         let regex = if glob.starts_with(['/', '*']) {
@@ -604,6 +627,7 @@ fn add_path_rules(account: &mut Account, line: &str, may_allow: bool) {
         } else {
             None
         };
+
         let rule = Rule::only(
             glob,
             regex.and_then(|regex| Paths::matching(&regex, prefix, suffix)),
@@ -617,6 +641,7 @@ fn add_path_rules(account: &mut Account, line: &str, may_allow: bool) {
 
 fn operations(account: &mut Account, names: &str) -> Operations {
     use Operation::{Append, Delete, List, MakeFolder, Overwrite, Read, RemoveFolder, Rename, SetAttributes, Write};
+
     let mut operations = Vec::new();
     for name in items(&names.to_lowercase(), &[',']) {
         match name {
@@ -642,5 +667,6 @@ fn operations(account: &mut Account, names: &str) -> Operations {
             }
         }
     }
+
     operations.into_iter().collect()
 }

@@ -40,6 +40,7 @@ impl<'a> Server<'a> {
     pub fn new(sections: &'a BTreeMap<String, Section>) -> Self {
         let mut server = Self::default();
         let mut policies = BTreeSet::from(["DEFAULT-SECURITY-POLICY"]);
+
         for (id, section) in sections {
             let kind = id.split('/').next().unwrap_or(id);
             let variant = section.get("type").or(section.get("protocol")).unwrap_or(id);
@@ -69,6 +70,7 @@ impl<'a> Server<'a> {
                 _ => _ = server.unknown.insert(kind),
             }
         }
+
         for policy in policies
             .iter()
             .filter_map(|id| sections.get(&format!("security-policies/{id}")))
@@ -77,6 +79,7 @@ impl<'a> Server<'a> {
             server.deny(policy.list("deny_usernames"), "deny_usernames");
             server.policies.push(policy);
         }
+
         server
     }
 
@@ -90,9 +93,11 @@ impl<'a> Server<'a> {
         for setting in &self.unknown {
             account.unsupported(setting);
         }
+
         if let Some(setting) = self.denied_names.get(&account.name.to_lowercase()) {
             account.report(Effect::Disabled, setting, "the server denies this name");
         }
+
         for policy in &self.policies {
             let mut filter = address_filter(account, policy);
             if filter.iter().any(|rule| !rule.allow) {
@@ -101,6 +106,7 @@ impl<'a> Server<'a> {
                 account.restrict_networks(&filter);
             }
         }
+
         if !self.methods.is_empty() && self.methods.iter().all(|method| method.is_off("enabled")) {
             account.report(
                 Effect::Disabled,
@@ -108,10 +114,12 @@ impl<'a> Server<'a> {
                 "no method for application accounts is enabled",
             );
         }
+
         for method in self.methods.iter().filter(|method| !method.is_off("enabled")) {
             for option in method.unknown_options("allowed_groups strict_group_access continue_on_reject") {
                 account.unsupported(option);
             }
+
             let is_allowed = |id: &str| method.list("allowed_groups").any(|allowed| allowed == id);
             let is_strict = method.get("strict_group_access").is_some() && !method.is_off("strict_group_access");
             let passes = if is_strict {
@@ -119,6 +127,7 @@ impl<'a> Server<'a> {
             } else {
                 section.group_ids().any(is_allowed)
             };
+
             if method.get("allowed_groups").is_some() && !passes {
                 let advice = "an authentication method rejects groups of the account; list the groups of each service";
                 account.report(Effect::Disabled, "allowed_groups", advice);

@@ -136,6 +136,7 @@ fn allow_nested_homes(objects: &mut [Value], import: &mut Import) {
             home[field!(MountFields, folder)].as_str()?.to_lowercase()
         ))
     };
+
     let homes: BTreeSet<_> = objects.iter().filter_map(home_of).collect();
     for object in objects {
         if home_of(object).is_some_and(|home| {
@@ -256,6 +257,7 @@ fn add_folders(account: &mut Account, storages: &[StorageRoot], spec: &mut Value
             located.entry(path).or_insert((location, quota));
             continue;
         }
+
         let advice = match directory {
             Some(directory) => format!("`{directory}` cannot be in a storage; map it with --storage NAME=DIR"),
             None => "is not a plain local directory; copy the files to a storage and mount the folder".to_owned(),
@@ -270,15 +272,18 @@ fn add_folders(account: &mut Account, storages: &[StorageRoot], spec: &mut Value
                 .insert(0, Rule::only(&path, Paths::below(&path), Operations::NONE));
         }
     }
+
     if account.rules.len() > MAX_GRANTS {
         account.rules.clear();
         let advice = format!("need more than {MAX_GRANTS} grants, so none are imported; add simpler ones");
         account.report(Effect::Disabled, "permissions", advice);
     }
+
     let grants = Grants::new(&account.rules);
     for loss in &grants.losses {
         account.report(Effect::Narrowed, "permissions", format!("{loss}; review the grants"));
     }
+
     let mut mounts = Vec::new();
     for (path, ((storage, folder), quota)) in located {
         let mut mount = json!({ "storage": storage, "folder": folder, "grants": grants.within(&path) });
@@ -288,6 +293,7 @@ fn add_folders(account: &mut Account, storages: &[StorageRoot], spec: &mut Value
         if let Some(files) = quota.files {
             mount[field!(MountFields, quota_files)] = json!(files);
         }
+
         if path.is_root() {
             spec[field!(AccountSpec, home)] = mount;
         } else {
@@ -295,6 +301,7 @@ fn add_folders(account: &mut Account, storages: &[StorageRoot], spec: &mut Value
             mounts.push(mount);
         }
     }
+
     spec[field!(AccountSpec, mounts)] = json!(mounts);
 }
 
@@ -328,30 +335,36 @@ fn locate(storages: &[StorageRoot], directory: &str) -> Option<(Name, String)> {
 /// common parent as its root. No root contains the default data directory.
 fn new_storages(accounts: &[Account], given: &[StorageRoot]) -> Vec<StorageRoot> {
     let data_dir = components(DEFAULT_DATA_DIR).unwrap_or_default();
+
     let mut roots: BTreeMap<Vec<&str>, Vec<&str>> = BTreeMap::new();
     for directory in accounts.iter().flat_map(|account| account.folders.values()).flatten() {
         let is_needed = directory.starts_with('/') && locate(given, directory).is_none();
         if !is_needed {
             continue;
         }
+
         let Some(parts) = components(directory) else {
             continue;
         };
+
         let shared = shared_length(&parts, &data_dir);
         if shared == parts.len() || shared == data_dir.len() || ["proc", "sys", "dev"].contains(&parts[0]) {
             continue;
         }
+
         let parent = &parts[..(parts.len() - 1).max(shared + 1)];
         let root = roots
             .entry(parts[..=shared].to_vec())
             .or_insert_with(|| parent.to_vec());
         root.truncate(shared_length(root, parent));
     }
+
     let storage = |root: Vec<&str>| {
         let name = Name::parse(&root.join("-")).ok()?;
         let directory = format!("/{}", root.join("/"));
         Some(StorageRoot { name, directory })
     };
+
     roots.into_values().filter_map(storage).collect()
 }
 

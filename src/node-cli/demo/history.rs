@@ -52,6 +52,7 @@ fn view_of(objects: &[ApiObject]) -> Result<View> {
             Kind::Transfer => Shown::<Transfer>::deserialize(&object.spec)?.resource.into(),
             kind => kind.deserialize_spec(&object.spec)?,
         };
+
         let restored = Object {
             id: ObjectId::new(&key, object.revision, changed_at),
             name: object.name.clone(),
@@ -62,6 +63,7 @@ fn view_of(objects: &[ApiObject]) -> Result<View> {
         };
         view.restore(&key, Some(&restored))?;
     }
+
     Ok(view)
 }
 
@@ -73,9 +75,11 @@ pub fn write(node: &NodeConfig, root: &Path, objects: &[ApiObject]) -> Result {
         view: Arc::new(view_of(objects)?),
         events: Vec::new(),
     };
+
     for age in 1..=ORDERS {
         history.order(now - Duration::from_secs(26) * age * age, age)?;
     }
+
     for days in [-1, 0] {
         let midnight = now.start_of_day(&jiff::tz::TimeZone::UTC, days);
         history.deadline("acme", midnight + HOUR * 6, midnight + HOUR * 11 / 2)?;
@@ -83,19 +87,24 @@ pub fn write(node: &NodeConfig, root: &Path, objects: &[ApiObject]) -> Result {
         let arrival = if days == 0 { now + HOUR } else { midnight + HOUR * 2 / 3 };
         history.deadline("globex", midnight, arrival)?;
     }
+
     history.events.retain(|(time, _)| *time < now);
     history.events.sort_by_key(|(time, _)| *time);
+
     let clock = Clock::fixed(now);
     let journal = Journal::open(&node.events_dir(), &node.name, clock.clone())?;
     let view = history.view;
     journal.set_view(Arc::new(move || view.clone()));
+
     for (time, event) in history.events {
         clock.set(time);
         journal.record(event);
     }
+
     journal.stop_after(Event::NodeStopped {
         reason: "end of the demo's sample history".to_owned(),
     });
+
     Ok(())
 }
 
@@ -115,6 +124,7 @@ impl History<'_> {
             arrived_at: Some(arrival),
             ..missing.clone()
         };
+
         if arrival <= due {
             self.events.push((arrival, Event::DeadlineMet { progress }));
         } else {
@@ -123,6 +133,7 @@ impl History<'_> {
                 (arrival, Event::DeadlineRecovered { progress }),
             ]);
         }
+
         Ok(())
     }
 

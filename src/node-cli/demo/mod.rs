@@ -143,6 +143,7 @@ pub fn run(args: &DemoArgs) -> Result<(), DemoError> {
         .map_err(|error| DemoError::Io("failed to locate the current executable".to_owned(), error))?;
     let runtime = sys::runtime()?;
     let shutdown = watch_shutdown_signals(&runtime)?;
+
     let dir = match &args.dir {
         Some(dir) => {
             std::path::absolute(dir).map_err(|error| DemoError::Io(format!("--dir {}", dir.display()), error))?
@@ -151,6 +152,7 @@ pub fn run(args: &DemoArgs) -> Result<(), DemoError> {
     };
     sys::create_private_dir(&dir)?;
     let dir = trusted_dir(&dir)?;
+
     let mut demo = Demo {
         dir,
         temporary: args.dir.is_none(),
@@ -160,6 +162,7 @@ pub fn run(args: &DemoArgs) -> Result<(), DemoError> {
         runtime,
         shutdown,
     };
+
     let result = demo.select_ports(args.port_offset).and_then(|()| demo.run());
     // An error caused by the shutdown is not a failure.
     if demo.is_shutting_down() { Ok(()) } else { result }
@@ -259,12 +262,14 @@ impl Demo {
                 let dir = self.dir.clone();
                 return Err(DemoError::PortOffsetChanged { dir, offset });
             }
+
             // The service ports may have been changed since, so the nodes check those.
             self.port_offset = offset;
         } else {
             self.port_offset = requested.unwrap_or(0);
             ports.extend(PORTS.iter().map(|(_, port)| port));
         }
+
         for port in ports {
             for address in NODES
                 .into_iter()
@@ -274,6 +279,7 @@ impl Demo {
                 TcpListener::bind(address).map_err(|error| DemoError::PortUnavailable { address, error })?;
             }
         }
+
         Ok(())
     }
 
@@ -284,22 +290,28 @@ impl Demo {
             println!("Creating a cluster in {} ...", self.dir.display());
             self.init_first_node()?;
         }
+
         let (existing, missing): (Vec<u8>, Vec<u8>) = NODES.into_iter().partition(|number| self.node_exists(*number));
         existing.iter().try_for_each(|number| self.start(*number))?;
         existing.iter().try_for_each(|number| self.wait_until_ready(*number))?;
+
         if missing.contains(&bootstrap::HISTORY_NODE) {
             // The sample history needs the IDs of the objects.
             self.create_objects()?;
         }
+
         missing.iter().try_for_each(|number| self.add_node(*number))?;
         self.create_objects()?;
         self.start_gateway()?;
+
         self.check_interrupted()?;
         self.print_instructions()?;
+
         while !self.is_shutting_down() {
             self.report_exited_nodes();
             std::thread::sleep(POLL_INTERVAL);
         }
+
         Ok(())
     }
 
@@ -317,8 +329,10 @@ impl Demo {
                 .map(|_| ("gateway", self.address(GATEWAY, 0).ip().to_string())),
         );
         variables.extend(self.pid(3).map(|pid| ("node-3-pid", pid.to_string())));
+
         let link = self.run_client(1, &["console"], None)?;
         variables.extend(link["url"].as_str().map(|url| ("console", url.to_owned())));
+
         // The services of an existing cluster may have been changed, disabled or deleted.
         for object in self.objects(1, Kind::Service)? {
             let service = Shown::<Service>::deserialize(&object.spec)?;
@@ -327,15 +341,18 @@ impl Demo {
                 .find(|(name, _)| service.enabled && *name == object.name.as_str());
             variables.extend(known.map(|(name, _)| (*name, service.port.to_string())));
         }
+
         for (name, template) in CLIENT_FILES {
             self.write_private_file(name, &render(template, &variables))?;
         }
+
         let certificates = self.objects(1, Kind::Certificate)?;
         if let Some(object) = certificates.iter().find(|object| object.name.as_str() == "demo")
             && let Some(chain) = &Shown::<Certificate>::deserialize(&object.spec)?.computed.chain
         {
             self.write_private_file("cert.pem", chain)?;
         }
+
         let link = self.dir.join("argosy");
         if link.is_symlink() {
             let _ = std::fs::remove_file(&link);
@@ -344,6 +361,7 @@ impl Demo {
             std::os::unix::fs::symlink(&self.program, &link)
                 .map_err(|error| DemoError::Io(format!("failed to create {}", link.display()), error))?;
         }
+
         write!(std::io::stdout(), "\n{}", render(INSTRUCTIONS, &variables))
             .map_err(|error| DemoError::Io("standard output".to_owned(), error))
     }

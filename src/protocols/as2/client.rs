@@ -119,9 +119,11 @@ impl As2 {
         let invalid = || Error::Unavailable("the URL is invalid".into());
         let url: Uri = url.parse().map_err(|_| invalid())?;
         let (scheme, host, port) = origin(&url).ok_or_else(invalid)?;
+
         let failed = |reason: &dyn Explain| {
             Error::Unavailable(Message::caused(format_args!("cannot connect to {host}:{port}"), reason))
         };
+
         let dialer = Dialer {
             gateways: spec.gateways.iter().map(&*self.gateway).collect(),
             proxy: None,
@@ -132,6 +134,7 @@ impl As2 {
                 Some(_) => AddressPolicy::Public,
             },
         };
+
         let mut tls = None;
         if scheme == "https" {
             let key = self
@@ -145,8 +148,10 @@ impl As2 {
                 on_handshake: &|_| {},
             });
         }
+
         let socket = dialer.connect(&host, port, &|_| {}).await;
         let socket = socket.map_err(|error| Error::Unavailable(error.explain()))?;
+
         let opened = http_client::Connection::open(&dialer, socket, tls).await;
         let connection = opened.map_err(|error| match error {
             OpenError::Tls(error) => failed(&Message::hinted(
@@ -155,9 +160,11 @@ impl As2 {
             )),
             error => failed(&error.to_string()),
         })?;
+
         let authority = url.authority().map_or("", |authority| authority.as_str());
         let target = url.path_and_query().map_or("/", |target| target.as_str());
         let mut request = http_client::request(Method::POST, authority, target).header(header::CONNECTION, "close");
+
         if let Some(user) = spec.username.as_ref()
             && spec.url.iter().any(|own| has_origin_of(&url, own))
             && let Some(password) = self
@@ -169,6 +176,7 @@ impl As2 {
                 format!("Basic {}", STANDARD.encode([user.as_bytes(), b":", &password].concat())),
             );
         }
+
         Ok(Connection {
             connection,
             request,
@@ -183,11 +191,13 @@ impl Connection {
         let failed = |error: &(dyn std::error::Error + 'static)| {
             Error::Unavailable(Message::new(format!("the request failed: {}", describe(error))))
         };
+
         let request = headers
             .0
             .iter()
             .fold(self.request, |request, (name, value)| request.header(name, value));
         let length = body.len();
+
         let progress = Arc::new(AtomicU64::new(0));
         let sent = progress.clone();
         let chunks = stream::iter((0..length).step_by(CHUNK_BYTES)).then(move |offset| {
@@ -195,11 +205,13 @@ impl Connection {
             let body = body.clone();
             async move { body.chunk(offset).await }
         });
+
         let request = request
             .header(header::CONTENT_LENGTH, length)
             .body(StreamBody::new(chunks.map_ok(Frame::data)).boxed_unsync());
         let mut request = request.map_err(|error| failed(&error))?;
         *request.extensions_mut() = spelling::extensions().await;
+
         let exchange = async {
             let (head, body) = self
                 .connection
@@ -218,12 +230,14 @@ impl Connection {
                 body,
             })
         };
+
         let stall = async {
             let mut seen = None;
             while seen.replace(progress.load(Ordering::Relaxed)) != Some(progress.load(Ordering::Relaxed)) {
                 tokio::time::sleep(self.timeout).await;
             }
         };
+
         tokio::select! {
             reply = exchange => reply,
             () = stall => {

@@ -161,6 +161,7 @@ impl Identity {
         if wrapped.len() != self.pair.public_modulus_len() {
             return None;
         }
+
         let private = PrivateDecryptingKey::from_pkcs8(&self.pkcs8).ok()?;
         let mut output = Zeroizing::new(vec![0; wrapped.len()]);
         let key = match transport {
@@ -182,6 +183,7 @@ impl Identity {
                 private.decrypt(algorithm, wrapped, &mut output, Some(oaep.label))
             }
         };
+
         Some(Zeroizing::new(key.ok()?.to_vec()))
     }
 

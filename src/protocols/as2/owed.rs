@@ -57,6 +57,7 @@ impl Job for ReceiptJob {
             let mut revisions = as2.node.revisions();
             let mut active = HashSet::new();
             let mut tasks = FuturesUnordered::new();
+
             loop {
                 for key in as2
                     .node
@@ -74,6 +75,7 @@ impl Job for ReceiptJob {
                         key
                     });
                 }
+
                 let mut changed = std::pin::pin!(tokio::time::sleep(INTERVAL).then(|()| revisions.changed()));
                 loop {
                     tokio::select! {
@@ -97,6 +99,7 @@ impl As2 {
                 return None;
             };
             let owed = inbound.owed.as_ref()?;
+
             let digest = owed.digest.as_deref().and_then(NamedDigest::parse);
             let statement = Statement {
                 message_id: owed.message_id.clone(),
@@ -104,6 +107,7 @@ impl As2 {
                 digest,
                 at: inbound.received_at,
             };
+
             let send = async {
                 let budget = self.budgets[inbound.ingress].partner(&partner.name);
                 let _permit = budget.owed_receipts.acquire().await;
@@ -111,6 +115,7 @@ impl As2 {
                     .await
             };
             let result = send.await;
+
             let is_over = result.is_ok() || owed.since + MAX_AGE < self.node.clock.now();
             if is_over || failures == 0 {
                 let next = if is_over { "it is given up" } else { "it is tried again" };
@@ -129,6 +134,7 @@ impl As2 {
                     },
                 );
             }
+
             let settled = As2State::Inbound(Inbound {
                 owed: None,
                 ..inbound.clone()

@@ -22,6 +22,7 @@ pub fn sign(
     at: UnixMillis,
 ) -> Result<(Entity, String), Error> {
     let hashed = digest.digest.hash(&content.raw)?;
+
     let headers = Headers::new(&[
         ("Content-Type", "application/pkcs7-signature; name=\"smime.p7s\""),
         ("Content-Transfer-Encoding", "base64"),
@@ -31,6 +32,7 @@ pub fn sign(
         headers,
         encode_base64(&cms::sign(signer, digest.digest, hashed.as_ref(), at)?).into(),
     );
+
     let content_type = format!(
         "multipart/signed; protocol=\"application/pkcs7-signature\"; micalg={}",
         digest.name
@@ -82,6 +84,7 @@ impl Packer {
         } else {
             format!("attachment; filename*=utf-8''{}", percent::encode(name))
         };
+
         let mut headers = Headers::new(&[
             ("Content-Type", &self.settings.content_type),
             ("Content-Transfer-Encoding", "binary"),
@@ -94,8 +97,10 @@ impl Packer {
                 &format!("<content.{}@argosy>", short_hash(&[id.as_bytes()])),
             );
         }
+
         let file = Entity::new(headers, content);
         let mut entity = self.compress_if(As2Compression::BeforeSigning, file.clone())?;
+
         let mics = match &self.signer {
             Some(signer) => {
                 let (signed, mic) = sign(&entity, signer, &NamedDigest::for_sending(&self.settings), self.now)?;
@@ -104,12 +109,14 @@ impl Packer {
             }
             None => self.unsigned_mics(&file)?,
         };
+
         entity = self.compress_if(As2Compression::AfterSigning, entity)?;
         if let Some(recipient) = &self.recipient {
             let (smime_type, body) =
                 cms::encrypt(&entity.raw, recipient, Cipher::of(self.settings.cipher), &self.spool)?;
             entity = container(smime_type, "smime.p7m", body);
         }
+
         Ok(Packed { entity, mics })
     }
 

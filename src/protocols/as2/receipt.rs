@@ -40,6 +40,7 @@ impl Statement {
             ("Original-Recipient", &recipient),
             ("Final-Recipient", &recipient),
         ]);
+
         let processed = "automatic-action/MDN-sent-automatically; processed";
         let outcome = match &self.result {
             Ok(mic) => Headers::new(&[("Disposition", processed), ("Received-Content-MIC", mic)]),
@@ -47,17 +48,20 @@ impl Statement {
         };
         let id = [b"Original-Message-ID: ", &self.message_id[..], b"\r\n"].concat();
         let fields = [sender.to_text().into_bytes(), id, outcome.to_text().into_bytes()].concat();
+
         let text = match &self.result {
             Ok(_) => "The message was received, and its content is stored.".to_owned(),
             Err(refusal) => refusal.text_for_sender(),
         };
         let text = text.replace(|character: char| !(' '..='~').contains(&character), "?") + "\r\n";
+
         let boundary = pack::boundary(&[&fields, text.as_bytes()].concat());
         let part = |media_type, body: Vec<u8>| {
             let encoding = if body.is_ascii() { "7bit" } else { "8bit" };
             let headers = Headers::new(&[("Content-Type", media_type), ("Content-Transfer-Encoding", encoding)]);
             Entity::new(headers, body.into())
         };
+
         let parts = [
             &part("text/plain", text.into()),
             &part("message/disposition-notification", fields),
@@ -67,6 +71,7 @@ impl Statement {
             &boundary,
             parts,
         );
+
         match signer.zip(self.digest.as_ref()) {
             Some((signer, digest)) => Ok(pack::sign(&report, signer, digest, self.at)?.0),
             None => Ok(report),
@@ -142,6 +147,7 @@ impl Report {
             "multipart/report" => report.parts().ok()?,
             _ => vec![report.clone()],
         };
+
         let mut fields = Headers::default();
         let mut explanation = String::new();
         for part in parts {
@@ -152,6 +158,7 @@ impl Report {
                 _ => {}
             }
         }
+
         let disposition = fields.get("Disposition")?;
         let disposition = disposition.split_once(';').map_or(disposition, |(_, rest)| rest);
         let mic = fields
@@ -218,6 +225,7 @@ impl Receipt {
                 report: None,
             });
         }
+
         let mut content = entity.raw.clone();
         let mut signature = Err(Refusal::UnsignedReceipt);
         if entity.headers.media_type() == "multipart/signed"
@@ -237,6 +245,7 @@ impl Receipt {
                 Err(error) => return Err(error),
             };
         }
+
         let report = Entity::parse(content)
             .ok()
             .and_then(|report| Report::parse(&report, spool));
@@ -244,6 +253,7 @@ impl Receipt {
             Some(report) => report.message_id.clone(),
             None => find_original_id(entity),
         };
+
         Ok(Self {
             message_id,
             signature,
@@ -265,11 +275,13 @@ impl Receipt {
         if report.message_id.as_deref() != Some(id) {
             return Err(Refusal::UnknownMessage);
         }
+
         let needs_signature = message.asked_for_signature && settings.receipt == As2Receipt::Signed;
         // A partner that cannot identify us cannot sign its refusal either.
         if needs_signature && (is_positive || channel == Channel::Request) {
             self.signature.clone()?;
         }
+
         // Neither says what has become of the earlier request, which an attacker may also have made with a copy.
         let is_ambiguous = if is_positive {
             message.was_refused && report.reports_duplicate()
@@ -281,9 +293,11 @@ impl Receipt {
                 reason: report.reason(),
             });
         }
+
         if !is_positive {
             return Ok(As2Verdict::Refused(report.reason()));
         }
+
         let is_digest_valid = match &report.mic {
             Some(mic) => message.mics.contains(mic),
             None => !(needs_signature && message.is_signed),
@@ -291,6 +305,7 @@ impl Receipt {
         if settings.verify_digest && !is_digest_valid {
             return Err(Refusal::ReceiptDigest);
         }
+
         Ok(As2Verdict::Delivered)
     }
 }

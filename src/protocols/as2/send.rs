@@ -158,6 +158,7 @@ fn request_headers(partner: &As2Settings, message_id: &str, date: String, entity
         "signed-receipt-protocol=optional, pkcs7-signature; signed-receipt-micalg=optional, {}",
         NamedDigest::for_sending(send).name
     );
+
     let fields = [
         ("Date", Some(date)),
         ("Subject", Some("AS2 message".to_owned())),
@@ -172,6 +173,7 @@ fn request_headers(partner: &As2Settings, message_id: &str, date: String, entity
         ),
         ("Receipt-Delivery-Option", send.receipt_url.clone()),
     ];
+
     headers.0.extend(
         fields
             .into_iter()
@@ -225,8 +227,10 @@ impl As2 {
         if let Some(progress) = self.progress_without_request(partner, &key).await? {
             return Ok(progress);
         }
+
         let prepared = self.pack(&partner.spec, file, content).await?;
         let connection = self.connect(partner, url).await?;
+
         let begin = |message: &mut Outbound| {
             // A receipt may have arrived in the meantime.
             if !message.is_held && message.verdict != Some(As2Verdict::Delivered) {
@@ -238,6 +242,7 @@ impl As2 {
         if message.is_held || message.verdict.is_some() {
             return Ok(Progress::Waiting);
         }
+
         let Prepared { packed, size, sha256 } = prepared;
         let subject = subject(&key, &message);
         let date = httpdate::fmt_http_date(std::time::SystemTime::now());
@@ -256,6 +261,7 @@ impl As2 {
             )),
             Err(error) => Some(error.to_string()),
         };
+
         let outcome = failure.clone().map_or(EventOutcome::Success, |reason| {
             EventOutcome::Failed(ReasonCode::DeliveryFailed, reason)
         });
@@ -269,6 +275,7 @@ impl As2 {
                 outcome,
             },
         );
+
         self.conclude(partner, &key, reply.ok(), failure).await
     }
 
@@ -291,10 +298,12 @@ impl As2 {
             }
             None => {}
         }
+
         // An operator has retried the file, possibly after changing the setting that its receipt needs.
         let Some(entity) = known.invalid_receipt.as_deref().and_then(from_evidence) else {
             return Ok(None);
         };
+
         let receipt = self.read_receipt(&partner.spec, entity).await?;
         match self.accept(partner, key, &receipt, Channel::Request).await {
             Ok(()) => Ok(Some(Progress::Waiting)),
@@ -316,6 +325,7 @@ impl As2 {
             spool: self.spool(u64::MAX),
             now: self.node.clock.now(),
         };
+
         if partner.send.encrypt {
             let reason = Message::hinted(
                 "the partner's certificate has expired or is not valid yet",
@@ -324,9 +334,11 @@ impl As2 {
             let recipient = partner.recipient(packer.now);
             packer.recipient = Some(recipient.ok_or(SendError::Unavailable(reason))?);
         }
+
         if partner.send.sign {
             packer.signer = self.signer(partner).await?;
         }
+
         let mut writer = packer.spool.writer();
         while let Some(data) = content.next().await {
             writer = writer
@@ -334,6 +346,7 @@ impl As2 {
                 .await
                 .map_err(Error::from)?;
         }
+
         let name = file.name.clone();
         let id = message_id(&file.key());
         let content = writer.finish();
@@ -358,11 +371,13 @@ impl As2 {
         let settings = &partner.spec.send;
         let status = reply.as_ref().map(|reply| reply.status);
         let is_asynchronous = failure.is_none() && settings.receipt_url.is_some();
+
         if failure.is_none() && settings.receipt == As2Receipt::None {
             self.update(key, &|message| message.verdict = Some(As2Verdict::Delivered))
                 .await?;
             return Ok(Progress::Waiting);
         }
+
         // A receipt can come with any status, and in the response even if an asynchronous one was asked for.
         if let Some(entity) = reply
             .and_then(receipt_in)
@@ -374,6 +389,7 @@ impl As2 {
                 Err(error) => Err(error.into()),
             };
         }
+
         let is_busy = matches!(
             status,
             Some(StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS)
@@ -397,12 +413,14 @@ impl As2 {
                     .await),
             };
         }
+
         let pause = if is_asynchronous {
             settings.receipt_timeout.0
         } else {
             settings.receipt_timeout.0.min(RESEND_DELAY)
         };
         let until = self.node.clock.now() + pause;
+
         let wait = |message: &mut Outbound| {
             if message.verdict.is_none() && !message.is_held {
                 message.waits_until = Some(until);
@@ -410,6 +428,7 @@ impl As2 {
             }
         };
         self.update(key, &wait).await?;
+
         Ok(Progress::Waiting)
     }
 
@@ -491,6 +510,7 @@ impl As2 {
         channel: Channel,
     ) -> Result<(), Error> {
         let (_, message) = self.outbound(key).ok_or(Refusal::UnknownMessage)?;
+
         let verdict = match receipt.verdict(&message_id(key), &message, &partner.spec.send, channel) {
             Ok(verdict) => verdict,
             Err(refusal) => {
@@ -509,6 +529,7 @@ impl As2 {
                 return Err(refusal.into());
             }
         };
+
         // An attacker can have a damaged copy refused, so a confirmation overrules a refusal.
         let is_news = |known: &Outbound| match known.verdict {
             None => true,
@@ -518,6 +539,7 @@ impl As2 {
         if !is_news(&message) {
             return Ok(());
         }
+
         let outcome = match &verdict {
             As2Verdict::Delivered => EventOutcome::Success,
             As2Verdict::Refused(reason) => EventOutcome::Failed(ReasonCode::DeliveryFailed, reason.clone()),
@@ -529,6 +551,7 @@ impl As2 {
             outcome,
         };
         self.record_durably(partner.id, vec![event]).await?;
+
         let decide = |current: &mut Outbound| {
             if is_news(current) {
                 current.verdict = Some(verdict.clone());
@@ -552,6 +575,7 @@ impl As2 {
             tracking_id: None,
         };
         let content = Bytes::from_static(b"This is a test of the AS2 connection. It can be deleted.\r\n");
+
         self.send(&file, futures_util::stream::iter([Ok(content)]).boxed())
             .await?;
         if self
@@ -562,6 +586,7 @@ impl As2 {
                 .await
                 .unwrap_or(Ok(()))?;
         }
+
         match (
             self.doubt(&file),
             self.node

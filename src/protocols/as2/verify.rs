@@ -113,6 +113,7 @@ impl Verifier {
             is_compressed: false,
         };
         let result = self.unpack(message, requested, &mut layers);
+
         // Any difference between these failures would let a sender find out what altered ciphertext decrypts to.
         let is_unauthenticated = layers.envelope.is_some() && layers.signature.is_none();
         let (files, mic) = match (result, layers.decryption_problem) {
@@ -121,6 +122,7 @@ impl Verifier {
             (Err(Error::Refused(refusal)), None) if is_unauthenticated => return Err(refusal.concealed().into()),
             (result, None) => result?,
         };
+
         Ok(Payload {
             files,
             mic,
@@ -140,6 +142,7 @@ impl Verifier {
         while let Some(inner) = self.remove_layer(&entity, layers)? {
             entity = inner;
         }
+
         self.check_encrypted(layers)?;
         match &layers.signature {
             Some(signature) => self.check_signing_time(signature)?,
@@ -150,6 +153,7 @@ impl Verifier {
             }
             None => {}
         }
+
         let mut files = self.extract_files(&entity)?;
         // The headers of the request are not signed.
         if let [file] = &mut files[..]
@@ -158,6 +162,7 @@ impl Verifier {
         {
             file.name = message.headers.file_name().and_then(|name| safe_name(&name));
         }
+
         Ok((files, mic(&entity, layers, requested)?))
     }
 
@@ -259,6 +264,7 @@ impl Verifier {
         if parts.is_empty() {
             return Err(Refusal::FileCount.into());
         }
+
         let mut files = Vec::new();
         for part in parts {
             if part.headers.media_type().starts_with("multipart/") {
@@ -267,6 +273,7 @@ impl Verifier {
                     supported: "one level of multipart/related",
                 }));
             }
+
             let content = part.decoded(&self.spool)?;
             files.push(Attachment {
                 name: part.headers.file_name().and_then(|name| safe_name(&name)),
@@ -274,6 +281,7 @@ impl Verifier {
                 content,
             });
         }
+
         Ok(files)
     }
 }

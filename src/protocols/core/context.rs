@@ -175,12 +175,14 @@ impl ServiceContext {
             method,
             shared_slot,
         } = request;
+
         self.authenticator.check_second_factor(&principal, service, peer)?;
         let admitted = self
             .journal
             .admit(&principal.id(), principal.credential.share().is_some())
             .await;
         admitted.map_err(|_| SessionStartError::TooManySessions(SessionLimitError::OverBudget))?;
+
         let view = (self.views)();
         let account = principal.effective_account(&view).ok();
         let account = if principal.credential.share().is_none() {
@@ -188,10 +190,12 @@ impl ServiceContext {
         } else {
             None
         };
+
         let start_folder = account.as_ref().map(|account| account.spec.start_folder.clone());
         let max_account_sessions = account.and_then(|account| account.spec.max_sessions);
         // Use the current limit, because a connection may predate it and can start many sessions.
         let current_limit = view.services.get(service).map(|service| service.spec.max_sessions);
+
         let id = random().map_err(AuthError::Random)?;
         let new = NewSession {
             tenant: view.tenant_of(&principal.id().object_key()),
@@ -204,9 +208,11 @@ impl ServiceContext {
             max_account_sessions,
             max_service_sessions: current_limit.unwrap_or(settings.max_sessions),
         };
+
         let registered = self.registry.register(SessionId(u128::from_le_bytes(id)), new);
         let registered = registered.map_err(SessionStartError::TooManySessions)?;
         let session = registered.session();
+
         if let Some(slot_id) = shared_slot {
             session.share_slot(slot_id);
         }
@@ -215,14 +221,17 @@ impl ServiceContext {
         {
             return Err(SessionStartError::TooManySessions(SessionLimitError::Account));
         }
+
         let revalidated = self.authenticator.validate_new_session(session, &self.name);
         revalidated.map_err(AuthError::SessionClosed)?;
         let certificate_checked = self
             .authenticator
             .check_required_certificate(&session.principal, service);
         certificate_checked?;
+
         span::record_session(&session.id);
         tracing::debug!(account = %session.account(), "session started");
+
         let account = session.object_id(&(self.views)());
         self.journal.record_for(
             account,
@@ -252,9 +261,11 @@ impl ServiceContext {
                 session: session.id,
             },
         );
+
         if let Some(folder) = start_folder.filter(|folder| !folder.is_root()) {
             self.vfs.enter_start_folder(session, folder).await;
         }
+
         Ok(registered)
     }
 
@@ -265,12 +276,14 @@ impl ServiceContext {
             text: mut reason,
             provider,
         } = reason;
+
         if let Some(certificate) = login.certificate {
             let origin = (login.service, login.peer.ip());
             reason = self
                 .authenticator
                 .append_certificate_error(reason, login.user, certificate, origin);
         }
+
         let view = (self.views)();
         limiter.record(&self.journal, reason, |reason| Event::LoginFailed {
             account: argosy_auth::sanitize_for_log(login.user),

@@ -121,11 +121,13 @@ impl LockService {
             "try again later",
         );
         let _permit = permit.await.ok_or(LockError::Unavailable(busy))?;
+
         let name = op.account().clone();
         let transaction = Transaction {
             ephemeral_ops: vec![op],
             ..Transaction::default()
         };
+
         let proposal = self.node.propose(transaction).by(Actor::Account { name }, None);
         match proposal.at_lower_bound().commit(EPHEMERAL_OP_TIMEOUT).await {
             Ok(_) => Ok(()),

@@ -141,6 +141,7 @@ pub fn format_facts(
         };
         line.push_str(&format!("{fact}={value};"));
     }
+
     line.push(' ');
     let mut line = line.into_bytes();
     push_name(&mut line, name);
@@ -173,6 +174,7 @@ impl ListingReader {
     ) -> Result<Self, VfsError> {
         let vfs = &context.vfs;
         let session = &context.session;
+
         let mut reader = Self {
             context: context.clone(),
             folder: path.clone(),
@@ -183,11 +185,13 @@ impl ListingReader {
             listing: None,
             glob_filter: None,
         };
+
         if matches!(format, ListFormat::Facts(_)) {
             reader.options.all = true;
             reader.listing = Some(vfs.list(session, path).await?);
             return Ok(reader);
         }
+
         let name = path.file_name().unwrap_or_default();
         let parent = path.parent().unwrap_or_else(VirtualPath::root);
         match vfs.attributes(session, path, true).await {
@@ -205,9 +209,11 @@ impl ListingReader {
             // Stat may be denied where listing is allowed.
             _ => reader.listing = Some(vfs.list(session, path).await?),
         }
+
         if let ListFormat::Names(argument) = format {
             reader.prefix = nlst_prefix(argument, reader.folder == *path);
         }
+
         reader.sort().await?;
         Ok(reader)
     }
@@ -261,9 +267,11 @@ impl ListingReader {
         while entries.is_empty() && self.listing.is_some() {
             entries = self.read_folder().await?;
         }
+
         let now = self.context.clock.now();
         let account = self.context.session.account();
         let permissions = self.permissions()?;
+
         let mut lines = Vec::with_capacity(entries.len() * 80);
         for entry in entries {
             match &self.format {
@@ -289,11 +297,13 @@ impl ListingReader {
                     lines.extend(long_line(&entry, account, target.as_deref(), now));
                 }
             }
+
             if self.options.mark_folders && entry.attributes.file_type == FileType::Folder {
                 lines.push(b'/');
             }
             lines.extend_from_slice(b"\r\n");
         }
+
         Ok(lines)
     }
 

@@ -32,6 +32,7 @@ pub(super) async fn authenticate_password(
     partial: Option<Principal>,
 ) -> Result<Principal, AuthError> {
     let authenticator = service.node.authenticator.clone();
+
     // If the certificate is the only other credential, the whole argument is for the provider of the second factor.
     if let Some(certified) = partial.clone()
         && let Ok(AuthProgress::Complete(certified)) =
@@ -44,6 +45,7 @@ pub(super) async fn authenticate_password(
             .verify_second_factor(certified, password, code, &client)
             .await;
     }
+
     let (password, code) = authenticator.split_code(&user, &password, &service.name, client.peer);
     // After a certificate, the code can take the place of the password.
     if let Some(certified) = partial.clone()
@@ -52,6 +54,7 @@ pub(super) async fn authenticate_password(
     {
         return authenticator.verify_appended_code(certified, code, client.peer).await;
     }
+
     let principal = match authenticator
         .log_in_with_password(&user, password.clone(), &client, || false)
         .await?
@@ -59,6 +62,7 @@ pub(super) async fn authenticate_password(
         PasswordOutcome::Authenticated(principal) => principal,
         PasswordOutcome::MustChange { reason, .. } => return Err(AuthError::MustChangePassword(reason)),
     };
+
     match authenticator.combine_credentials(partial.as_ref(), principal, &service.name, client.peer.ip()) {
         Ok(AuthProgress::Complete(principal)) => {
             authenticator

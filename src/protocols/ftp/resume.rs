@@ -53,12 +53,14 @@ pub(super) async fn start_of_overlap(
     if offset == 0 && !append {
         return Ok(None);
     }
+
     if offset > 0 && context.software == ClientSoftware::NcFtp {
         return Err(Reply::new(
             550,
             "NcFTP can damage an upload that it resumes; send the whole file.",
         ));
     }
+
     let stored = match context.vfs.attributes(&context.session, path, true).await {
         Ok(attributes) if attributes.partial => Some(attributes.size),
         Ok(_) | Err(VfsError::NotFound | VfsError::NotFolder | VfsError::Denied(_) | VfsError::OutOfTokenScope(_)) => {
@@ -66,10 +68,12 @@ pub(super) async fn start_of_overlap(
         }
         Err(error) => return Err(status::log_and_reply(&error, &context.session)),
     };
+
     if offset > 0 {
         let last_byte = stored.and_then(|size| size.checked_sub(1));
         return Ok((last_byte == Some(offset)).then_some(offset));
     }
+
     let refusal = match (reported, stored) {
         // The upload may have grown since, if its connection had not failed yet.
         (Some(size), Some(_)) => return Ok(Some(size)),

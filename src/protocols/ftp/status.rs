@@ -31,11 +31,13 @@ pub fn error_reply(error: &VfsError) -> Reply {
         VfsError::Stale(_) | VfsError::Busy(_) => 450,
         VfsError::TakenOver | VfsError::Unaudited(_) | VfsError::Undecryptable(_) | VfsError::Io(_) => 451,
     };
+
     let text = match error {
         VfsError::Io(_) => "storage error; see the server log for details".to_owned(),
         VfsError::Revoked(_) => "session closed".to_owned(),
         other => other.to_string(),
     };
+
     Reply::new(code, to_sentence(&text))
 }
 

@@ -155,6 +155,7 @@ async fn retrieve(task: TransferContext, endpoint: DataEndpoint, path: &VirtualP
     let context = &task.context;
     let opened = context.vfs.open(&context.session, path, &options).await;
     let file = opened.map_err(|error| task.vfs_error_reply(&error))?;
+
     let size = file
         .attributes()
         .await
@@ -167,9 +168,11 @@ async fn retrieve(task: TransferContext, endpoint: DataEndpoint, path: &VirtualP
             format!("Restart offset {offset} is beyond the end of the file ({size} bytes)."),
         ));
     }
+
     let connection = data::connect(endpoint).await?;
     task.send_opening_reply(&format!(" ({} bytes)", size - offset)).await;
     let mut stream = prepare_stream(&task, connection, Direction::Download).await?;
+
     let sent = async {
         let position = send_without_copying(&task, &file, &mut stream, size).await?;
         Ok(position - offset + send_file(&file, &mut stream, position, task.transfer.ascii).await?)
@@ -187,6 +190,7 @@ async fn retrieve(task: TransferContext, endpoint: DataEndpoint, path: &VirtualP
             .map_err(TransferError::Connection),
         Err(error) => Err(error),
     };
+
     match sent {
         Ok(sent) => {
             let pending_download = file.pending_download();
@@ -211,9 +215,11 @@ async fn list(
         (VfsError::NotFolder, ListFormat::Facts(_)) => Reply::new(501, "Not a directory; use MLST for a file."),
         _ => task.vfs_error_reply(&error),
     })?;
+
     let connection = data::connect(endpoint).await?;
     task.send_opening_reply("").await;
     let mut stream = prepare_stream(&task, connection, Direction::Download).await?;
+
     let listed = async {
         loop {
             let batch = lines.next_batch().await?;
@@ -224,6 +230,7 @@ async fn list(
         }
     };
     let listed = listed.await;
+
     match listed {
         Ok(()) => {
             linger(stream, &task.linger_slots, None).await;
@@ -252,11 +259,13 @@ async fn store(
     append: bool,
 ) -> Result<TransferOutcome, Reply> {
     let connection = data::connect(endpoint).await?;
+
     let options = upload_options(append, task.transfer.offset);
     let context = &task.context;
     let overlap_start = start_of_overlap(context, &path, append, task.transfer.offset).await?;
     let opened = context.vfs.open(&context.session, &path, &options).await;
     let file = opened.map_err(|error| task.vfs_error_reply(&error))?;
+
     let offset = overlap_start.unwrap_or(task.transfer.offset);
     let mut overlap = offset..offset;
     if offset > 0 || overlap_start.is_some() {
@@ -275,6 +284,7 @@ async fn store(
             overlap.end = size;
         }
     }
+
     if task.transfer.offset > 0 {
         let resumed = file.resume_at(overlap.end).await;
         if let Err(VfsError::Interrupted(size)) = &resumed {
@@ -282,10 +292,12 @@ async fn store(
         }
         resumed.map_err(|error| task.vfs_error_reply(&error))?;
     }
+
     task.send_opening_reply("").await;
     let refused = task.refused_resume.lock().take();
     let starts_again = options.truncate;
     let outcome = receive(task, file, connection, overlap, b"").await?;
+
     // When lftp 4.9.2 starts again, it can send a part of the file as if it were all.
     if let (Some((earlier, size)), TransferOutcome::Received(upload)) = (refused, &outcome)
         && starts_again
@@ -295,6 +307,7 @@ async fn store(
     {
         return Err(shorter_than_partial_upload());
     }
+
     Ok(outcome)
 }
 
@@ -321,6 +334,7 @@ async fn store_unique(
         exclusive: true,
         ..OpenOptions::default()
     };
+
     for attempt in 0..MAX_UNIQUE_NAME_ATTEMPTS {
         let path = match &requested {
             Some(path) if attempt == 0 => Some(path.clone()),
@@ -328,6 +342,7 @@ async fn store_unique(
             None => folder.join(b"upload").ok().as_ref().and_then(with_random_suffix),
         };
         let path = path.ok_or_else(|| Reply::new(553, "Cannot derive a unique file name from this name."))?;
+
         let context = &task.context;
         match context.vfs.open(&context.session, &path, &options).await {
             Err(VfsError::Exists | VfsError::IsFolder) => {}
@@ -340,6 +355,7 @@ async fn store_unique(
             }
         }
     }
+
     Err(Reply::new(450, "Failed to find a unique file name; try again."))
 }
 
@@ -359,15 +375,18 @@ async fn receive(
     name_suffix: &[u8],
 ) -> Result<TransferOutcome, Reply> {
     let mut stream = prepare_stream(&task, connection, Direction::Upload).await?;
+
     let offset = task.transfer.offset;
     // Without REST, the offsets of an append count from the end of the file.
     let first_write = if offset == 0 { 0 } else { overlap.end };
     let mut upload = Upload::new(&file, task.buffers.clone(), first_write, task.transfer.ascii);
     upload.overlap = overlap;
+
     let received = upload.receive_all(&mut stream, task.allow_missing_close_notify).await;
     let duration = upload.first_byte_at.map(|at| at.elapsed()).unwrap_or_default();
     let is_too_short = !upload.overlap.is_empty();
     drop(upload);
+
     let UploadSummary {
         bytes: received,
         got_close_notify,
@@ -375,6 +394,7 @@ async fn receive(
     if is_too_short {
         return Err(shorter_than_partial_upload());
     }
+
     // In ASCII mode, the client may have added a CR to each line, so the announced size is only a minimum.
     let is_plausible = |announced| {
         if task.transfer.ascii {
@@ -383,6 +403,7 @@ async fn receive(
             announced == received || announced == offset + received
         }
     };
+
     // ALLO may reserve more than is sent, so close_notify overrides it. But a client that resumes can be wrong about the end.
     if let Some(announced) = task.transfer.announced_size
         && (!got_close_notify || offset > 0)
@@ -391,10 +412,12 @@ async fn receive(
         let text = format!("Received {received} bytes, but ALLO announced {announced}; file not stored.");
         return Err(Reply::new(426, text));
     }
+
     if stream.tls().is_some() {
         // The client waits for our close_notify. Failing to deliver it does not affect the file.
         let _ = close(&mut stream).await;
     }
+
     let stored = format!("Transfer complete: {received} bytes stored.");
     Ok(TransferOutcome::Received(ReceivedUpload {
         file,
@@ -429,6 +452,7 @@ async fn linger(
     if stream.tls().is_none() && pending_download.is_none() {
         return;
     }
+
     let permit = linger_slots.clone().acquire_owned().await;
     spawn(async move {
         let _permit = permit;
@@ -438,6 +462,7 @@ async fn linger(
             }
             return;
         }
+
         let mut discarded = [0; 64];
         let wait_for_eof = async {
             while tokio::io::AsyncReadExt::read(&mut stream, &mut discarded)
@@ -512,27 +537,32 @@ async fn send_without_copying(
     size: u64,
 ) -> Result<u64, TransferError> {
     let mut offset = task.transfer.offset;
+
     let is_eligible = size - offset > MIN_COPIED_TAIL_BYTES && !task.transfer.ascii && stream.tls().is_none();
     let socket = if is_eligible {
         (*stream.transport_mut()).as_ref().direct()
     } else {
         None
     };
+
     // The storage's thread may outlive a cancelled transfer, so it needs a descriptor of its own.
     let Some(socket) = socket.and_then(|socket| socket.as_fd().try_clone_to_owned().ok().map(Arc::new)) else {
         return Ok(offset);
     };
+
     // The socket refers to the file's pages, so a change to the file would alter what has not left yet. The end is therefore
     // copied, and pushes those pages out before the download counts as complete.
     let has_more = |offset: u64| {
         let buffer = rustix::net::sockopt::socket_send_buffer_size(&*socket).unwrap_or_default() as u64;
         size.saturating_sub(offset) > MIN_COPIED_TAIL_BYTES.max(2 * buffer) + SENDFILE_BYTES as u64
     };
+
     while has_more(offset)
         && let Some(sent) = file.send_to(&socket, offset, SENDFILE_BYTES).await
     {
         task.progress.record(Some(sent));
         offset += sent as u64;
+
         if sent < SENDFILE_BYTES {
             let chunk = file.read_chunk(offset, SENDFILE_WAIT_BYTES).await?;
             stream
@@ -545,6 +575,7 @@ async fn send_without_copying(
             }
         }
     }
+
     Ok(offset)
 }
 
@@ -555,11 +586,13 @@ async fn send_file(file: &OpenFile, stream: &mut DataStream, offset: u64, ascii:
     let mut sent = 0;
     let mut read_ahead = 1;
     let mut last = 0;
+
     loop {
         while reads.len() < read_ahead {
             reads.push_back(file.read_chunk(next_offset, TRANSFER_CHUNK_BYTES));
             next_offset += TRANSFER_CHUNK_BYTES as u64;
         }
+
         let read = match reads.next().now_or_never() {
             Some(read) => read,
             None => {
@@ -570,6 +603,7 @@ async fn send_file(file: &OpenFile, stream: &mut DataStream, offset: u64, ascii:
         let Some(chunk) = read.transpose()? else {
             return Ok(sent);
         };
+
         let bytes = chunk.as_ref();
         if ascii {
             let lines = lf_to_crlf(bytes, &mut last);
@@ -577,6 +611,7 @@ async fn send_file(file: &OpenFile, stream: &mut DataStream, offset: u64, ascii:
         } else {
             stream.write_all(bytes).await.map_err(TransferError::Connection)?;
         }
+
         sent += bytes.len() as u64;
         if bytes.len() < TRANSFER_CHUNK_BYTES {
             return Ok(sent);
@@ -658,8 +693,10 @@ impl<'a> Upload<'a> {
             let mut chunk = self.buffers.take(TRANSFER_CHUNK_BYTES);
             let mut filled = 0;
             let status = self.fill(stream, &mut chunk, &mut filled).await;
+
             self.received += filled as u64;
             self.write_chunk(chunk, filled).await?;
+
             match status {
                 Ok(FillStatus::More) => {}
                 Ok(FillStatus::Eof) => return self.finish(stream.tls().is_some()).await,
@@ -701,6 +738,7 @@ impl<'a> Upload<'a> {
                 () = sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => return Ok(FillStatus::More),
             }
         }
+
         Ok(FillStatus::More)
     }
 
@@ -729,21 +767,26 @@ impl<'a> Upload<'a> {
             }
             self.overlap.start += length;
         }
+
         if bytes.is_empty() {
             return Ok(());
         }
+
         let offset = self.offset;
         self.offset += bytes.len() as u64;
         self.writes.push_back(Box::pin(self.file.write_at(offset, bytes)));
+
         // A write does not start until it is polled.
         while let Some(Some(written)) = self.writes.next().now_or_never() {
             written?;
         }
+
         while self.writes.len() * TRANSFER_CHUNK_BYTES > MAX_WRITE_BEHIND_BYTES {
             if let Some(written) = self.writes.next().await {
                 written?;
             }
         }
+
         Ok(())
     }
 

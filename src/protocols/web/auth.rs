@@ -101,6 +101,7 @@ impl RequestAuthError {
                 "the credentials are invalid or expired, or the account is not allowed to use this service",
             ),
         };
+
         let mut response = response::problem(StatusCode::UNAUTHORIZED, "unauthorized", detail);
         let challenge = HeaderValue::from_static("Basic realm=\"argosy\", charset=\"UTF-8\"");
         response.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
@@ -133,6 +134,7 @@ pub async fn authenticate(connection: &Connection, headers: &HeaderMap) -> Resul
     let Some(value) = single_authorization(headers) else {
         return Err(RequestAuthError::InvalidCredentials);
     };
+
     let certificate = connection.certificate.as_ref();
     let fingerprint = certificate
         .map(|certificate| certificate.fingerprint_hex())
@@ -142,14 +144,17 @@ pub async fn authenticate(connection: &Connection, headers: &HeaderMap) -> Resul
     if let Some(guard) = accepted_session(connection, &cache_key) {
         return Ok(guard);
     }
+
     let Some(authorization) = parse_authorization(value) else {
         return Err(RequestAuthError::InvalidCredentials);
     };
+
     let _buffer_limit = connection.limit_buffering();
     let _login_lock = sessions.lock_login(&cache_key).await;
     if let Some(guard) = accepted_session(connection, &cache_key) {
         return Ok(guard);
     }
+
     let mut code = None;
     let mut sent_password = None;
     let result = match &authorization {
@@ -164,6 +169,7 @@ pub async fn authenticate(connection: &Connection, headers: &HeaderMap) -> Resul
         }
         Authorization::Token { user, secret } => verify_token(connection, user.as_deref(), secret),
     };
+
     let result = match result {
         Ok(AuthOutcome::Authenticated(principal, method)) => match sessions.get(&cache_key) {
             // The code in these credentials was used up by this session.
@@ -183,6 +189,7 @@ pub async fn authenticate(connection: &Connection, headers: &HeaderMap) -> Resul
         )),
         Err(error) => Err(LoginError::Rejected(Reason::from(&error))),
     };
+
     match result {
         Ok(guard) => {
             connection.set_authenticated(guard.session());
@@ -349,15 +356,18 @@ fn parse_authorization(value: &HeaderValue) -> Option<Authorization> {
         let user = self_service::token_account(&secret).map(|name| name.to_string());
         return Some(Authorization::Token { user, secret });
     }
+
     if !scheme.eq_ignore_ascii_case("basic") {
         return None;
     }
+
     let decoded = Zeroizing::new(STANDARD.decode(encoded.trim()).ok()?);
     // GNOME and other old clients send ISO 8859-1 regardless of the charset in the challenge.
     let text = Zeroizing::new(match std::str::from_utf8(&decoded) {
         Ok(text) => text.to_owned(),
         Err(_) => decoded.iter().copied().map(char::from).collect(),
     });
+
     let (user, password) = text.split_once(':')?;
     let user = user.to_owned();
     let password = Zeroizing::new(password.to_owned());
@@ -416,6 +426,7 @@ async fn verify_session_credentials(
     let service = &connection.service;
     let authenticator = &service.node.authenticator;
     let peer_ip = connection.peer.ip();
+
     let mut partial = None;
     if let Some(certificate) = &connection.certificate {
         let has_session = has_session();
@@ -432,11 +443,13 @@ async fn verify_session_credentials(
             Err(_) => {}
         }
     }
+
     let method = if partial.is_some() {
         "certificate+password"
     } else {
         "password"
     };
+
     let mut pending = PendingLogin::new(connection, user);
     let password = password.clone();
     let client = &connection.login_client;
@@ -455,6 +468,7 @@ async fn verify_session_credentials(
         }
     };
     pending.complete();
+
     let principal = match result? {
         PasswordOutcome::Authenticated(principal) => principal,
         PasswordOutcome::MustChange { principal, reason } => {
@@ -471,6 +485,7 @@ async fn verify_session_credentials(
             };
         }
     };
+
     match authenticator.combine_credentials(partial.as_ref(), principal, &service.name, peer_ip) {
         Ok(AuthProgress::Complete(principal)) => Ok(AuthOutcome::Authenticated(
             match &connection.certificate {
@@ -520,6 +535,7 @@ pub async fn change_basic_password(
     new: Zeroizing<String>,
 ) -> Result<Principal, PasswordChangeError> {
     let (old, code) = split_code(connection, name, old);
+
     let mut second_factor = None;
     let authenticator = &connection.service.node.authenticator;
     let has_providers = (connection.service.node.views)()
@@ -537,6 +553,7 @@ pub async fn change_basic_password(
             .await;
         second_factor = verified.map_err(PasswordChangeError::Auth)?.second_factor;
     }
+
     change_password(connection, name, old, new, second_factor).await
 }
 
@@ -550,6 +567,7 @@ pub async fn change_password(
 ) -> Result<Principal, PasswordChangeError> {
     let partial = partial_certificate_auth(connection, name);
     let authenticator = &connection.service.node.authenticator;
+
     let mut pending = PendingLogin::new(connection, name);
     let changed = authenticator
         .change_password(
@@ -560,6 +578,7 @@ pub async fn change_password(
         )
         .await;
     pending.complete();
+
     let changed = changed?;
     Ok(match (partial, &connection.certificate) {
         (Some(partial), _) => Principal {
@@ -619,6 +638,7 @@ pub async fn start_session(
         method,
         shared_slot: Some(shared_slot),
     };
+
     match service.node.start_session(request).await {
         Ok(registered) => Ok(SessionGuard::new(registered, service.node.clone())),
         Err(SessionStartError::Rejected(reason)) => Err(LoginError::Rejected(Reason::from(&reason))),

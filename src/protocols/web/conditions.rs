@@ -63,6 +63,7 @@ pub fn evaluate(method: &Method, headers: &HeaderMap, current: Option<Validators
             .contains_key(&name)
             .then(|| etag_matches(headers, name, current, false))
     };
+
     if let Some(matched) = match_if_present(header::IF_MATCH) {
         if !matched {
             return PreconditionOutcome::Failed;
@@ -72,6 +73,7 @@ pub fn evaluate(method: &Method, headers: &HeaderMap, current: Option<Validators
     {
         return PreconditionOutcome::Failed;
     }
+
     if headers.contains_key(header::IF_NONE_MATCH) {
         if etag_matches(headers, header::IF_NONE_MATCH, current, true) {
             return if is_read {
@@ -86,6 +88,7 @@ pub fn evaluate(method: &Method, headers: &HeaderMap, current: Option<Validators
     {
         return PreconditionOutcome::NotModified;
     }
+
     PreconditionOutcome::Proceed
 }
 
@@ -147,6 +150,7 @@ pub fn ranges(headers: &HeaderMap, size: u64, current: Validators<'_>) -> Ranges
     let Some(text) = headers.get(header::RANGE).and_then(|range| range.to_str().ok()) else {
         return Ranges::Full;
     };
+
     if let Some(condition) = headers.get(header::IF_RANGE) {
         let same_date = || {
             let date = condition.to_str().ok().and_then(parse_date);
@@ -156,9 +160,11 @@ pub fn ranges(headers: &HeaderMap, size: u64, current: Validators<'_>) -> Ranges
             return Ranges::Full;
         }
     }
+
     let Some(list) = text.trim().strip_prefix("bytes=") else {
         return Ranges::Full;
     };
+
     let mut satisfiable = Vec::new();
     for (count, spec) in list
         .split(',')
@@ -169,6 +175,7 @@ pub fn ranges(headers: &HeaderMap, size: u64, current: Validators<'_>) -> Ranges
         let Some((first, last)) = spec.split_once('-') else {
             return Ranges::Full;
         };
+
         let number = |text: &str| {
             if text.bytes().all(|b| b.is_ascii_digit()) {
                 text.parse::<u64>().ok()
@@ -185,6 +192,7 @@ pub fn ranges(headers: &HeaderMap, size: u64, current: Validators<'_>) -> Ranges
             (true, _, false, Some(_)) => return Ranges::Full,
             _ => return Ranges::Full,
         };
+
         if count >= MAX_RANGES {
             return Ranges::Full;
         }
@@ -192,6 +200,7 @@ pub fn ranges(headers: &HeaderMap, size: u64, current: Validators<'_>) -> Ranges
             satisfiable.push((range.0, range.1.min(size - 1)));
         }
     }
+
     // Ranges that add up to more than the file size only cause extra work, so they are ignored.
     let total = satisfiable
         .iter()

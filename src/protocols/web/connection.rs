@@ -171,6 +171,7 @@ pub async fn serve(service: Arc<HttpService>, settings: Arc<Object<Service>>, ac
         mut drain,
         ..
     } = accepted;
+
     let verified = service
         .node
         .authenticator
@@ -186,6 +187,7 @@ pub async fn serve(service: Arc<HttpService>, settings: Arc<Object<Service>>, ac
             );
         }
     };
+
     let activity = Arc::new(Activity::default());
     let login_deadline = Mutex::new(accepted_at + service.node.timeouts.login);
     let request_pool = &REQUEST_POOLS[service.node.ingress()];
@@ -211,9 +213,11 @@ pub async fn serve(service: Arc<HttpService>, settings: Arc<Object<Service>>, ac
         needs_goaway: AtomicBool::new(false),
         too_many_failures: Notify::new(),
     });
+
     let spec = &connection.settings.spec;
     let stall = connection.service.node.timeouts.body_idle;
     let builder = builder(spec, stall);
+
     let handler = connection.clone();
     let handler_drain = drain.clone();
     let http_service = service_fn(move |request: Request<Incoming>| {
@@ -236,6 +240,7 @@ pub async fn serve(service: Arc<HttpService>, settings: Arc<Object<Service>>, ac
             })
         })
     });
+
     let stream = CountingStream::new(LingeringStream::new(stream), activity.clone());
     let serves_as2 = spec.http.as2 && as2::is_in_use(&connection);
     let serving = builder.serve_connection(
@@ -243,10 +248,12 @@ pub async fn serve(service: Arc<HttpService>, settings: Arc<Object<Service>>, ac
         http_service,
     );
     let mut serving = std::pin::pin!(serving);
+
     let idle = spec.idle_timeout.non_zero();
     let mut watchdog = Watchdog::new(Instant::now());
     let login_deadline = || state.extend_login(*connection.login_deadline.lock());
     let mut shutting_down = false;
+
     loop {
         let should_close = tokio::select! {
             result = serving.as_mut() => {
@@ -281,6 +288,7 @@ pub async fn serve(service: Arc<HttpService>, settings: Arc<Object<Service>>, ac
                 }
             }
         };
+
         if should_close && !shutting_down {
             serving.as_mut().graceful_shutdown();
             shutting_down = true;
@@ -298,6 +306,7 @@ fn builder(spec: &Service, stall: Duration) -> auto::Builder<TokioExecutor> {
     // Ping replies count as traffic, so with a shorter interval no peer would ever appear idle or stalled. The timeout
     // is equally long because a slow peer replies only after reading everything sent before the ping.
     let keep_alive = spec.idle_timeout.0.max(stall) * 2;
+
     // Do not enable `pipeline_flush`: it makes hyper buffer an entire response body, however slowly the peer reads.
     builder
         .http1()
@@ -322,11 +331,13 @@ async fn handle(connection: Arc<Connection>, request: Request<Incoming>) -> Resp
     let request_guard = connection.activity.start_request();
     let http = connection.http_settings();
     let (head, mut body) = request.into_parts();
+
     let mut response = match reject_invalid_head(&head) {
         Some(response) => response,
         None => route(&connection, &http, &head, &mut body).await,
     };
     as2::record_if_misdirected(&connection, &head, &response);
+
     let must_drain = !response.status().is_success() && !response.headers().contains_key(header::CONNECTION);
     if must_drain && !discard_small_body(&head, &mut body).await {
         let asks_for_credentials = response.headers().contains_key(header::WWW_AUTHENTICATE)
@@ -345,6 +356,7 @@ async fn handle(connection: Arc<Connection>, request: Request<Incoming>) -> Resp
             response::set_static_header(&mut response, header::CONNECTION, "close");
         }
     }
+
     let headers = response.headers_mut();
     let fixed = |text| http::HeaderValue::from_static(text);
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, fixed("nosniff"));
@@ -353,10 +365,12 @@ async fn handle(connection: Arc<Connection>, request: Request<Incoming>) -> Resp
         .entry(header::REFERRER_POLICY)
         .or_insert_with(|| fixed("no-referrer"));
     headers.insert(header::SERVER, fixed("Argosy"));
+
     if connection.secure && !http.hsts.0.is_zero() {
         let value = format!("max-age={}", http.hsts.0.as_secs());
         response::set_header(&mut response, header::STRICT_TRANSPORT_SECURITY, &value);
     }
+
     // An unauthenticated client could request many pages and never read them.
     let buffer_limit = (!connection.is_authenticated()).then(|| connection.limit_buffering());
     response.map(|body| request_guard.attach_to_body(body, buffer_limit))
@@ -399,6 +413,7 @@ fn reject_invalid_framing(head: &Parts) -> Option<Response> {
         let detail = "the request specifies its body length more than once";
         return Some(response::problem(StatusCode::BAD_REQUEST, "ambiguous-length", detail));
     }
+
     // hyper reads a body that only the end of the connection delimits as empty.
     if head.version == Version::HTTP_10 && head.method == Method::PUT && !headers.contains_key(header::CONTENT_LENGTH) {
         let detail = "an upload over HTTP/1.0 needs a Content-Length header";
@@ -408,6 +423,7 @@ fn reject_invalid_framing(head: &Parts) -> Option<Response> {
             detail,
         ));
     }
+
     let is_decoded = |coding: &[u8]| {
         matches!(
             &coding.trim_ascii().to_ascii_lowercase()[..],
@@ -420,6 +436,7 @@ fn reject_invalid_framing(head: &Parts) -> Option<Response> {
             return Some(response::problem(StatusCode::NOT_IMPLEMENTED, "unsupported", detail));
         }
     }
+
     None
 }
 
@@ -456,6 +473,7 @@ async fn route(connection: &Arc<Connection>, http: &HttpSettings, head: &Parts, 
     {
         return redirect(head, port);
     }
+
     let path = head.uri.path();
     if let Some(endpoint) = connection.service.as2.as_ref()
         && http.as2
@@ -485,6 +503,7 @@ async fn route(connection: &Arc<Connection>, http: &HttpSettings, head: &Parts, 
     } else if http.web_client {
         return pages::handle(connection, head, body).boxed().await;
     }
+
     response::problem(StatusCode::NOT_FOUND, "not-found", "no resource exists at this path")
 }
 

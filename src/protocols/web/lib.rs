@@ -63,12 +63,14 @@ impl HttpService {
         sweeper: &Sweeper,
     ) -> Result<Arc<Self>, RandomError> {
         let sessions = SessionCache::new().ok_or(RandomError)?;
+
         // Requests with the same credentials and address share a session but may come from different programs, so the
         // VFS must not treat them as one client.
         let node = ServiceContext {
             vfs: node.vfs.for_requests(),
             ..node
         };
+
         let service = Arc::new(Self {
             name,
             node,
@@ -80,6 +82,7 @@ impl HttpService {
             rejection_log: LogLimiter::default(),
             failed_login_log: LogLimiter::default(),
         });
+
         sweeper.services.lock().push(Arc::downgrade(&service));
         Ok(service)
     }

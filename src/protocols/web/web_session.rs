@@ -73,6 +73,7 @@ impl WebSession {
     /// support, or if the random number generator fails.
     pub fn new(connection: &Connection, principal: &Principal) -> Option<Self> {
         let id = random::<16>().ok()?;
+
         // Changing the second factor issues a new cookie, which must not outlast what the provider has confirmed.
         let now = connection.service.node.clock.now();
         let issued = principal
@@ -80,6 +81,7 @@ impl WebSession {
             .as_ref()
             .map_or(now, |identity| identity.checked_at.min(now));
         let seconds = connection.http_settings().web_session_lifetime.signed_millis() / 1000;
+
         let mut session = Self {
             id: u128::from_le_bytes(id),
             account: principal.account.clone(),
@@ -93,12 +95,14 @@ impl WebSession {
             temporary: None,
             certificate: None,
         };
+
         let view = (connection.service.node.views)();
         session.object_id = session.current_object_id(&view);
         // A session with a longer lifetime may have set the cutoff. `is_expired` still applies the configured one.
         if let Some(cutoff) = view.ephemeral.signed_out_until(&session.account_id()) {
             session.expires_at = session.expires_at.max(UnixMillis(cutoff.0.saturating_add(1)));
         }
+
         session.record_credential(&principal.credential).then_some(session)
     }
 
@@ -142,6 +146,7 @@ impl WebSession {
                 return false;
             }
         }
+
         true
     }
 
@@ -160,16 +165,19 @@ impl WebSession {
         let service = &connection.service;
         let peer_ip = connection.peer.ip();
         let authenticator = &service.node.authenticator;
+
         let presented = match (&self.certificate, &connection.certificate) {
             (None, presented) => presented.as_ref(),
             (Some((_, fingerprint)), Some(presented)) if presented.fingerprint == *fingerprint => Some(presented),
             (Some(_), _) => return Err(AuthError::SessionCertificateMissing),
         };
+
         let password = self.password.map(|hash_digest| Credential::Password { hash_digest });
         let password = password.map(|password| match &self.temporary {
             Some(name) => Credential::Temporary(Box::new((name.clone(), password))),
             None => password,
         });
+
         let is_credential = matches!(self.certificate, Some((CertificateRole::Credential, _)));
         let certificate = if is_credential { presented.cloned() } else { None };
         let credential = match (certificate.map(Credential::ClientCertificate), password) {
@@ -178,17 +186,20 @@ impl WebSession {
             (None, None) if self.single_sign_on => Credential::SingleSignOn,
             (None, None) => return Err(AuthError::NoCredential),
         };
+
         let principal = Principal {
             account: self.account.clone(),
             external: self.external.clone().map(Arc::from),
             credential,
             second_factor: self.second_factor,
         };
+
         let AuthProgress::Complete(principal) =
             authenticator.combine_credentials(None, principal, &service.name, peer_ip)?
         else {
             return Err(AuthError::Incomplete);
         };
+
         Ok(match presented {
             Some(presented) => principal.with_client_certificate(presented),
             None => principal,
@@ -373,30 +384,36 @@ pub async fn authenticate_cookie(
     headers: &HeaderMap,
 ) -> Result<(WebSession, Arc<SessionGuard>), RequestAuthError> {
     let (web, sealed) = open_cookie(connection, headers)?;
+
     let is_other = |page_account: &http::HeaderValue| {
         page_account.as_bytes() != encode_path(web.account.as_str().as_bytes()).as_bytes()
     };
     if headers.get(ACCOUNT_HEADER).is_some_and(is_other) {
         return Err(RequestAuthError::OtherAccount(web.account));
     }
+
     if web.password.is_some() && web.temporary.is_none() && auth::must_change_password(connection, &web.account_id()) {
         return Err(RequestAuthError::SessionExpired);
     }
+
     let sessions = &connection.service.sessions;
     let cache_key = cookie_cache_key(connection, sealed);
     if let Some(guard) = cached_session(connection, &cache_key)? {
         return Ok((web, guard));
     }
+
     // Concurrent requests from one browser must start only one session.
     let _login_lock = sessions.lock_login(&cache_key).await;
     if let Some(guard) = cached_session(connection, &cache_key)? {
         return Ok((web, guard));
     }
+
     let mut current = web.clone();
     if let Some(identity) = &mut current.external {
         let rechecked = connection.service.node.authenticator.recheck(identity).boxed().await;
         **identity = rechecked.map_err(|_| RequestAuthError::SessionExpired)?;
     }
+
     let principal = current
         .principal(connection)
         .map_err(|_| RequestAuthError::SessionExpired)?;
@@ -405,6 +422,7 @@ pub async fn authenticate_cookie(
         LoginError::TooManySessions(text) => RequestAuthError::TooManySessions(text),
         LoginError::Rejected(_) => RequestAuthError::SessionExpired,
     })?;
+
     connection.set_authenticated(started.session());
     started.session().set_web_session(web.web_id());
     let guard = sessions.insert(cache_key, started);

@@ -58,8 +58,10 @@ impl AccountFiles for VfsFiles {
             if path.components().any(is_reserved) {
                 return Err(to_io(VfsError::NotFound));
             }
+
             let mut folder = self.0.for_administrator(&storage).list(&path).await.map_err(to_io)?;
             let text = text.to_lowercase();
+
             let mut entries = Vec::new();
             let mut read = 0;
             while read < MAX_READ_ENTRIES {
@@ -67,6 +69,7 @@ impl AccountFiles for VfsFiles {
                 if batch.is_empty() {
                     break;
                 }
+
                 read += batch.len();
                 let batch = batch
                     .iter()
@@ -81,6 +84,7 @@ impl AccountFiles for VfsFiles {
                     .sort_by(|left, right| (left.size.is_some(), &left.name).cmp(&(right.size.is_some(), &right.name)));
                 entries.truncate(MAX_LISTED_ENTRIES + 1);
             }
+
             let truncated = read >= MAX_READ_ENTRIES || entries.len() > MAX_LISTED_ENTRIES;
             entries.truncate(MAX_LISTED_ENTRIES);
             Ok(FolderListing { entries, truncated })

@@ -79,6 +79,7 @@ impl Meter {
         {
             return run.measurements.clone();
         }
+
         let view = self.cx.node.view();
         let (disk, links, storages, resolved, mail) = tokio::join!(
             self.disk().boxed(),
@@ -87,6 +88,7 @@ impl Meter {
             self.resolve_passive_addresses(&view).boxed(),
             self.mail(&view).boxed()
         );
+
         let measurements = Measurements {
             site: self.config.site.clone(),
             is_root: rustix::process::geteuid().is_root(),
@@ -99,6 +101,7 @@ impl Meter {
             resolved,
             mail,
         };
+
         *latest = Some(Run {
             revision: view.revision,
             finished_at: Instant::now(),

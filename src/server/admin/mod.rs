@@ -58,6 +58,7 @@ pub fn start(cx: &Components) -> Arc<AdminApi> {
     let supervisor = cx.supervisor.clone();
     let node = cx.node.clone();
     let test_storage = storage_test::tester(cx.vfs.clone(), object_stores::unsealer(&cx.node), cx.gateways.clone());
+
     AdminApi::new(AdminApiDeps {
         node: cx.node.clone(),
         audit: Some(AuditDeps {

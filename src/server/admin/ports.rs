@@ -27,18 +27,21 @@ pub fn open(
     stop: &watch::Receiver<bool>,
 ) -> Result<Vec<JoinHandle<()>>, StartError> {
     let socket = serve::bind_socket(&config.admin_socket()).map_err(StartError::AdminSocket)?;
+
     let listener_context = ListenerContext {
         // The admin API checks bans itself, on routes that require a token, so a banned load balancer can still run
         // health checks.
         ban_check: Arc::new(|_| None),
         ..listener_context
     };
+
     let tls: TlsSource = Arc::new(move || tls.server_config());
     let service = AdminService::new(
         argosy_console::router(admin.router()),
         tls,
         config.admin_proxy_networks.clone(),
     );
+
     let name = Name::parse(authn::SERVICE_NAME)?;
     let listener = Listener::open(config.admin_address, name, service, listener_context).map_err(|error| {
         StartError::AdminPort {
@@ -46,12 +49,14 @@ pub fn open(
             error,
         }
     })?;
+
     // The socket stays bound across restarts of the worker.
     let socket = Arc::new(socket);
     let router = admin.router();
     let local = supervisor.spawn("admin-socket", WorkerKind::Housekeeping, stop.clone(), move |stop| {
         serve::serve_socket(socket.clone(), router.clone(), stop)
     });
+
     let remote = tokio::spawn(close_on_stop(listener, stop.clone()));
     Ok(vec![local, remote])
 }

@@ -52,8 +52,10 @@ pub fn tester(vfs: Vfs, unseal: Unseal, gateways: Arc<argosy_gateway::Links>) ->
         let unseal = unseal.clone();
         let test = Test::default();
         let gateways = gateways.gateways_of(&storage.spec);
+
         Box::pin(async move {
             test.step(format!("testing {}", storage.spec.location()));
+
             let run = async {
                 match storage.spec.remote() {
                     Some(settings) => {
@@ -64,6 +66,7 @@ pub fn tester(vfs: Vfs, unseal: Unseal, gateways: Arc<argosy_gateway::Links>) ->
                 }
             };
             let result = tokio::time::timeout(STORAGE_TEST_TIMEOUT, run).await;
+
             let mut outcome = std::mem::take(&mut *test.0.lock());
             if let Err(error) = result.unwrap_or(Err(TestError::TimedOut)) {
                 if matches!(error, TestError::Connect(RemoteError::LoginRefused(_))) {
@@ -73,6 +76,7 @@ pub fn tester(vfs: Vfs, unseal: Unseal, gateways: Arc<argosy_gateway::Links>) ->
                 outcome.report.error = Some(message.detail);
                 outcome.report.hint = message.hint;
             }
+
             outcome
         })
     })
@@ -109,12 +113,14 @@ impl Test {
         let probe = files.probe_target();
         probe.check().await?;
         self.step("the storage responds");
+
         if let Some(free) = probe.object_store().and_then(|store| store.free_space) {
             self.step(format!(
                 "the fullest disk of Garage has {} free",
                 argosy_util::text::format_size(free.0)
             ));
         }
+
         if let Some(store) = probe.object_store() {
             let cause = if store.failed_over {
                 ", because its own endpoint has failed"
@@ -123,8 +129,10 @@ impl Test {
             };
             self.step(format!("this node uses {}{cause}", store.endpoint));
         }
+
         let mut folder = files.list(&VirtualPath::root()).await?;
         self.listed(folder.next(MAX_STORAGE_TEST_ENTRIES).await?.len());
+
         if write {
             let marker = probe.create_marker().await?;
             self.step("wrote a test file");
@@ -133,9 +141,11 @@ impl Test {
             found?.then_some(()).ok_or(TestError::Mismatch)?;
             self.step("found and removed it");
         }
+
         if let Some(coordination) = probe.object_store().and_then(|store| store.coordination) {
             self.step(format!("concurrent changes are coordinated {coordination}"));
         }
+
         Ok(())
     }
 
@@ -158,6 +168,7 @@ impl Test {
         let test = self.clone();
         let observer: Observer = Arc::new(move |step| test.observe(step));
         let client = connector.connect(&observer).await.map_err(TestError::Connect)?;
+
         let root = if settings.root.is_empty() { "." } else { &settings.root };
         if matches!(storage.backend, StorageBackend::Http(_)) {
             self.step("plain HTTP has no listings");
@@ -181,15 +192,18 @@ impl Test {
                     .map_err(refused_to("list the root folder", Restriction::NoListing))?,
             );
         }
+
         if !request.write {
             return Ok(());
         }
+
         // An unfinished listing can make a connection unusable.
         let client = if client.is_usable() {
             client
         } else {
             connector.connect(&observer).await.map_err(TestError::Connect)?
         };
+
         let name = format!(".argosy-test-{:08x}.tmp", argosy_storage::names::random_bits()?);
         let name = if request.folder.is_root() {
             name
@@ -201,6 +215,7 @@ impl Test {
             "" => name,
             root => format!("{}/{name}", root.trim_end_matches('/')),
         };
+
         let writer = client.write(path.as_bytes(), WriteMode::Replace).await;
         let writer = match writer {
             Err(error @ (RemoteError::Failed(_) | RemoteError::Denied(_))) => {
@@ -215,6 +230,7 @@ impl Test {
             writer => writer,
         };
         let mut writer = writer.map_err(failed_to("create a file"))?;
+
         let used = async {
             let written = writer.write(Bytes::from_static(CONTENT)).await;
             written.and(writer.finish().await).map_err(failed_to("write a file"))?;
@@ -229,9 +245,11 @@ impl Test {
             self.read_file(&*client, settings, &path).await
         };
         let used = used.await;
+
         if matches!(used, Ok(false)) {
             return Ok(());
         }
+
         let removed = client.remove(path.as_bytes()).await;
         self.step(match removed {
             Ok(()) => "removed it".to_owned(),
@@ -251,11 +269,13 @@ impl Test {
         if settings.stat {
             self.query_file(client, storage, settings, path).await?;
         }
+
         let now = Clock::system().now();
         self.step(match client.set_times(path.as_bytes(), now, now).await {
             Ok(()) => "set its time".to_owned(),
             Err(error) => format!("could not set its time, which only `preserve_time` needs: {error}"),
         });
+
         if settings.rename {
             // The name stays temporary, so that the server does not take the file for a delivery.
             let renamed = format!("{path}.renamed.tmp");
@@ -270,6 +290,7 @@ impl Test {
                 Err(error) => return Err(refused_to("rename the file", Restriction::NoRename)(error)),
             }
         }
+
         Ok(())
     }
 
@@ -285,14 +306,17 @@ impl Test {
             Err(RemoteError::NotFound) => Ok(None),
             found => found.map(Some).map_err(refused_to("query a file", Restriction::NoStat)),
         };
+
         let gone = || {
             TestError::Quirk(Message::hinted(
                 "the file was gone after its upload",
                 Restriction::CollectsUploads.hint(),
             ))
         };
+
         let found = query(path).await?.ok_or_else(gone)?;
         let again = query(path).await?.ok_or_else(gone)?;
+
         let is_http = matches!(storage.backend, StorageBackend::Http(_));
         let folder = path
             .rsplit_once('/')
@@ -322,6 +346,7 @@ impl Test {
             self.step("queried its size");
             return Ok(());
         };
+
         Err(TestError::Quirk(problem))
     }
 
@@ -337,11 +362,13 @@ impl Test {
             }
             Ok::<_, RemoteError>(content)
         };
+
         match read.await {
             Ok(content) if content == CONTENT => self.step("read it back"),
             Ok(_) => return Err(TestError::Mismatch),
             Err(error) => self.step(format!("could not read it back, which only pulls need: {error}")),
         }
+
         let is_gone = settings.stat && client.stat(path.as_bytes()).await == Err(RemoteError::NotFound);
         if is_gone {
             self.step(
@@ -350,6 +377,7 @@ impl Test {
                     .to_string(),
             );
         }
+
         Ok(!is_gone)
     }
 

@@ -23,9 +23,11 @@ pub async fn record(mut cx: Components) {
     let _ = cx.enforced.wait_for(|enforced| enforced.revision > 0).await;
     let Components { node, vfs, probes, .. } = &cx;
     let mut tracker = StatusTracker::new(Instant::now(), &node.status());
+
     loop {
         let status = node.status();
         let mut current = replica_problems(&status.health);
+
         for storage in vfs.unhealthy_storages() {
             // The outage of a partner's server or bucket is not a problem of this node, unless the storage is required. Neither is a
             // storage that nothing uses.
@@ -42,11 +44,14 @@ pub async fn record(mut cx: Components) {
                 });
             }
         }
+
         cx.replica_problems.send_replace(current);
+
         for event in tracker.update(Instant::now(), &status) {
             log(&event);
             node.journal.record(event);
         }
+
         tokio::time::sleep(limits::CLUSTER_EVENT_POLL_INTERVAL).await;
     }
 }
@@ -107,6 +112,7 @@ impl StatusTracker {
     fn update(&mut self, now: Instant, status: &ClusterStatus) -> Vec<Event> {
         let mut events = self.update_members(&status.members);
         events.extend(self.update_outages(now, status));
+
         let leader = status.leader.map(|leader| (leader, status.term));
         if let Some((id, term)) = leader
             && leader != self.leader
@@ -118,6 +124,7 @@ impl StatusTracker {
                 term,
             });
         }
+
         let since_quorum = now.saturating_duration_since(self.last_quorum_contact);
         let round_trip = status.peers.values().filter_map(|link| link.round_trip).max();
         let threshold = limits::QUORUM_LOSS_THRESHOLD + round_trip.unwrap_or_default() * limits::ELECTION_ROUND_TRIPS;
@@ -131,16 +138,19 @@ impl StatusTracker {
             self.quorum_lost = true;
             events.push(Event::QuorumLost);
         }
+
         events
     }
 
     fn update_outages(&mut self, now: Instant, status: &ClusterStatus) -> Vec<Event> {
         self.outages.retain(|id, _| status.members.contains_key(id));
+
         let mut events = Vec::new();
         for (id, link) in &status.peers {
             let Some(member) = status.members.get(id) else { continue };
             let target = member.name.clone();
             let target_id = id.0;
+
             if !link.reachable {
                 let outage = self.outages.entry(*id).or_insert(Outage {
                     since: now,
@@ -160,6 +170,7 @@ impl StatusTracker {
                 });
             }
         }
+
         events
     }
 
@@ -169,6 +180,7 @@ impl StatusTracker {
             let target = member.name.clone();
             let target_id = id.0;
             let before = self.members.get(id);
+
             if before.is_none() {
                 events.push(Event::NodeAdmitted {
                     target: target.clone(),
@@ -176,20 +188,24 @@ impl StatusTracker {
                     address: member.peer_address.to_string(),
                 });
             }
+
             if member.voter && !before.is_some_and(|before| before.voter) {
                 events.push(Event::NodePromoted { target, target_id });
             } else if member.permanent_learner && before.is_some_and(|before| before.voter) {
                 events.push(Event::NodeDemoted { target, target_id });
             }
         }
+
         let removed = self.members.iter().filter(|(id, _)| !members.contains_key(*id));
         events.extend(removed.map(|(id, member)| Event::NodeLeft {
             target: member.name.clone(),
             target_id: id.0,
         }));
+
         if self.members != *members {
             self.members = members.clone();
         }
+
         events
     }
 }
@@ -211,6 +227,7 @@ pub(crate) mod tests {
             };
             (NodeId(*id), member)
         };
+
         ClusterStatus {
             cluster: String::new(),
             node: NodeId(1),
@@ -260,6 +277,7 @@ pub(crate) mod tests {
         let started = Instant::now();
         let single = [(1, true)];
         let mut tracker = StatusTracker::new(started, &status(&single, None, 0, false));
+
         let mut check = |millis: u64, status: ClusterStatus, expected: &[&str]| {
             let events = tracker.update(started + Duration::from_millis(millis), &status);
             let found: Vec<_> = events.iter().map(|event| format!("{event:?}")).collect();
@@ -271,18 +289,21 @@ pub(crate) mod tests {
                 );
             }
         };
+
         check(
             0,
             status(&single, Some(1), 1, true),
             &["LeaderChanged { leader: \"n1\", term: 1"],
         );
         check(100, status(&single, Some(1), 1, true), &[]);
+
         let with_learner = [(1, true), (2, false)];
         check(
             200,
             status(&with_learner, Some(1), 1, true),
             &["NodeAdmitted { target: \"n2\""],
         );
+
         let both = [(1, true), (2, true)];
         check(300, status(&both, Some(1), 1, true), &["NodePromoted { target: \"n2\""]);
         check(900, status(&both, None, 2, false), &[]);
@@ -291,14 +312,17 @@ pub(crate) mod tests {
             status(&both, Some(2), 2, true),
             &["LeaderChanged { leader: \"n2\", term: 2"],
         );
+
         check(2_199, status(&both, Some(2), 2, false), &[]);
         check(2_200, status(&both, None, 2, false), &["QuorumLost"]);
         check(9_000, status(&both, None, 2, false), &[]);
+
         let regained = [
             "LeaderChanged { leader: \"n2\", term: 3",
             "QuorumRegained { duration_ms: 8000 }",
         ];
         check(9_200, status(&both, Some(2), 3, true), &regained);
+
         check(
             9_300,
             status(&[(2, true)], Some(2), 3, true),

@@ -50,6 +50,7 @@ pub fn cluster(samples: &mut Samples, status: &ClusterStatus) {
         &[],
         status.quorum,
     );
+
     samples.gauge(
         "argosy_raft_committed_index",
         "Highest log index known to be committed.",
@@ -74,6 +75,7 @@ pub fn cluster(samples: &mut Samples, status: &ClusterStatus) {
         &[],
         status.last_log as f64,
     );
+
     for (kind, voter) in [("voter", true), ("learner", false)] {
         let count = status.members.values().filter(|member| member.voter == voter).count();
         samples.gauge(
@@ -83,10 +85,12 @@ pub fn cluster(samples: &mut Samples, status: &ClusterStatus) {
             count as f64,
         );
     }
+
     let name_of = |id: &argosy_cluster::NodeId| {
         let member = status.members.get(id);
         member.map_or_else(|| id.to_string(), |member| member.name.clone())
     };
+
     samples.gauge("argosy_raft_voters", "Number of voters.", &[], status.voters() as f64);
     let is_reachable = |id| id == status.node || status.peers.get(&id).is_some_and(|link| link.reachable);
     samples.gauge(
@@ -95,6 +99,7 @@ pub fn cluster(samples: &mut Samples, status: &ClusterStatus) {
         &[],
         status.failure_tolerance(is_reachable) as f64,
     );
+
     for (id, link) in &status.peers {
         let name = name_of(id);
         samples.gauge(
@@ -114,6 +119,7 @@ pub fn cluster(samples: &mut Samples, status: &ClusterStatus) {
             );
         }
     }
+
     for (id, index) in &status.replicated {
         let name = name_of(id);
         samples.gauge(
@@ -123,6 +129,7 @@ pub fn cluster(samples: &mut Samples, status: &ClusterStatus) {
             *index as f64,
         );
     }
+
     samples.counter(
         "argosy_raft_log_fsyncs_total",
         "Fsync calls on the Raft log.",
@@ -135,6 +142,7 @@ pub fn cluster(samples: &mut Samples, status: &ClusterStatus) {
         &[],
         status.log_fsync_seconds,
     );
+
     samples.gauge(
         "argosy_state_diverged",
         "1 while this node's state differs from the majority's. The node is not ready until it is repaired.",

@@ -23,6 +23,7 @@ pub fn register(metrics: &Metrics) {
             &[],
             started_at.0 as f64 / 1e3,
         );
+
         let cpu = clock_gettime(ClockId::ProcessCPUTime);
         samples.counter(
             "process_cpu_seconds_total",
@@ -30,12 +31,14 @@ pub fn register(metrics: &Metrics) {
             &[],
             cpu.tv_sec as f64 + cpu.tv_nsec as f64 / 1e9,
         );
+
         if let Some(limit) = getrlimit(Resource::Nofile).current {
             samples.gauge("process_max_fds", "Limit on open file descriptors.", &[], limit as f64);
         }
         if let Some(count) = open_descriptors() {
             samples.gauge("process_open_fds", "Open file descriptors.", &[], count as f64);
         }
+
         let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
         let field = |name| field(&status, name).map(|value| value as f64);
         if let Some(kib) = field("VmRSS:") {

@@ -46,12 +46,14 @@ impl BanTracker {
             );
             return;
         };
+
         recorded.retain(|name, entry| {
             let latest = view.bans.get(name);
             let is_expired = entry.until.is_some_and(|until| until <= now);
             if !is_expired && latest.is_some_and(|ban| ban.revision == entry.revision) {
                 return true;
             }
+
             // A modified ban has not ended, unless the change made it expire or gave it a different target.
             let continues = |ban: &Ban| is_active(ban, now) && format_target(ban) == entry.target;
             let reason = match latest {
@@ -60,6 +62,7 @@ impl BanTracker {
                 Some(ban) if continues(&ban.spec) => return false,
                 Some(_) => "changed",
             };
+
             self.journal.record(Event::BanEnded {
                 ban: name.clone(),
                 target: entry.target.clone(),
@@ -67,10 +70,12 @@ impl BanTracker {
             });
             false
         });
+
         for (name, ban) in view.bans.iter().filter(|(_, ban)| is_active(&ban.spec, now)) {
             if recorded.contains_key(name) {
                 continue;
             }
+
             let entry = RecordedBan::new(ban.revision, &ban.spec);
             self.journal.record(Event::BanStarted {
                 ban: name.clone(),

@@ -102,14 +102,17 @@ impl HostKeyCache {
     /// delay a pass no longer than one.
     pub async fn pass(&mut self, view: &View) -> BTreeMap<String, String> {
         let deadline = Instant::now() + limits::UNSEAL_TIMEOUT;
+
         self.loaded.retain(|name, _| view.host_keys.contains_key(name));
         self.revisions.retain(|name, _| view.host_keys.contains_key(name));
         self.failed.retain(|name, _| view.host_keys.contains_key(name));
+
         let mut failures = BTreeMap::new();
         for (name, object) in view.host_keys.iter() {
             if self.revisions.get(name) == Some(&object.revision) {
                 continue;
             }
+
             match self.load_versions(name, &object.spec, deadline).await {
                 Ok(keys) => {
                     self.loaded.insert(name.clone(), keys);
@@ -123,6 +126,7 @@ impl HostKeyCache {
                 }
             }
         }
+
         failures
     }
 

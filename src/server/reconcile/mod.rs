@@ -67,16 +67,19 @@ impl Reconciler {
     pub async fn run(&mut self, mut sessions_checked: watch::Receiver<u64>, mut stop: watch::Receiver<bool>) {
         let mut timer = tokio::time::interval(limits::PASS_INTERVAL);
         timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+
         while !*stop.borrow_and_update() {
             self.revisions.mark_unchanged();
             let view = (self.view)();
             let next_pass_at = Instant::now() + limits::MIN_PASS_INTERVAL;
+
             let attempted = EnforcementStatus {
                 revision: view.revision,
                 failures: self.pass(&view).await,
                 listening: self.ports.listening(),
                 drained_connections: self.ports.drained_connections(),
             };
+
             loop {
                 publish(&self.enforced, &attempted, *sessions_checked.borrow_and_update());
                 tokio::select! {
@@ -89,8 +92,10 @@ impl Reconciler {
                 }
                 break;
             }
+
             tokio::time::sleep_until(next_pass_at).await;
         }
+
         let view = (self.view)();
         self.ports.close_all(&view, "the node is stopping").await;
     }

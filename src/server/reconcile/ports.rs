@@ -171,6 +171,7 @@ impl PortReconciler {
     pub async fn pass(&mut self, view: &View, loaded: &LoadedKeys<'_>) -> BTreeMap<String, String> {
         self.close_disabled(view).await;
         let desired = self.desired_ports(view, loaded);
+
         let outdated: Vec<Name> = self
             .open
             .iter()
@@ -180,6 +181,7 @@ impl PortReconciler {
         for name in outdated {
             self.close(&name, "the service was changed").await;
         }
+
         for (name, desired) in desired {
             match self.open.get_mut(&name) {
                 Some(port) => {
@@ -191,6 +193,7 @@ impl PortReconciler {
                 None => self.open(name, desired).await,
             }
         }
+
         let failure = |(name, (_, reason)): (&Name, &(SocketAddr, String))| (format!("service/{name}"), reason.clone());
         self.failed.iter().map(failure).collect()
     }
@@ -229,6 +232,7 @@ impl PortReconciler {
         if self.drain_stage != DrainStage::Accepting {
             return desired;
         }
+
         for (name, object) in view.services.iter() {
             #[cfg(feature = "injected-bugs")]
             if object.spec.kind == ServiceKind::Ftps
@@ -236,9 +240,11 @@ impl PortReconciler {
             {
                 continue;
             }
+
             let Some(address) = object.spec.endpoint(&self.node, self.service_address) else {
                 continue;
             };
+
             let keys = host_keys::service_keys(view, &object.spec, loaded.host_keys);
             let kind = object.spec.kind;
             if keys.presented.is_empty() && kind.is_ssh() {
@@ -250,6 +256,7 @@ impl PortReconciler {
                     continue;
                 }
             }
+
             let tls = loaded.tls_configs.source(name);
             let port = DesiredPort {
                 kind,
@@ -259,6 +266,7 @@ impl PortReconciler {
             };
             desired.insert(name.clone(), port);
         }
+
         desired
     }
 
@@ -269,11 +277,13 @@ impl PortReconciler {
             keys,
             tls,
         } = desired;
+
         let source: HostKeySource = Arc::new(ArcSwap::from_pointee(keys));
         let port_keys = PortKeys {
             host_keys: source.clone(),
             tls,
         };
+
         match self.opener.open(name.clone(), kind, address, port_keys).await {
             Ok(open) => {
                 tracing::info!(service = %name, %address, "port opened");
@@ -281,6 +291,7 @@ impl PortReconciler {
                     service: name.clone(),
                     address,
                 });
+
                 self.failed.remove(&name);
                 let port = Port {
                     kind,

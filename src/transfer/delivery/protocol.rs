@@ -152,9 +152,11 @@ impl<R: Records<D::Handle>, S: Source, D: Destinations> Protocol<'_, R, S, D> {
                 }
                 Err(Stop::Fault(fault)) => fault,
             };
+
             record.error = Some(fault.to_string().chars().take(MAX_ERROR_CHARS).collect());
             record.attempts = record.attempts.saturating_add((fault.kind != FaultKind::Outage).into());
             let attempts = record.attempts;
+
             if fault.kind == FaultKind::Outage || fault.kind != FaultKind::Permanent && attempts < self.max_attempts {
                 // A long outage must not fill the log with identical records.
                 if record != saved {
@@ -162,6 +164,7 @@ impl<R: Records<D::Handle>, S: Source, D: Destinations> Protocol<'_, R, S, D> {
                 }
                 return Ok(Outcome::Retry { fault, attempts });
             }
+
             // After a request with an unknown outcome, a prepared object may still be published.
             if !self.has_error_folder || !record.is_undelivered() || fault.kind == FaultKind::Unknown {
                 record.hold = Some(Hold::Failed);
@@ -169,6 +172,7 @@ impl<R: Records<D::Handle>, S: Source, D: Destinations> Protocol<'_, R, S, D> {
                 self.hold(&mut record).await?;
                 return Ok(Outcome::Held(Hold::Failed));
             }
+
             record.stage = Stage::Rejected;
             record.attempts = 0;
             record.abandon(|_, _| true);
@@ -197,6 +201,7 @@ impl<R: Records<D::Handle>, S: Source, D: Destinations> Protocol<'_, R, S, D> {
             let error = record.error.take().unwrap_or_default();
             return Ok(Outcome::Rejected { error });
         }
+
         let was_sending = record.stage == Stage::Sending;
         if was_sending {
             if !self.send(record).await? {
@@ -204,20 +209,24 @@ impl<R: Records<D::Handle>, S: Source, D: Destinations> Protocol<'_, R, S, D> {
                 self.forget(record).await?;
                 return Ok(Outcome::Gone { incomplete });
             }
+
             record.stage = Stage::Delivered;
             record.attempts = 0;
             record.error = None;
             record.destinations.clear();
             self.save(record).await?;
         }
+
         self.source.after_delivery().await?;
         let has_lingered = self.source.linger().await;
+
         if self.keep {
             record.stage = Stage::Kept;
             record.error = None;
             self.save(record).await?;
             return Ok(Outcome::Kept);
         }
+
         self.remove_source(record, was_sending && !has_lingered).await?;
         self.forget(record).await?;
         Ok(Outcome::Removed)
@@ -259,6 +268,7 @@ impl<R: Records<D::Handle>, S: Source, D: Destinations> Protocol<'_, R, S, D> {
             version: &version,
             aside,
         };
+
         let mut stops = Vec::new();
         for key in keys {
             match self.send_to(record, key, content).await {
@@ -267,6 +277,7 @@ impl<R: Records<D::Handle>, S: Source, D: Destinations> Protocol<'_, R, S, D> {
                 Err(stop) => stops.push(stop),
             }
         }
+
         // A file is held only when no destination is merely waiting, and given up only when nothing else is open.
         let rank = |stop: &Stop| match stop {
             Stop::Fault(fault) if fault.kind == FaultKind::Outage => 0,
@@ -290,6 +301,7 @@ impl<R: Records<D::Handle>, S: Source, D: Destinations> Protocol<'_, R, S, D> {
             }
             Some(Step::Reserved(_)) | None => {}
         }
+
         if record
             .destinations
             .get(key)
@@ -297,12 +309,14 @@ impl<R: Records<D::Handle>, S: Source, D: Destinations> Protocol<'_, R, S, D> {
         {
             return Ok(());
         }
+
         let outputs = self.destinations.outputs(key, content).await?;
         let progress = record.destinations.entry(key.to_owned()).or_insert(Progress {
             outputs: outputs.clone(),
             done: 0,
             step: None,
         });
+
         if progress.done > 0 && progress.outputs != outputs {
             let message = Message::hinted(
                 "the steps now yield other files than those that were partly delivered",
@@ -312,12 +326,14 @@ impl<R: Records<D::Handle>, S: Source, D: Destinations> Protocol<'_, R, S, D> {
             return Err(Fault::new(FaultKind::Permanent, message).into());
         }
         progress.outputs = outputs;
+
         for index in progress.done..progress.outputs.count {
             self.send_output(record, key, index, content).await?;
             if record.destinations.get(key).is_some_and(|at| at.done == index) {
                 return Err(Fault::new(FaultKind::Failed, "the file is in doubt and will be sent again").into());
             }
         }
+
         Ok(())
     }
 
@@ -334,15 +350,19 @@ impl<R: Records<D::Handle>, S: Source, D: Destinations> Protocol<'_, R, S, D> {
             .reserve(key, index, previous.as_ref().map(Step::handle))
             .await?;
         record.abandon(|at, step| at == key && Some(step.handle()) != reserved.as_ref());
+
         let Some(handle) = reserved else {
             record.complete_output(key);
             return Ok(());
         };
+
         if self.destinations.is_direct(&handle) {
             return self.send_direct(record, key, index, content, handle).await;
         }
+
         record.set_step(key, Some(Step::Reserved(handle.clone())));
         self.save(record).await?;
+
         let handle = match self.destinations.write(key, index, content, &handle).await {
             Err(fault) if fault.kind == FaultKind::Vanished => {
                 record.set_step(key, Some(Step::Prepared(handle.clone())));
@@ -351,11 +371,13 @@ impl<R: Records<D::Handle>, S: Source, D: Destinations> Protocol<'_, R, S, D> {
             }
             written => written?,
         };
+
         record.set_step(key, Some(Step::Prepared(handle.clone())));
         #[cfg(feature = "injected-bugs")]
         if self.records.publishes_before_commit() {
             return self.publish(record, key, &handle).await;
         }
+
         self.save(record).await?;
         self.publish(record, key, &handle).await
     }
@@ -427,6 +449,7 @@ impl<R: Records<D::Handle>, S: Source, D: Destinations> Protocol<'_, R, S, D> {
                 return Err(Stop::InDoubt);
             }
         }
+
         Ok(())
     }
 
@@ -446,6 +469,7 @@ impl<R: Records<D::Handle>, S: Source, D: Destinations> Protocol<'_, R, S, D> {
             } else {
                 self.locate(record).await?
             };
+
             let name = match location {
                 Location::Gone => return Ok(()),
                 Location::Aside(name) => name,
@@ -469,11 +493,13 @@ impl<R: Records<D::Handle>, S: Source, D: Destinations> Protocol<'_, R, S, D> {
                     },
                 },
             };
+
             self.source.dispose(Some(&name), &version).await?;
             if !record.is_put_back {
                 return Ok(());
             }
         }
+
         let message = "failed to remove the source, because it keeps changing";
         Err(Fault::new(FaultKind::Failed, message).into())
     }

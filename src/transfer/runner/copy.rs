@@ -217,6 +217,7 @@ impl Content {
                 Err(error) => return Err(file.explain(error).await),
             },
         };
+
         // A resumed part can come from an earlier download.
         let sha256 = if hash.length() == 0 { self.sha256.clone() } else { None };
         Ok(Reader {
@@ -285,10 +286,12 @@ impl Reader {
     ) -> Result<Content, Fault> {
         let failed = |error| spool_fault(folder, &error);
         let unencrypted = |error: VfsError| Fault::new(FaultKind::Outage, error);
+
         let mut file = tokio::fs::File::from_std(file);
         let mut encryptor = cipher.clone().map(|cipher| Encryptor::new(cipher, 0));
         let reserved = self.content.file().map_or(0, |stored| stored.run.reserved_disk_bytes());
         let mut unchecked = 0;
+
         let mut next = self.next_or_continue().await;
         while let Ok(Some(mut data)) = next {
             unchecked += data.len() as u64;
@@ -296,18 +299,21 @@ impl Reader {
                 unchecked = 0;
                 check_space(&file, reserved).map_err(failed)?;
             }
+
             if let Some(encryptor) = &mut encryptor {
                 data = encryptor.update(&data).map_err(unencrypted)?.into();
             }
             file.write_all(&data).await.map_err(failed)?;
             next = self.next_or_continue().await;
         }
+
         if let Some(encryptor) = encryptor {
             let last = encryptor.finish().map_err(unencrypted)?;
             file.write_all(&last).await.map_err(failed)?;
         }
         file.flush().await.map_err(failed)?;
         next?;
+
         let mut copy = Content::in_file(file.into_std().await, cipher, self.position);
         copy.is_download = self.content.is_download || self.content.is_remote();
         copy.sha256 = Some(self.sha256());
@@ -342,6 +348,7 @@ impl Reader {
         let Some(mut chunks) = self.chunks.take() else {
             return Ok(None);
         };
+
         let size = self.content.size;
         let file = self.content.file();
         let has_any_size = file.is_some_and(|file| !file.endpoint.capabilities().exact_sizes);
@@ -351,6 +358,7 @@ impl Reader {
                 Restriction::WrongSizes.hint(),
             ))
         };
+
         let error = match chunks.next().await {
             Some(Ok(data)) if has_any_size || self.position + data.len() as u64 <= self.max_size => {
                 if let Some(hash) = &mut self.hash {
@@ -358,6 +366,7 @@ impl Reader {
                 }
                 self.position += data.len() as u64;
                 self.chunks = Some(chunks);
+
                 let mut unpaid = data.len();
                 while let Some(file) = file
                     && unpaid > 0
@@ -371,12 +380,14 @@ impl Reader {
             Some(Err(error)) => Some(error),
             _ => Some(wrong_size()),
         };
+
         drop(chunks);
         if error.is_none()
             && let Some(hash) = self.hash.take()
         {
             self.sha256 = hash.finish().await?;
         }
+
         match (error, file) {
             (None, Some(file)) if self.checks_version => {
                 file.finish_read(self.sha256.clone()).boxed().await.map(|()| None)
@@ -411,10 +422,12 @@ pub(crate) async fn copy(
     let mut position = reader.position;
     let start = writer.resumed_size();
     progress.store(start, Ordering::Relaxed);
+
     let mut next = reader.next().await.map_err(CopyError::Read)?;
     while let Some(data) = next {
         let mut unsent = data.slice(start.saturating_sub(position).min(data.len() as u64) as usize..);
         position += data.len() as u64;
+
         let write = async {
             while !unsent.is_empty() {
                 let length = match throttle {
@@ -426,9 +439,11 @@ pub(crate) async fn copy(
             }
             Ok::<_, CopyError>(())
         };
+
         let read = async { reader.next().await.map_err(CopyError::Read) };
         next = tokio::try_join!(write, read)?.1;
     }
+
     Ok(reader.sha256)
 }
 

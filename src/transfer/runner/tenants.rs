@@ -154,6 +154,7 @@ impl TransferTenant {
             .as_ref()
             .map(|endpoint| endpoint.storage().name.clone());
         let key = (self.name.clone(), storage);
+
         let shared = self.limits.measurements.lock().entry(key).or_default().clone();
         let mut latest = shared.lock().await;
         if let Some(measurement) = *latest
@@ -161,11 +162,13 @@ impl TransferTenant {
         {
             return measurement.bytes;
         }
+
         let mut bytes = 0;
         if let Some(endpoint) = &self.copy_storage {
             // The folder is usually missing, and a storage that fails takes no copies.
             bytes += bytes_on_storage(endpoint, &view, &self.name).await.unwrap_or(0);
         }
+
         let folder = self.undelivered_dir.clone();
         let tenant = self.name.clone();
         bytes += blocking(move || bytes_on_node(&folder, &view, &tenant))
@@ -175,6 +178,7 @@ impl TransferTenant {
             at: Instant::now(),
             bytes,
         });
+
         bytes
     }
 }

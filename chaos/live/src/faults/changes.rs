@@ -128,6 +128,7 @@ impl HostKeyRotation {
 fn sign_host_certificate(folder: &Path, name: &str, public: &str) -> Result<String, HarnessError> {
     let io_error = |path: &Path, error: std::io::Error| harness_error!("{}: {error}", path.display());
     let path_string = |path: &Path| path.display().to_string();
+
     let ca_key = folder.join("host-authority");
     if !ca_key.exists() {
         run_command(&[
@@ -141,6 +142,7 @@ fn sign_host_certificate(folder: &Path, name: &str, public: &str) -> Result<Stri
             &path_string(&ca_key),
         ])?;
     }
+
     let file: PathBuf = folder.join(format!("{name}.pub"));
     std::fs::write(&file, format!("{public}\n")).map_err(|error| io_error(&file, error))?;
     let ca_key = path_string(&ca_key);
@@ -157,6 +159,7 @@ fn sign_host_certificate(folder: &Path, name: &str, public: &str) -> Result<Stri
         "argosy",
         &file,
     ])?;
+
     let cert_file = folder.join(format!("{name}-cert.pub"));
     let line = std::fs::read_to_string(&cert_file).map_err(|error| io_error(&cert_file, error))?;
     Ok(line.trim().to_owned())

@@ -78,11 +78,13 @@ impl FaultLoop<'_> {
         let mut rng = SimRng::new(self.options.seed);
         let term = self.options.nemesis.spares_leader().then(|| self.cluster.term());
         std::thread::sleep(Duration::from_secs(3));
+
         while self.load.started.elapsed() < self.options.duration {
             let duration = Duration::from_millis(2_000 + rng.below(3_000));
             let mut record = self.inject_once(&mut rng, duration, result)?;
             std::thread::sleep(Duration::from_secs(6));
             record.write_gap = longest_write_gap(&self.load.history.operations(), record.from, self.now());
+
             if self.options.nemesis.loses_one_node() {
                 result
                     .violations
@@ -90,16 +92,19 @@ impl FaultLoop<'_> {
             }
             result.records.push(record);
         }
+
         if self.options.nemesis.loses_one_node() {
             let gaps: Vec<Duration> = result.records.iter().map(|record| record.write_gap).collect();
             result.violations.extend(recovery_time::check_median_gap(&gaps));
         }
+
         let record = self.inject_once(&mut rng, Duration::from_secs(2), result)?;
         if let Some(term) = term {
             // Check the entire run as well, since most of it is spent between faults.
             let violations = leader_stability::check("the whole run", term, self.cluster.term());
             result.violations.extend(violations);
         }
+
         result.recovery_times = recovery::measure_recovery(self.cluster, self.load, self.files, record.to);
         result.records.push(record);
         check_link_hits(&result.records)
@@ -118,28 +123,33 @@ impl FaultLoop<'_> {
     ) -> Result<FaultRecord, HarnessError> {
         let nemesis = self.options.nemesis;
         let with_time = |error: HarnessError| harness_error!("at {:.1} s: {error}", self.now().as_secs_f64());
+
         // No node may exit between faults. Check now, because the next fault would hide it.
         result
             .violations
             .extend(ActiveFault::default().unexpected_exits(self.cluster));
         let revoked_account = self.start_revocation_test(result);
+
         let term = nemesis.spares_leader().then(|| self.cluster.term());
         let injected = self.start_write_burst(result.records.len() as u64);
         let from = self.now();
         let mut fault = ActiveFault::default();
         let outcome = nemesis::inject(nemesis, self.cluster, rng, &mut fault);
         injected.store(true, Ordering::Relaxed);
+
         if let Err(error) = outcome {
             let error = with_time(error);
             // Revert the part that was injected, and report the injection error rather than any error from reverting.
             drop(fault.revert(self.cluster, rng, &mut result.violations));
             return Err(error);
         }
+
         let injected_at = self.now();
         match revoked_account {
             Some(revoked_account) => self.disable_during_partition(revoked_account, &fault, result),
             None => std::thread::sleep(duration),
         }
+
         if let Some(term) = term {
             let name = nemesis.name();
             let after = self.cluster.term();
@@ -149,8 +159,10 @@ impl FaultLoop<'_> {
                 .violations
                 .extend(leader_stability::check_gap(&name, gap, nemesis.round_trip()));
         }
+
         let reverted = fault.revert(self.cluster, rng, &mut result.violations);
         reverted.map_err(with_time)?;
+
         let record = FaultRecord {
             from,
             to: self.now(),

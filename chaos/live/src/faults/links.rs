@@ -21,12 +21,14 @@ pub fn partition_leader(
         Nemesis::PartitionHalves => minority(count, leader),
         _ => vec![leader],
     };
+
     let others = (0..count).filter(|index| !isolated.contains(index));
     fault.partitioned = others
         .flat_map(|index| isolated.iter().map(move |node| (*node, index)))
         .collect();
     fault.affected = isolated;
     fault.undo = vec![UndoStep::HealLinks];
+
     for (node, other) in &fault.partitioned {
         cluster.net.set_link_fault(*node, *other, LinkFault::Cut)?;
         // In a one-way partition, the leader still receives messages.
@@ -34,6 +36,7 @@ pub fn partition_leader(
             cluster.net.set_link_fault(*other, *node, LinkFault::Cut)?;
         }
     }
+
     Ok(())
 }
 
@@ -54,8 +57,10 @@ pub fn degrade_links(
         Nemesis::LinkLatency => LinkFault::Delay(20 + rng.below(21)),
         _ => LinkFault::Cut,
     };
+
     fault.affected = (0..count).collect();
     fault.undo = vec![UndoStep::HealLinks];
+
     for node in 0..count {
         for other in node + 1..count {
             if link_fault == LinkFault::Cut && !is_cut_in_ring(count, node, other) {
@@ -68,6 +73,7 @@ pub fn degrade_links(
             }
         }
     }
+
     Ok(())
 }
 

@@ -262,6 +262,7 @@ pub fn inject(
     let count = cluster.nodes.len();
     let random_node = usize::try_from(rng.below(count as u64)).unwrap_or(0);
     let leader = || cluster.leader().unwrap_or(random_node);
+
     match nemesis {
         Nemesis::KillLeader | Nemesis::DistantKillLeader => *fault = kill(cluster, vec![leader()]),
         Nemesis::KillNode => *fault = kill(cluster, vec![random_node]),
@@ -288,6 +289,7 @@ pub fn inject(
         Nemesis::Learners => *fault = swap_roles_and_kill(cluster, rng).unwrap_or_else(failed_injection),
         Nemesis::Distant | Nemesis::NoFault => {}
     }
+
     Ok(())
 }
 
@@ -470,6 +472,7 @@ impl ActiveFault {
         violations.append(&mut self.violations);
         violations.extend(self.unexpected_exits(cluster));
         violations.extend(self.missing_exits(cluster));
+
         let disk = |index: usize| cluster.disks.get(index).ok_or_else(|| harness_error!("no such disk"));
         let mut results: Vec<Result<(), HarnessError>> = Vec::new();
         for undo in self.undo.drain(..).rev() {
@@ -505,6 +508,7 @@ impl ActiveFault {
                 }
             });
         }
+
         for (index, node) in cluster.nodes.iter().enumerate() {
             node.signal(Signal::CONT);
             if node.pid().is_none() || node.has_exited() {
@@ -512,6 +516,7 @@ impl ActiveFault {
                 results.push(cluster.spawn(index, &[]));
             }
         }
+
         results.into_iter().collect()
     }
 

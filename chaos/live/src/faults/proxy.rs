@@ -183,6 +183,7 @@ impl Links {
                     }
                 }
             });
+
             for (due, bytes) in chunks {
                 std::thread::sleep(due.saturating_duration_since(Instant::now()));
                 // EOF is subject to the link fault too.
@@ -204,12 +205,15 @@ impl Links {
         if link.0 == link.1 {
             return true;
         }
+
         if self.fault(link).is_some() {
             self.hits.fetch_add(1, Ordering::Relaxed);
         }
+
         while self.fault(link) == Some(LinkFault::Cut) {
             std::thread::sleep(PROXY_POLL_INTERVAL);
         }
+
         match self.fault(link) {
             Some(LinkFault::Loss(percent)) => {
                 // A retransmitted packet can be lost again, and the timeout doubles each time.
@@ -228,6 +232,7 @@ impl Links {
             }
             Some(LinkFault::Cut | LinkFault::Delay(_)) | None => {}
         }
+
         true
     }
 

@@ -45,12 +45,15 @@ impl VmCluster {
             token: String::new(),
             namespaces: Namespaces::new()?,
         };
+
         let key = config.folder.join("key");
         generate_key(&key)?;
+
         for index in 0..config.nodes {
             cluster.add(index, config, &image)?;
         }
         cluster.wait_voters()?;
+
         let durability = match config.injected_bug {
             Some(PowerCutBug::RelaxedStorage) => "relaxed",
             _ => "strict",
@@ -58,16 +61,19 @@ impl VmCluster {
         // Each machine has its own disk, so the storage is not shared, which must not affect readiness.
         let storage = json!({"root": "/disk/files", "reserve": 0, "durability": durability, "required": false});
         cluster.put("/api/v1/storages/files", &storage)?;
+
         let account = json!({
             "enabled": true,
             "keys": [{"key": public_key(&key)?}],
             "home": {"storage": "files", "folder": format!("/{ACCOUNT}"), "grants": [{"allow": ["all"], "deny": ["links"]}]},
         });
         cluster.put(&format!("/api/v1/accounts/{ACCOUNT}?wait=enforced"), &account)?;
+
         for machine in &cluster.machines {
             let files = FileWorkload::new(vec![machine.address], config.folder.clone(), key.clone());
             cluster.files.push(files);
         }
+
         Ok(cluster)
     }
 
@@ -76,6 +82,7 @@ impl VmCluster {
             0 => NodeSetup::Init,
             _ => NodeSetup::Join(self.join_token()?),
         };
+
         let flush_lag = (config.injected_bug == Some(PowerCutBug::AckBeforeFlush)).then_some(FORGETFUL_FLUSH_LAG);
         let machine_config = MachineConfig {
             name: &format!("n{}", index + 1),
@@ -84,9 +91,11 @@ impl VmCluster {
             folder: &config.folder,
             accelerator: &config.accelerator,
         };
+
         let mut machine = Machine::new(&machine_config, image, flush_lag)?;
         machine.power_on(&setup, false)?;
         self.machines.push(machine);
+
         self.wait_until(index, "create its node", |cluster| {
             let output = cluster.machines[index].console_output();
             output
@@ -94,6 +103,7 @@ impl VmCluster {
                 .then_some(())
                 .ok_or_else(|| last_lines(&output).into())
         })?;
+
         let output = self.machines[index].console_output();
         if index == 0 {
             let token = output.lines().find_map(|line| line.trim().strip_prefix("token: "));
@@ -102,6 +112,7 @@ impl VmCluster {
             let file = config.folder.join("ca.crt");
             std::fs::write(&file, ca_pem).map_err(|error| harness_error!("{}: {error}", file.display()))?;
         }
+
         let address = SocketAddr::from((self.machines[index].address, ADMIN_PORT));
         let api = AdminClient::new(address, &config.folder.join("ca.crt"), &self.token)?;
         self.apis.push(api);
@@ -140,6 +151,7 @@ impl VmCluster {
                 Ok(()) => return Ok(started.elapsed()),
                 Err(error) => error,
             };
+
             let machine = &mut self.machines[index];
             let output = machine.console_output();
             let failed = machine.has_exited() || guest_failed(&output);
@@ -150,6 +162,7 @@ impl VmCluster {
                     machine.name
                 ));
             }
+
             std::thread::sleep(Duration::from_millis(100));
         }
     }

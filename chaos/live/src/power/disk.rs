@@ -233,23 +233,27 @@ impl Disk {
     pub fn cut(&mut self, loss_mode: LossMode, rng: &mut SimRng) -> LossStats {
         self.armed = false;
         self.triggered = false;
+
         // A disk that acknowledges flushes early must still persist writes in order, or no file system would survive.
         let loss_mode = if self.flush_lag.is_some() {
             LossMode::All
         } else {
             loss_mode
         };
+
         let pending = std::mem::take(&mut self.pending);
         let writes: Vec<_> = pending
             .iter()
             .map(|write| (write.offset, write.bytes.as_slice()))
             .collect();
         let sectors: usize = writes.iter().map(|(_, bytes)| bytes.len().div_ceil(SECTOR)).sum();
+
         let survived = survivors(loss_mode, &writes, rng);
         for (offset, bytes) in &survived {
             write_pages(&mut self.durable, *offset, bytes);
         }
         self.current = self.durable.clone();
+
         LossStats {
             pending_bytes: pending.iter().map(|write| write.bytes.len() as u64).sum(),
             surviving_sectors: survived.len(),
@@ -266,6 +270,7 @@ fn survivors<'a>(loss_mode: LossMode, writes: &[(u64, &'a [u8])], rng: &mut SimR
         let sectors = bytes.chunks(SECTOR).enumerate();
         sectors.map(move |(number, sector)| (offset + (number * SECTOR) as u64, sector))
     };
+
     match loss_mode {
         LossMode::All => Vec::new(),
         LossMode::Suffix => {

@@ -124,18 +124,22 @@ fn newest_kernel() -> Result<PathBuf, HarnessError> {
 pub fn build_image(program: &Path, kernel: Option<&Path>, folder: &Path) -> Result<BootImage, HarnessError> {
     let kernel = kernel.map_or_else(newest_kernel, |kernel| Ok(kernel.to_owned()))?;
     let kernel = std::fs::canonicalize(&kernel).map_err(|error| harness_error!("{}: {error}", kernel.display()))?;
+
     // The modules of `ROOT/boot/vmlinuz-VERSION` are in `ROOT/lib/modules/VERSION`.
     let root = path_str(kernel.ancestors().nth(2).unwrap_or(Path::new("/")))?;
     let version = file_name(&kernel);
     let version = version.strip_prefix("vmlinuz-").unwrap_or_default();
+
     let mut archive = CpioArchive::default();
     for name in DIRECTORIES {
         archive.add(name, DIRECTORY_MODE, &[]);
     }
+
     archive.add("init", EXECUTABLE_MODE, SCRIPT.as_bytes());
     let busybox = run_command(&["sh", "-c", "command -v busybox"])?;
     archive.add("bin/busybox", EXECUTABLE_MODE, &read(Path::new(busybox.trim()))?);
     archive.add("bin/argosy", EXECUTABLE_MODE, &read_stripped(program, folder)?);
+
     let mut created_dirs = Vec::new();
     let output = run_command(&["ldd", path_str(program)?])?;
     for library in parse_libraries(&output) {
@@ -150,10 +154,12 @@ pub fn build_image(program: &Path, kernel: Option<&Path>, folder: &Path) -> Resu
         let name = library.to_string_lossy();
         archive.add(name.trim_start_matches('/'), EXECUTABLE_MODE, &read(&library)?);
     }
+
     let mut output = String::new();
     for module in MODULES {
         output += &run_command(&["modprobe", "-d", root, "-S", version, "--show-depends", module])?;
     }
+
     let mut order = String::new();
     for module in parse_modules(&output) {
         let name = file_name(&module);
@@ -161,6 +167,7 @@ pub fn build_image(program: &Path, kernel: Option<&Path>, folder: &Path) -> Resu
         order += &format!("{name}\n");
     }
     archive.add("modules/order", EXECUTABLE_MODE, order.as_bytes());
+
     let initramfs = folder.join("first.cpio");
     std::fs::write(&initramfs, archive.finish()).map_err(|error| harness_error!("{}: {error}", initramfs.display()))?;
     Ok(BootImage { kernel, initramfs })

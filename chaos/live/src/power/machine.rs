@@ -83,6 +83,7 @@ impl Machine {
         run_command(&["mkfs.ext4", "-q", "-F", "-E", "nodiscard,lazy_itable_init=1", &path])?;
         let disk = Disk::load(&disk_image, flush_lag)?;
         std::fs::remove_file(&disk_image).map_err(|error| harness_error!("{path}: {error}"))?;
+
         // QEMU creates the tap device itself, so the device disappears when QEMU exits. This script attaches it to the
         // bridge.
         let link_script = config.folder.join("link-up");
@@ -145,6 +146,7 @@ impl Machine {
             u8::from(eager),
         );
         let last_octet = self.address.octets()[3];
+
         let mut qemu = isolated_command(&["qemu-system-x86_64", "-nodefaults", "-no-user-config"]);
         qemu.args([
             "-display",
@@ -158,19 +160,23 @@ impl Machine {
             "1",
         ]);
         qemu.args(["-accel", &self.accelerator, "-m", &format!("{MEMORY_MIB}M")]);
+
         qemu.arg("-kernel")
             .arg(&self.image.kernel)
             .arg("-initrd")
             .arg(&self.image.initramfs);
         qemu.args(["-append", &kernel_args]);
+
         let log = format!("file,id=console,append=on,path={}", self.log.display());
         qemu.args(["-chardev", &log, "-serial", "chardev:console"]);
+
         let disk = format!(
             "driver=nbd,node-name=disk,server.type=unix,server.path={},cache.direct=on,cache.no-flush=off",
             socket.display()
         );
         qemu.args(["-blockdev", &disk]);
         qemu.args(["-device", "virtio-blk-pci,drive=disk,write-cache=on"]);
+
         let net = format!(
             "tap,id=net,ifname={},script={},downscript=no",
             self.tap,
@@ -179,6 +185,7 @@ impl Machine {
         qemu.args(["-netdev", &net]);
         let nic = format!("virtio-net-pci,netdev=net,romfile=,mac=52:54:00:87:00:{last_octet:02x}");
         qemu.args(["-device", &nic, "-device", "virtio-rng-pci"]);
+
         qemu.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::inherit());
         qemu
     }

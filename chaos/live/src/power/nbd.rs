@@ -121,6 +121,7 @@ pub fn serve<S: Read + Write>(stream: &mut S, disk: &Mutex<Disk>) -> Result<()> 
     if !negotiate(stream, size)? {
         return Ok(());
     }
+
     let mut stalled = false;
     loop {
         let request = Request::parse(&read_array(stream)?).ok_or_else(|| protocol_error("invalid NBD request"))?;
@@ -129,6 +130,7 @@ pub fn serve<S: Read + Write>(stream: &mut S, disk: &Mutex<Disk>) -> Result<()> 
             NbdCommand::Write => read_bytes(stream, request.length)?,
             _ => Vec::new(),
         };
+
         let mut data = Vec::new();
         let error = {
             let mut disk = disk.lock();
@@ -149,10 +151,12 @@ pub fn serve<S: Read + Write>(stream: &mut S, disk: &Mutex<Disk>) -> Result<()> 
                 NbdCommand::Write | NbdCommand::Other(_) => EINVAL,
             }
         };
+
         // Once a flush has stalled, requests are still processed but get no reply until the power is cut.
         if stalled {
             continue;
         }
+
         let mut response = reply(request.cookie, error);
         response.append(&mut data);
         stream.write_all(&response)?;
@@ -165,6 +169,7 @@ fn negotiate<S: Read + Write>(stream: &mut S, size: u64) -> Result<bool> {
     let greeting = [NBD_MAGIC.to_be_bytes(), OPTION_MAGIC.to_be_bytes()].concat();
     stream.write_all(&greeting)?;
     stream.write_all(&(FIXED_NEWSTYLE | NO_ZEROES).to_be_bytes())?;
+
     let flags = u32::from_be_bytes(read_array(stream)?);
     for _ in 0..MAX_OPTIONS {
         let magic = u64::from_be_bytes(read_array(stream)?);
@@ -173,8 +178,10 @@ fn negotiate<S: Read + Write>(stream: &mut S, size: u64) -> Result<bool> {
         if magic != OPTION_MAGIC || length > MAX_OPTION_BYTES {
             return Err(protocol_error("invalid NBD option"));
         }
+
         // The export name is ignored, because there is only one disk.
         read_bytes(stream, length)?;
+
         match option {
             OPTION_EXPORT_NAME => {
                 stream.write_all(&export)?;
@@ -198,6 +205,7 @@ fn negotiate<S: Read + Write>(stream: &mut S, size: u64) -> Result<bool> {
             _ => stream.write_all(&option_reply(option, UNSUPPORTED, &[]))?,
         }
     }
+
     Err(protocol_error("too many options"))
 }
 

@@ -20,11 +20,13 @@ fn page(config: &PowerCutConfig, report: &PowerCutReport) -> String {
     let label = report.verdict().as_str();
     let class = report.verdict().css_class();
     let title = format!("power cuts, seed {}", config.seed);
+
     let mut text = format!(
         "<h1>{title}: <span class={class}>invariants {label}</span></h1>\n<p>{} virtual machines; {}.</p>\n",
         config.nodes,
         report.summary()
     );
+
     text += &render_violations(&report.operations, &report.violations, "violated", "");
     text += &render_violations(
         &report.operations,
@@ -32,8 +34,10 @@ fn page(config: &PowerCutConfig, report: &PowerCutReport) -> String {
         "inconclusive",
         "Inconclusive: ",
     );
+
     let timeline = build_timeline(report);
     text += &timeline.render_chart();
+
     text += "<h2>Power cuts</h2><table><tr><th>cut<th>time<th>loss mode<th>writeback<th>unflushed KiB<th>sectors \
             kept<th>sectors lost<th>uploads<th>changes<th>ready after\n";
     for cut in &report.cuts {
@@ -58,6 +62,7 @@ fn page(config: &PowerCutConfig, report: &PowerCutReport) -> String {
         );
     }
     text += "</table>\n";
+
     html::page(&format!("{title}: {label}"), &(text + &timeline.render_outcomes()))
 }
 

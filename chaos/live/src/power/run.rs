@@ -172,6 +172,7 @@ pub fn run(config: &PowerCutConfig) -> Result<PowerCutReport, HarnessError> {
         config.nodes,
         started.elapsed().as_secs_f64()
     );
+
     let load = LoadContext::new(cluster.apis.clone());
     let mut rng = SimRng::new(config.seed);
     let mut run_report = PowerCutReport::default();
@@ -180,9 +181,11 @@ pub fn run(config: &PowerCutConfig) -> Result<PowerCutReport, HarnessError> {
         eager: false,
         last: false,
     };
+
     for number in 1..=config.cuts {
         let before = (upload_counts(&cluster).0, load.history.acknowledged());
         load_until_cut(config, &mut cluster, &load, number, &mut rng);
+
         let at = load.started.elapsed();
         let mut cut = PowerCut {
             number,
@@ -197,24 +200,29 @@ pub fn run(config: &PowerCutConfig) -> Result<PowerCutReport, HarnessError> {
             ready_after: Duration::ZERO,
             violations: 0,
         };
+
         state.eager = rng.below(3) != 0;
         state.last = number == config.cuts;
         let findings = restart_and_verify(&mut cluster, &load, &mut cut, &mut state, &mut rng)?;
         cut.violations = findings.violations.len();
         println!("  {}", cut.summary());
         run_report.cuts.push(cut);
+
         // Each verification covers all operations so far, so it replaces the previous result.
         run_report.violations = findings.violations;
         run_report.inconclusive = findings.inconclusive;
+
         if !run_report.violations.is_empty() {
             save_disks(config, &mut cluster)?;
             break;
         }
     }
+
     run_report.operations = load.history.operations();
     run_report.changes = load.history.acknowledged();
     run_report.uploads = upload_counts(&cluster);
     run_report.duration = started.elapsed();
+
     report::write(config, &run_report)?;
     Ok(run_report)
 }
@@ -237,9 +245,11 @@ fn load_until_cut(
     rng: &mut SimRng,
 ) {
     load.stop.store(false, Ordering::Relaxed);
+
     let duration = Duration::from_millis(MIN_LOAD_MS + rng.below(LOAD_JITTER_MS));
     // At most times a disk has little unflushed data, so three out of four cuts are timed to interrupt a flush.
     let in_flush = rng.below(4) != 0;
+
     let VmCluster { machines, files, .. } = cluster;
     std::thread::scope(|scope| {
         for (index, files) in files.iter().enumerate() {
@@ -251,6 +261,7 @@ fn load_until_cut(
                 scope.spawn(move || workload::upload(files, load, process, config.seed));
             }
         }
+
         std::thread::sleep(duration);
         if in_flush {
             wait_for_flush(machines);
@@ -287,12 +298,14 @@ fn restart_and_verify(
     rng: &mut SimRng,
 ) -> Result<Findings, HarnessError> {
     cut.loss_stats = apply_loss(cluster, cut.loss_mode, rng);
+
     if cut.cut_during_startup {
         power_on(cluster, state.eager)?;
         std::thread::sleep(Duration::from_millis(rng.below(MAX_STARTUP_CUT_DELAY_MS)));
         cluster.machines.iter_mut().for_each(Machine::power_off);
         cut.loss_stats.extend(apply_loss(cluster, cut.loss_mode, rng));
     }
+
     power_on(cluster, state.eager)?;
     let started = Instant::now();
     for index in 0..cluster.machines.len() {
@@ -305,8 +318,10 @@ fn restart_and_verify(
             };
         }
     }
+
     cut.ready_after = started.elapsed();
     cut.recovered_at = load.started.elapsed();
+
     let result = verify::after_cut(cluster, load, &mut state.check_counts, state.last);
     Ok(result.unwrap_or_else(|error| recovery_failure(error.to_string())))
 }

@@ -28,13 +28,16 @@ pub fn after_cut(
     all: bool,
 ) -> Result<Findings, HarnessError> {
     read_registers(cluster, load)?;
+
     let mut findings = linearizable::check(&load.history.operations());
     let violations = &mut findings.violations;
     violations.extend(check_histories(load)?);
+
     for (index, files) in cluster.files.iter().enumerate() {
         let names = select_files(files, index, check_counts, all);
         violations.extend(check_files(files, &cluster.machines[index].name, &names)?);
     }
+
     for machine in &cluster.machines {
         let output = machine.console_output();
         if let Some(line) = since_power_on(&output)
@@ -44,6 +47,7 @@ pub fn after_cut(
             violations.push(Violation::new("no-crash", format!("{} panicked: {line}", machine.name)));
         }
     }
+
     Ok(findings)
 }
 
@@ -90,15 +94,18 @@ fn select_files(files: &FileWorkload, index: usize, check_counts: &mut CheckCoun
 fn check_files(files: &FileWorkload, node: &str, names: &[String]) -> Result<Vec<Violation>, HarnessError> {
     let folder = files.folder().join(format!("back-{node}"));
     let with_context = |error: std::io::Error| harness_error!("{}: {error}", folder.display());
+
     let mut stored_files = Vec::new();
     for names in names.chunks(DOWNLOADS_PER_LOGIN) {
         drop(std::fs::remove_dir_all(&folder));
         std::fs::create_dir_all(&folder).map_err(with_context)?;
+
         // The `-` prefix makes `sftp` continue after a failed command. A broken connection still aborts the batch.
         let gets = names
             .iter()
             .map(|name| format!("-get {name} {}/{name}\n", folder.display()));
         let batch: String = gets.collect();
+
         let mut last_error = HarnessError::default();
         let downloaded = (0..MAX_VERIFY_ATTEMPTS).any(|_| {
             let result = files.clients().sftp(0, ACCOUNT, &batch);
@@ -107,6 +114,7 @@ fn check_files(files: &FileWorkload, node: &str, names: &[String]) -> Result<Vec
         if !downloaded {
             return Err(harness_error!("failed to download files from {node}: {last_error}"));
         }
+
         let results = files.results();
         let unique: BTreeSet<&String> = names.iter().collect();
         for name in unique {
@@ -123,6 +131,7 @@ fn check_files(files: &FileWorkload, node: &str, names: &[String]) -> Result<Vec
             });
         }
     }
+
     drop(std::fs::remove_dir_all(&folder));
     Ok(atomic_uploads::check(&[], &stored_files))
 }

@@ -34,6 +34,7 @@ pub fn upload(files: &FileWorkload, load: &LoadContext, process: u64, seed: u64)
             .collect();
         // The first failure aborts the batch. Uploads acknowledged before it still count.
         let result = files.clients().sftp(0, ACCOUNT, &batch);
+
         let mut results = files.results();
         for upload in &uploads {
             if std::fs::remove_file(&upload.ack_marker).is_ok() {

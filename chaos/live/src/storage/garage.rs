@@ -50,6 +50,7 @@ impl Site {
         let address = cluster.net.address(index);
         let root = cluster.folder.join(format!("garage-{}", cluster.nodes[index].name));
         let folder = root.display();
+
         let config = format!(
             "metadata_dir = '{folder}/meta'\n\
              data_dir = '{folder}/data'\n\
@@ -69,6 +70,7 @@ impl Site {
              [admin]\n\
              api_bind_addr = '{address}:{ADMIN_PORT}'\n"
         );
+
         write_file(&root.with_extension("toml"), &config)?;
         Ok(Self {
             disk: Disk::new(&root, DISK_BYTES)?,
@@ -145,12 +147,14 @@ impl Garage {
         if !matches!(cluster.net, Network::Namespaces(_)) {
             return Err(harness_error!("Garage needs network namespaces; run this as root"));
         }
+
         let sites = (0..cluster.nodes.len()).map(|index| Site::create(cluster, index));
         let garage = Self {
             sites: sites.collect::<Result<_, _>>()?,
             program: program.to_owned(),
             library: build_library(&cluster.folder)?,
         };
+
         for (index, node) in cluster.nodes.iter().enumerate() {
             garage.spawn(cluster, index)?;
             let address = garage.run_cli(index, "node id --quiet")?;
@@ -162,6 +166,7 @@ impl Garage {
                 &format!("layout assign --zone {} --capacity 1G {address:.16}", node.name),
             )?;
         }
+
         garage.run_cli(0, "layout apply --version 1")?;
         garage.run_cli(0, &format!("key import --yes {ACCESS_KEY_ID} {SECRET_ACCESS_KEY}"))?;
         garage.run_cli(0, &format!("bucket create {BUCKET}"))?;
@@ -169,6 +174,7 @@ impl Garage {
             0,
             &format!("bucket allow --read --write {BUCKET} --key {ACCESS_KEY_ID}"),
         )?;
+
         Ok(garage)
     }
 

@@ -95,6 +95,7 @@ fn start(options: &RunOptions) -> Result<(Cluster, Storage), HarnessError> {
         clocks: options.fault == StorageFault::FastClock,
         bucket: None,
     };
+
     let Some(program) = &options.garage else {
         let root = options.folder.join("files");
         let disk = Disk::new(&root, DISK_BYTES)?;
@@ -102,12 +103,15 @@ fn start(options: &RunOptions) -> Result<(Cluster, Storage), HarnessError> {
         cluster.configure(&json!({"root": root, "reserve": RESERVE_BYTES}))?;
         return Ok((cluster, Storage::Folder(disk)));
     };
+
     let cluster = Cluster::start_nodes(&cluster_options)?;
     let garage = Garage::start(program, &cluster)?;
+
     let mut spec = Garage::storage_spec();
     spec["reserve"] = Value::from(RESERVE_BYTES);
     spec["garage"] = garage.admin_spec()?;
     cluster.configure(&spec)?;
+
     Ok((cluster, Storage::Garage(garage)))
 }
 
@@ -133,6 +137,7 @@ pub fn run(options: &RunOptions) -> Result<Report, HarnessError> {
     let (cluster, storage) = start(options)?;
     let mut workload = Workload::create(&cluster)?;
     workload.appends = matches!(storage, Storage::Garage(_));
+
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let _stop_guard = StopOnDrop(&stop);
@@ -144,12 +149,15 @@ pub fn run(options: &RunOptions) -> Result<Report, HarnessError> {
         workload.record(workload.await_service());
         Ok::<_, HarnessError>(())
     })?;
+
     workload.log("reading back");
     let compared = read_back::check(&workload)?;
     let mut violations = workload.take_violations()?;
     violations.extend(ActiveFault::default().unexpected_exits(&cluster));
+
     let lines: String = violations.iter().map(|violation| format!("{violation}\n")).collect();
     std::fs::write(options.folder.join("violations.log"), lines).map_err(HarnessError::new)?;
+
     Ok(Report {
         counts: workload.counts(),
         compared,

@@ -103,14 +103,17 @@ impl<'a> Workload<'a> {
     pub fn create(cluster: &'a Cluster) -> Result<Self, HarnessError> {
         let addresses = (0..NODES).map(|index| cluster.net.address(index)).collect();
         let clients = Clients::new(addresses, cluster.key_file());
+
         let partner = cluster.folder.join("partner");
         for folder in [IMPORT, EXPORTED] {
             std::fs::create_dir_all(partner.join(folder)).map_err(HarnessError::new)?;
         }
         cluster.put("/api/v1/storages/partner", &json!({"root": partner, "reserve": 0}))?;
+
         let batch = format!("-mkdir {EXPORT}\n-mkdir {IMPORTED}\nls {EXPORT}\nls {IMPORTED}\n");
         let created = wait_until("the folders exist", || clients.sftp(0, ACCOUNT, &batch).is_ok());
         created.map_err(|violation| violation.message)?;
+
         let import = json!({"storage": "partner", "path": format!("/{IMPORT}")});
         let imported = json!({"storage": "files", "path": format!("/{ACCOUNT}/{IMPORTED}")});
         let export = json!({"storage": "files", "path": format!("/{ACCOUNT}/{EXPORT}")});
@@ -128,6 +131,7 @@ impl<'a> Workload<'a> {
             });
             cluster.put(&format!("/api/v1/transfers/{name}"), &spec)?;
         }
+
         let history = File::create(cluster.folder.join("workload.log")).map_err(HarnessError::new)?;
         Ok(Self {
             cluster,
@@ -261,19 +265,23 @@ impl<'a> Workload<'a> {
         let path = format!("race-{round}");
         let nodes = [round % NODES, (round + 1) % NODES];
         let numbers = nodes.map(|_| self.next_small_content());
+
         let create = |side: usize| {
             let address = (self.cluster.net.address(nodes[side]), HTTP_PORT).into();
             let created = create_exclusively(address, &path, &content(numbers[side]), CLIENT_TIMEOUT);
             matches!(created, Ok(true))
         };
+
         let created = std::thread::scope(|scope| {
             let other = scope.spawn(|| create(1));
             let own = create(0);
             other.join().map(|other| [own, other])
         });
         let created = created.map_err(|_| "a client panicked")?;
+
         let origins = nodes.map(|node| self.origin(node));
         self.write_history(&format!("create {path}, {origins:?}: {created:?}"));
+
         let mut history = History {
             versions: numbers.to_vec(),
             ..History::default()
@@ -289,9 +297,11 @@ impl<'a> Workload<'a> {
             };
         }
         self.files.lock().stored.insert(path, history);
+
         let mut counts = self.counts.lock();
         counts.races += 1;
         counts.races_won += u64::from(created.contains(&true));
+
         Ok(())
     }
 

@@ -189,6 +189,7 @@ impl Clients {
             let batch = format!("put {} \"{name}\"\n", from.display());
             return self.spawn_sftp(node, account, &batch, &["-l", SLOW_SFTP_RATE]);
         }
+
         // Over HTTP/2, curl keeps sending after the request is rejected, and the node discards some of that data.
         let args = [
             "--http1.1".as_ref(),
@@ -365,6 +366,7 @@ impl Clients {
         command.args(["--speed-limit", "1", "--speed-time", "8", "--ftp-method", "nocwd"]);
         // Certificate validation is not under test.
         command.arg("-k");
+
         match protocol {
             Protocol::Ftps => drop(command.arg("--ssl-reqd")),
             // Ensures that both HTTP versions are exercised. Also, over HTTP/2 curl hides the response to a rejected
@@ -372,6 +374,7 @@ impl Clients {
             Protocol::Tus => drop(command.arg("--http1.1")),
             _ => {}
         }
+
         command.args(args).arg("--user").arg(format!("{account}:{PASSWORD}"));
         let scheme = protocol.scheme_and_prefix().0;
         let port = protocol.port();

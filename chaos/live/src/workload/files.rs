@@ -242,10 +242,12 @@ impl FileWorkload {
         let nodes = self.clients.node_count() as u64;
         let upload_path = self.folder.join(format!("up-{process}"));
         let download_path = self.folder.join(format!("down-{process}"));
+
         for count in 1_u64.. {
             if load.is_stopped() {
                 return;
             }
+
             let number = (process << 32) | count;
             // Every third upload overwrites the same file.
             let name = match count % 3 {
@@ -255,6 +257,7 @@ impl FileWorkload {
             if std::fs::write(&upload_path, content(number)).is_err() {
                 continue;
             }
+
             let node = usize::try_from(rng.below(nodes)).unwrap_or(0);
             self.results().record_upload_start(&name, number);
             let protocol = Protocol::random(&mut rng);
@@ -262,11 +265,13 @@ impl FileWorkload {
                 self.clients.put(protocol, node, ACCOUNT, &upload_path, &name)
             });
             self.results().record_upload(&name, number, upload, &upload_result);
+
             let node = usize::try_from(rng.below(nodes)).unwrap_or(0);
             let protocol = Protocol::random(&mut rng);
             let (download, download_result) = TransferRecord::timed(load, protocol, node, || {
                 self.clients.get(protocol, node, ACCOUNT, &name, &download_path)
             });
+
             match download_result {
                 // After a failed upload, the stored content is unknown.
                 _ if upload_result.is_err() => {}
@@ -279,6 +284,7 @@ impl FileWorkload {
                     .results()
                     .record_failed_download(&name, download, &error.to_string()),
             }
+
             drop(std::fs::remove_file(&download_path));
             std::thread::sleep(Duration::from_millis(50 + rng.below(200)));
         }

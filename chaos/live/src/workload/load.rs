@@ -107,6 +107,7 @@ impl LoadContext {
                 }),
                 _ => None,
             };
+
             let node = self.random_node(&mut rng);
             match action {
                 None => self.write_marker(process, node, &mut rng),
@@ -120,6 +121,7 @@ impl LoadContext {
                     }
                 }
             }
+
             std::thread::sleep(Duration::from_millis(10 + rng.below(60)));
         }
     }
@@ -142,10 +144,12 @@ impl LoadContext {
     pub fn run_write_burst(&self, process: u64, seed: u64, fault_injected: &AtomicBool) {
         let mut rng = SimRng::new(seed ^ (process << 32));
         let deadline = Instant::now() + MAX_BURST_DURATION;
+
         while !fault_injected.load(Ordering::Relaxed) && Instant::now() < deadline {
             let number = self.history.next_number();
             let node = self.random_node(&mut rng);
             let key = marker_name(number);
+
             let invoked = self.started.elapsed();
             let result = WriteRequest::new(number, &key, None).send(&self.apis[node], BURST_RESPONSE_TIMEOUT);
             let outcome = match result {
@@ -159,6 +163,7 @@ impl LoadContext {
                 Err(RequestError::NotSent(reason)) => Outcome::Failed(reason),
                 Err(RequestError::NoResponse(reason)) => Outcome::Unknown(reason),
             };
+
             self.history.record_completion(Operation {
                 number,
                 process,
@@ -170,6 +175,7 @@ impl LoadContext {
                 outcome,
                 tries: 1,
             });
+
             std::thread::sleep(Duration::from_millis(2));
         }
     }
@@ -192,6 +198,7 @@ impl LoadContext {
             Action::Read => (node, self.read(node, key), 1),
             Action::Write { expected } => self.write(node, &WriteRequest::new(number, key, expected), rng),
         };
+
         self.history.record_completion(Operation {
             number,
             process,
@@ -203,6 +210,7 @@ impl LoadContext {
             outcome: outcome.clone(),
             tries,
         });
+
         outcome
     }
 
@@ -228,6 +236,7 @@ impl LoadContext {
         let mut unknown = None;
         let mut last_error = String::new();
         let mut via = node;
+
         for tries in 1..=MAX_WRITE_ATTEMPTS {
             match request.send(&self.apis[via], self.timeout) {
                 Ok(response) => match response.status {
@@ -245,12 +254,14 @@ impl LoadContext {
                 Err(RequestError::NotSent(reason)) => last_error = reason,
                 Err(RequestError::NoResponse(reason)) => drop(unknown.get_or_insert(reason)),
             }
+
             std::thread::sleep(Duration::from_millis(50 + rng.below(150)));
             via = self.random_node(rng);
             if self.is_stopped() {
                 break;
             }
         }
+
         let outcome = match unknown {
             Some(reason) => Outcome::Unknown(reason),
             None => Outcome::Failed(last_error),

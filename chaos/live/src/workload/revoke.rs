@@ -54,6 +54,7 @@ impl RevocationTarget {
     /// Fails if the account cannot be created or a transfer does not start.
     pub fn start(cluster: &Cluster, files: &FileWorkload, name: &'static str) -> Result<Self, HarnessError> {
         cluster.create_account(name)?;
+
         let source = files.folder().join("big");
         let home = cluster.folder.join("files").join(name);
         std::fs::create_dir_all(&home).map_err(|error| harness_error!("{}: {error}", home.display()))?;
@@ -61,6 +62,7 @@ impl RevocationTarget {
             let result = File::create(file).and_then(|file| file.set_len(TRANSFER_BYTES));
             result.map_err(|error| harness_error!("{}: {error}", file.display()))?;
         }
+
         if cluster.bucket.is_some() || cluster.codec.0.is_some() {
             let content = std::fs::read(&source).map_err(|error| harness_error!("{}: {error}", source.display()))?;
             let content = cluster.codec.encode(&content);
@@ -70,10 +72,12 @@ impl RevocationTarget {
                     .map_err(|error| harness_error!("{}: {error}", home.display()))?,
             }
         }
+
         let mut target = Self {
             name,
             transfers: Vec::new(),
         };
+
         for node in 0..cluster.nodes.len() {
             for protocol in UPLOAD_PROTOCOLS {
                 let to = upload_name(name, node, protocol);
@@ -85,6 +89,7 @@ impl RevocationTarget {
                     client,
                 });
             }
+
             let download_path = files.folder().join(format!("{name}-{node}-copy"));
             let client = files.clients().spawn_slow_get(node, name, DOWNLOAD, &download_path)?;
             target.transfers.push(RunningTransfer {
@@ -94,6 +99,7 @@ impl RevocationTarget {
                 client,
             });
         }
+
         target.wait_started(cluster)?;
         Ok(target)
     }
@@ -114,9 +120,11 @@ impl RevocationTarget {
                     transfer.way.name(),
                     transfer.node + 1
                 );
+
                 if let Ok(Some(status)) = transfer.client.try_wait() {
                     return Err(harness_error!("{description} exited early: {status}"));
                 }
+
                 let has_started = match &transfer.download_path {
                     // A bucket shows nothing of an upload until its first part is complete.
                     None if cluster.bucket.is_some() => {
@@ -132,6 +140,7 @@ impl RevocationTarget {
                     pending = Some(description);
                 }
             }
+
             match pending {
                 None => return Ok(()),
                 Some(description) if Instant::now() > deadline => {
@@ -154,10 +163,12 @@ impl RevocationTarget {
         is_reachable: impl Fn(usize) -> bool,
     ) -> Result<Vec<RevokedSession>, HarnessError> {
         let path = format!("/api/v1/accounts/{}", self.name);
+
         // Leave the keys and the home unchanged, so that only disabling the account can close its sessions.
         let disabled = json!({"spec": {"enabled": false}});
         cluster.change(via, "PATCH", &path, Some(&disabled))?;
         let acknowledged_at = Instant::now();
+
         let mut sessions = Vec::new();
         while !self.transfers.is_empty() {
             let timed_out = acknowledged_at.elapsed() > CLOSE_TIMEOUT;
@@ -176,8 +187,10 @@ impl RevocationTarget {
                 }
                 !closed && !timed_out
             });
+
             std::thread::sleep(Duration::from_millis(2));
         }
+
         Ok(sessions)
     }
 }

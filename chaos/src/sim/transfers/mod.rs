@@ -243,6 +243,7 @@ impl Simulation {
             sync_latency: SYNC_LATENCY,
             ack_before_sync: false,
         };
+
         let state = State {
             rng: SimRng::new(plan.seed.wrapping_mul(31)),
             storage: Storage::default(),
@@ -254,6 +255,7 @@ impl Simulation {
             is_calm: false,
             report: Report::default(),
         };
+
         Arc::new(Self {
             cluster: SimCluster::new(plan.seed, config),
             state: Mutex::new(state),
@@ -282,10 +284,12 @@ impl Simulation {
             self.cluster.add_node::<Registers<2>>(id);
             self.cluster.start(id).await?;
         }
+
         self.cluster.bootstrap(1).await?;
         for id in 2..=NODES {
             faults::finish_joining(&self.cluster, id, true).await;
         }
+
         let simulation = self.clone();
         sim::spawn(async move {
             loop {
@@ -293,10 +297,12 @@ impl Simulation {
                 simulation.sleep_between(10, 40).await;
             }
         });
+
         for number in 0..FAULTS_PER_SEED {
             self.inject(self.plan.seed.wrapping_mul(FAULTS_PER_SEED).wrapping_add(number))
                 .await?;
         }
+
         self.state.lock().is_calm = true;
         sleep(Duration::from_millis(MAX_REQUEST_DELAY_MS)).await;
         let deadline = now() + DRAIN_TIMEOUT;
@@ -304,12 +310,14 @@ impl Simulation {
             sleep(Duration::from_millis(500)).await;
         }
         let is_drained = self.is_drained().await;
+
         let state = self.state.lock();
         let mut violations = state.storage.check();
         if !is_drained {
             let message = "source files or records were left after the last fault";
             violations.push(Violation::new(exactly_once::NAME, message));
         }
+
         let tallies = || state.storage.tallies.values();
         let report = Report {
             files: state.storage.files,
@@ -317,6 +325,7 @@ impl Simulation {
             in_doubt: tallies().map(|tally| u64::from(tally.was_in_doubt)).sum(),
             ..state.report.clone()
         };
+
         Ok((report, violations))
     }
 

@@ -73,6 +73,7 @@ impl Run {
             .pending
             .take_if(|(_, at, when)| is_owner && (*at, *when) == (action, moment));
         let Some((fault, ..)) = pending else { return false };
+
         *state.report.faults.entry((action, fault)).or_default() += 1;
         match fault {
             OwnerFault::Kill => {
@@ -88,6 +89,7 @@ impl Run {
             }
             OwnerFault::Partition => cluster.net.isolate(self.node),
         }
+
         true
     }
 
@@ -113,6 +115,7 @@ impl Run {
             state.values.push(record);
             state.values.len() as u64 - 1
         };
+
         let put = Put {
             number,
             key,
@@ -120,6 +123,7 @@ impl Run {
             expected: token,
             level: 1,
         };
+
         let cluster = &self.simulation.cluster;
         let request = RequestId(u128::from(number).to_be_bytes());
         let result = cluster
@@ -142,11 +146,13 @@ impl Run {
         effect: impl FnOnce(&mut Storage) -> T + Send + 'static,
     ) -> Result<T, Fault> {
         self.reach(action, Moment::Before).await;
+
         let simulation = self.simulation.clone();
         let is_interrupted = self.inject_at(action, Moment::During);
         let is_calm = simulation.state.lock().is_calm;
         let fate = if is_calm { u64::MAX } else { simulation.random(120) };
         let timeout = || Err(Fault::new(FaultKind::Unknown, "no reply"));
+
         let result = if is_interrupted || fate == 0 {
             sim::spawn(async move {
                 simulation.sleep_between(0, MAX_REQUEST_DELAY_MS).await;
@@ -166,6 +172,7 @@ impl Run {
                 }
             }
         };
+
         self.simulation.sleep_between(1, 8).await;
         self.reach(action, Moment::After).await;
         result
@@ -200,13 +207,16 @@ impl PathWorker {
             has_error_folder: false,
             max_attempts: 2,
         };
+
         simulation.sleep_between(20, 200).await;
         let list = move |storage: &mut Storage| (storage.file(path, None), storage.list_aside(path));
         let (file, names) = self.run.request(Action::Read, list).await.unwrap_or_default();
+
         for name in names {
             let record = self.record();
             delivery.sweep(&name, record.as_ref()).await?;
         }
+
         if let Some(record) = self.record() {
             if record.hold.is_some() && simulation.random(3) == 0 {
                 // The operator accepts a second publication only if the file is shown as in doubt.
@@ -218,9 +228,11 @@ impl PathWorker {
                 delivery.resume(record).await?;
             }
         }
+
         if let (Some(file), None) = (file, self.record()) {
             delivery.start(&file.to_string()).await?;
         }
+
         Ok(())
     }
 

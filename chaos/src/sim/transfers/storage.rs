@@ -82,6 +82,7 @@ impl Storage {
     pub fn produce(&mut self, destinations: &[Destination], rng: &mut SimRng) {
         let path = rng.below(PATHS);
         let old = self.source.get(&path).copied();
+
         let is_waiting = |output: &Output, tally: &Tally| Some(output.file) == old && tally.publications == 0;
         let waiting = self
             .tallies
@@ -92,9 +93,11 @@ impl Storage {
             return;
         }
         waiting.into_iter().for_each(|tally| tally.may_be_missing = true);
+
         self.files += 1;
         let file = self.files;
         self.source.insert(path, file);
+
         for &destination in destinations {
             for index in 0..output_count(file) {
                 self.tally(Output {

@@ -218,18 +218,21 @@ impl DiskLog {
     pub fn open(folder: &Path, reserve: Arc<DiskReserve>, fatal: FatalLatch) -> Result<Self, OpenLogError> {
         std::fs::create_dir_all(folder)?;
         damage::check_files(folder)?;
+
         let mut config = raft_log::Config::new(folder.display());
         config.wal.chunk_max_size = Some(LOG_CHUNK_BYTES);
         config.wal.flush_batch_wait = Some(LOG_SYNC_WAIT);
         config.log_cache_capacity = Some(LOG_CACHE_BYTES);
         config.log_cache_max_items = Some(LOG_CACHE_ENTRIES);
         let log = RaftLog::<Wal>::open(Arc::new(config))?;
+
         // Without the oldest file, the log opens but lacks its first entries.
         let first = log.log_state().purged().map_or(0, |purged| purged.index + 1);
         let has_entries = log.log_state().last().is_some_and(|last| last.index >= first);
         if has_entries && log.read(first, first + 1).next().is_none() {
             return Err(OpenLogError::Incomplete);
         }
+
         let synced = Arc::new(SyncedOffset::open(folder));
         reserve.preallocate();
         Ok(Self {
@@ -333,6 +336,7 @@ impl DiskLog {
     pub(super) fn entries(&self, range: impl RangeBounds<u64>, max_bytes: usize) -> io::Result<Vec<LogEntry>> {
         let log = lock(&self.log);
         let end_of_log = log.log_state().last().map_or(0, |last| last.index.saturating_add(1));
+
         let from = match range.start_bound() {
             Bound::Included(from) => *from,
             Bound::Excluded(from) => from.saturating_add(1),
@@ -347,6 +351,7 @@ impl DiskLog {
         if from >= to {
             return Ok(Vec::new());
         }
+
         let mut entries = Vec::new();
         let mut bytes = 0_usize;
         for entry in log.read(from, to) {
@@ -355,6 +360,7 @@ impl DiskLog {
             if bytes > max_bytes && !entries.is_empty() {
                 break;
             }
+
             let entry = convert::entry_from_wire(&log_id, envelope).map_err(|error| {
                 self.reporter
                     .fatal
@@ -363,6 +369,7 @@ impl DiskLog {
             })?;
             entries.push(entry);
         }
+
         Ok(entries)
     }
 }

@@ -17,6 +17,7 @@ pub(in crate::raft) fn apply<M: StateMachine>(
 ) -> Result<ApplyResult, CodecError> {
     let mut settings = writer.settings()?;
     let reject = |reason| Ok(ApplyResult::Rejected(reason));
+
     match command {
         ClusterCommand::Bootstrap {
             name,
@@ -27,6 +28,7 @@ pub(in crate::raft) fn apply<M: StateMachine>(
             if settings.next_node != 0 {
                 return reject(CommandRejection::AlreadyBootstrapped);
             }
+
             check_level(*feature_level, max_feature_level)?;
             settings.feature_level = *feature_level;
             settings.data_key_id = *data_key_id;
@@ -66,6 +68,7 @@ pub(in crate::raft) fn apply<M: StateMachine>(
             if !writer.rows().contains_key(&*rows::node_key(*node)) {
                 return reject(CommandRejection::NodeUnknown);
             }
+
             if *permanent {
                 writer.put_raw(rows::permanent_learner_key(*node), [1_u8].as_slice().into());
             } else {
@@ -78,12 +81,14 @@ pub(in crate::raft) fn apply<M: StateMachine>(
             let Some(row) = rows::get::<NodeRowV1>(writer.rows(), &rows::node_key(*node))? else {
                 return reject(CommandRejection::NodeUnknown);
             };
+
             writer.remove(rows::node_key(*node));
             writer.remove(rows::name_key(&row.name));
             writer.remove(rows::permanent_learner_key(*node));
             return Ok(ApplyResult::Done { revision });
         }
     }
+
     writer.put(rows::settings_key(), &settings);
     Ok(ApplyResult::Done { revision })
 }
@@ -163,6 +168,7 @@ fn admit_node<M: StateMachine>(
     let Some(mut token) = token.filter(|token| token.secret_hash == admit.secret_hash) else {
         return Ok(ApplyResult::Rejected(CommandRejection::TokenUnknown));
     };
+
     if let Some(used) = &token.used {
         let same_request = used.request_hash == admit.request_hash;
         let node_exists = writer.rows().contains_key(&*rows::node_key(used.node));
@@ -172,12 +178,14 @@ fn admit_node<M: StateMachine>(
             ApplyResult::Rejected(CommandRejection::TokenUsed)
         });
     }
+
     if admit.now_ms >= token.expires_ms {
         return Ok(ApplyResult::Rejected(CommandRejection::TokenExpired));
     }
     if writer.rows().contains_key(&*rows::name_key(&admit.name)) {
         return Ok(ApplyResult::Rejected(CommandRejection::NameTaken));
     }
+
     let mut settings = writer.settings()?;
     let context = ApplyContext {
         revision,
@@ -192,15 +200,18 @@ fn admit_node<M: StateMachine>(
     if !writer.redeem_join_token(context, redemption) {
         return Ok(ApplyResult::Rejected(CommandRejection::TokenRevoked));
     }
+
     let node = settings.next_node.max(1);
     settings.next_node = node + 1;
     token.used = Some(TokenUseV1 {
         node,
         request_hash: admit.request_hash,
     });
+
     writer.put(rows::settings_key(), &settings);
     writer.put(token_key, &token);
     register_node(writer, node, &admit.name);
+
     Ok(ApplyResult::Admitted { node })
 }
 

@@ -229,10 +229,12 @@ impl<M: StateMachine> Machine<M> {
             mut replica,
             rows,
         } = loaded;
+
         let Some(repair_buffer) = &mut self.repair_buffer else {
             return Err(RepairError::NotRepairing);
         };
         let entries = repair_buffer.take_after(replica.revision(), self.last_delivered)?;
+
         let mut changes = Vec::new();
         for entry in &entries {
             let index = entry.log_id.index;
@@ -240,12 +242,15 @@ impl<M: StateMachine> Machine<M> {
                 return Err(raise_apply_error(&self.fatal, index, &error).into());
             }
         }
+
         self.snapshots.adopt(&head, data)?;
         rows.finish()?;
         self.applied.apply(changes);
+
         self.repair_buffer = None;
         *self.replica() = replica;
         self.publish_replacement();
+
         Ok(())
     }
 
@@ -308,6 +313,7 @@ impl<RT: AsyncRuntime, M: StateMachine> RaftStateMachine<TypeConfig<RT>> for Mac
             responses: Vec::new(),
             entries: 0,
         };
+
         while let Some((entry, responder)) = entries.try_next().await? {
             let index = entry.log_id.index;
             self.last_delivered = index;
@@ -315,6 +321,7 @@ impl<RT: AsyncRuntime, M: StateMachine> RaftStateMachine<TypeConfig<RT>> for Mac
                 // Count the entry even if it is not applied now, because it stays in the log until the next snapshot.
                 self.snapshot_schedule.record_entry(bytes.len());
             }
+
             if self.replica().contains(index) {
                 // A repaired state already includes this entry.
                 continue;
@@ -323,18 +330,21 @@ impl<RT: AsyncRuntime, M: StateMachine> RaftStateMachine<TypeConfig<RT>> for Mac
                 repair_buffer.push(entry);
                 continue;
             }
+
             let result = match self.replica().apply(&entry, &mut batch.changes) {
                 Ok(result) => result,
                 Err(error) => return Err(raise_apply_error(&self.fatal, index, &error)),
             };
             let published = self.published.clone();
             published.checkpoints().record(index, || self.replica().hash());
+
             batch.entries += 1;
             batch.responses.extend(responder.map(|responder| (responder, result)));
             if batch.entries >= MAX_APPLY_BATCH {
                 self.flush_batch(&mut batch);
             }
         }
+
         self.flush_batch(&mut batch);
         Ok(())
     }
@@ -365,6 +375,7 @@ impl<RT: AsyncRuntime, M: StateMachine> RaftStateMachine<TypeConfig<RT>> for Mac
         let source = snapshot.clone();
         let applied = self.applied.clone();
         let read = move || LoadedState::<M>::read(&source, &*applied);
+
         // Load on a blocking thread so that reading a large state does not delay heartbeats.
         let load: BoxFuture<'static, _> = match &snapshot {
             SnapshotData::File { .. } => Box::pin(async { RT::spawn_blocking(read).await.flatten() }),
@@ -374,18 +385,22 @@ impl<RT: AsyncRuntime, M: StateMachine> RaftStateMachine<TypeConfig<RT>> for Mac
             self.fatal
                 .raise(format!("failed to load the snapshot from the leader: {error}"));
         })?;
+
         self.snapshots.adopt(&loaded.head, &snapshot)?;
         loaded.rows.finish()?;
+
         let previous_revision = std::mem::replace(self.replica(), loaded.replica).revision();
         self.repair_buffer = None;
         self.last_delivered = self.replica().revision();
         self.snapshot_schedule.record_start();
         self.snapshot_schedule.record_success(self.last_delivered);
+
         tracing::info!(
             from = previous_revision,
             to = self.last_delivered,
             "installed a snapshot from the leader"
         );
+
         self.publish_replacement();
         Ok(())
     }

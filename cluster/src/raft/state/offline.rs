@@ -141,16 +141,19 @@ impl<M: StateMachine> OfflineState<M> {
         let membership = Membership::new(vec![BTreeSet::from([node])], BTreeMap::from([(node, record)]));
         let membership = membership.map_err(|error| io::Error::other(error.to_string()))?;
         self.apply_entry(&LogEntry::new(log_id, EntryPayload::Membership(membership)))?;
+
         let mut changes = Vec::new();
         let mut writer = self.replica.writer(&mut changes);
         cluster::start_epoch(&mut writer, node, &name, next_node.0, data_key_id).map_err(decode_error)?;
         self.applied.apply(changes);
+
         // Without the snapshot, this vote is only a lost election.
         self.log.save_vote_blocking(VoteV1 {
             term: log_id.leader_id.term,
             node,
             committed: false,
         })?;
+
         let snapshot = StateSnapshot {
             head: self.replica.head(),
             rows: self.replica.rows(),
@@ -158,6 +161,7 @@ impl<M: StateMachine> OfflineState<M> {
             on_disk: on_disk::<M>,
         };
         self.snapshots.write(snapshot).await?;
+
         self.is_committed = true;
         Ok(())
     }

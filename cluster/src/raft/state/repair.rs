@@ -91,9 +91,11 @@ impl LocalHealth {
             }
             StateVerdict::NoMajority { index } => return Some(no_majority_message(*index)),
         }
+
         if self.low_space {
             return Some("the leader's data directory is nearly full; free up space on its file system".to_owned());
         }
+
         let voters_with_space = metrics.voters.difference(&self.low_space_peers).count();
         (voters_with_space < metrics.voters.len() / 2 + 1).then(|| {
             format!(
@@ -150,12 +152,14 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
     async fn compare_states(&self, metrics: &Metrics) {
         let local_id = self.inner.config.node;
         self.inner.links.lock().retain(|id| metrics.members.contains_key(id));
+
         let peers = metrics.members.iter().filter(|(id, _)| **id != local_id);
         let requests = peers.map(|(id, record)| async move {
             let peer = Peer {
                 id: *id,
                 record: record.clone(),
             };
+
             let timeout = self.inner.config.max_election_timeout();
             let sent = TypeConfig::<RT>::now();
             let response = self
@@ -165,11 +169,13 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
                 .await;
             let elapsed = response.is_ok().then(|| openraft::Instant::elapsed(&sent));
             self.inner.links.lock().record(*id, elapsed);
+
             let report = StateReportV1::decode(&response.ok()?).ok()?;
             let applied = report.current.map_or(0, |(index, _)| index);
             self.inner.links.lock().record_applied(*id, applied);
             Some((*id, report))
         });
+
         let mut reports: BTreeMap<_, _> = join_all(requests).await.into_iter().flatten().collect();
         let repairing_peers: BTreeSet<NodeId> =
             reports.iter().filter(|(_, r)| r.repairing).map(|(id, _)| *id).collect();
@@ -178,6 +184,7 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
             .iter()
             .find(|(id, r)| !r.low_space && metrics.voters.contains(id));
         let voter_with_space = voter_with_space.map(|(id, _)| *id);
+
         reports.insert(local_id, self.report());
         let verdict = evaluate_reports(local_id, &metrics.voters, &reports);
         let low_space = {
@@ -187,6 +194,7 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
             log_verdict_change(&previous, &verdict);
             health.low_space
         };
+
         let is_leader = metrics.role == Role::Leader;
         match verdict {
             // Transfer leadership to a voter that has enough disk space.
@@ -241,10 +249,12 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
             let quarantined = self.inner.snapshots.quarantine(diverged).await;
             quarantined.map_err(RepairError::Quarantine)?;
         }
+
         for source in &minority.agreeing {
             let Some(record) = metrics.members.get(source) else {
                 continue;
             };
+
             let applied = self.with_machine(|machine| machine.reset_repair_buffer()).await?;
             let request = RepairRequestV1 {
                 node: self.inner.config.node,
@@ -256,12 +266,14 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
                 id: *source,
                 record: record.clone(),
             };
+
             let call = self
                 .inner
                 .peer_transport
                 .call(peer, Rpc::Repair, request.encode(), SNAPSHOT_SEND_TIMEOUT);
             let reply = call.await.map_err(|error| error.to_string());
             let reply = reply.and_then(|reply| RepairReplyV1::decode(&reply).map_err(|error| error.to_string()));
+
             match reply {
                 Ok(RepairReplyV1::Sent) if !self.health().repairing => return Ok(()),
                 Ok(RepairReplyV1::Sent) => {
@@ -272,6 +284,7 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
                 }
             }
         }
+
         Err(RepairError::NoSource)
     }
 
@@ -292,15 +305,18 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
         if !hash_matches {
             return Err(RepairError::UnknownState(request.index));
         }
+
         if !self.wait_applied(request.applied, REPAIR_CATCH_UP_TIMEOUT).await {
             return Err(RepairError::NotApplied(request.applied));
         }
+
         let metrics = self.metrics();
         let record = metrics.members.get(&request.node).cloned();
         let peer = Peer {
             id: request.node,
             record: record.ok_or(RepairError::NotMember(request.node))?,
         };
+
         let state = self.with_machine(|machine| machine.freeze()).await?;
         let data = self.inner.snapshots.write(state).await?;
         let head = RepairHeaderV1 {}.encode();
@@ -318,6 +334,7 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
         if !self.health().repairing {
             return Err(reject("this node did not request a repair".to_owned()));
         }
+
         let source = data.clone();
         let applied = self.applied_store();
         let read = move || LoadedState::<M>::read(&source, &*applied).map_err(|error| error.to_string());
@@ -328,6 +345,7 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
             SnapshotData::Memory(_) => read(),
         };
         let loaded = loaded.map_err(reject)?;
+
         let result = self
             .with_machine(move |machine| machine.finish_repair(loaded, &data))
             .await;
@@ -336,6 +354,7 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
             .flatten()
             .map_err(|error| reject(error.to_string()))?;
         self.health().repairing = false;
+
         tracing::info!("repair complete; the state of this node matches the majority's again");
         Ok(())
     }

@@ -85,22 +85,26 @@ pub fn evaluate_reports(
     {
         return StateVerdict::Minority(minority);
     }
+
     let mut by_index: BTreeMap<u64, BTreeMap<NodeId, StateHash>> = BTreeMap::new();
     for (node, report) in reports {
         for (index, hash) in report.checkpoints.iter().chain(&report.current) {
             by_index.entry(*index).or_default().insert(*node, *hash);
         }
     }
+
     let majority = voters.len() / 2 + 1;
     let mut diverged_at = None;
     for (index, hashes) in by_index.iter().rev() {
         let Some(local_hash) = hashes.get(&local_id) else {
             continue;
         };
+
         let mut nodes_by_hash: BTreeMap<StateHash, BTreeSet<NodeId>> = BTreeMap::new();
         for (node, hash) in hashes {
             nodes_by_hash.entry(*hash).or_default().insert(*node);
         }
+
         let is_majority = |nodes: &BTreeSet<NodeId>| nodes.intersection(voters).count() >= majority;
         let Some((hash, agreeing)) = nodes_by_hash.iter().find(|(_, nodes)| is_majority(nodes)) else {
             if nodes_by_hash.len() > 1 && diverged_at.is_none() {
@@ -108,12 +112,14 @@ pub fn evaluate_reports(
             }
             continue;
         };
+
         if diverged_at.is_some() {
             break;
         }
         if hash == local_hash {
             return StateVerdict::Agreed;
         }
+
         let diverged = hashes.keys().filter(|node| !agreeing.contains(node));
         return StateVerdict::Minority(Divergence {
             index: *index,
@@ -122,6 +128,7 @@ pub fn evaluate_reports(
             agreeing: agreeing.clone(),
         });
     }
+
     diverged_at.map_or(StateVerdict::Agreed, |index| StateVerdict::NoMajority { index })
 }
 
@@ -139,6 +146,7 @@ fn divergence_during_repair(
             .iter()
             .filter(|(node, report)| **node != local_id && !report.repairing)
     };
+
     let newest_majority = |states: BTreeMap<(u64, StateHash), BTreeSet<NodeId>>| {
         let majority = voters.len() / 2 + 1;
         let is_majority = |nodes: &BTreeSet<NodeId>| nodes.intersection(voters).count() >= majority;
@@ -150,6 +158,7 @@ fn divergence_during_repair(
             diverged: BTreeSet::from([local_id]),
         })
     };
+
     let mut checkpoints: BTreeMap<(u64, StateHash), BTreeSet<NodeId>> = BTreeMap::new();
     let mut latest = checkpoints.clone();
     for (node, report) in peers() {
@@ -160,6 +169,7 @@ fn divergence_during_repair(
             latest.entry(*state).or_default().insert(*node);
         }
     }
+
     newest_majority(checkpoints).or_else(|| newest_majority(latest))
 }
 

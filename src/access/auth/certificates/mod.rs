@@ -44,8 +44,10 @@ pub(super) fn parse(certificate: &Certificate) -> Result<CertifiedKey, AuthError
         return Err(AuthError::HostCertificate);
     }
     verify_ca_signature(certificate).map_err(AuthError::CertificateSignature)?;
+
     let key = PublicKey::new(certificate.public_key().clone(), "");
     keys::validate(&key, false).map_err(AuthError::CertificateKey)?;
+
     let principals = certificate.valid_principals();
     if principals.is_empty() {
         return Err(AuthError::NoPrincipal);
@@ -57,6 +59,7 @@ pub(super) fn parse(certificate: &Certificate) -> Result<CertifiedKey, AuthError
     {
         return Err(AuthError::CertificateTooLarge);
     }
+
     Ok(CertifiedKey {
         authority_key: keys::validate(&PublicKey::new(certificate.signature_key().clone(), ""), false)?,
         serial: certificate.serial(),
@@ -133,6 +136,7 @@ pub(super) fn validate(
     let Some(service) = view.services.get(service) else {
         return Ok(());
     };
+
     let trusted = service.spec.user_authorities.iter();
     let mut signers = trusted
         .filter_map(|name| view.authorities.get(name.name()).map(|object| &object.spec))
@@ -143,15 +147,18 @@ pub(super) fn validate(
     if signers.peek().is_none() {
         return Err(AuthError::UntrustedAuthority);
     }
+
     for authority in signers {
         check_not_revoked(authority, certified)?;
     }
+
     if now < certified.valid_after {
         return Err(AuthError::CertificateNotYetValid);
     }
     if certified.valid_before.is_some_and(|expires_at| expires_at <= now) {
         return Err(AuthError::CertificateExpired);
     }
+
     let (name, account) = account;
     let mut accepted = account.principals_of(name);
     if !accepted.any(|principal| certified.principals.contains(&principal)) {
@@ -159,11 +166,13 @@ pub(super) fn validate(
             name, account, certified,
         )));
     }
+
     let client_ip = client_ip.to_canonical();
     let inside = |networks: &Vec<IpNet>| networks.iter().any(|network| network.contains(&client_ip));
     if !certified.allowed_networks.as_ref().is_none_or(inside) {
         return Err(AuthError::CertificateNetwork(client_ip));
     }
+
     Ok(())
 }
 

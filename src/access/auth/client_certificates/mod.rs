@@ -34,21 +34,26 @@ impl Authenticator {
         if chain.is_empty() {
             return Ok(None);
         }
+
         let chain: Result<Vec<_>, _> = chain.iter().map(|der| Certificate::parse(der)).collect();
         let chain = chain.map_err(AuthError::InvalidCertificate)?;
+
         let view = self.inner.node.view();
         let Some(object) = view.services.get(service) else {
             return Err(AuthError::ServiceRemoved);
         };
+
         let authorities: Vec<_> = trusted_authorities(&view, &object.spec).collect();
         let anchors = authorities
             .iter()
             .flat_map(|(name, authority)| authority.certificates.iter().map(move |anchor| (*name, anchor)));
         let certificate = ClientCertificate::from_chain(&chain, anchors)?;
+
         let now = self.inner.node.clock.now();
         check_trusted(&view, service, &certificate, now)?;
         let authorities = authorities.iter().map(|(_, authority)| *authority);
         check_crl_freshness(authorities, &certificate, now)?;
+
         Ok(Some(Arc::new(certificate)))
     }
 
@@ -132,17 +137,20 @@ pub(super) fn check_trusted(
     if service.spec.tls.client_certificates == ClientCertificates::Off {
         return Err(AuthError::ClientCertificatesOff);
     }
+
     let authorities: Vec<&Authority> = trusted_authorities(view, &service.spec)
         .map(|(_, authority)| authority)
         .collect();
     let crls = || authorities.iter().flat_map(|authority| &authority.crls);
     let is_revoked = |(issuer, serial): &(Vec<u8>, Vec<u8>)| crls().any(|crl| crl.revokes(issuer, serial));
+
     let anchors = authorities.iter().flat_map(|authority| &authority.certificates);
     let anchors = anchors.filter_map(Certificate::metadata);
     let mut anchors = anchors
         .filter(|anchor| anchor.subject_and_key_hash() == certificate.anchor)
         .peekable();
     let is_trusted = anchors.peek().is_some();
+
     // A trust anchor can itself be revoked by the CA that issued it.
     if certificate.path.iter().any(is_revoked)
         || (is_trusted && anchors.all(|anchor| is_anchor_revoked(anchor, crls())))
@@ -152,6 +160,7 @@ pub(super) fn check_trusted(
     if !is_trusted {
         return Err(AuthError::UntrustedAuthority);
     }
+
     if now < certificate.not_before {
         return Err(AuthError::CertificateNotYetValid);
     }
@@ -159,6 +168,7 @@ pub(super) fn check_trusted(
     if now.0 >= certificate.not_after.0.saturating_add(1000) {
         return Err(AuthError::CertificateExpired);
     }
+
     Ok(())
 }
 

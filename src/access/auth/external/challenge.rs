@@ -84,16 +84,19 @@ impl Authenticator {
             let Some(name) = self.awaited_provider(&principal, client) else {
                 return self.verify_appended_code(principal, code, client.peer).await;
             };
+
             let (provider, factor) = self.factor_provider(&name)?;
             let (response, text) = match factor {
                 RadiusFactor::Code => (code, "Passcode:"),
                 RadiusFactor::Password => (password, "Password:"),
                 RadiusFactor::Push => (Some(Zeroizing::new("push".to_owned())), ""),
             };
+
             if let Some(response) = response.filter(|response| !response.is_empty()) {
                 let attempt = client.attempt(principal.account.as_str(), LoginCredential::Password(response));
                 return self.confirm(provider, principal, attempt, client).await;
             }
+
             let challenge = ProviderError::Challenge(Box::new(Challenge {
                 text: text.to_owned(),
                 server: None,
@@ -124,14 +127,17 @@ impl Authenticator {
             if response.is_empty() && !prompt.challenge.allows_blank() {
                 return Err(AuthError::EmptyPassword);
             }
+
             let attempt = LoginAttempt {
                 challenge: Some(prompt.challenge),
                 ..client.attempt(&prompt.username, LoginCredential::Password(response))
             };
+
             if let Some(principal) = principal {
                 let (provider, _) = self.factor_provider(&prompt.provider)?;
                 return self.confirm(provider, principal, attempt, client).await;
             }
+
             let (mut chain, _) = self.route(&prompt.username, client);
             chain.retain(|provider| provider.object.name == prompt.provider);
             match self.verify_external_password(chain, attempt, client, false).await? {
@@ -159,9 +165,11 @@ impl Authenticator {
     ) -> Result<Principal, AuthError> {
         let name = lockout_name(&principal);
         let client_ip = client.peer.ip();
+
         let waiting = client.start_waiting();
         let slot = self.throttle.reserve_second_factor_slot(&name).await;
         let slot = slot.ok_or(AuthError::Busy)?;
+
         let this = self.clone();
         let delay = self.delay(&name, client_ip);
         // Run in a separate task, so that the attempt is counted even if the client disconnects.
@@ -172,9 +180,11 @@ impl Authenticator {
                 Some(Lockout::Immediate(error) | Lockout::AfterVerification(error)) => Err(error),
                 None => Ok(()),
             };
+
             check_lockout()?;
             let answer = provider.authenticate(&attempt, &Trace::default()).await;
             check_lockout()?;
+
             let provider = &provider.object.name;
             match answer {
                 Ok(_) => {
@@ -191,9 +201,11 @@ impl Authenticator {
                     return Err(suspend(error, &attempt.username, Some(principal)));
                 }
             }
+
             principal.second_factor = Some(argosy_model::catalog::TotpId::of_provider(provider, &principal.account));
             Ok(principal)
         });
+
         let result = task.await.unwrap_or(Err(AuthError::VerificationFailed));
         drop(waiting);
         if result.is_err() {

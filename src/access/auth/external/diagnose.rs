@@ -28,11 +28,13 @@ impl Authenticator {
     ) -> ProviderTest {
         let trace = Trace::recording();
         let failed = |error| AuthError::Provider(provider.name.clone(), error);
+
         let test = async {
             let provider = Arc::new(self.inner.providers.new_client(provider));
             let Some(username) = username else {
                 return provider.check(&trace).await.map(|()| None).map_err(failed);
             };
+
             let mut identity = None;
             for credential in credentials {
                 let noun = match credential {
@@ -48,6 +50,7 @@ impl Authenticator {
                 });
                 trace.step(format_args!("the {noun} was accepted"));
             }
+
             if identity.is_none() {
                 let view = self.inner.node.view();
                 if provider.object.spec.second_factor().is_none() {
@@ -55,12 +58,14 @@ impl Authenticator {
                 }
                 identity = Some(provider.look_up(username, &trace).await.map_err(failed)?.identity);
             }
+
             Ok(if provider.object.spec.second_factor().is_none() {
                 identity
             } else {
                 None
             })
         };
+
         let result = test.await;
         ProviderTest {
             steps: trace.into_steps(),

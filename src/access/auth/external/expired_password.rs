@@ -48,6 +48,7 @@ impl Authenticator {
                 "cannot be set here: change it at your organization's identity provider",
             ));
         };
+
         self.authorize_password_change(&principal, &context)
             .map_err(PasswordChangeError::Auth)?;
         if new.len() > MAX_PASSWORD_BYTES || !is_sendable_password(&new) {
@@ -55,10 +56,12 @@ impl Authenticator {
                 "must be one line of printable text, with at most {MAX_PASSWORD_BYTES} bytes"
             )));
         }
+
         self.count_self_service_change(&principal.account)
             .map_err(|_| refusal("cannot be set: there have been too many attempts in the last hour"))?;
         let provider = principal.provider().and_then(|name| self.provider(name));
         let provider = provider.ok_or(PasswordChangeError::Auth(AuthError::UnknownAccount))?;
+
         let event = Event::CredentialChanged {
             account: principal.account.clone(),
             provider: principal.provider().cloned(),
@@ -69,6 +72,7 @@ impl Authenticator {
             subject: String::new(),
             revision: None,
         };
+
         let journal = self.inner.node.journal.clone();
         let account = principal.account.clone();
         // Run in a separate task, so that the change is recorded even if the client disconnects.
@@ -79,6 +83,7 @@ impl Authenticator {
             }
             changed
         });
+
         match task.await {
             Ok(Ok(true)) => Ok(Principal {
                 second_factor: context.second_factor,

@@ -132,16 +132,19 @@ impl Authenticator {
         Box::pin(async move {
             let (chain, is_local) = self.route(username, client);
             let client_ip = client.peer.ip();
+
             if !is_local {
                 let attempt = client.attempt(username, LoginCredential::Password(password));
                 return self
                     .verify_external_password(chain, attempt, client, has_session())
                     .await;
             }
+
             // A refusal that the client can predict needs no padding.
             let is_padded =
                 !chain.is_empty() && !password.is_empty() && self.check_passwords_accepted(username, client_ip).is_ok();
             let refuse_at = Instant::now() + MIN_PASSWORD_REFUSAL + padding(&chain) + self.delay(username, client_ip);
+
             let verified = self.verify_session_password(username, password, &client.service, client_ip, has_session);
             let result = verified.await;
             if is_padded && result.is_err() {
@@ -163,6 +166,7 @@ impl Authenticator {
         Box::pin(async move {
             let (chain, is_local) = self.route(username, client);
             let refuse_at = Instant::now() + padding(&chain);
+
             let result = if is_local {
                 self.authenticate_key(username, key, &client.service, client.peer.ip())
             } else {
@@ -178,6 +182,7 @@ impl Authenticator {
                 self.verify_external_key(&chain, &attempt, credential, client, false)
                     .await
             };
+
             if result.is_err() && !chain.is_empty() {
                 sleep_until(refuse_at).await;
             }
@@ -226,16 +231,19 @@ impl Authenticator {
             LoginCredential::Password(password) if !password.is_empty() || attempt.allows_blank() => password.clone(),
             _ => return Err(AuthError::EmptyPassword),
         };
+
         let throttle = &self.throttle;
         let client_ip = client.peer.ip();
         let name = self.lockout_name(&chain, &attempt);
         self.check_passwords_accepted(&name, client_ip)?;
+
         let waiting = client.start_waiting();
         let refuse_at = Instant::now() + MIN_PASSWORD_REFUSAL + padding(&chain);
         let slot = throttle.reserve_external_slot(&chain, &name, client_ip).await;
         let slot = slot.ok_or(AuthError::Busy)?;
         self.check_passwords_accepted(&name, client_ip)?;
         let delay = self.delay(&name, client_ip);
+
         // Run in a separate task, so that the attempt is counted even if the client disconnects.
         let this = self.clone();
         let task = spawn(async move {
@@ -245,6 +253,7 @@ impl Authenticator {
             // The provider may have revealed the user's canonical name.
             let name = this.lockout_name(&chain, &attempt);
             let result = this.password_outcome(asked, &attempt);
+
             match &result {
                 // An attacker with only the password must not be able to reset the count of wrong codes.
                 Ok(PasswordOutcome::Authenticated(principal) | PasswordOutcome::MustChange { principal, .. }) => {
@@ -268,11 +277,13 @@ impl Authenticator {
             }
             result
         });
+
         let result = task.await.unwrap_or(Err(AuthError::VerificationFailed));
         if result.is_err() {
             sleep_until(refuse_at).await;
         }
         drop(waiting);
+
         let skips_delay = delay.is_zero() || (result.is_ok() && has_session);
         if !skips_delay {
             tokio::time::sleep(delay).await;
@@ -354,6 +365,7 @@ impl Authenticator {
             LoginCredential::Password(_) => AuthMethod::Password,
             LoginCredential::SshKey { .. } | LoginCredential::ClientCertificate(_) => AuthMethod::Key,
         };
+
         let check_lockout = || {
             let throttle = &self.throttle;
             let client_ip = attempt.peer.ip();
@@ -368,8 +380,10 @@ impl Authenticator {
                 None => Ok(()),
             }
         };
+
         check_lockout()?;
         let result = self.ask(chain, attempt, has_session, &Trace::default()).await;
+
         let canonical = match &result {
             Ok(identity) => Some(&identity.username),
             Err(AuthError::Provider(_, ProviderError::PasswordExpired(identity))) => Some(&identity.username),
@@ -383,6 +397,7 @@ impl Authenticator {
                 .lock()
                 .insert(spelling(attempt), canonical.clone());
         }
+
         // The name may be known only now, and attempts on other nodes may have failed in the meantime.
         check_lockout()?;
         result
@@ -398,6 +413,7 @@ impl Authenticator {
     ) -> Result<ExternalIdentity, AuthError> {
         let view = self.inner.node.view();
         check_name(&view, &attempt.username, false)?;
+
         match &attempt.credential {
             LoginCredential::Password(password) if password.is_empty() && !attempt.allows_blank() => {
                 return Err(AuthError::EmptyPassword);
@@ -407,6 +423,7 @@ impl Authenticator {
             }
             _ => {}
         }
+
         let mut refusal = AuthError::UnknownAccount;
         for (index, provider) in chain.iter().enumerate() {
             // To a directory, `bob@example.com` is `bob`. To an HTTP service, it may be another user.
@@ -414,6 +431,7 @@ impl Authenticator {
                 refusal = error;
                 continue;
             }
+
             let mut result = self.ask_one(provider, attempt, has_session, trace).await;
             // A directory that cannot verify this type of credential still keeps its users from later providers.
             if result == Err(ProviderError::Unsupported) && index + 1 < chain.len() {
@@ -426,6 +444,7 @@ impl Authenticator {
                     Err(ProviderError::denied(ReasonCode::MethodNotAllowed, reason, username))
                 });
             }
+
             match result {
                 Ok(identity) => return Ok(identity),
                 Err(ProviderError::UnknownUser) => {}
@@ -435,6 +454,7 @@ impl Authenticator {
                 Err(error) => return Err(AuthError::Provider(provider.object.name.clone(), error)),
             }
         }
+
         Err(refusal)
     }
 
@@ -467,12 +487,14 @@ impl Authenticator {
                 self.request_key(attempt, "certificate", &certificate.fingerprint_hex())
             }
         };
+
         let call = async {
             let identity = provider.authenticate(attempt, trace).await?;
             let keys = Vec::new();
             Ok(DirectoryEntry { identity, keys })
         };
         let mut result = self.reuse_or_call(provider, key, max_age, call).await;
+
         // A new connection of a running session is not a new login.
         if has_session
             && matches!(result, Err(ProviderError::Unavailable(_)))
@@ -481,6 +503,7 @@ impl Authenticator {
         {
             result = answer;
         }
+
         result.map(|entry| entry.identity)
     }
 

@@ -35,17 +35,20 @@ impl Authenticator {
     ) -> Result<ExternalIdentity, AuthError> {
         let provider = self.provider(&identity.provider);
         let provider = provider.ok_or(AuthError::ExternalUserRefused(NoAccount::ProviderDisabled))?;
+
         let spec = &provider.object.spec;
         // Start early, so that the check is complete when the interval ends.
         let interval = spec.recheck_interval.0 - spec.recheck_interval.0 / 10;
         if !provider.can_look_up() || self.is_within(identity.checked_at, interval) {
             return Ok(identity.clone());
         }
+
         let failed = |error| AuthError::Provider(identity.provider.clone(), error);
         let username = identity.username.as_str();
         let trace = Trace::default();
         let key = self.inner.password_cache.tag(username, "recheck", "");
         let look_up = provider.look_up(username, &trace);
+
         let entry = match self.reuse_or_call(&provider, key, interval, look_up).await {
             Err(ProviderError::Unsupported) => return Ok(identity.clone()),
             Err(ProviderError::Unavailable(reason)) => {
@@ -66,10 +69,12 @@ impl Authenticator {
             answer => answer,
         };
         let entry = entry.map_err(failed)?;
+
         if entry.identity.subject != identity.subject || entry.identity.username != identity.username {
             let reason = "the name now belongs to another user";
             return Err(failed(ProviderError::denied(ReasonCode::Revoked, reason, None)));
         }
+
         match credential.and_then(ssh_key) {
             Some((key, fingerprint)) => identity_with_key(entry, key, fingerprint).map_err(failed),
             None => Ok(entry.identity),

@@ -179,6 +179,7 @@ impl FailureCounters {
             }
             failures
         });
+
         let address = FailureKey::address(client_ip);
         let should_decrement = remaining.is_some() || credit_address;
         if let Some(count) = table.get(&address).copied()
@@ -197,6 +198,7 @@ impl FailureCounters {
                 ),
             }
         }
+
         remaining
     }
 }

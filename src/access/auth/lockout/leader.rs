@@ -100,6 +100,7 @@ async fn create_bans(node: &NodeHandle, new_bans: &[(Name, Ban)]) -> Result<u64,
         transaction.expected.push((key, expected));
         transaction.puts.push((name.clone(), Spec::Ban(ban.clone())));
     }
+
     let committed = node.propose(transaction).submit(limits::FAILURE_COUNT_TIMEOUT).await?;
     match committed.outcome {
         // If a precondition fails, a concurrent report has already created the ban.
@@ -127,9 +128,11 @@ pub async fn remove_expired(node: NodeHandle, mut stop: StopSignal) {
         if !node.is_leader() {
             continue;
         }
+
         // Use the lower bound of the time, because a ban removed early by a fast clock cannot be restored.
         let view = node.view();
         let cutoff = node.clock.now_lower_bound();
+
         let mut transaction = Transaction::default();
         let expired = view
             .bans
@@ -140,9 +143,11 @@ pub async fn remove_expired(node: NodeHandle, mut stop: StopSignal) {
             transaction.expected.push((ban_key(&ban.name), revision));
             transaction.deletes.push(ban_key(&ban.name));
         }
+
         if transaction.deletes.is_empty() {
             continue;
         }
+
         // If one of the bans was changed concurrently, the transaction is rejected and the next round sees the new
         // version.
         match node.propose(transaction).submit(limits::BAN_GC_TIMEOUT).await {

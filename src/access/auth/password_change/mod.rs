@@ -136,6 +136,7 @@ impl Authenticator {
             if self.is_external(username, &context) {
                 return self.change_expired_password(username, old, new, context).await;
             }
+
             let client_ip = context.peer.ip();
             // A new hash of the old password would conflict with the change.
             let _no_rehash = self.reserve_rehash(username);
@@ -153,6 +154,7 @@ impl Authenticator {
             if Some(&principal.credential) != current_credential(&account).as_ref() {
                 return Err(unavailable("the password was changed concurrently"));
             }
+
             let policy = &inherit::password_rules(&view, &account.spec);
             let must_change = account
                 .spec
@@ -162,7 +164,9 @@ impl Authenticator {
                 let violation = "cannot be set: only an administrator can change this account's password";
                 return Err(PasswordChangeError::Policy(vec![violation.to_owned()]));
             }
+
             self.check_new_password(&account, policy, &new, client_ip).await?;
+
             // A password change adds an entry to the catalog history, so it shares the rate limit for key and token
             // changes.
             self.count_self_service_change(&account.name).map_err(|_| {
@@ -171,6 +175,7 @@ impl Authenticator {
                 );
                 PasswordChangeError::Policy(vec![violation])
             })?;
+
             // Password checks are slow, so the earlier credential may have been revoked in the meantime.
             self.authorize_password_change(&principal, &context)
                 .map_err(PasswordChangeError::Auth)?;
@@ -194,6 +199,7 @@ impl Authenticator {
                 invitation: None,
                 ..account.spec.clone()
             };
+
             let change = CredentialChange {
                 account: account.name.clone(),
                 spec,
@@ -205,6 +211,7 @@ impl Authenticator {
             };
             let written = writer.write(change).await;
             written.map_err(|error| PasswordChangeError::Unavailable(error.to_string()))?;
+
             Ok(Principal {
                 credential,
                 second_factor: context.second_factor,
@@ -227,6 +234,7 @@ impl Authenticator {
         if new.contains(['\0', '\n', '\r']) {
             violations.push("must not contain a line break or a NUL character".to_owned());
         }
+
         if violations.is_empty() {
             for hash in password_policy::recent_hashes(policy, &account.spec) {
                 let bytes = Zeroizing::new(new.as_bytes().to_vec());
@@ -248,6 +256,7 @@ impl Authenticator {
                 }
             }
         }
+
         if violations.is_empty() {
             Ok(())
         } else {

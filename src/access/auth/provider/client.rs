@@ -188,20 +188,24 @@ impl ProviderClient {
         let Ok(Ok(_permit)) = timeout(limit.0, self.permits.acquire()).await else {
             return Err(self.not_sent("too many calls are waiting for the provider"));
         };
+
         // The provider's own timeout comes first, because its error says which step was slow.
         let push_timeout = self.object.spec.radius().is_some().then_some(PUSH_TIMEOUT);
         let deadline = limit.0 + push_timeout.unwrap_or_default() + PROVIDER_TIMEOUT_GRACE;
         let started = Instant::now();
+
         // A call that tests the provider would make all others fail for as long as its user takes.
         if push_timeout.is_none() && !self.may_send(started, deadline) {
             return Err(self.not_sent("the provider did not respond to the latest calls"));
         }
+
         let attempt = async {
             let build = || (self.factory)(self.object.clone());
             call(self.provider.get_or_try_init(build).await?.clone()).await
         };
         let late = |_| Err(ProviderError::unavailable(format_args!("no response within {limit}")));
         let result = timeout(deadline, attempt).await.unwrap_or_else(late);
+
         self.record(result.as_ref().err(), started.elapsed());
         result
     }

@@ -65,8 +65,10 @@ impl ProviderMonitor {
             Some(ProviderError::Challenge(_)) => ("challenge", None),
             Some(ProviderError::Unavailable(reason)) => ("unavailable", Some(reason)),
         };
+
         self.calls.with([name.as_str(), result]).add(1);
         self.durations.observe([name.as_str()], duration);
+
         let mut all = self.health.lock();
         let health = all.entry(name.clone()).or_default();
         health.error = outage.cloned();

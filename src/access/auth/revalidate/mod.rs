@@ -38,6 +38,7 @@ pub fn revalidate_with_bans(
 ) -> Result<(), CloseReason> {
     let client_ip = session.peer.ip().to_canonical();
     let revoked = CloseReason::Revoked;
+
     let account = session
         .effective_account(view)
         .map_err(|error| revoked(error.to_string()))?;
@@ -49,6 +50,7 @@ pub fn revalidate_with_bans(
         now,
         provider: session.provider(),
     };
+
     let credential = &session.principal.credential;
     check_account(view, &account.spec, client_ip, now)
         .and_then(|()| context.check_credential(&account.name, &account.spec, credential))
@@ -60,6 +62,7 @@ pub fn revalidate_with_bans(
     if let Some(ban) = bans.session_ban(session, now) {
         return Err(revoked(ban.to_string()));
     }
+
     let Some(service) = view.services.get(&session.service) else {
         return Err(CloseReason::ServiceDisabled);
     };
@@ -73,6 +76,7 @@ pub fn revalidate_with_bans(
             "the service is no longer published on gateway `{gateway}`"
         )));
     }
+
     if let Some(name) = &session.gateway
         && let Some(gateway) = view.gateways.get(name)
         && !gateway.spec.client_networks.may_report(client_ip.into())
@@ -81,9 +85,11 @@ pub fn revalidate_with_bans(
             "{client_ip} is not in the client networks of gateway `{name}`"
         )));
     }
+
     if !service.spec.is_enabled_on(node) {
         return Err(CloseReason::ServiceDisabled);
     }
+
     session.set_uses_slot(account.spec.max_sessions.is_some() && !session.is_visitor());
     session.mark_validated();
     Ok(())
@@ -105,6 +111,7 @@ pub(super) fn check_account(
     if account.expires_at.is_some_and(|expires_at| expires_at <= now) {
         return Err(AuthError::AccountExpired);
     }
+
     let client_ip = client_ip.to_canonical();
     inherit::rule_sets(view, account).try_for_each(|rules| {
         let is_allowed = rules.allowed_networks.allows_address(client_ip);
@@ -210,6 +217,7 @@ impl<'a> AuthContext<'a> {
         let view = self.view;
         let client_ip = self.from;
         let now = self.now;
+
         if self.provider.is_some_and(|provider| !service.uses_provider(provider)) {
             return Err(AuthError::ProviderNotUsed);
         }
@@ -217,20 +225,24 @@ impl<'a> AuthContext<'a> {
             return Err(AuthError::ServiceNetwork(client_ip));
         }
         hours::check(&service.restrictions.hours, now).map_err(AuthError::ServiceHours)?;
+
         if view
             .tenant(account.spec.tenant.as_ref())
             .is_some_and(|tenant| !tenant.uses_service(self.service))
         {
             return Err(AuthError::ServiceNotInTenant);
         }
+
         if service.accounts.is_any() {
             return Ok(());
         }
+
         let groups = inherit::groups(view, &account.spec).unwrap_or_default();
         let groups = Vec::from_iter(groups.iter().map(|group| group.name.clone()));
         if service.admits(self.provider.is_none().then_some(&account.name), &groups) {
             return Ok(());
         }
+
         Err(AuthError::ServiceNotAllowed)
     }
 
@@ -260,11 +272,13 @@ impl<'a> AuthContext<'a> {
                 if !is_external && found.peek().is_none() {
                     return Err(AuthError::UnknownKey(fingerprint.clone()));
                 }
+
                 if !is_external
                     && found.all(|authorized| authorized.expires_at.is_some_and(|expires_at| expires_at <= self.now))
                 {
                     return Err(AuthError::KeyExpired(fingerprint.clone()));
                 }
+
                 if key.starts_with(argosy_model::ssh_algorithms::DSA) && !self.accepts_dsa() {
                     return Err(AuthError::DsaNotAllowed);
                 }

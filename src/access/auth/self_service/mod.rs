@@ -138,22 +138,27 @@ impl Authenticator {
         if username.is_some_and(|username| username != name.as_str()) {
             return Err(AuthError::TokenOfOtherAccount);
         }
+
         self.check_key_lockout(name.as_str(), client_ip)?;
         self.check_staleness()?;
+
         let view = self.inner.node.view();
         let context = self.auth_context(&view, service, client_ip);
         let account = view.account(name.as_str());
         let account = account.ok_or(AuthError::UnknownAccount)?;
+
         let secret_hash = sha256(presented.as_bytes());
         let tokens = &account.spec.tokens;
         let token = tokens.iter().find(|token| token.secret_hash == secret_hash);
         let token = token.ok_or(AuthError::UnknownToken)?;
+
         let credential = Credential::Token {
             secret_hash,
             name: token.name.clone(),
         };
         context.check_credential(&name, &account.spec, &credential)?;
         context.check_login_allowed(&account)?;
+
         Ok(Principal::local(name, credential))
     }
 
@@ -169,6 +174,7 @@ impl Authenticator {
     ) -> Result<Zeroizing<String>, SelfServiceError> {
         let now = self.inner.node.clock.now();
         check_expiry_in_future(new.expires_at, now)?;
+
         let secret = new_secret(session.account())
             .map_err(|error| SelfServiceError::Unavailable(Message::new(error.to_string())))?;
         let description = ChangeDescription {
@@ -176,6 +182,7 @@ impl Authenticator {
             action: "token-created",
             subject: new.name.to_string(),
         };
+
         let token = AccountToken {
             name: new.name,
             secret_hash: sha256(secret.as_bytes()),
@@ -184,6 +191,7 @@ impl Authenticator {
             totp: session.principal.second_factor,
             expires_at: new.expires_at,
         };
+
         let add = |account: &mut Account| {
             if account.tokens.iter().any(|existing| existing.name == token.name) {
                 let message = Message::hinted(
@@ -192,6 +200,7 @@ impl Authenticator {
                 );
                 return Err(SelfServiceError::Invalid(message));
             }
+
             // Remove expired tokens so that they do not count toward the limit.
             account
                 .tokens
@@ -203,9 +212,11 @@ impl Authenticator {
                 );
                 return Err(SelfServiceError::Invalid(message));
             }
+
             account.tokens.push(token.clone());
             Ok(())
         };
+
         self.update_own_account(session, node, description, add).await?;
         Ok(secret)
     }
@@ -304,24 +315,29 @@ impl Authenticator {
             );
             return Err(SelfServiceError::Forbidden(message));
         }
+
         if session.provider().is_some() {
             let message = "Your credentials are managed by your organization and cannot be changed here";
             return Err(SelfServiceError::Forbidden(message.into()));
         }
+
         if session.principal.credential.temporary().is_some() {
             let message = "A temporary credential cannot be used to change the account";
             return Err(SelfServiceError::Forbidden(message.into()));
         }
+
         let writer = &self.inner.account_writer;
         for _ in 0..MAX_SELF_SERVICE_ATTEMPTS {
             let view = self.inner.node.view();
             let session_expired =
                 |_| SelfServiceError::Forbidden(Message::hinted("Your session has expired", "sign in again"));
             self.validate_new_session(session, node).map_err(session_expired)?;
+
             let account: Option<Arc<Object<Account>>> = view.accounts.get(session.account());
             let account =
                 account.ok_or_else(|| SelfServiceError::Unavailable(Message::new("The account no longer exists")))?;
             check_not_locked(&account.spec, description.credential)?;
+
             let mut spec = account.spec.clone();
             edit(&mut spec)?;
             let size = |account: &Account| encoded_len(&(&account.keys, &account.tokens));
@@ -332,6 +348,7 @@ impl Authenticator {
                 );
                 return Err(SelfServiceError::Invalid(message));
             }
+
             self.count_self_service_change(&account.name)?;
             let change = CredentialChange {
                 account: account.name.clone(),
@@ -342,6 +359,7 @@ impl Authenticator {
                 action: description.action,
                 subject: description.subject.clone(),
             };
+
             match writer.write(change).await {
                 Ok(()) => return Ok(()),
                 // The account was modified concurrently, so retry.
@@ -359,6 +377,7 @@ impl Authenticator {
                 }
             }
         }
+
         Err(SelfServiceError::Unavailable(Message::hinted(
             "The account is being modified by another request",
             "try again",

@@ -188,10 +188,12 @@ impl Authenticator {
     ) -> Result<(Share, Zeroizing<String>), SelfServiceError> {
         let view = self.inner.node.view();
         let now = self.inner.node.clock.now();
+
         let account = link_owner(&view, session)?;
         let session_expired =
             |_| SelfServiceError::Forbidden(Message::hinted("Your session has expired", "sign in again"));
         self.validate_new_session(session, node).map_err(session_expired)?;
+
         let policy = policy(&view, session, &account.spec);
         if !policy.allows(&new.target) {
             let message = Message::hinted(
@@ -200,19 +202,23 @@ impl Authenticator {
             );
             return Err(SelfServiceError::Forbidden(message));
         }
+
         let max = policy.max_lifetime;
         let lifetime = new.lifetime.unwrap_or(DEFAULT_SHARE_LIFETIME.min(max));
         if lifetime.0.is_zero() || lifetime > max {
             let message = format!("The lifetime must be more than 0s and at most {max}");
             return Err(SelfServiceError::Invalid(Message::new(message)));
         }
+
         let location = locate(&view, &account, &new.path);
         let location = location.ok_or_else(|| SelfServiceError::Invalid("This path cannot be shared".into()))?;
+
         if new.message.chars().count() > MAX_MESSAGE_CHARS {
             return Err(SelfServiceError::Invalid(Message::new(format!(
                 "The message can have at most {MAX_MESSAGE_CHARS} characters"
             ))));
         }
+
         self.admit_recipients(&session.principal.id(), &new)?;
         if !self.inner.shares.created.try_count(&session.principal.id(), now) {
             let message = Message::hinted(
@@ -221,10 +227,12 @@ impl Authenticator {
             );
             return Err(SelfServiceError::RateLimited(message));
         }
+
         let random = argosy_util::crypto::random::<24>()
             .map_err(|error| SelfServiceError::Unavailable(Message::new(error.to_string())))?;
         let token = Zeroizing::new(URL_SAFE_NO_PAD.encode(random));
         let token_hash = sha256(token.as_bytes());
+
         let share = Share {
             id: Share::id_of(&token_hash).ok_or_else(not_found)?,
             token_hash,
@@ -244,11 +252,13 @@ impl Authenticator {
             max_uses: new.max_uses,
             uses: 0,
         };
+
         if encoded_len(&share) > MAX_SHARE_BYTES {
             return Err(SelfServiceError::Invalid(
                 "The path, the message and the recipients are too long for one link".into(),
             ));
         }
+
         let event = Event::ShareCreated {
             share: share.id.clone(),
             provider: share.owner().provider,
@@ -260,6 +270,7 @@ impl Authenticator {
             max_uses: share.max_uses,
             has_password: share.password.is_some(),
         };
+
         let mut transaction = only(ShareOp::Create(Box::new(share.clone())));
         let unchanged = Precondition::Revision(account.revision);
         transaction.expected = vec![(session.account_id().object_key(), unchanged)];
@@ -352,11 +363,13 @@ impl Authenticator {
         if password.is_empty() {
             return Err(AuthError::EmptyPassword);
         }
+
         let name = format!("{LOCKOUT_PREFIX}{}", share.id);
         self.check_passwords_accepted(&name, client_ip)?;
         let slot = self.throttle.reserve_slot(&name, client_ip).await;
         let slot = slot.ok_or(AuthError::Busy)?;
         self.check_passwords_accepted(&name, client_ip)?;
+
         let inner = self.inner.clone();
         let throttle = self.throttle.clone();
         let delay = self.delay(&name, client_ip);
@@ -366,6 +379,7 @@ impl Authenticator {
             let fits = password.len() <= MAX_PASSWORD_BYTES;
             let bytes = Zeroizing::new(if fits { password.as_bytes().to_vec() } else { Vec::new() });
             let verified = inner.pool.verify(throttle.ingress, client_ip, bytes, hash).await;
+
             let error = match (throttle.lockout(&name, client_ip, AuthMethod::Password), verified) {
                 (Some(Lockout::Immediate(error) | Lockout::AfterVerification(error)), _) => error,
                 (None, VerifyResult::Busy) => return Err(AuthError::Busy),
@@ -375,6 +389,7 @@ impl Authenticator {
             throttle.record_failure(&name, client_ip).await;
             Err(error)
         });
+
         let result = task.await.unwrap_or(Err(AuthError::VerificationFailed));
         tokio::time::sleep(delay).await;
         result

@@ -71,6 +71,7 @@ impl Authenticator {
         let view = self.inner.node.view();
         let now = self.inner.node.clock.now();
         let recipients = &new.recipients;
+
         let problem = match recipients
             .iter()
             .find(|address| !is_email(address) || !address.is_ascii() || address.len() > 254)
@@ -99,6 +100,7 @@ impl Authenticator {
                 )));
             }
         };
+
         Err(SelfServiceError::Invalid(Message::new(problem)))
     }
 
@@ -108,6 +110,7 @@ impl Authenticator {
         let Ok(owner) = effective_account(&view, &share.account, share.external.as_ref()) else {
             return recipients.to_vec();
         };
+
         let action = match share.target {
             ShareTarget::Download(_) => "has shared a file with you",
             ShareTarget::Folder => "has shared a folder with you",
@@ -124,6 +127,7 @@ impl Authenticator {
             quote(&share.message),
             format_time(share.expires_at)
         );
+
         let send = |to: &String| {
             self.send_mail(AccountMail {
                 tenant: owner.spec.tenant.as_deref().cloned(),
@@ -132,6 +136,7 @@ impl Authenticator {
                 body: body.clone(),
             })
         };
+
         let mut failed = Vec::new();
         for (result, to) in join_all(Vec::from_iter(recipients.iter().map(send)))
             .await
@@ -141,6 +146,7 @@ impl Authenticator {
             failed.extend(result.is_err().then(|| to.clone()));
             self.record_mail(share, to.clone(), "link", result);
         }
+
         failed
     }
 
@@ -167,6 +173,7 @@ impl Authenticator {
         let limits = &self.inner.shares.mail;
         let now = self.inner.node.clock.now();
         let lifetime = CODE_MINUTES * 60_000;
+
         let key = hmac::Key::new(hmac::HMAC_SHA256, &self.inner.node.derive(b"share code 1")?[..]);
         let mac = hmac::sign(
             &key,
@@ -174,6 +181,7 @@ impl Authenticator {
         );
         let code = format!("{:08}", u64::from_le_bytes(*mac.as_ref().first_chunk()?) % 100_000_000);
         let expires_at = UnixMillis(now.0.saturating_add(lifetime));
+
         let Some(email) = share
             .restricted_to
             .iter()
@@ -186,6 +194,7 @@ impl Authenticator {
                 expires_at,
             });
         };
+
         if !limits.mails_by_code.try_count(&code, now) || !limits.codes_by_account.try_count(&share.owner(), now) {
             return Some(Challenge {
                 email,
@@ -193,10 +202,12 @@ impl Authenticator {
                 expires_at,
             });
         }
+
         let body = format!(
             "Your code for the link from {} is:\n\n{code}\n\nIt works for {CODE_MINUTES} minutes. If you did not ask for it, ignore this message.\n",
             share.account
         );
+
         let this = self.clone();
         let share = share.clone();
         let tenant = self.inner.node.view().tenant_of(&share.owner().object_key());
@@ -219,6 +230,7 @@ impl Authenticator {
             };
             this.record_mail(&share, to, "code", result);
         });
+
         Some(Challenge {
             email,
             code,

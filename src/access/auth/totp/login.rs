@@ -65,10 +65,12 @@ impl TotpUser {
         if provider.is_none() || self.enrollment(view).is_some() {
             return Ok(());
         }
+
         let owner = self.owner.to_string();
         let own = self.owner.name.as_str();
         let realm = owner.strip_suffix(own).unwrap_or_default();
         let folded = fold_case(own.as_bytes());
+
         let by_name = view
             .totps
             .values()
@@ -98,9 +100,11 @@ impl AuthContext<'_> {
         let Some(rules) = rules.filter(|rules| !rules.is_empty()) else {
             return Policy::Voluntary;
         };
+
         let Ok(groups) = inherit::groups(self.view, account) else {
             return Policy::Required;
         };
+
         let covers_user = |rule: &&MfaRule| {
             let mut listed = rule.groups.iter();
             rule.groups.is_empty() || listed.any(|listed| groups.iter().any(|group| *listed == group.name))
@@ -109,6 +113,7 @@ impl AuthContext<'_> {
         if own.peek().is_none() {
             return Policy::Voluntary;
         }
+
         // A user who has only the password could enroll an app, so no rule for apps overrides one with a provider.
         let providers = own.filter(|rule| self.is_covered(rule)).map(|rule| &rule.provider);
         match providers.min_by_key(|provider| provider.is_none()) {
@@ -138,6 +143,7 @@ impl AuthContext<'_> {
             Policy::Provider(provider) => Some(TotpId::of_provider(provider, &principal.account)),
             _ => own,
         };
+
         match principal.second_factor {
             Some(proved) if Some(proved) == enrolled => return Ok(()),
             // The rules have changed, or the client has moved to another network.
@@ -145,6 +151,7 @@ impl AuthContext<'_> {
             Some(_) => return Err(TotpError::Replaced),
             None => {}
         }
+
         let credential = &principal.credential;
         // The holder of a temporary password is not the account's user, and has no codes.
         let is_interactive =
@@ -154,6 +161,7 @@ impl AuthContext<'_> {
             Policy::Exempt => false,
             Policy::Voluntary => enrolled.is_some() && is_interactive,
         };
+
         let mut tokens = account.tokens.iter();
         match tokens.find(|token| Some(&token.secret_hash) == credential.token_hash()) {
             _ if !is_needed
@@ -230,6 +238,7 @@ impl Authenticator {
     fn appends_code(&self, username: &str, service: &Name, peer: SocketAddr) -> bool {
         let view = self.inner.node.view();
         let context = self.auth_context(&view, service, peer.ip());
+
         if let Some(account) = view.account(username) {
             return match context.policy(&account.spec) {
                 Policy::Provider(provider) => context.takes_code(&provider),
@@ -237,10 +246,12 @@ impl Authenticator {
                 Policy::Required | Policy::Voluntary => is_enrolled(&view, None, username),
             };
         }
+
         // An external user's groups and canonical name are not known before the provider has seen the password.
         if let Policy::Provider(provider) = context.policy(&Account::default()) {
             return context.takes_code(&provider);
         }
+
         let lower = username.to_lowercase();
         let spelling = (service.clone(), lower.clone());
         let known = self.inner.canonical_names.lock().get(&spelling).cloned();
@@ -251,6 +262,7 @@ impl Authenticator {
             Some(lower.as_str()),
             short,
         ];
+
         let providers = view.services.get(service).map(|service| service.spec.providers(&view));
         providers.into_iter().flatten().any(|provider| {
             let mut names = names.into_iter().flatten();
@@ -299,14 +311,17 @@ impl Authenticator {
         if code.is_empty() {
             return Err(TotpError::CodeRequired.into());
         }
+
         let name = lockout_name(&principal);
         let client_ip = peer.ip();
         let slot = self.throttle.reserve_slot(&name, client_ip).await;
         let slot = slot.ok_or(AuthError::Busy)?;
+
         let lockout = self.throttle.lockout(&name, client_ip, AuthMethod::Password);
         if let Some(Lockout::Immediate(error) | Lockout::AfterVerification(error)) = lockout {
             return Err(error);
         }
+
         // Run in a separate task, so that the attempt is counted even if the client disconnects.
         let this = self.clone();
         let user = TotpUser::of(&principal);
@@ -322,6 +337,7 @@ impl Authenticator {
             }
             result
         });
+
         let id = task.await.map_err(|_| AuthError::VerificationFailed)??;
         principal.second_factor = Some(id);
         Ok(principal)

@@ -180,10 +180,12 @@ impl SecondFactors {
         let name = &totp.name;
         let id = totp.spec.id;
         let usage = self.node.view().operational.totp.get(name).cloned().unwrap_or_default();
+
         if let Some(hash) = codes::recovery_hash(code) {
             if !usage.recovery_codes.contains(&hash) {
                 return Err(TotpError::WrongCode);
             }
+
             let transaction = usage_change(name, id, [TotpOp::UseRecoveryCode(hash)]);
             commit(&self.node, name, peer, transaction, TOTP_CHANGE_TIMEOUT).await?;
             self.node.journal.record(Event::RecoveryCodeUsed {
@@ -194,15 +196,18 @@ impl SecondFactors {
             });
             return Ok("recovered");
         }
+
         let context = Secret::context(Kind::Totp, name);
         let plaintext = self.node.unseal(&context, &totp.spec.secret.sealed).await?;
         let secret = TotpSecret::parse(&String::from_utf8_lossy(&plaintext));
         let secret = secret.map_err(|error| TotpError::Unavailable(format!("the stored secret {error}")))?;
+
         let step = secret.step_of(totp.spec.algorithm, code, self.node.clock.now());
         let step = step.ok_or(TotpError::WrongCode)?;
         if step <= usage.last_step || !self.use_step_locally(name, id, step) {
             return Err(TotpError::CodeUsed);
         }
+
         let transaction = usage_change(name, id, [TotpOp::UseStep(step)]);
         match commit(&self.node, name, peer, transaction, TOTP_USE_TIMEOUT).await {
             Ok(()) => Ok("accepted"),
@@ -246,8 +251,10 @@ impl SecondFactors {
         if user.enrollment(&view).map(|totp| totp.spec.id) != current {
             return Err(TotpError::AlreadyEnrolled);
         }
+
         let step = secret.step_of(TotpAlgorithm::Sha1, code.trim(), self.node.clock.now());
         let step = step.ok_or(TotpError::WrongCode)?;
+
         let context = Secret::context(Kind::Totp, &name);
         let spec = Totp {
             secret: Secret::new(self.node.seal(&context, secret.to_base32().as_bytes())?),
@@ -255,6 +262,7 @@ impl SecondFactors {
             subject: user.subject.clone(),
             id: secret.id(),
         };
+
         let codes = RecoveryCodes::generate()?;
         let operations = [TotpOp::UseStep(step), TotpOp::SetRecoveryCodes(codes.hashes())];
         let mut transaction = usage_change(&name, spec.id, operations);
@@ -264,6 +272,7 @@ impl SecondFactors {
             revision.map_or(Precondition::Absent, Precondition::Revision),
         )];
         transaction.puts = vec![(name.clone(), spec.into())];
+
         self.change(user, name, peer, transaction, "enrolled").await?;
         Ok(codes)
     }

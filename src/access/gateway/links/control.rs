@@ -90,6 +90,7 @@ async fn serve(
         wire::receive(&mut tunnel.0, MAX_GATEWAY_MESSAGE_BYTES),
     )
     .await??;
+
     if link.gateway.spec.key().is_none() {
         let key = tls::peer_key(&tunnel).ok_or(LinkError::OtherIdentity)?;
         // The commit closes this link, which must not cancel the event.
@@ -97,6 +98,7 @@ async fn serve(
             .await
             .map_err(io::Error::other)?;
     }
+
     let (sender, mut outgoing) = mpsc::channel(MAX_QUEUED_MESSAGES);
     let control = Arc::new(Control {
         sender,
@@ -105,6 +107,7 @@ async fn serve(
         last_reservation: AtomicU64::new(0),
     });
     *link.control.lock() = Some(control.clone());
+
     let (mut reader, mut writer) = tokio::io::split(&mut tunnel.0);
     let write = async {
         while let Some(message) = outgoing.recv().await {
@@ -112,6 +115,7 @@ async fn serve(
         }
         Ok(())
     };
+
     let read = async {
         loop {
             match timeout(CONTROL_TIMEOUT, wire::receive(&mut reader, MAX_GATEWAY_MESSAGE_BYTES)).await?? {
@@ -131,6 +135,7 @@ async fn serve(
             }
         }
     };
+
     tokio::select! {
         result = write => result,
         result = read => result,
@@ -217,6 +222,7 @@ impl Control {
         let node = &link.node;
         let mut sent = None;
         let mut revisions = node.revisions();
+
         loop {
             revisions.mark_unchanged();
             let view = node.view();
@@ -230,6 +236,7 @@ impl Control {
                 if sent.as_ref() != Some(&config) {
                     self.send(FromNode::Config(sent.insert(config).clone())).await;
                 }
+
                 let heartbeat = Heartbeat {
                     revision: view.revision,
                     ready: is_ready(),
@@ -237,6 +244,7 @@ impl Control {
                 };
                 self.send(FromNode::Heartbeat(heartbeat)).await;
             }
+
             sleep(MIN_HEARTBEAT_INTERVAL).await;
             let _ = timeout(HEARTBEAT_INTERVAL - MIN_HEARTBEAT_INTERVAL, revisions.changed()).await;
         }
@@ -251,6 +259,7 @@ impl Control {
         if !is_possible_client(peer.ip(), self.is_local) || !networks.may_report(peer.ip().into()) {
             return None;
         }
+
         let permit = link.opening.clone().try_acquire_owned().ok()?;
         let deliver: Box<dyn FnOnce(Box<Relayed>) + Send> = match &offer.to {
             Destination::Service(service) => {
@@ -275,6 +284,7 @@ impl Control {
                 Box::new(move |relayed| drop(place.send((Socket::Relayed(relayed), peer.ip()))))
             }
         };
+
         let this = self.clone();
         let link = link.clone();
         let gateway = links.gateway(name);
@@ -288,6 +298,7 @@ impl Control {
             }
             drop(permit);
         });
+
         Some(())
     }
 
@@ -303,12 +314,14 @@ impl Control {
             connections: sender,
         };
         self.reservations.lock().insert(id, reservation);
+
         let release = Release(self.clone(), id);
         self.sender
             .send(FromNode::Listen(id, request))
             .await
             .map_err(|_| io::ErrorKind::NotConnected)?;
         let address = replied.await.map_err(|_| io::ErrorKind::NotConnected)?;
+
         Ok(PassivePort {
             port: address
                 .map_err(|reason| io::Error::other(excerpt(&reason, MAX_TEXT_CHARS)))?

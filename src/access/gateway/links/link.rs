@@ -134,6 +134,7 @@ impl Link {
         if self.node.view().operational.may_be_copy() {
             return Err(LinkError::Restored);
         }
+
         let keys = self.keys()?;
         let config = self.tls.get_or_try_init(async || {
             let context = Secret::context(Kind::Gateway, &self.gateway.name);
@@ -143,6 +144,7 @@ impl Link {
                 .ok_or(LinkError::Key)
         });
         let config = config.await?.clone();
+
         let (host, port) = self.gateway.spec.endpoint().unwrap_or_default();
         let target = Target {
             host: host.to_owned(),
@@ -151,6 +153,7 @@ impl Link {
         };
         let socket = dial::connect_to(&target, HANDSHAKE_TIMEOUT, &drop).await?;
         let mut tunnel = timeout(HANDSHAKE_TIMEOUT, tls::connect(config, socket)).await??;
+
         self.register(&tunnel)?;
         timeout(HANDSHAKE_TIMEOUT, wire::send(&mut tunnel.0, request)).await??;
         Ok(tunnel)
@@ -175,11 +178,13 @@ impl Link {
         if !is_valid_proof(&self.keys()?.token_key, &key, &proof) {
             return Err(LinkError::OtherIdentity);
         }
+
         let view = self.node.view();
         let name = self.gateway.name.clone();
         let Some(current) = view.gateways.get(&name).filter(|current| self.serves(&current.spec)) else {
             return Ok(());
         };
+
         let mut spec = current.spec.clone();
         spec.keys.iter_mut().for_each(|keys| keys.gateway_key = Some(key));
         let object = ObjectKey {
@@ -192,6 +197,7 @@ impl Link {
             ..Transaction::default()
         };
         self.node.propose(transaction).commit(ENROLLMENT_TIMEOUT).await?;
+
         self.node.journal.record(Event::GatewayEnrolled {
             gateway: name,
             public_key: hex::encode(key),

@@ -38,6 +38,7 @@ impl GatewayMetrics {
             "On a gateway: bytes relayed, by direction (inbound or outbound).",
             ["direction"],
         );
+
         Self {
             accepted: registry.counter_vec(
                 "argosy_gateway_accepted_total",
@@ -145,6 +146,7 @@ impl Server {
                 "Try /health/live, /health/ready or /metrics.\n".to_owned(),
             ),
         };
+
         let mut response = Response::new(body);
         *response.status_mut() = status;
         response

@@ -142,6 +142,7 @@ impl Server {
             total: MAX_HANDSHAKES,
             per_address: MAX_HANDSHAKES_PER_ADDRESS,
         };
+
         loop {
             let (socket, from) = self.accept(&listener).await;
             let is_known = self.node_addresses.lock().contains(&from.ip());
@@ -149,6 +150,7 @@ impl Server {
             let Ok(slot) = handshakes.take(from.ip(), limits) else {
                 continue;
             };
+
             let this = self.clone();
             tokio::spawn(async move {
                 // Boxed, so that a tunnel does not keep the memory of its handshake.
@@ -157,6 +159,7 @@ impl Server {
                     () = slot.evicted() => return,
                 };
                 drop(slot);
+
                 match request.unwrap_or_else(|elapsed| Err(elapsed.into())) {
                     Ok(Some((tunnel, Request::Control(node)))) => this.serve_node(node, tunnel).boxed().await,
                     Ok(Some((tunnel, Request::Accept(id)))) => this.nodes.accept(id, tunnel),
@@ -215,6 +218,7 @@ impl Server {
         let (sender, mut outgoing) = mpsc::channel(MAX_QUEUED_MESSAGES);
         let link = self.nodes.add(node.clone(), sender.clone());
         tracing::info!(node, "node connected");
+
         let (mut reader, mut writer) = tokio::io::split(&mut tunnel.0);
         let write = async {
             let proof = self.proof.clone();
@@ -224,6 +228,7 @@ impl Server {
             }
             Ok(())
         };
+
         let read = async {
             loop {
                 let message = timeout(CONTROL_TIMEOUT, wire::receive(&mut reader, MAX_NODE_MESSAGE_BYTES)).await??;
@@ -232,6 +237,7 @@ impl Server {
                 }
             }
         };
+
         let result: io::Result<()> = tokio::select! { result = write => result, result = read => result };
         // A node also disconnects after the enrollment, and when the gateway's resource changes.
         tracing::info!(
@@ -239,6 +245,7 @@ impl Server {
             reason = result.err().map(|error| error.kind().to_string()),
             "node disconnected"
         );
+
         self.nodes.remove(link);
         self.passive_ports.release_all(link);
         self.update_ports().await;

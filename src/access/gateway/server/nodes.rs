@@ -177,11 +177,13 @@ impl Nodes {
             id
         };
         let _withdrawal = Withdrawal(self, id);
+
         let to = match candidates {
             Candidates::Any(service) => Destination::Service(service.clone()),
             Candidates::Reserved(_, reservation) => Destination::Passive(reservation),
         };
         let offer = Offer { id, to, client, local };
+
         let search = async {
             let mut asked = BTreeSet::new();
             let mut declined = BTreeSet::new();
@@ -197,6 +199,7 @@ impl Nodes {
                         SEARCH_INTERVAL
                     }
                 };
+
                 match timeout(wait, answers.recv()).await {
                     Ok(Some(Answer::Accepted(tunnel))) => return Some(tunnel),
                     Ok(Some(Answer::Declined(_))) if matches!(candidates, Candidates::Reserved(..)) => return None,
@@ -206,6 +209,7 @@ impl Nodes {
                 }
             }
         };
+
         timeout(OFFER_TIMEOUT, search).await.ok()?
     }
 

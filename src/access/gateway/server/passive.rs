@@ -90,8 +90,10 @@ impl Server {
         let clients = request.clients;
         let range = request.ports.0..=request.ports.1;
         let reservation = Reservation { link, id, clients };
+
         let start = usize::from(u16::from_ne_bytes(random().map_err(io::Error::other)?)) % range.len().max(1);
         let mut failure = io::Error::new(io::ErrorKind::AddrInUse, "all passive ports are in use");
+
         let mut ports = self.passive_ports.0.lock();
         for port in range.clone().cycle().skip(start).take(range.len()) {
             let address = SocketAddr::new(request.address, port);
@@ -104,12 +106,14 @@ impl Server {
                     }
                 }
             }
+
             let reservations = ports.entry(address).or_default();
             if !reservations.iter().any(|other| other.overlaps(&reservation)) {
                 reservations.push(reservation);
                 return Ok(address);
             }
         }
+
         Err(failure)
     }
 
@@ -126,6 +130,7 @@ impl Server {
                 // Closed under the lock, so that the next reservation can bind the port.
                 return drop(listener);
             };
+
             let _ = socket.set_zero_linger();
             if self.ports.refusal(client.ip()).is_none()
                 && let Some(reservation) = self.passive_ports.take(address, client.ip())

@@ -111,18 +111,21 @@ impl Server {
         } else {
             self.nodes.config()
         };
+
         let mut wanted = BTreeMap::new();
         if let Some(config) = &config {
             let services = config.services.iter();
             wanted.extend(services.map(|(name, port)| (name.clone(), SocketAddr::new(config.address, port.number))));
         }
         self.ports.apply(config);
+
         let outdated = Vec::from_iter(open.extract_if(.., |name, (address, _)| wanted.get(name) != Some(address)));
         for (service, (address, task)) in outdated {
             task.abort();
             let _ = task.await;
             tracing::info!(%service, %address, "port closed");
         }
+
         let mut applied = self.ports.applied.lock();
         let mut failures = BTreeMap::new();
         wanted.retain(|service, _| !open.contains_key(service));
@@ -142,6 +145,7 @@ impl Server {
                 }
             }
         }
+
         applied.failures.clone_from(&failures);
         failures.into_iter().take(MAX_REPORTED_FAILURES).collect()
     }
@@ -149,8 +153,10 @@ impl Server {
     async fn accept_clients(self: Arc<Self>, service: Name, listener: TcpListener) {
         // FTP clients send the last byte of ABOR as urgent data.
         let _ = rustix::net::sockopt::set_socket_oobinline(&listener, true);
+
         let slots = Arc::new(Slots::default());
         let offers = Arc::new(Semaphore::new(MAX_OFFERS));
+
         loop {
             let (socket, client) = self.accept(&listener).await;
             // A client must never take a failure for the end of the data.
@@ -159,6 +165,7 @@ impl Server {
                 self.reject(&service, client, reason);
                 continue;
             }
+
             match self
                 .ports
                 .limits(&service)

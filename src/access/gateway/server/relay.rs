@@ -39,6 +39,7 @@ pub(super) async fn run(
 ) {
     let _counted = metrics.count_connection();
     let inside = tunnel.tcp().clone();
+
     // From here on both sockets are reset when they are closed, also if this process is killed.
     if outside
         .set_zero_linger()
@@ -49,6 +50,7 @@ pub(super) async fn run(
     {
         return;
     }
+
     let is_orderly = {
         let (from_outside, to_outside) = outside.split();
         let (from_node, to_node) = tokio::io::split(&mut tunnel.0);
@@ -64,6 +66,7 @@ pub(super) async fn run(
             },
         }
     };
+
     if is_orderly {
         let _ = set_socket_linger(&outside, None);
     }
@@ -81,6 +84,7 @@ async fn copy_inbound(
         if outside.readable().await.is_err() {
             return Failure::Source;
         }
+
         // Unlike `read`, this continues after a short read, which is where urgent data begins.
         let mut chunk = Vec::with_capacity(CHUNK_BYTES);
         let read = outside.try_read_buf(&mut chunk);
@@ -89,6 +93,7 @@ async fn copy_inbound(
         {
             slot.set_active();
         }
+
         match read {
             Ok(0) => break,
             Ok(_) if write(&mut to_node, chunk, bytes).await.is_err() => return Failure::Destination,
@@ -96,9 +101,11 @@ async fn copy_inbound(
             _ => {}
         }
     }
+
     if to_node.shutdown().await.is_err() {
         return Failure::Destination;
     }
+
     let outside: &TcpStream = outside.as_ref();
     // A socket has no peer once both sides are done. Then no reset can follow, and the node need not wait for one.
     if outside.peer_addr().is_ok() {
@@ -120,6 +127,7 @@ async fn copy_outbound(
 ) -> io::Result<()> {
     let mut total = 0;
     let mut waited = Duration::ZERO;
+
     loop {
         let read = poll_fn(|context| {
             let mut chunk = Vec::with_capacity(CHUNK_BYTES);
@@ -130,6 +138,7 @@ async fn copy_outbound(
         if chunk.is_empty() {
             break;
         }
+
         let started = Instant::now();
         let _counted = metrics.count_write();
         total += chunk.len() as u64;
@@ -139,11 +148,13 @@ async fn copy_outbound(
             () = slots.stall() => return Err(io::ErrorKind::TimedOut.into()),
         }
         waited += started.elapsed();
+
         // A fixed size would slow down fast peers of a distant node, so only a slow peer gets one.
         if waited > SLOW_TIME && (total as f64) < SLOW_RATE * waited.as_secs_f64() {
             set_socket_recv_buffer_size(inside, BUFFER_BYTES as usize)?;
         }
     }
+
     outside.shutdown().await?;
     let _ = inside.peek(&mut [0]).await;
     Ok(())

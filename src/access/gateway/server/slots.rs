@@ -152,11 +152,13 @@ impl Slots {
     pub(super) fn take(self: &Arc<Self>, address: IpAddr, limits: PermitLimits) -> Result<Slot, ConnectionLimitError> {
         let network = client_network(address).addr();
         let site = site_network(address).addr();
+
         let mut counts = self.counts.lock();
         let is_full = counts.connections.len() >= limits.total as usize;
         if is_full {
             self.eviction.notify_waiters();
         }
+
         let count = counts.by_network.get(&network).copied().unwrap_or(0);
         if count >= limits.per_address.max(1) {
             return Err(ConnectionLimitError::PerAddress(network, count));
@@ -164,10 +166,12 @@ impl Slots {
         if is_full && counts.evict_for(site).is_none() {
             return Err(ConnectionLimitError::Total(limits.total));
         }
+
         counts.last_id += 1;
         let id = counts.last_id;
         counts.connections.insert(id, network);
         *counts.by_network.entry(network).or_default() += 1;
+
         let evicted = Arc::new(Notify::new());
         let pending = Pending {
             since: Instant::now(),
@@ -177,6 +181,7 @@ impl Slots {
             site.pending.insert(id, pending);
             site.offers.clone()
         });
+
         Ok(Slot {
             slots: self.clone(),
             id,

@@ -101,6 +101,7 @@ impl HttpClient {
         } else {
             plain_config().and_then(|tls| PooledClient::private_only(tls, limits))
         };
+
         let mut headers = HeaderMap::new();
         headers.insert(
             header::CONTENT_TYPE,
@@ -113,6 +114,7 @@ impl HttpClient {
                 headers.insert(name, value);
             }
         }
+
         Ok(Self {
             name: context.name.clone(),
             provider: context.spec.clone(),
@@ -131,10 +133,12 @@ impl HttpClient {
             LoginCredential::SshKey { .. } => (HttpCredentialType::SshKey, ReasonCode::UnknownKey),
             LoginCredential::ClientCertificate(_) => (HttpCredentialType::ClientCertificate, ReasonCode::UnknownKey),
         };
+
         if !self.spec.credential_types.contains(&credential_type) {
             return Err(ProviderError::Unsupported);
         }
         let username = Name::parse(&attempt.username).map_err(|_| ProviderError::UnknownUser)?;
+
         let body = match self.spec.api_format {
             HttpApiFormat::Argosy => native::request(attempt, credential_type),
             HttpApiFormat::Sftpplus => sftpplus::request(attempt, &self.name),
@@ -143,8 +147,10 @@ impl HttpClient {
         *request.method_mut() = http::Method::POST;
         *request.uri_mut() = self.url.clone();
         *request.headers_mut() = self.headers.clone();
+
         let response = self.client.send(request).await.map_err(ProviderError::unavailable)?;
         trace.step(format_args!("{} returned {}", self.server, response.status()));
+
         let unusable =
             |error: ResponseError| ProviderError::Unavailable(format!("the response from {} {error}", self.server));
         match self.verdict(response.status(), response.body()).map_err(unusable)? {
@@ -179,6 +185,7 @@ impl HttpClient {
             grants: default_home.map(|home| home.grants.clone()).unwrap_or_default(),
             quota: default_home.map(|home| home.quota).unwrap_or_default(),
         });
+
         if let Some(mount) = moved_home
             .iter()
             .chain(&profile.mounts)
@@ -187,6 +194,7 @@ impl HttpClient {
             let folder = format!("{}:{}", mount.storage.name(), mount.folder);
             return Err(ResponseError::FolderNotAllowed(argosy_auth::sanitize_for_log(&folder)));
         }
+
         let mounts = profile.mounts;
         let is_misplaced = |(index, mount): (usize, &Mount)| {
             mount.path.is_root() || mounts[..index].iter().any(|earlier| earlier.path == mount.path)
@@ -194,6 +202,7 @@ impl HttpClient {
         if mounts.len() > MAX_RESPONSE_MOUNTS || mounts.iter().enumerate().any(is_misplaced) {
             return Err(ResponseError::Mounts);
         }
+
         let home = match profile.home_operations {
             None => moved_home,
             Some(operations) => {
@@ -208,6 +217,7 @@ impl HttpClient {
                 })
             }
         };
+
         let is_usable = |email: &String| email.len() <= MAX_EMAIL_BYTES && !email.contains(char::is_control);
         Ok(ExternalIdentity {
             groups: self.provider.relevant_groups(profile.groups),

@@ -47,6 +47,7 @@ pub(super) fn request(attempt: &LoginAttempt, credential_type: HttpCredentialTyp
         "service": attempt.service,
         "peer": { "address": attempt.peer.ip().to_canonical(), "port": attempt.peer.port() },
     });
+
     match &attempt.credential {
         LoginCredential::Password(password) => body["password"] = password.as_str().into(),
         LoginCredential::SshKey { key, fingerprint } => {
@@ -62,6 +63,7 @@ pub(super) fn request(attempt: &LoginAttempt, credential_type: HttpCredentialTyp
             });
         }
     }
+
     body
 }
 
@@ -84,10 +86,12 @@ fn profile(response: Response) -> Result<Profile, ResponseError> {
         expires_at: response.expires_at,
         ..Profile::default()
     };
+
     if let Some(home) = response.home {
         profile.home = Some((home.storage, parse_path(&home.folder)?));
         profile.home_operations = home.allow;
     }
+
     for fields in response.mounts.into_iter().flatten() {
         let mount = Mount {
             path: parse_path(&fields.path)?,
@@ -100,5 +104,6 @@ fn profile(response: Response) -> Result<Profile, ResponseError> {
         };
         profile.mounts.push(allow_only(mount, fields.allow));
     }
+
     Ok(profile)
 }

@@ -79,6 +79,7 @@ pub(super) fn verdict(status: StatusCode, body: &[u8], folders: &[AllowedFolder]
 
 fn profile(account: AccountFields, folders: &[AllowedFolder]) -> Result<Profile, ResponseError> {
     let operations = intersect_operations(&account.permissions)?;
+
     let mut mounts = Vec::new();
     for (path, server_path) in &account.virtual_folders {
         let (storage, folder) = locate(server_path, folders)?;
@@ -96,6 +97,7 @@ fn profile(account: AccountFields, folders: &[AllowedFolder]) -> Result<Profile,
             None => mount,
         });
     }
+
     let items = |list: &Option<String>| -> Vec<String> {
         let items = list.iter().flat_map(|list| list.split(','));
         items.map(|item| item.trim().to_owned()).collect()
@@ -155,10 +157,12 @@ fn intersect_operations(lines: &[Vec<String>]) -> Result<Option<Operations>, Res
                 _ => return Err(ResponseError::UnknownPermission),
             });
         }
+
         common = common
             .iter()
             .filter(|operation| *operation != Operation::Links && allowed.contains(operation))
             .collect();
     }
+
     Ok((!lines.is_empty()).then_some(common))
 }

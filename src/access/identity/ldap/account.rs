@@ -70,6 +70,7 @@ pub(super) fn check(preset: LdapPreset, user: &Entry, now: UnixMillis) -> Result
             if user.number("msDS-User-Account-Control-Computed").unwrap_or(0) & LOCKED_FLAG != 0 {
                 return Err(LOCKED);
             }
+
             let ticks = user
                 .number("accountExpires")
                 .filter(|ticks| ![0, i64::MAX].contains(ticks));
@@ -79,6 +80,7 @@ pub(super) fn check(preset: LdapPreset, user: &Entry, now: UnixMillis) -> Result
             if is_true(user, "nsAccountLock") || user.text("pwdAccountLockedTime") == Some(PERMANENT_LOCK) {
                 return Err(DISABLED);
             }
+
             // A time that cannot be parsed denies access.
             let start = user.text("pwdStartTime");
             if start.is_some_and(|text| parse_time(text).is_none_or(|start| start > now.0)) {
@@ -87,6 +89,7 @@ pub(super) fn check(preset: LdapPreset, user: &Entry, now: UnixMillis) -> Result
                     "the account is not valid yet in the directory",
                 ));
             }
+
             let end = user.text("pwdEndTime").map(|text| parse_time(text).unwrap_or(0));
             let days = user.number("shadowExpire").filter(|days| *days >= 0);
             end.into_iter()
@@ -94,6 +97,7 @@ pub(super) fn check(preset: LdapPreset, user: &Entry, now: UnixMillis) -> Result
                 .min()
         }
     };
+
     match expires_at {
         Some(at) if at <= now.0 => Err(EXPIRED),
         _ => Ok(expires_at.map(UnixMillis)),

@@ -361,9 +361,11 @@ fn encode_search(search: &Search<'_>) -> Result<Vec<u8>, LdapError> {
     let parsed = ldap3::parse_filter(search.filter).map_err(|()| invalid())?;
     let mut filter = BytesMut::new();
     write::encode_into(&mut filter, parsed.into_structure()).map_err(|_| invalid())?;
+
     let names = search.attributes.iter();
     let names: Vec<u8> = names.flat_map(|name| encode(tag::STRING, name.as_bytes())).collect();
     let size_limit = search.max_entries.to_be_bytes();
+
     let fields: [&[u8]; 6] = [
         &encode(tag::STRING, search.base.as_bytes()),
         // The scope, and "never dereference aliases".

@@ -10,6 +10,7 @@ impl Dn {
         let mut components = Vec::new();
         let mut current = Vec::new();
         let mut rest = text.as_bytes();
+
         while let Some((&byte, tail)) = rest.split_first() {
             rest = tail;
             match byte {
@@ -18,6 +19,7 @@ impl Dn {
                     let decoded = rest.get(..2).and_then(|digits| hex::decode(digits).ok());
                     let length = if decoded.is_some() { 2 } else { rest.len().min(1) };
                     let value = decoded.unwrap_or_else(|| rest[..length].to_vec());
+
                     // These stay escaped, because they mean something else otherwise.
                     if matches!(value[..], [b'+' | b'\\' | b' ']) {
                         current.push(b'\\');
@@ -28,6 +30,7 @@ impl Dn {
                 _ => current.push(byte),
             }
         }
+
         components.push(normalize(&current));
         Self(components)
     }

@@ -33,6 +33,7 @@ impl Lookup<'_> {
         if provider.mentioned_groups().next().is_none() {
             return Ok(Vec::new());
         }
+
         let groups = if client.is_active_directory() {
             self.active_directory_groups(user).await?
         } else {
@@ -41,10 +42,12 @@ impl Lookup<'_> {
         for group in &groups {
             self.trace.step(format_args!("member of {}", group.dn));
         }
+
         let dns: Vec<_> = groups.iter().map(|group| Dn::parse(&group.dn)).collect();
         // Anybody who can create a group somewhere can choose its `cn`, so a short name never matches a `cn` alone.
         let container = client.spec.group_base_dn.clone();
         let container = container.unwrap_or_else(|| format!("ou=groups,{}", client.root_dn));
+
         let is_member = |name: &&String| {
             let mut meaning = String::new();
             let is_member = if name.contains('=') {
@@ -57,11 +60,13 @@ impl Lookup<'_> {
                 meaning = format!(" ({dn})");
                 dns.contains(&Dn::parse(&dn))
             };
+
             let verdict = if is_member { "matches" } else { "does not match" };
             self.trace
                 .step(format_args!("the external group {name}{meaning} {verdict}"));
             is_member
         };
+
         Ok(provider.relevant_groups(provider.mentioned_groups().filter(is_member)))
     }
 
@@ -92,6 +97,7 @@ impl Lookup<'_> {
             containing(&user.entry.dn),
             ldap_escape(&user.stored_name)
         );
+
         let mut groups: Vec<Entry> = Vec::new();
         for _ in 0..=MAX_DEPTH {
             let mut level = self.search_groups(user, &format!("(|{filter})")).await?;
@@ -99,17 +105,20 @@ impl Lookup<'_> {
             if level.is_empty() {
                 return Ok(groups);
             }
+
             filter = level.iter().map(|group| containing(&group.dn)).collect();
             // Only the DNs are needed, so the attributes of all levels do not accumulate.
             groups.extend(level.into_iter().map(|group| Entry {
                 dn: group.dn,
                 attributes: Vec::new(),
             }));
+
             let dn_bytes: usize = groups.iter().map(|group| group.dn.len()).sum();
             if groups.len() > MAX_GROUPS.into() || dn_bytes > MAX_TOTAL_DN_BYTES {
                 break;
             }
         }
+
         Err(user.deny(TOO_MANY))
     }
 }

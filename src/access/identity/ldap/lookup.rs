@@ -52,6 +52,7 @@ impl<'a> Lookup<'a> {
         let client = self.client;
         let bound_dn = self.bind_by_template(request).await?;
         let user = self.find_user(request.login).await?;
+
         let refusal = match request.password {
             // A template such as `{username}@domain` may have named another entry than the search found.
             Some(password) if bound_dn != Some(Dn::parse(&user.entry.dn)) => {
@@ -59,14 +60,17 @@ impl<'a> Lookup<'a> {
             }
             _ => None,
         };
+
         // The entry says more than OpenLDAP's "invalid credentials".
         let now = client.context.clock.now();
         let expires_at = account::check(client.spec.preset, &user.entry, now).map_err(|refusal| user.deny(refusal))?;
+
         // After a successful bind, the directory has already decided that a temporary lock is over.
         let has_bound = request.password.is_some() && refusal.is_none();
         if !has_bound && self.is_locked(&user.entry).await? {
             return Err(user.deny(account::LOCKED));
         }
+
         // Active Directory says this only if the password is correct.
         let can_change = refusal == Some(account::MUST_CHANGE) && client.can_change_passwords(self.server);
         if let Some(refusal) = refusal
@@ -77,8 +81,10 @@ impl<'a> Lookup<'a> {
         if has_bound && account::is_true(&user.entry, "pwdReset") {
             return Err(user.deny(account::MUST_CHANGE));
         }
+
         self.trace.step("the account is not disabled, locked or expired");
         let groups = self.mentioned_groups(&user).await?;
+
         let entry = &user.entry;
         let guid = entry.values("objectGUID").first().map(hex::encode);
         let subject = guid.or_else(|| entry.text("entryUUID").map(str::to_owned));
@@ -90,9 +96,11 @@ impl<'a> Lookup<'a> {
             expires_at,
             ..ExternalIdentity::new(client.context.name.clone(), user.name.clone(), now)
         };
+
         if can_change {
             return Err(ProviderError::PasswordExpired(Box::new(identity)).into());
         }
+
         let keys = entry.texts(self.key_attribute()).into_iter();
         let keys: Vec<_> = keys.map(|key| key.trim().to_owned()).collect();
         let attribute = self.key_attribute();
@@ -104,6 +112,7 @@ impl<'a> Lookup<'a> {
                 .trace
                 .step(format_args!("{count} SSH key(s) in the attribute {attribute}")),
         }
+
         Ok(DirectoryEntry { identity, keys })
     }
 
@@ -139,6 +148,7 @@ impl<'a> Lookup<'a> {
         let Some(template) = &client.spec.bind_template else {
             return Ok(None);
         };
+
         let name = if client.is_active_directory() && login.contains(['\\', '@']) {
             login.to_owned()
         } else if template.contains('=') {
@@ -146,6 +156,7 @@ impl<'a> Lookup<'a> {
         } else {
             template.replace(USERNAME_PLACEHOLDER, login)
         };
+
         match bind(
             &mut self.connection,
             &name,
@@ -176,6 +187,7 @@ impl<'a> Lookup<'a> {
         let attribute = self.name_attribute();
         let by_name = |name: &str| format!("({attribute}={})", ldap_escape(name));
         let by_principal_name = format!("(userPrincipalName={})", ldap_escape(login));
+
         let (short_name, filter) = match (login.split_once('\\'), login.rsplit_once('@')) {
             _ if !client.is_active_directory() => (login, by_name(login)),
             (Some((domain, name)), _) => {
@@ -194,6 +206,7 @@ impl<'a> Lookup<'a> {
             (None, Some(_)) => (login, format!("(|{by_principal_name}{})", by_name(login))),
             (None, None) => (login, by_name(login)),
         };
+
         let entry = self.search_user(&filter).await?;
         let stored_name = match entry.texts(attribute)[..] {
             [name] => name.to_owned(),
@@ -207,6 +220,7 @@ impl<'a> Lookup<'a> {
                 (*name).to_owned()
             }
         };
+
         let name = Name::parse(&stored_name.to_lowercase()).map_err(invalid_name)?;
         // The canonical name selects the home folder, so it must not belong to another entry too.
         if !short_name.eq_ignore_ascii_case(name.as_str())
@@ -214,6 +228,7 @@ impl<'a> Lookup<'a> {
         {
             return Err(invalid_name("the canonical name belongs to another entry"));
         }
+
         Ok(User {
             entry,
             stored_name,
@@ -233,11 +248,13 @@ impl<'a> Lookup<'a> {
             "(&{name_filter}{users}{})",
             spec.user_filter.as_deref().unwrap_or_default()
         );
+
         let attributes = [
             account::attributes(spec.preset),
             &[self.name_attribute(), self.key_attribute()],
         ]
         .concat();
+
         self.trace.step(format_args!("searched {} for {filter}", spec.base_dn));
         let found = self
             .connection
@@ -245,6 +262,7 @@ impl<'a> Lookup<'a> {
             .await?;
         let mut found = found.ok_or_else(|| invalid_name("several entries in the directory match the name"))?;
         let entry = found.pop().ok_or(ProviderError::UnknownUser)?;
+
         self.trace.step(format_args!("found {}", entry.dn));
         Ok(entry)
     }
@@ -255,12 +273,14 @@ impl<'a> Lookup<'a> {
         if domain.eq_ignore_ascii_case(&client.dns_domain) {
             return Ok(true);
         }
+
         if client.netbios_domain.get().is_none() {
             let root = self
                 .connection
                 .search(Search::entry("", &["configurationNamingContext"]))
                 .await?;
             let configuration = first_text(root, "configurationNamingContext").ok_or(LdapError::Malformed)?;
+
             let base = format!("CN=Partitions,{configuration}");
             let filter = format!("(nCName={})", ldap_escape(&client.root_dn));
             let partition = self
@@ -271,6 +291,7 @@ impl<'a> Lookup<'a> {
                 client.netbios_domain.get_or_init(|| name);
             }
         }
+
         Ok(client
             .netbios_domain
             .get()

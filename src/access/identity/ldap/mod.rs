@@ -114,10 +114,12 @@ impl LdapClient {
     async fn ask(&self, request: Request<'_>, trace: &Trace) -> Result<DirectoryEntry, ProviderError> {
         let deadline = Instant::now() + self.context.spec.timeout.0;
         let provider = &self.context.name;
+
         let mut errors = Vec::new();
         for server in pool::in_order(&self.servers) {
             let is_last = errors.len() + 1 == self.servers.len();
             let allowed = deadline.saturating_duration_since(Instant::now()) / if is_last { 1 } else { 2 };
+
             let attempt = async {
                 match self.ask_server(server, request, trace).await {
                     // The server may have restarted or closed an idle connection.
@@ -126,6 +128,7 @@ impl LdapClient {
                 }
                 self.ask_server(server, request, trace).await
             };
+
             let result = timeout(allowed, attempt).await;
             let address = &server.address;
             let answer = match result.unwrap_or(Err(LdapError::Timeout.into())) {
@@ -144,11 +147,13 @@ impl LdapClient {
                     continue;
                 }
             };
+
             if server.set_working(true) {
                 tracing::info!(%provider, server = %address, "LDAP server available again");
             }
             return answer;
         }
+
         Err(ProviderError::unavailable(errors.join("; ")))
     }
 

@@ -86,12 +86,14 @@ impl OidcClient {
         let url = format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'));
         let response = self.send(Request::get(&url), String::new()).await?;
         let metadata: Metadata = parse(&format!("discovery endpoint {url}"), &response)?;
+
         if metadata.issuer != *issuer {
             return Err(ProviderError::unavailable(format!(
                 "the provider's issuer is {}; `issuer` must be exactly the same",
                 quote(&metadata.issuer)
             )));
         }
+
         let required = [
             &metadata.authorization_endpoint,
             &metadata.token_endpoint,
@@ -103,6 +105,7 @@ impl OidcClient {
                 return Err(ProviderError::unavailable(reason));
             }
         }
+
         let response = self.send(Request::get(&metadata.jwks_uri), String::new()).await?;
         let KeySet { keys } = parse("key endpoint", &response)?;
         let keys: Vec<_> = keys.into_iter().filter_map(signing_key).take(MAX_KEYS).collect();
@@ -111,6 +114,7 @@ impl OidcClient {
                 "the provider publishes no usable signing key",
             ));
         }
+
         Ok(Discovery { metadata, keys })
     }
 }

@@ -42,11 +42,13 @@ pub(super) fn verify<'a>(
     validation.set_audience(&[expected.client_id]);
     validation.validate_nbf = true;
     validation.leeway = MAX_CLOCK_SKEW_SECONDS;
+
     let signed = keys
         .map(|key| jsonwebtoken::decode::<ClaimSet>(token, key, &validation))
         .find(|result| !matches!(result, Err(error) if matches!(error.kind(), ErrorKind::InvalidSignature)));
     let signed = signed.ok_or_else(|| invalid("the ID token is not signed by any of the provider's keys"))?;
     let claims = signed.map_err(|error| rejection(error.kind()))?.claims;
+
     let is_authorized_party = match claims.get("azp") {
         Some(party) => party == expected.client_id,
         None => claims
@@ -57,9 +59,11 @@ pub(super) fn verify<'a>(
     if !is_authorized_party {
         return Err(invalid("the ID token was requested by another client (`azp`)"));
     }
+
     if claims.get("nonce").and_then(Value::as_str) != Some(expected.nonce) {
         return Err(invalid("the ID token belongs to another sign-on (`nonce`)"));
     }
+
     Ok(claims)
 }
 

@@ -92,6 +92,7 @@ impl OidcClient {
             code_verifier: random_text()?,
             redirect_uri: redirect_uri.to_owned(),
         };
+
         let mut scopes = vec!["openid"];
         scopes.extend(
             self.spec
@@ -100,6 +101,7 @@ impl OidcClient {
                 .map(String::as_str)
                 .filter(|scope| *scope != "openid"),
         );
+
         let challenge = URL_SAFE_NO_PAD.encode(sha256(pending.code_verifier.as_bytes()));
         let parameters = [
             ("response_type", "code"),
@@ -111,6 +113,7 @@ impl OidcClient {
             ("code_challenge", &challenge),
             ("code_challenge_method", "S256"),
         ];
+
         let url = Url::parse_with_params(&discovery.metadata.authorization_endpoint, parameters);
         Ok((url.map_err(ProviderError::unavailable)?.into(), pending))
     }
@@ -119,17 +122,20 @@ impl OidcClient {
         let mut discovery = self.discover(DISCOVERY_TTL).await?;
         let code = authorization_code(&discovery, &pending, query)?;
         let tokens = self.redeem(&discovery, &pending, &code).await?;
+
         let header = id_token::header(&tokens.id_token)?;
         if discovery.keys_for(&header).next().is_none() {
             // The provider may have rotated its keys.
             discovery = self.discover(MIN_REFETCH_INTERVAL).await?;
         }
+
         let expected = id_token::Expected {
             issuer: &self.spec.issuer,
             client_id: &self.spec.client_id,
             nonce: &pending.nonce,
         };
         let verified = id_token::verify(&tokens.id_token, &header, discovery.keys_for(&header), &expected)?;
+
         let mut claims = Claims::new(verified, &self.spec, &self.context.spec)?;
         if claims.is_incomplete()
             && let (Some(endpoint), Some(token)) = (&discovery.metadata.userinfo_endpoint, &tokens.access_token)
@@ -138,6 +144,7 @@ impl OidcClient {
             let response = self.send(request, String::new()).await?;
             claims.add_userinfo(parse::<ClaimSet>("userinfo endpoint", &response)?)?;
         }
+
         claims.to_identity(&self.context.name, self.context.clock.now())
     }
 
@@ -157,6 +164,7 @@ impl OidcClient {
             ("redirect_uri", &pending.redirect_uri),
             ("code_verifier", &pending.code_verifier),
         ];
+
         let client_id = self.spec.client_id.as_str();
         match self.client_secret.as_ref().map(|secret| secret.as_str()) {
             None => form.push(("client_id", client_id)),
@@ -170,11 +178,13 @@ impl OidcClient {
                 request = request.header(header::AUTHORIZATION, format!("Basic {credentials}"));
             }
         }
+
         let fields = form
             .iter()
             .map(|(name, value)| format!("{name}={}", percent::encode(value)));
         let body = fields.collect::<Vec<_>>().join("&");
         let response = self.send(request, body).await?;
+
         if response.status().is_client_error()
             && let Ok(TokenError {
                 error,
@@ -190,6 +200,7 @@ impl OidcClient {
                 )),
             });
         }
+
         parse("token endpoint", &response)
     }
 
@@ -239,22 +250,26 @@ impl Provider for OidcClient {
 fn authorization_code(discovery: &Discovery, pending: &PendingSignOn, query: &str) -> Result<String, ProviderError> {
     let mut url = Url::parse("http://callback.invalid/").map_err(ProviderError::unavailable)?;
     url.set_query(Some(query));
+
     let get = |name: &str| {
         url.query_pairs()
             .find(|(key, _)| key == name)
             .map(|(_, value)| value.into_owned())
     };
+
     let state = get("state").unwrap_or_default();
     if verify_slices_are_equal(state.as_bytes(), pending.state.as_bytes()).is_err() {
         return Err(invalid(
             "the callback's `state` does not belong to this browser's latest sign-on",
         ));
     }
+
     if let Some(error) = get("error") {
         let text = quote(&format!("{error} {}", get("error_description").unwrap_or_default()));
         let reason = format!("the provider refused the sign-on: {text}");
         return Err(ProviderError::denied(ReasonCode::ProviderDenied, reason, None));
     }
+
     // RFC 9207: this keeps one provider's code from being sent to another.
     let metadata = &discovery.metadata;
     match get("iss") {

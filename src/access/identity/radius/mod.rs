@@ -191,9 +191,11 @@ impl RadiusClient {
         let only = only.and_then(|challenge| challenge.server);
         let mut servers = Vec::from_iter(&self.servers);
         servers.sort_by_key(|server| server.failed_at.lock().is_some_and(|at| at.elapsed() < FAILURE_MEMORY));
+
         let allowed = self.context.spec.timeout.0 / servers.len().max(1) as u32;
         let provider = &self.context.name;
         let mut errors = Vec::new();
+
         for server in servers {
             let attempt = async {
                 let mut addresses = resolve(server, allowed).await?;
@@ -206,6 +208,7 @@ impl RadiusClient {
                     address,
                 )))
             };
+
             match attempt.await {
                 Ok(None) => {}
                 Ok(Some(answer)) => {
@@ -223,10 +226,12 @@ impl RadiusClient {
                 }
             }
         }
+
         if errors.is_empty() {
             let reason = "the server that sent the challenge is no longer configured";
             return Err(ProviderError::denied(ReasonCode::Revoked, reason, None));
         }
+
         Err(ProviderError::unavailable(errors.join("; ")))
     }
 
@@ -234,9 +239,11 @@ impl RadiusClient {
         let LoginCredential::Password(password) = &attempt.credential else {
             return Err(ProviderError::Unsupported);
         };
+
         let (name, sent) = self.names(&attempt.username)?;
         let earlier = attempt.challenge.as_ref();
         let deny = |code, reason: &str| ProviderError::denied(code, reason, Some(name.clone()));
+
         let is_code = earlier.is_some() || self.spec.second_factor.is_some();
         let wrong = if is_code {
             ReasonCode::WrongCode
@@ -246,6 +253,7 @@ impl RadiusClient {
         if password.len() > MAX_PASSWORD_BYTES {
             return Err(deny(wrong, "RADIUS limits a password to 128 bytes"));
         }
+
         let client = attempt.peer.ip().to_canonical().to_string();
         let state = earlier.map_or(&[][..], |challenge| &challenge.state);
         let others = [
@@ -253,18 +261,21 @@ impl RadiusClient {
             (attribute::STATE, state),
         ];
         let request = self.request(&sent, password.as_bytes(), &others);
+
         let (response, server) = self
             .ask(&request.map_err(ProviderError::unavailable)?, earlier, trace)
             .await?;
         let late = "the server works, but did not answer in time; the user may have ignored a push";
         let response = response.ok_or_else(|| deny(ReasonCode::Timeout, late))?;
         trace.step(format_args!("received an Access-{:?} for {sent}", response.verdict));
+
         let lines: Vec<_> = response
             .values(attribute::REPLY_MESSAGE)
             .map(String::from_utf8_lossy)
             .collect();
         let text = excerpt(&lines.join(" "), MAX_PROMPT_CHARS);
         let round = earlier.map_or(0, |challenge| challenge.round) + 1;
+
         match response.verdict {
             // A server may quote what it was sent.
             Verdict::Reject if text.is_empty() || (!password.is_empty() && text.contains(password.as_str())) => {

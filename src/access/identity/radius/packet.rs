@@ -108,12 +108,14 @@ impl Request {
     /// Decodes the response to this request. Returns `None` for any other datagram, which must be ignored.
     pub fn verify(&self, secret: &[u8], datagram: &[u8]) -> Option<Response> {
         let ([code, identifier, high, low], rest) = datagram.split_first_chunk().map(|(head, rest)| (*head, rest))?;
+
         // The server has signed the packet with the request's authenticator in the place of its own.
         let mut signed = datagram.get(..usize::from(u16::from_be_bytes([high, low])))?.to_vec();
         signed
             .get_mut(4..HEADER_BYTES)?
             .copy_from_slice(&self.0[4..HEADER_BYTES]);
         verify_slices_are_equal(&md5(&[&signed, secret]), &rest[..16]).ok()?;
+
         let verdict = match code {
             _ if identifier != self.0[1] => return None,
             2 => Verdict::Accept,
@@ -121,6 +123,7 @@ impl Request {
             11 => Verdict::Challenge,
             _ => return None,
         };
+
         let mut attributes = Vec::new();
         let mut offset = HEADER_BYTES;
         while let Some(&kind) = signed.get(offset) {
@@ -132,11 +135,13 @@ impl Request {
             }
             offset = end;
         }
+
         let mut response = Response {
             verdict,
             has_message_authenticator: false,
             attributes,
         };
+
         let expected = hmac_md5(secret, &signed);
         let signatures: Vec<_> = response.values(attribute::MESSAGE_AUTHENTICATOR).collect();
         let are_valid = signatures

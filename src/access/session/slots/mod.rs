@@ -294,9 +294,11 @@ impl Registry {
         let Some(leader) = &self.slots.leader else {
             return Vec::new();
         };
+
         // Take the number before listing the sessions, so that a concurrent release gets a higher one.
         let number = self.slots.next_number();
         let mut updates = std::mem::take(&mut *self.slots.pending());
+
         if include_all {
             let now = Instant::now();
             self.slots
@@ -314,9 +316,11 @@ impl Registry {
                 number,
             });
             let held: Vec<_> = held.collect();
+
             self.slots.apply_updates(leader.node_id(), &held, now);
             updates.extend(held);
         }
+
         updates
     }
 }

@@ -213,6 +213,7 @@ impl Replication {
     fn missing_events(&self) -> Vec<MissingEvents> {
         let own = self.inventory();
         let state = self.state.lock();
+
         let mut missing = BTreeMap::new();
         for peer in state.peers.values() {
             let reason = match peer.is_reachable {
@@ -222,6 +223,7 @@ impl Replication {
             };
             missing.insert(peer.name.as_str(), (peer.current_at, reason));
         }
+
         let inventories = || state.peers.values().filter_map(|peer| peer.inventory.as_ref());
         let reachable = state.peers.values().filter(|peer| peer.is_reachable == Some(true));
         for (journal, copy) in reachable
@@ -234,6 +236,7 @@ impl Replication {
                 missing.entry(journal.node()).or_insert((None, reason));
             }
         }
+
         let describe = |(node, (since, reason)): (&str, (_, &str))| MissingEvents {
             node: node.to_owned(),
             since,

@@ -34,6 +34,7 @@ impl Replication {
     pub async fn run(self: Arc<Self>) -> Result<(), JoinError> {
         let mut tasks = JoinSet::new();
         let mut running = BTreeMap::<NodeId, AbortHandle>::new();
+
         loop {
             let mut members = self.node.status().members;
             members.remove(&self.node.id());
@@ -43,6 +44,7 @@ impl Replication {
                 let name = state.peers.remove(&id).map(|peer| peer.name);
                 state.conflicts.retain(|(_, source), _| Some(source) != name.as_ref());
             }
+
             for (id, member) in members {
                 self.state.lock().peers.entry(id).or_insert_with(|| Peer {
                     name: member.name.clone(),
@@ -54,11 +56,13 @@ impl Replication {
                 let pull = || self.clone().pull_from(id, member.name);
                 running.entry(id).or_insert_with(|| tasks.spawn(pull()));
             }
+
             if let Some(Err(error)) = tasks.try_join_next()
                 && error.is_panic()
             {
                 return Err(error);
             }
+
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
@@ -67,6 +71,7 @@ impl Replication {
         let mut max_bytes = MIN_PULL_BYTES;
         let mut compare_at = Instant::now();
         let mut wait = false;
+
         loop {
             let started = Instant::now();
             let own = self.inventory();
@@ -78,18 +83,22 @@ impl Replication {
                 .and_then(|link| link.round_trip)
                 .unwrap_or_default();
             let is_current = status.quorum && status.applied >= status.committed;
+
             self.state.lock().committed = committed.clone();
             let after = self.state.lock().wanted_from(id, &own, is_current);
             let request = PullRequest { after, max_bytes, wait };
+
             let response = self.node.call(id, PULL_ROUTE, &request, PULL_TIMEOUT).await;
             let response = response.map_err(io::Error::other);
             let duration = started.elapsed();
             let received_at = self.node.clock.now();
             let is_full = response.as_ref().is_ok_and(|response| response.len() >= max_bytes);
+
             let must_compare = response.is_ok() && compare_at <= started;
             if must_compare {
                 compare_at = started + COMPARE_INTERVAL;
             }
+
             let source = name.clone();
             let result = on_disk(&self, move |this| {
                 let (inventory, is_stored) = this.receive(&source, &response?, &committed)?;
@@ -99,6 +108,7 @@ impl Replication {
                 Ok((inventory, is_stored))
             })
             .await;
+
             let next = match &result {
                 Ok((_, true)) if is_full => started,
                 Ok((_, true)) => started + MIN_PULL_INTERVAL,
@@ -108,6 +118,7 @@ impl Replication {
                     Instant::now() + RETRY_INTERVAL
                 }
             };
+
             max_bytes = if result.is_err() {
                 MIN_PULL_BYTES
             } else if !is_full {
@@ -118,6 +129,7 @@ impl Replication {
                 MIN_PULL_BYTES.max(max_bytes / 2)
             };
             wait = result.is_ok();
+
             let own = self.inventory();
             if let Some(peer) = self.state.lock().peers.get_mut(&id) {
                 peer.is_reachable = Some(result.is_ok());
@@ -129,6 +141,7 @@ impl Replication {
                     peer.inventory = Some(inventory);
                 }
             }
+
             tokio::time::sleep_until(next.into()).await;
         }
     }
@@ -140,6 +153,7 @@ impl Replication {
         let records: Result<Vec<_>, _> = lines.map(Record::parse).collect();
         let mut is_stored = true;
         let records = records.map_err(io::Error::other)?;
+
         for records in records.chunk_by(|first, second| first.journal() == second.journal()) {
             let journal = records[0].journal();
             let result = self.append(&journal, records, &committed.get(&journal));
@@ -159,6 +173,7 @@ impl Replication {
                 }
             }
         }
+
         Ok((inventory, is_stored))
     }
 
@@ -220,11 +235,13 @@ impl State {
             .collect();
         // A copy that lacks its beginning is the last resort, because records cannot be inserted later.
         let accepts_partial = is_current && self.peers.values().all(|peer| peer.is_reachable.is_some());
+
         let journals: BTreeSet<_> = sources.iter().flat_map(|(.., other)| other.copies.keys()).collect();
         let mut wanted = BTreeMap::new();
         for journal in journals.into_iter().filter(|journal| **journal != own.local) {
             let expired = self.committed.get(journal).expired;
             let after = own.copies.get(journal).map_or(expired, |copy| copy.head.sequence);
+
             let ranks = sources.iter().filter_map(|(id, name, other)| {
                 let copy = other.copies.get(journal)?;
                 let conflict = self.conflicts.get(&(journal.clone(), (*name).clone()));
@@ -234,10 +251,12 @@ impl State {
                 let rank = (is_whole, other.local == *journal, copy.head.sequence, Reverse(*id));
                 (is_usable && (is_whole || accepts_partial)).then_some(rank)
             });
+
             if ranks.max().is_some_and(|(.., best)| best.0 == node) {
                 wanted.insert(journal.clone(), after);
             }
         }
+
         wanted
     }
 }

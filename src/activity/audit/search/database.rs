@@ -152,11 +152,13 @@ impl Writer {
     /// is more to do.
     pub fn step(&mut self, store: &JournalStore) -> Result<bool, IndexError> {
         check_exists(&self.path)?;
+
         let mut positions = self.positions()?;
         let mut is_behind = false;
         let mut has_removed = false;
         let transaction = self.db.unchecked_transaction()?;
         let mut files = Update::new(&self.db);
+
         for journal in store.journals() {
             let position = positions.remove(journal.id.as_str());
             is_behind |= self.add_batch(store, &journal, position, &mut files)?;
@@ -164,6 +166,7 @@ impl Writer {
                 has_removed |= self.remove_batch(position.number, journal.first.cast_signed())?;
             }
         }
+
         // The remaining journals have expired completely.
         for Position { number, .. } in positions.into_values() {
             if self.remove_batch(number, i64::MAX)? {
@@ -172,11 +175,13 @@ impl Writer {
                 self.db.execute("DELETE FROM journals WHERE number = ?", [number])?;
             }
         }
+
         files.finish()?;
         if has_removed || self.needs_compaction {
             has_removed |= tracking::remove_expired(&self.db)?;
         }
         transaction.commit()?;
+
         self.needs_compaction = has_removed || (self.needs_compaction && self.compact()?);
         Ok(is_behind || self.needs_compaction)
     }

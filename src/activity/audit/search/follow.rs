@@ -73,6 +73,7 @@ impl Follower {
             let is_resuming = after.is_some();
             let mut cursor = after.unwrap_or_default();
             let mut expired = 0;
+
             for journal in store.journals() {
                 let position = cursor.0.get(&journal.id);
                 expired += position.map_or(0, |position| journal.first.saturating_sub(1).saturating_sub(*position));
@@ -84,6 +85,7 @@ impl Follower {
                 };
                 cursor.0.insert(journal.id, start.max(journal.first.saturating_sub(1)));
             }
+
             Ok(Self {
                 store,
                 completeness,

@@ -88,6 +88,7 @@ impl AuditIndex {
     /// Creates the index of `store` in the folder `dir`, without accessing any file, and registers its metrics.
     pub fn new(dir: &Path, store: JournalStore, completeness: CompletenessSource, metrics: &Metrics) -> Arc<Self> {
         let positions = watch::Sender::new(None);
+
         let scraped_store = store.clone();
         let scraped_positions = positions.subscribe();
         metrics.on_scrape("audit_index", move |samples| {
@@ -99,6 +100,7 @@ impl AuditIndex {
                 lag as f64,
             );
         });
+
         Arc::new(Self {
             path: dir.join(FILE_NAME),
             store,
@@ -191,6 +193,7 @@ impl AuditIndex {
             })
             .await??;
         }
+
         let index = self.clone();
         blocking(move || {
             let mut slot = index.writer.lock();
@@ -198,6 +201,7 @@ impl AuditIndex {
                 Some(writer) => writer,
                 empty => empty.insert(Writer::open(&index.path)?),
             };
+
             // What has been indexed remains searchable even if nothing can be added.
             let result = writer.step(&index.store);
             index.version.fetch_add(1, Ordering::SeqCst);
@@ -218,6 +222,7 @@ impl AuditIndex {
     /// Returns one page of events. Works without a quorum.
     pub async fn search(self: &Arc<Self>, search: Search) -> Result<Page, SearchError> {
         let mut missing = self.missing(&search.filter).await;
+
         let journals = self.store.journals();
         for node in search.filter.keywords.get("node").into_iter().flatten() {
             let has_journal = journals.iter().any(|journal| journal.id.node() == node.as_str());
@@ -230,6 +235,7 @@ impl AuditIndex {
             }
         }
         missing.retain(|missing| concerns(&search.filter, missing));
+
         let index = self.clone();
         self.read(move |db| {
             let page = search.run(db, &index.store, Instant::now() + limits::PAGE_TIME)?;
@@ -309,12 +315,14 @@ impl AuditIndex {
         if self.is_postponed.load(Ordering::SeqCst) {
             self.wait_until_indexed().await;
         }
+
         let Ok(permit) = timeout(limits::QUEUE_TIMEOUT, self.searches.acquire()).await else {
             return Err(SearchError::Busy(self.searches.available_to_caller()));
         };
         if self.needs_rebuild.load(Ordering::SeqCst) || self.positions.borrow().is_none() {
             return Err(SearchError::NotReady);
         }
+
         let index = self.clone();
         let (send_interrupt, mut interrupt) = oneshot::channel();
         let task = blocking(move || {
@@ -324,12 +332,14 @@ impl AuditIndex {
             let _ = send_interrupt.send(db.get_interrupt_handle());
             query(&*db.unchecked_transaction()?)
         });
+
         let Ok(result) = timeout(limits::SEARCH_TIMEOUT, task).await else {
             if let Ok(handle) = interrupt.try_recv() {
                 handle.interrupt();
             }
             return Err(SearchError::TimedOut);
         };
+
         let result = result.map_err(IndexError::from).flatten();
         Ok(result.inspect_err(|error| self.note_failure(error))?)
     }

@@ -84,6 +84,7 @@ impl Search {
             Some(after) => last = last.min(keys_at(after.time).1),
             None => {}
         }
+
         let mut parameters = vec![Value::Integer(first), Value::Integer(last)];
         let mut tables = "events";
         let (key, condition) = if let Some((journal, sequence)) = &self.filter.id {
@@ -99,6 +100,7 @@ impl Search {
         } else {
             ("key", "")
         };
+
         let direction = if self.oldest_first { "ASC" } else { "DESC" };
         let sql = format!(
             "SELECT key, id, events.sequence FROM {tables} CROSS JOIN journals ON number = journal
@@ -112,6 +114,7 @@ impl Search {
         let (sql, parameters) = self.statement();
         let mut statement = db.prepare(&sql)?;
         let mut rows = statement.query(params_from_iter(parameters))?;
+
         let mut next_candidate = || -> Result<Option<Cursor>, IndexError> {
             while let Some(row) = rows.next()? {
                 let journal = row.get::<_, String>(1)?.parse();
@@ -130,6 +133,7 @@ impl Search {
             }
             Ok(None)
         };
+
         let mut page = Page::default();
         let mut bytes = 0;
         let mut pending = next_candidate()?;
@@ -142,6 +146,7 @@ impl Search {
                 batch.push(candidate);
                 pending = next_candidate()?;
             }
+
             for (position, record) in self.read_matches(store, &mut batch, &mut page.damaged)? {
                 if page.events.len() >= self.limit || bytes >= limits::MAX_PAGE_BYTES {
                     return Ok(page);
@@ -150,11 +155,13 @@ impl Search {
                 page.events.push(record);
                 page.next = Some(position);
             }
+
             page.next = batch.into_iter().max_by(|left, right| self.compare(left, right));
             if pending.is_some() && Instant::now() >= deadline {
                 return Ok(page);
             }
         }
+
         page.next = None;
         Ok(page)
     }
@@ -175,6 +182,7 @@ impl Search {
         damaged: &mut Vec<String>,
     ) -> io::Result<Vec<(Cursor, Record)>> {
         candidates.sort_by(|left, right| (&left.journal, left.sequence).cmp(&(&right.journal, right.sequence)));
+
         let mut matches = Vec::new();
         for group in candidates.chunk_by(|left, right| left.journal == right.journal) {
             let mut is_intact = vec![false; group.len()];
@@ -192,6 +200,7 @@ impl Search {
                     }
                 },
             )?;
+
             if is_intact.contains(&false) {
                 let first = store.first_retained(&group[0].journal);
                 let lost = group
@@ -202,6 +211,7 @@ impl Search {
                 damaged.truncate(limits::MAX_DAMAGED);
             }
         }
+
         matches.sort_by(|left, right| self.compare(&left.0, &right.0));
         Ok(matches)
     }

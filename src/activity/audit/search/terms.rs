@@ -83,6 +83,7 @@ pub(super) fn of_event(fields: &Fields<'_>) -> String {
             terms.add(name, value.to_lowercase().as_bytes());
         }
     }
+
     if let Some(tenant) = &fields.tenant {
         terms.add("tenant", tenant.as_bytes());
     }
@@ -95,6 +96,7 @@ pub(super) fn of_event(fields: &Fields<'_>) -> String {
     if let Some(address) = filter::address(fields) {
         terms.add_networks(address.into());
     }
+
     // The paths of one event mostly end in the same components.
     let mut previous = String::new();
     for path in filter::paths(fields).map(str::to_lowercase) {
@@ -106,6 +108,7 @@ pub(super) fn of_event(fields: &Fields<'_>) -> String {
         }
         previous = path;
     }
+
     terms.0
 }
 
@@ -116,11 +119,13 @@ pub(super) fn query(filter: &Filter) -> Option<String> {
         let term = |value: &String| Terms::of(|terms| terms.add(name, value.as_bytes()));
         conditions.push(values.iter().map(term).collect());
     }
+
     conditions.extend(
         filter
             .network
             .map(|network| vec![Terms::of(|terms| terms.add_networks(network.0))]),
     );
+
     conditions.extend(filter.tenants.as_ref().map(|tenants| {
         // No event has the term of an empty name.
         let names = tenants
@@ -131,9 +136,11 @@ pub(super) fn query(filter: &Filter) -> Option<String> {
             .map(|name| Terms::of(|terms| terms.add("tenant", name.as_bytes())))
             .collect()
     }));
+
     if !filter.partners.is_empty() {
         conditions.push(filter.partners.iter().map(Terms::of_partner).collect());
     }
+
     conditions.extend(filter.path.as_ref().map(path_alternatives));
     conditions.extend(
         filter
@@ -141,6 +148,7 @@ pub(super) fn query(filter: &Filter) -> Option<String> {
             .as_ref()
             .map(|id| vec![Terms::of(|terms| terms.add("tracking_id", id.as_bytes()))]),
     );
+
     join_conditions(&conditions)
 }
 
@@ -166,6 +174,7 @@ fn path_alternatives(pattern: &PathPattern) -> Vec<String> {
             }
             _ => text.clone(),
         };
+
         alternatives.push(Terms::of(|terms| {
             terms.add_components(
                 simplified
@@ -177,5 +186,6 @@ fn path_alternatives(pattern: &PathPattern) -> Vec<String> {
             }
         }));
     }
+
     alternatives
 }

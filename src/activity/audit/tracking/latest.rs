@@ -73,6 +73,7 @@ fn subjects(RecordedEvent { event, attribution }: &RecordedEvent) -> Vec<(Topic,
             with_id(&format!("{kind}/{name}"), attribution.object_id),
         )]
     };
+
     match event {
         Event::TransferDelivered { file } => vec![(Topic::Delivery, transfer_subject(&file.transfer, attribution))],
         Event::TransferBlocked { transfer, .. } => failure(Kind::Transfer, transfer),
@@ -143,12 +144,14 @@ pub(super) fn add(
         } else {
             ""
         };
+
         db.prepare_cached(
             "INSERT INTO latest VALUES (?1, ?2, ?3, ?4, ?5)
              ON CONFLICT DO UPDATE SET rank = ?3, event = ?4, body = ?5 WHERE (?3, ?4) > (rank, event)",
         )?
         .execute(params![topic as u8, name, rank, key, body])?;
     }
+
     Ok(())
 }
 

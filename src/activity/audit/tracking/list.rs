@@ -155,6 +155,7 @@ impl FileSearch {
     fn run(&self, db: &Connection, viewer: &Viewer) -> Result<TrackedFiles, IndexError> {
         let name = self.filter.name.as_deref().map(PathPattern::new);
         let conditions = self.conditions();
+
         let ends = [
             self.until.map(|until| keys_at(until.0).0 - 1),
             self.after.as_ref().map(|after| keys_at(after.0).1),
@@ -163,12 +164,14 @@ impl FileSearch {
             Value::Integer(self.since.map_or(0, |since| keys_at(since.0).0)),
             Value::Integer(ends.into_iter().flatten().min().unwrap_or(i64::MAX)),
         ];
+
         let mut sql = "SELECT key, id FROM files WHERE key BETWEEN ? AND ? ORDER BY key DESC";
         if let Some(query) = self.query(viewer, name.as_ref()) {
             parameters.push(Value::Text(query));
             sql = "SELECT key, id FROM file_terms CROSS JOIN files ON key = file_terms.rowid
                    WHERE file_terms.rowid BETWEEN ? AND ? AND file_terms MATCH ? ORDER BY file_terms.rowid DESC";
         }
+
         let mut statement = db.prepare(sql)?;
         let mut candidates = statement
             .query_map(params_from_iter(parameters), |row| {
@@ -178,14 +181,17 @@ impl FileSearch {
         let mut page = TrackedFiles::default();
         let mut details = 0;
         let deadline = Instant::now() + limits::PAGE_TIME;
+
         while let Some(first) = candidates.next().transpose()? {
             // The order of keys within a millisecond differs between nodes.
             let mut group = vec![first];
             while let Some(next) = candidates.next_if(|next| next.as_ref().is_ok_and(|next| next.0 == group[0].0)) {
                 group.push(next?);
             }
+
             group.retain(|candidate| self.after.as_ref().is_none_or(|after| candidate < after));
             group.sort_by_key(|candidate| Reverse(candidate.1.clone()));
+
             for FileCursor(time, id) in group {
                 if page.next.is_some()
                     && (page.files.len() >= self.limit || details >= MAX_PAGE_DETAILS || Instant::now() >= deadline)
@@ -193,6 +199,7 @@ impl FileSearch {
                     return Ok(page);
                 }
                 page.next = Some(format!("{time}_{id}"));
+
                 let row = FileRow::load(db, &id)?.unwrap_or_default();
                 if !viewer.may_see(&row) || !self.accepts_partners(&row, viewer) {
                     continue;
@@ -200,6 +207,7 @@ impl FileSearch {
                 let Some((file, arrival)) = row.describe(db, &id, viewer)?.zip(row.arrival_for(viewer)) else {
                     continue;
                 };
+
                 let keywords = keywords(&file);
                 let is_met = |(kind, values): &(&str, Vec<String>)| {
                     keywords
@@ -212,12 +220,14 @@ impl FileSearch {
                             .iter()
                             .any(|name| name.to_lowercase().contains(&pattern.text) || pattern.matches(name))
                 };
+
                 if conditions.iter().all(is_met) && name.as_ref().is_none_or(has_name) {
                     details += file.copies.len() + file.deliveries.len();
                     page.files.push(file);
                 }
             }
         }
+
         // Otherwise `next` would show whether something that is hidden from a tenant matches.
         if matches!(viewer, Viewer::Tenants(_)) && page.files.len() >= self.limit {
             return Ok(page);

@@ -84,9 +84,11 @@ pub(super) fn movements(event: &Event, time: UnixMillis) -> Vec<Movement> {
         Event::FileOperation(operation) => Effect::of_session(operation),
         _ => Effect::of_transfer(event),
     };
+
     let Some((tracking, effect)) = event.tracking().zip(effect) else {
         return Vec::new();
     };
+
     let placement = |location| Placement {
         tracking: tracking.clone(),
         copy: FileCopy {
@@ -96,6 +98,7 @@ pub(super) fn movements(event: &Event, time: UnixMillis) -> Vec<Movement> {
             since: time,
         },
     };
+
     let removed = effect.removed.map(|location| Movement {
         placement: placement(location),
         is_present: false,
@@ -104,5 +107,6 @@ pub(super) fn movements(event: &Event, time: UnixMillis) -> Vec<Movement> {
         placement: placement(location),
         is_present: true,
     });
+
     removed.into_iter().chain(created).collect()
 }

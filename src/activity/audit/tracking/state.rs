@@ -82,6 +82,7 @@ impl Arrival {
     fn of(recorded: &RecordedEvent, stamp: Stamp, key: i64) -> Option<Self> {
         let RecordedEvent { event, attribution } = recorded;
         let tracking = event.tracking()?;
+
         let new = |path: &VirtualPath, storage: Option<&Name>, size| Self {
             is_implied: false,
             stamp,
@@ -96,6 +97,7 @@ impl Arrival {
             is_batch: false,
             key,
         };
+
         if let Event::FileOperation(operation) = event {
             let rejection = match (operation.verb, &operation.outcome) {
                 (FileVerb::Arrived, _) => None,
@@ -112,11 +114,13 @@ impl Arrival {
                 ..new(&operation.path, operation.details.storage.as_ref(), size)
             });
         }
+
         let file = event.transferred_file()?;
         let is_implied = !matches!(event, Event::FileFound { .. });
         if is_implied && file.destinations.is_empty() {
             return None;
         }
+
         Some(Self {
             is_implied,
             is_batch: !file.members.is_empty(),
@@ -152,6 +156,7 @@ impl TenantEntry {
                 size,
             })
         };
+
         match event {
             Event::FileOperation(operation) => new(
                 &operation.path,
@@ -252,9 +257,11 @@ impl FileRow {
     pub fn add(&mut self, recorded: &RecordedEvent, stamp: Stamp, key: i64) {
         let tenant = recorded.attribution.tenant_id;
         self.is_central |= tenant.is_none();
+
         self.entries.extend(TenantEntry::of(recorded, stamp));
         self.entries.sort();
         self.entries.dedup_by_key(|entry| entry.tenant_id);
+
         if let Some(arrival) = Arrival::of(recorded, stamp, key) {
             keep_min(&mut self.arrival, arrival);
         }
@@ -266,14 +273,17 @@ impl FileRow {
         if let Some(hash) = source_hash(&recorded.event) {
             keep_min(&mut self.sha256, (stamp, hash));
         }
+
         let Event::FileOperation(operation) = &recorded.event else {
             return;
         };
+
         let account = operation.user().to_string();
         let sender = recorded.event.tracking().and_then(|tracking| tracking.sender.as_ref());
         if operation.details.via == Some(ArrivalRoute::Rename) && sender == Some(&account) {
             keep_max(&mut self.renamed, (stamp, name_of(&operation.path), tenant));
         }
+
         if operation.is_complete_download()
             && let Some(location) = operation.location()
         {
@@ -321,14 +331,17 @@ impl FileRow {
         let Some(arrival) = self.arrival_for(viewer) else {
             return Ok(None);
         };
+
         let downloads = self.downloads.iter().filter(|(_, tenant)| viewer.covers(*tenant));
         let downloads = Vec::from_iter(downloads.map(|(download, _)| download.clone()));
+
         let sql = "SELECT body FROM copies WHERE file = ? AND current_location IS NOT NULL ORDER BY placed DESC, hash LIMIT 100";
         let copies = Vec::from_iter(
             select::<Placement>(db, sql, [id])?
                 .into_iter()
                 .map(|placement| placement.copy),
         );
+
         let passes: Vec<Pass> = select(
             db,
             "SELECT body FROM passes WHERE file = ? ORDER BY urgency, hash LIMIT 100",
@@ -339,6 +352,7 @@ impl FileRow {
             .filter(|pass| pass.is_visible_to(viewer))
             .filter(|pass| arrival.is_implied || !pass.is_obsolete(&passes, &copies));
         let mut deliveries: Vec<_> = current.flat_map(Pass::deliveries).collect();
+
         for delivery in deliveries
             .iter_mut()
             .filter(|delivery| delivery.state == TrackingState::Delivered)
@@ -350,6 +364,7 @@ impl FileRow {
             }
         }
         deliveries.sort_by_key(|delivery| delivery.changed_at);
+
         // A delivery into the source of another transfer is only a step on the way.
         let is_passed_on = |delivery: &Delivery| {
             delivery.state == TrackingState::Delivered
@@ -357,6 +372,7 @@ impl FileRow {
                     .iter()
                     .any(|next| Some(&next.source.location) == delivery.target.as_ref())
         };
+
         let (state, reason) = match deliveries
             .iter()
             .min_by_key(|delivery| (is_passed_on(delivery), delivery.state))
@@ -367,6 +383,7 @@ impl FileRow {
             None if copies.is_empty() => (TrackingState::Deleted, None),
             None => (TrackingState::Arrived, None),
         };
+
         let renamed = self.renamed.as_ref().filter(|(_, _, tenant)| viewer.covers(*tenant));
         let entries = self.entries.iter().filter(|entry| viewer.covers(Some(entry.tenant_id)));
         let sha256 = if viewer.covers(arrival.tenant) {
@@ -376,6 +393,7 @@ impl FileRow {
         };
         let partners = self.partners_for(viewer).into_iter();
         let partners = BTreeSet::from_iter(partners.map(|partner| partner.name.clone()));
+
         Ok(Some(TrackedFile {
             id: id.to_owned(),
             name: renamed.map_or(&arrival.name, |(_, name, _)| name).clone(),
@@ -558,6 +576,7 @@ impl Pass {
                 TrackingState::Skipped if at.first.is_some() => TrackingState::Delivered,
                 other => other,
             };
+
             Delivery {
                 transfer: self.transfer.clone(),
                 destination: name.clone(),
@@ -577,6 +596,7 @@ impl Pass {
                 },
             }
         };
+
         shown.map(describe).collect()
     }
 
@@ -614,6 +634,7 @@ impl Pass {
         {
             return false;
         }
+
         // The pass of a batch stands for those of its files, and for an earlier batch that was abandoned.
         if others
             .clone()
@@ -621,6 +642,7 @@ impl Pass {
         {
             return true;
         }
+
         let is_there = |copy: &FileCopy| {
             copy.location == self.source || self.moved_to.as_ref().is_some_and(|(_, to)| *to == copy.location)
         };

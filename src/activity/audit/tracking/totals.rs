@@ -110,14 +110,17 @@ impl Changes {
         } else {
             Counter::Arrived
         };
+
         let held = file.deliveries.iter().filter(|delivery| delivery.state.is_held());
         let failed_at = held.map(|delivery| delivery.changed_at).max();
+
         for (counter, time) in [
             (first, Some(file.arrived_at)),
             (Counter::Delivered, file.delivered_at()),
             (Counter::Failed, failed_at),
         ] {
             let Some(time) = time else { continue };
+
             let occurrence = Occurrence {
                 tenant,
                 has_partner: row.sending_partner().is_some(),
@@ -127,12 +130,14 @@ impl Changes {
                 times,
             };
             self.add_for_source(file.sender.as_deref(), file.storage.as_ref(), occurrence);
+
             let mut partners = Vec::from_iter(row.sending_partner());
             if counter == Counter::Failed {
                 partners = row.partners.iter().collect();
                 partners.sort_by_key(|partner| (partner.id, partner.tenant != tenant));
                 partners.dedup_by_key(|partner| partner.id);
             }
+
             for partner in partners {
                 // A tenant learns neither the partners nor the state of another one.
                 let tenant = if partner.tenant == tenant { tenant } else { None };
@@ -147,6 +152,7 @@ impl Changes {
             Event::FileOperation(_) => attribution.partner_id.is_some(),
             _ => attribution.partner_in_role(PartnerRole::Sender).is_some(),
         };
+
         let once = |counter, size| Occurrence {
             tenant: attribution.tenant_id,
             has_partner,
@@ -155,6 +161,7 @@ impl Changes {
             size,
             times: 1,
         };
+
         match event {
             Event::TransferDelivered { file } if !file.partial => {
                 let transfer = transfer_subject(&file.transfer, attribution);
@@ -242,6 +249,7 @@ fn sum(
          WHERE scope = ? AND time >= ? AND time < ? AND files > 0",
     )?;
     let mut rows = select.query([scope as i64, period.start.0, period.end.0])?;
+
     let tenants = tenants.map(|ids| Vec::from_iter(ids.iter().map(ObjectId::to_string)));
     let mut sums = BTreeMap::new();
     while let Some(row) = rows.next()? {
@@ -253,6 +261,7 @@ fn sum(
         if covered == Rows::WithoutPartner && row.get::<_, bool>(5)? {
             continue;
         }
+
         let Totals {
             arrived,
             delivered,
@@ -268,6 +277,7 @@ fn sum(
             amount.bytes = amount.bytes.saturating_add(row.get::<_, i64>(3)?.unsigned_abs());
         }
     }
+
     Ok(sums)
 }
 

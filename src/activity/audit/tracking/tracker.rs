@@ -205,6 +205,7 @@ impl FileTracker {
     pub async fn run(self: Arc<Self>) {
         let mut requests = JoinSet::new();
         let mut busy = BTreeMap::<NodeId, Unsent>::new();
+
         let send = |member, movements: Vec<Movement>| {
             let node = self.node.clone();
             async move {
@@ -215,13 +216,16 @@ impl FileTracker {
                 member
             }
         };
+
         loop {
             let finished = tokio::select! {
                 Some(Ok(member)) = requests.join_next() => Some(member),
                 () = self.has_unsent.notified() => None,
             };
+
             let mut ready = Vec::from_iter(finished);
             ready.extend(std::iter::from_fn(|| requests.try_join_next()).flatten());
+
             let new = std::mem::take(&mut *self.unsent.lock()).movements;
             if !new.is_empty() {
                 let members = self.node.status().members.into_keys();
@@ -230,12 +234,14 @@ impl FileTracker {
                     busy.entry(member).or_default().extend(&new);
                 }
             }
+
             for member in ready {
                 if let Some(unsent) = busy.remove(&member).filter(|unsent| !unsent.movements.is_empty()) {
                     busy.insert(member, Unsent::default());
                     requests.spawn(send(member, unsent.movements));
                 }
             }
+
             if !new.is_empty() {
                 tokio::time::sleep(REQUEST_INTERVAL).await;
             }

@@ -58,10 +58,13 @@ impl<'a> Update<'a> {
         let event = &recorded.event;
         let tenant = recorded.attribution.tenant_id;
         let stamp = Stamp::new(time, record.sequence());
+
         latest::add(self.db, record, &recorded, stamp, key)?;
         self.totals.add_event(&recorded, stamp.time());
+
         let Some(id) = event.tracking_id() else { return Ok(()) };
         let partners = recorded.attribution.partners();
+
         // An event about the archive of a batch is also about the files in it.
         let members = event.transferred_file().into_iter().flat_map(|file| &file.members);
         for id in [id].into_iter().chain(members.map(String::as_str)) {
@@ -70,8 +73,10 @@ impl<'a> Update<'a> {
             file.row.add_partners(&partners, tenant);
             self.add_to_pass(id, event, tenant, stamp)?;
         }
+
         self.file(id)?.row.add(&recorded, stamp, key);
         self.add_pending(id, event, tenant, stamp)?;
+
         // Whatever the clocks of two nodes say, a file is removed only after its upload.
         let order = match event {
             Event::FileOperation(upload) if upload.is_published_upload() && !upload.details.copied => Stamp::default(),
@@ -80,6 +85,7 @@ impl<'a> Update<'a> {
         for movement in movements(event, stamp.time()) {
             self.add_movement(&movement, stamp, order)?;
         }
+
         Ok(())
     }
 
@@ -107,6 +113,7 @@ impl<'a> Update<'a> {
             pass.tenants.insert(tenant);
             pass.add_source(event, *size, stamp);
         }
+
         Ok(())
     }
 
@@ -127,6 +134,7 @@ impl<'a> Update<'a> {
             }
             Ok(())
         };
+
         if let Some(file) = event.transferred_file() {
             let source = file.target_location().unwrap_or_else(|| file.location());
             add(&file.pending, source, file.size)
@@ -188,6 +196,7 @@ impl<'a> Update<'a> {
         let db = self.db;
         let location = location_key(&placement.copy.location);
         let hash = short_hash(&location).cast_signed();
+
         let mut occupant = db.prepare_cached("SELECT file FROM copies WHERE current_location = ?")?;
         if let Some(id) = occupant
             .query_row([&location], |row| row.get::<_, String>(0))
@@ -197,6 +206,7 @@ impl<'a> Update<'a> {
             db.prepare_cached("UPDATE copies SET current_location = NULL WHERE current_location = ?")?
                 .execute([&location])?;
         }
+
         let placed = if *is_present { stamp.0 } else { 0 };
         let state = 2 * order.0 + i64::from(*is_present);
         db.prepare_cached(
@@ -204,17 +214,20 @@ impl<'a> Update<'a> {
              SET body = iif(?3 > placed, ?5, body), placed = max(placed, ?3), state = max(state, ?4)",
         )?
         .execute(params![placement.tracking.id, hash, placed, state, encode(placement)?])?;
+
         db.prepare_cached(
             "UPDATE copies SET current_location = ? WHERE state & 1
              AND rowid = (SELECT rowid FROM copies WHERE hash = ? ORDER BY placed DESC, file LIMIT 1)",
         )?
         .execute(params![location, hash])?;
+
         Ok(())
     }
 
     /// Writes the changed files and the totals.
     pub fn finish(mut self) -> Result<(), IndexError> {
         let db = self.db;
+
         // In the order of their keys, FTS5 writes all rows as one segment.
         let mut terms = BTreeMap::<i64, (bool, Option<String>)>::new();
         for (
@@ -233,12 +246,14 @@ impl<'a> Update<'a> {
                 )?
                 .execute(params![id, hash, pass.urgency(), encode(&pass)?])?;
             }
+
             let current = count(&mut self.totals, &row, row.describe(db, &id, &Viewer::Cluster)?, 1);
             db.prepare_cached(
                 "INSERT INTO files VALUES (?1, ?2, ?3, ?4)
                  ON CONFLICT DO UPDATE SET first = min(first, ?2), key = ?3, body = ?4",
             )?
             .execute(params![id, first, current.as_ref().map(|(key, _)| key), encode(&row)?])?;
+
             if current != indexed {
                 if let Some((key, _)) = indexed {
                     terms.entry(key).or_default().0 = true;
@@ -248,6 +263,7 @@ impl<'a> Update<'a> {
                 }
             }
         }
+
         for (key, (exists, text)) in terms {
             if exists {
                 db.prepare_cached("DELETE FROM file_terms WHERE rowid = ?")?
@@ -258,6 +274,7 @@ impl<'a> Update<'a> {
                     .execute(params![key, text])?;
             }
         }
+
         self.totals.write(db)
     }
 }

@@ -44,6 +44,7 @@ pub(super) async fn build(spec: &EmailAction, context: &ActionContext) -> Result
     if let Some(secret) = &server.tls.client_key {
         key = Some(context.unseal_from(Kind::SmtpServer, name, secret).await?);
     }
+
     let mailer = Mailer::new(server, password, key.as_ref().map(|key| key.as_slice()), SEND_TIMEOUT);
     Ok(Box::new(Email {
         mailer: mailer.map_err(|error| failure(name, &error))?,
@@ -107,6 +108,7 @@ impl Email {
                 None
             }
         };
+
         if let Some(id) = text("transfer").and(text("tracking_id")) {
             // The name that the file has by now is not for its sender to know.
             let file = match &self.tracker {
@@ -128,6 +130,7 @@ impl Email {
                 serde_json::json!(object.spec)["include"].take(),
             );
         }
+
         event
     }
 
@@ -138,10 +141,12 @@ impl Email {
         } else {
             Audience::Administrator
         };
+
         let mut fields = Vec::new();
         for event in events {
             fields.push(self.fields(event, audience).await);
         }
+
         let mut mail = Mail {
             // Mailboxes discard a repeated ID, so two handlers must not share one.
             id: batch_id(
@@ -156,6 +161,7 @@ impl Email {
             waits_for_deferred: self.failures < MAX_DEFERRALS,
             attachments: Vec::new(),
         };
+
         let settings = (self.views)().settings();
         if audience == Audience::Account {
             mail = mail.signed(&settings);
@@ -168,6 +174,7 @@ impl Email {
                 mail.subject.insert_str(0, "[Argosy] ");
             }
         }
+
         if let Some(tenant) = &self.tenant
             && !tenants::admit(tenant, mail.to.len(), Instant::now())
         {
@@ -175,12 +182,14 @@ impl Email {
                 "the tenant has sent too much mail; delivery continues later",
             ));
         }
+
         let result = self.mailer.send(&mail).await;
         match &result {
             Ok(()) => self.failures = 0,
             Err(MailError::Rejected { .. }) => self.failures = self.failures.saturating_add(1),
             Err(_) => {}
         }
+
         result.map_err(|error| {
             let failure = failure(self.spec.smtp_server.name(), &error);
             // The address of one account must not hold up the mail of the others.
@@ -214,6 +223,7 @@ impl Action for Email {
     fn deliver<'a>(&'a mut self, events: &'a [Record]) -> BoxFuture<'a, Result<(), ActionError>> {
         Box::pin(async move {
             let view = (self.views)();
+
             let mut messages = BTreeMap::<_, Vec<Record>>::new();
             for event in events {
                 let account = if self.spec.to_account {
@@ -231,6 +241,7 @@ impl Action for Email {
                     }
                 }
             }
+
             let mut result = Ok(());
             let mut has_sent = false;
             for ((name, to), events) in messages {
@@ -244,9 +255,11 @@ impl Action for Email {
                     Err(_) => result = sent,
                 }
             }
+
             if has_sent {
                 self.rate.count_message(Instant::now());
             }
+
             let is_full = self.sent.len() > 10 * MAX_EVENTS_PER_MESSAGE;
             self.sent
                 .retain(|(_, id)| !is_full && (result.is_err() || events.iter().all(|event| event.id() != id)));

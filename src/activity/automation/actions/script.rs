@@ -64,6 +64,7 @@ impl Action for ScriptRunner {
                     invocation.memory_file = Some(file.size);
                     input = file.data.chain(input).boxed();
                 }
+
                 let result = script::run(&self.script, &self.context.local.scripts, invocation, input).await;
                 result.map_err(|error| match &error {
                     _ if error.is_rejection() => ActionError::rejected(error),
@@ -76,6 +77,7 @@ impl Action for ScriptRunner {
                     _ => ActionError::temporary(error),
                 })?;
             }
+
             Ok(())
         })
     }

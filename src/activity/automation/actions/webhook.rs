@@ -73,7 +73,9 @@ pub(super) async fn build(spec: &WebhookAction, context: &ActionContext) -> Resu
             *plaintext = Some(context.unseal(secret).await?);
         }
     }
+
     let [path, headers, signing_secret, key] = secrets.each_ref().map(|text| text.as_ref().map(|text| text.as_str()));
+
     let tls = if spec.is_https() {
         client_config(&spec.tls, key.map(str::as_bytes))
     } else {
@@ -85,6 +87,7 @@ pub(super) async fn build(spec: &WebhookAction, context: &ActionContext) -> Resu
     };
     let client = tls.and_then(|tls| PooledClient::new(tls, limits, spec.allow_private_network));
     let keys = signing_secret.map(signing_keys).transpose();
+
     Ok(Box::new(Webhook {
         client: client.map_err(ActionError::temporary)?,
         server: check_url(&spec.url, spec.allow_private_network).map_err(ActionError::temporary)?,
@@ -126,6 +129,7 @@ impl Action for Webhook {
             let body = self.content.body(events).map_err(ActionError::rejected)?;
             let mut headers = self.content.headers(events).map_err(ActionError::rejected)?;
             headers.extend(self.secret_headers.clone());
+
             // Dots separate the parts of the signed content, and a node's name may contain one.
             let id = match events {
                 [event] => event.id().replace('.', "_"),
@@ -142,10 +146,12 @@ impl Action for Webhook {
                     headers.insert(name, HeaderValue::try_from(value).map_err(ActionError::rejected)?);
                 }
             }
+
             let mut request = http::Request::new(body.into());
             *request.method_mut() = http::Method::POST;
             *request.uri_mut() = self.url.clone();
             *request.headers_mut() = headers;
+
             let response = self.client.send_ignoring_body(request).await;
             let (status, headers) = response.map_err(|error| ActionError::connection(&error, &error))?;
             interpret(&self.server, status, &headers, self.clock.now())
@@ -206,6 +212,7 @@ impl Content {
             WebhookFormat::Xml => (Escaping::Markup, "application/xml; charset=utf-8"),
             WebhookFormat::Text => (Escaping::Text, "text/plain; charset=utf-8"),
         };
+
         let mut headers = Vec::new();
         for (index, line) in spec.headers.iter().enumerate() {
             let field = format!("headers[{index}]");
@@ -218,6 +225,7 @@ impl Content {
             }
             headers.push((name, Template::parse(&field, value, Escaping::Percent)?));
         }
+
         let body = spec
             .template
             .as_deref()
@@ -240,6 +248,7 @@ impl Content {
                     .map_err(|error| FieldError::new("template", error))?,
                 None => event.line().to_owned(),
             };
+
             size += part.len();
             if size > MAX_BODY_BYTES {
                 return Err(FieldError::new(
@@ -249,6 +258,7 @@ impl Content {
             }
             parts.push(part);
         }
+
         Ok(if self.is_array {
             format!("[{}]", parts.join(","))
         } else {

@@ -144,9 +144,11 @@ impl Engine {
         let mut tasks = JoinSet::new();
         let mut revisions = host.revisions();
         let mut running: BTreeMap<Name, (Creation, AbortHandle)> = BTreeMap::new();
+
         while !is_set(&stop) {
             let view = host.view();
             let positions = &view.operational.handlers.positions;
+
             running.retain(|name, (created, task)| {
                 let exists = positions.get(name).is_some_and(|position| position.created == *created);
                 if !exists {
@@ -155,6 +157,7 @@ impl Engine {
                 exists
             });
             self.handlers.lock().retain(|name, _| running.contains_key(name));
+
             for (name, position) in positions.iter() {
                 if running.contains_key(name) {
                     continue;
@@ -166,6 +169,7 @@ impl Engine {
                 let task = tasks.spawn(worker.run(stop.clone()).instrument(span));
                 running.insert(name.clone(), (position.created, task));
             }
+
             tokio::select! {
                 Ok(()) = revisions.changed() => {}
                 _ = stop.changed() => {}
@@ -175,6 +179,7 @@ impl Engine {
                 },
             }
         }
+
         let finish = async { while tasks.join_next().await.is_some() {} };
         let _ = timeout(limits::SHUTDOWN_GRACE, finish).await;
         Ok(())
@@ -196,11 +201,13 @@ impl Engine {
     async fn commit(&self, host: &dyn Host, is_complete: bool) {
         let view = host.view();
         let handlers = self.handlers.lock().clone();
+
         let mut reports = Vec::new();
         for (name, shared) in &handlers {
             let Some(committed) = view.operational.handlers.positions.get(name) else {
                 continue;
             };
+
             let mut state = shared.lock();
             let mut progress = state.progress.clone();
             let cursors = &mut progress.position.cursors;
@@ -211,6 +218,7 @@ impl Engine {
                 reports.push((name, shared, progress));
             }
         }
+
         // The dead letters of one handler fit in a command, but those of several may not.
         let (small, large): (Vec<_>, Vec<_>) = reports.into_iter().partition(|report| report.2.dead_letters.is_empty());
         let commands: Vec<_> = small.chunks(MAX_OPERATIONAL_OPS).chain(large.chunks(1)).collect();
@@ -221,6 +229,7 @@ impl Engine {
                 let change = HandlerOp::Advance(progress.clone());
                 operations.push(OperationalOp::Handler { handler, change });
             }
+
             let is_committed = host.commit(operations).await;
             for (_, shared, sent) in reports {
                 let mut state = shared.lock();

@@ -134,11 +134,13 @@ impl Queue {
             let Some(source) = source.filter(|source| source.read < journal.head.sequence) else {
                 continue;
             };
+
             let store = store.clone();
             let filter = filter.clone();
             let id = journal.id.clone();
             let reader = source.reader.take();
             let after = source.read;
+
             let read = move || {
                 let mut reader = reader.unwrap_or_else(|| store.reader(&id, after));
                 let mut records = reader.read(limits::READ_RECORDS, limits::READ_BYTES)?;
@@ -152,6 +154,7 @@ impl Queue {
                 records.retain(|record| filter.matches(record));
                 Ok((reader, records, range))
             };
+
             match blocking(read).await.flatten() {
                 Ok((reader, records, Some((available, last)))) => {
                     if available > after + 1 {
@@ -176,6 +179,7 @@ impl Queue {
                 Err(error) => filled.error = Some(error),
             }
         }
+
         filled
     }
 }

@@ -64,6 +64,7 @@ impl Engine {
     pub fn report(&self) -> NodeReport {
         let journals = self.deps.journals.journals();
         let now = self.deps.system_clock.now();
+
         let handlers = self.handlers.lock().clone().into_iter().map(|(name, state)| {
             let state = state.lock();
             let own = journals
@@ -73,6 +74,7 @@ impl Engine {
                 let cursor = state.progress.position.cursors.get(&journal.id.to_string())?;
                 Some(journal.head.sequence.saturating_sub(*cursor))
             });
+
             let lag_millis = state.activity.due.map_or(0, |due| now.0.saturating_sub(due.0));
             let report = HandlerReport {
                 backlog: behind.sum(),
@@ -81,6 +83,7 @@ impl Engine {
             };
             (name, report)
         });
+
         NodeReport {
             journal: self.deps.journals.local(),
             handlers: handlers.collect(),

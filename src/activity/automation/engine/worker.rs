@@ -113,12 +113,14 @@ impl Worker {
                 if is_set(&stop) {
                     return;
                 }
+
                 heads.mark_unchanged();
                 if next_refresh <= Instant::now() {
                     self.refresh_journals(&mut run).await;
                     self.refresh_retries(&mut run).await;
                     next_refresh = Instant::now() + limits::REFRESH_INTERVAL;
                 }
+
                 let idle_until = self.step(&mut run, next_refresh).await;
                 self.publish(&run);
                 match idle_until {
@@ -143,9 +145,11 @@ impl Worker {
         if position.created != created {
             return None;
         }
+
         self.id = Some(handler.id);
         let kind = Kind::EventHandler;
         let name = self.name.clone();
+
         let mut dependencies = BTreeMap::new();
         let mut pending = vec![ObjectKey { kind, name }];
         while let Some(key) = pending.pop() {
@@ -157,6 +161,7 @@ impl Worker {
                 );
             }
         }
+
         let mut run = Run {
             handler: handler.clone(),
             view: view.clone(),
@@ -171,6 +176,7 @@ impl Worker {
             suspects: BTreeMap::new(),
             singles: 0,
         };
+
         // Whether the new configuration works is not known yet.
         self.state.lock().activity.report.failing_since = None;
         if handler.spec.enabled && view.operational.pause.is_none() {
@@ -179,6 +185,7 @@ impl Worker {
                 Err(error) => self.fail(&mut run, error.within("filter"), None),
             }
         }
+
         Some(run)
     }
 
@@ -188,12 +195,14 @@ impl Worker {
         let store = self.engine.deps.journals.clone();
         let committed = view.operational.handlers.positions.get(&self.name);
         let open = run.queue.cursors();
+
         let mut assigned = self.host.adopted_journals();
         assigned.insert(store.local());
         for journal in open.keys().filter(|journal| !assigned.contains(journal)) {
             run.queue.seek(journal, None);
             run.attempts = None;
         }
+
         let mut journals = store.journals();
         journals.retain(|journal| assigned.contains(&journal.id));
         for journal in journals {
@@ -208,6 +217,7 @@ impl Worker {
                 run.attempts = None;
             }
         }
+
         self.state.lock().activity.journals = assigned;
     }
 
@@ -245,15 +255,18 @@ impl Worker {
         let letters = self.host.view().operational.handlers.dead_letters(&self.name);
         let is_requested = |id: &str| letters.get(id).is_some_and(|letter| letter.retry) && !uncommitted.contains(id);
         run.queue.retain_retries(is_requested);
+
         let queued = run.queue.entries().iter().take_while(|entry| entry.is_retry);
         let queued: BTreeSet<String> = queued.map(|entry| entry.record.id().to_owned()).collect();
         let journals = self.state.lock().activity.journals.clone();
+
         let mut missing = Vec::new();
         for id in letters.keys().filter(|id| is_requested(id) && !queued.contains(*id)) {
             let place = parse_id(id).filter(|(journal, _)| journals.contains(journal) && run.filter.is_some());
             missing.extend(place.map(|place| (place, id.clone())));
         }
         missing.sort();
+
         for (_, id) in missing {
             match self.engine.find_event(&id).await {
                 Ok(Some(record)) if run.filter.as_ref().is_some_and(|filter| filter.permits(&record)) => {
@@ -272,6 +285,7 @@ impl Worker {
         let Some(filter) = run.filter.clone() else {
             return Some(latest);
         };
+
         if run.action.is_none() && run.next_attempt <= Instant::now() {
             let host = self.host.clone();
             let views = Arc::new(move || host.view());
@@ -284,6 +298,7 @@ impl Worker {
                 Err(error) => self.fail(run, error, None),
             }
         }
+
         let policy = run.action.as_ref().map_or(NO_BATCHES, |action| action.batch_policy());
         if !run.queue.is_full(policy.max_events) {
             let filled = run.queue.fill(&self.engine.deps.journals, &filter).await;
@@ -300,6 +315,7 @@ impl Worker {
                     last,
                 });
             }
+
             match filled.error {
                 _ if !run.queue.entries().is_empty() => {}
                 Some(error) => self.fail(run, format_args!("failed to read the journal: {error}"), None),
@@ -310,6 +326,7 @@ impl Worker {
                 return None;
             }
         }
+
         let waiting = run.queue.entries().len();
         self.overtakers.skip(&mut run.queue);
         if run.queue.entries().len() < waiting {
@@ -317,12 +334,14 @@ impl Worker {
             self.state.lock().has_delivered = true;
             return None;
         }
+
         if run.action.is_none() {
             return Some(latest);
         }
         let Some(first) = run.queue.entries().front() else {
             return Some(latest);
         };
+
         let is_complete = run.queue.is_full(policy.max_events) || run.singles > 0 || first.is_retry;
         let due = run
             .next_attempt
@@ -332,10 +351,12 @@ impl Worker {
         if due > Instant::now() {
             return Some(due.min(latest));
         }
+
         // Each delivery can add dead letters to the audit log.
         if !self.engine.deps.journal.admits_handler(&self.name) {
             return Some(latest);
         }
+
         if run.is_current(&self.host.view()) {
             self.publish(run);
             // A retry has the same events, so that the target can recognize it by the ID of the batch.
@@ -346,6 +367,7 @@ impl Worker {
             let max_events = if run.singles > 0 { 1 } else { max_events };
             self.attempt(run, max_events).await;
         }
+
         None
     }
 
@@ -360,6 +382,7 @@ impl Worker {
             .map(|entry| entry.record.clone())
             .collect();
         let Some(action) = &mut run.action else { return };
+
         let result = action.deliver(&batch).await;
         #[cfg(feature = "injected-bugs")]
         let result = if argosy_model::injected_bugs::is_active(argosy_model::injected_bugs::Bug::CursorBeforeDelivery) {
@@ -367,6 +390,7 @@ impl Worker {
         } else {
             result
         };
+
         match result {
             Ok(()) => {
                 let mut state = self.state.lock();
@@ -379,6 +403,7 @@ impl Worker {
                 }
                 state.activity.report.delivered += batch.len() as u64;
                 drop(state);
+
                 run.attempts = None;
                 run.singles = run.singles.saturating_sub(1);
                 self.recover(run);
@@ -405,6 +430,7 @@ impl Worker {
                 }
             }
         }
+
         self.publish(run);
         self.state.lock().has_delivered = true;
     }
@@ -486,6 +512,7 @@ impl Worker {
         else {
             return false;
         };
+
         let deadline = Instant::now() + limits::MAX_PROBE_TIME;
         for _ in (0..limits::MAX_PROBES).take_while(|_| Instant::now() < deadline) {
             let Some(record) = candidates.next(&self.engine.deps.journals, filter).await else {
@@ -494,6 +521,7 @@ impl Worker {
             if record == first.record || self.overtakers.contains(&record) {
                 continue;
             }
+
             match action.deliver(std::slice::from_ref(&record)).await {
                 Ok(()) => self.state.lock().activity.report.delivered += 1,
                 Err(ActionError::Partial { message }) => self.report_dead_letter(&record, &message, has_room),
@@ -503,6 +531,7 @@ impl Worker {
             self.overtakers.add(&record);
             return true;
         }
+
         false
     }
 

@@ -58,6 +58,7 @@ fn block(text: &str) -> String {
     if lines.is_empty() {
         return String::new();
     }
+
     let without = |prefix: &str| -> Option<Vec<String>> {
         lines.iter().map(|line| line.strip_prefix(prefix).map(escape)).collect()
     };
@@ -67,15 +68,18 @@ fn block(text: &str) -> String {
             "<blockquote style='{BLOCK};padding-left:12px;border-left:3px solid #dfe2e6'>{quoted}</blockquote>\n"
         );
     }
+
     if let Some(code) = without("    ") {
         let code = code.join("\n");
         return format!("<pre style='{BLOCK};padding:10px;background:#f4f5f7;white-space:pre-wrap'>{code}</pre>\n");
     }
+
     if lines.len() > 1
         && let Some(rows) = lines.iter().copied().map(row).collect::<Option<String>>()
     {
         return format!("<table style='{BLOCK};width:100%;border-collapse:collapse'>\n{rows}</table>\n");
     }
+
     let paragraph = Vec::from_iter(lines.into_iter().map(link_or_text)).join("<br>");
     format!("<p style='{BLOCK}'>{paragraph}</p>\n")
 }

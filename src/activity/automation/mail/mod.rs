@@ -172,11 +172,13 @@ pub fn test<'a>(
         if let Some(tokens) = &mailer.tokens {
             tokens.forget().await;
         }
+
         let timeout = mailer.timeout;
         let mut session = tokio::time::timeout(timeout, mailer.begin(steps))
             .await
             .map_err(|_| MailError::Timeout(timeout))??;
         let _ = tokio::time::timeout(QUIT_TIMEOUT, session.command("QUIT", 2, "QUIT")).await;
+
         let Some(to) = to else { return Ok(()) };
         let mail = Mail {
             id: new_id()?,
@@ -185,6 +187,7 @@ pub fn test<'a>(
             body: format!("Argosy can send mail through the SMTP server {}.\n", server.name),
             ..Mail::default()
         };
+
         mailer.send(&mail.signed(&node.view().settings())).await?;
         steps.push(format!("sent a message to {to}"));
         Ok(())
@@ -259,6 +262,7 @@ impl Mailer {
                 Some(Arc::new(client_config(&server.tls, client_key)?).into())
             }
         };
+
         let tokens = match credential.take_if(|_| server.oauth_token_url.is_some()) {
             Some(secret) => Some(TokenSource::new(
                 server,
@@ -269,6 +273,7 @@ impl Mailer {
             )?),
             None => None,
         };
+
         Ok(Self {
             server: server.clone(),
             password: credential,
@@ -293,11 +298,13 @@ impl Mailer {
         let from = Mailbox::new(self.server.from_name.clone(), self.server.from.parse()?);
         // Mail programs would decode text that looks like an encoded word (RFC 2047).
         let subject = mail.subject.replace(char::is_control, " ").replace("=?", "= ?");
+
         // RFC 3834: prevents out-of-office replies.
         let automatic = HeaderValue::new(
             HeaderName::new_from_ascii_str("Auto-Submitted"),
             "auto-generated".to_owned(),
         );
+
         let mut message = Message::builder()
             .message_id(Some(format!("<{}@{}>", mail.id, from.email.domain())))
             .from(from)
@@ -307,12 +314,14 @@ impl Mailer {
         for address in &mail.to {
             message = message.to(Mailbox::new(None, address.parse()?));
         }
+
         let part = |content_type: ContentType, text: &str| {
             SinglePart::builder()
                 .header(content_type)
                 .header(ContentTransferEncoding::QuotedPrintable)
                 .body(text.to_owned())
         };
+
         let content_type = if mail.is_html {
             ContentType::TEXT_HTML
         } else {
@@ -323,6 +332,7 @@ impl Mailer {
                 .singlepart(part(ContentType::TEXT_PLAIN, &mail.body))
                 .singlepart(part(ContentType::TEXT_HTML, html))
         });
+
         let message = if mail.attachments.is_empty() {
             match both {
                 Some(both) => message.multipart(both)?,
@@ -343,6 +353,7 @@ impl Mailer {
             message.multipart(parts)?
         }
         .formatted();
+
         Ok(String::from_utf8_lossy(&message).replace("\n.", "\n..") + "\r\n.")
     }
 
@@ -391,6 +402,7 @@ impl Mailer {
         message: &str,
     ) -> Result<(Session<Box<dyn Stream>>, Option<MailError>), MailError> {
         let mut session = self.begin(&mut Vec::new()).await?;
+
         let mut refusal = None;
         let mut has_recipient = false;
         for address in &mail.to {
@@ -402,9 +414,11 @@ impl Mailer {
                 Err(error) => return Err(error),
             }
         }
+
         if let Some(error) = refusal.take_if(|_| !has_recipient) {
             return Err(error);
         }
+
         session.command("DATA", 3, "DATA").await?;
         match session.command(message, 2, "the message").await {
             Err(MailError::Rejected { code, text, .. }) if code >= 500 => {
@@ -422,6 +436,7 @@ impl Mailer {
             IpAddr::V4(address) => format!("EHLO [{address}]"),
             IpAddr::V6(address) => format!("EHLO [IPv6:{address}]"),
         };
+
         let is_starttls = self.server.security == SmtpSecurity::Starttls;
         if is_starttls {
             // Anything that was buffered before the handshake is dropped with this session (RFC 3207, section 4.2).
@@ -433,6 +448,7 @@ impl Mailer {
             }
             plain.command("STARTTLS", 2, "STARTTLS").await?;
         }
+
         let stream: Box<dyn Stream> = match &self.tls {
             Some(tls) => Box::new(
                 dial::start_tls(tls, &self.server.host, socket)
@@ -441,6 +457,7 @@ impl Mailer {
             ),
             None => Box::new(socket),
         };
+
         let mut session = Session(BufReader::new(stream));
         if !is_starttls {
             session.reply(2, "the connection").await?;

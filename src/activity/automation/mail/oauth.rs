@@ -83,6 +83,7 @@ impl TokenSource {
             timeout,
             max_response_bytes: MAX_RESPONSE_BYTES,
         };
+
         let fields = [
             &server.oauth_token_url,
             &server.oauth_client_id,
@@ -90,10 +91,12 @@ impl TokenSource {
             &server.username,
         ];
         let key = sha256(json!([fields, sha256(&secret)]).to_string().as_bytes());
+
         let mut tokens = TOKENS.lock();
         if tokens.len() >= MAX_CACHED_TOKENS {
             tokens.retain(|_, slot| Arc::strong_count(slot) > 1);
         }
+
         Ok(Self {
             server: server.clone(),
             secret,
@@ -173,6 +176,7 @@ impl TokenSource {
             .body(self.form()?.into());
         let started = Instant::now();
         let response = self.client.send(request.map_err(|_| RequestError::InvalidUrl)?).await?;
+
         let status = response.status();
         let body = serde_json::from_slice::<Value>(response.body()).unwrap_or_default();
         if !status.is_success() {
@@ -183,12 +187,14 @@ impl TokenSource {
             let description = excerpt(&text, MAX_DESCRIPTION_CHARS);
             return Err(TokenError::Refused { status, description });
         }
+
         let secret = body["access_token"].as_str().filter(|token| !token.is_empty());
         // Microsoft's first endpoint sends the number as a string.
         let lifetime = body["expires_in"]
             .as_u64()
             .or_else(|| body["expires_in"].as_str()?.parse().ok());
         let lifetime = Duration::from_secs(lifetime.unwrap_or(DEFAULT_LIFETIME_SECS).min(MAX_LIFETIME_SECS));
+
         Ok(Token {
             secret: Zeroizing::new(secret.ok_or(TokenError::InvalidResponse)?.to_owned()),
             renew_at: started + lifetime * 4 / 5,

@@ -72,6 +72,7 @@ pub(super) async fn receive(reader: impl AsyncRead + Unpin) -> Result<Verdict, S
         ["ICAP/1.0", status @ ("200" | "201" | "204" | "403"), ..] => status,
         _ => return Err(ScanError::Response(quote(&status_line))),
     };
+
     let mut lines = Vec::new();
     loop {
         match read_line(&mut reader).await? {
@@ -79,10 +80,12 @@ pub(super) async fn receive(reader: impl AsyncRead + Unpin) -> Result<Verdict, S
             line => lines.push(line),
         }
     }
+
     let header = |wanted: &str| {
         let mut headers = lines.iter().filter_map(|line| line.split_once(':'));
         headers.find_map(|(name, value)| name.trim().eq_ignore_ascii_case(wanted).then_some(value.trim()))
     };
+
     if let Some(infection) = header("X-Infection-Found") {
         let threat = infection
             .split(';')
@@ -92,6 +95,7 @@ pub(super) async fn receive(reader: impl AsyncRead + Unpin) -> Result<Verdict, S
     if let Some(threat) = header("X-Virus-ID").or_else(|| header("X-Virus-Name")) {
         return found(threat);
     }
+
     let has_http_response = header("Encapsulated").is_some_and(|parts| parts.starts_with("res-hdr=0"));
     let has_violations = lines
         .iter()

@@ -220,6 +220,7 @@ impl Scanners {
         if file.size > spec.max_size.0 {
             return Err(ScanError::TooLarge(spec.max_size));
         }
+
         let queue = self.queue(context);
         let scan = async {
             let _waiting = queue.waiting.try_acquire().map_err(|_| ScanError::Busy)?;
@@ -230,8 +231,10 @@ impl Scanners {
                 ScanEngine::Script(script) => self.run_script(script, context, file).await,
             }
         };
+
         let result = tokio::time::timeout(spec.timeout.0, scan).await;
         let result = result.unwrap_or(Err(ScanError::Timeout(spec.timeout)));
+
         match &result {
             Ok(_) => drop(self.failures.lock().remove(name)),
             Err(error) if error.is_caused_by_file() => {}
@@ -242,6 +245,7 @@ impl Scanners {
                 }
             }
         }
+
         result
     }
 
@@ -272,6 +276,7 @@ impl Scanners {
         let missing = || ActionError::temporary(format_args!("script \"{name}\" does not exist"));
         let script = &context.view.scripts.get(name).ok_or_else(missing)?.spec;
         let secret = context.unseal(Kind::Script, name, script.secret.as_ref()).await?;
+
         let variables = [
             ("ARGOSY_SCANNER", context.scanner.name.to_string()),
             ("ARGOSY_FILE_NAME", String::from_utf8_lossy(file.name).into_owned()),
@@ -282,6 +287,7 @@ impl Scanners {
             secret: secret.as_ref().and_then(|secret| str::from_utf8(secret).ok()),
             ..Invocation::default()
         };
+
         match script::run(script, &self.scripts, invocation, file.content).await {
             Ok(()) => Ok(Verdict::Clean),
             Err(ScriptError::Failed { status, output }) if status.code() == Some(INFECTED_EXIT_CODE) => found(&output),
@@ -331,6 +337,7 @@ where
     let (reader, writer) = tokio::io::split(stream);
     let mut sending = Box::pin(send(writer));
     let mut receiving = Box::pin(receive(reader));
+
     let (sent, verdict) = tokio::select! {
         biased;
         sent = &mut sending => match sent {
@@ -343,6 +350,7 @@ where
             infected @ Verdict::Infected(_) => (Ok(()), infected),
         },
     };
+
     match verdict {
         Verdict::Clean => sent.map(|()| verdict),
         Verdict::Infected(_) => Ok(verdict),

@@ -136,17 +136,21 @@ pub async fn run(
     if !policy.enabled {
         return Err(ScriptError::Disabled);
     }
+
     let _permit = RUNNING.acquire().await;
     let source = script.source.clone();
     let folder = blocking(move || WorkingFolder::create(&source)).await??;
+
     let stdout = invocation.output.take().map_or_else(Stdio::null, Stdio::from);
     let mut child = command(script, policy, &invocation, &folder.0)?
         .stdout(stdout)
         .spawn()?;
     let group = ProcessGroup(child.id().and_then(|id| Pid::from_raw(id.cast_signed())));
+
     let stdin = child.stdin.take();
     let mut stderr = child.stderr.take();
     let mut output = OutputTail::new(invocation.secret);
+
     let write_input = async {
         if let Some(mut stdin) = stdin {
             // A script need not read its input.
@@ -160,15 +164,18 @@ pub async fn run(
         output.read_to_end(&mut stderr).await;
         std::future::pending::<io::Result<()>>().await
     };
+
     let status = tokio::select! {
         status = tokio::time::timeout(script.timeout.0, child.wait()) => status,
         () = processes::exceeded(group.0) => return Err(ScriptError::TooManyProcesses),
         Err(error) = try_join(write_input, read_output) => return Err(ScriptError::Input(error)),
     };
+
     drop(group);
     let _ = tokio::time::timeout(OUTPUT_TIMEOUT, output.read_to_end(&mut stderr)).await;
     let output = output.into_text();
     let timeout = script.timeout;
+
     match status {
         Ok(Ok(status)) if status.success() => Ok(()),
         Ok(Ok(status)) => Err(ScriptError::Failed { status, output }),
@@ -186,6 +193,7 @@ fn command(script: &Script, policy: &ScriptPolicy, invocation: &Invocation<'_>, 
         memory_file: invocation.memory_file,
         max_memory: script.max_memory.0,
     };
+
     let (interpreter, argument) = script.interpreter();
     // This path also works after an upgrade has replaced the executable.
     let mut command = Command::new("/proc/self/exe");
@@ -201,6 +209,7 @@ fn command(script: &Script, policy: &ScriptPolicy, invocation: &Invocation<'_>, 
     let mut set = |name: &str, value: OsString| {
         command.env(format!("{}{name}", sandbox::VARIABLE_PREFIX), value);
     };
+
     set("PATH", SEARCH_PATH.into());
     set("LANG", "C.UTF-8".into());
     set("HOME", folder.into());
@@ -214,6 +223,7 @@ fn command(script: &Script, policy: &ScriptPolicy, invocation: &Invocation<'_>, 
     if let Some(secret) = invocation.secret {
         set("ARGOSY_SECRET", secret.into());
     }
+
     Ok(command)
 }
 

@@ -105,14 +105,17 @@ fn execute(arguments: &[OsString]) -> Result<Infallible, SandboxError> {
         return Err(SandboxError::Usage);
     };
     let sandbox: Sandbox = serde_json::from_slice(sandbox.as_bytes()).map_err(|_| SandboxError::Usage)?;
+
     close_inherited()?;
     let memory_file = sandbox.memory_file.map(receive_file).transpose()?;
+
     // This path also works in child processes that close their descriptors.
     let path = memory_file
         .as_ref()
         .map(|file| format!("/proc/{}/fd/{}", std::process::id(), file.as_raw_fd()));
     restrict_files(&sandbox)?;
     restrict_resources(&sandbox).map_err(io::Error::from)?;
+
     for filter in super::syscalls::filters()? {
         seccompiler::apply_filter(&filter)?;
     }
@@ -120,6 +123,7 @@ fn execute(arguments: &[OsString]) -> Result<Infallible, SandboxError> {
         let leader = rustix::process::getpid().as_raw_pid();
         seccompiler::apply_filter(&super::syscalls::signal_filter(leader)?)?;
     }
+
     let variables = std::env::vars_os().filter_map(|(name, value)| {
         let name = name.as_bytes().strip_prefix(VARIABLE_PREFIX.as_bytes())?;
         Some((OsStr::from_bytes(name).to_owned(), value))
@@ -210,17 +214,20 @@ fn allow(
     let Ok(file) = rustix::fs::open(path, flags | OFlags::PATH | OFlags::CLOEXEC, Mode::empty()) else {
         return Ok(());
     };
+
     // Check the file that was opened, because another script could replace `path` with a symbolic link at any time.
     let resolved = std::fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd()))?;
     if denied.iter().any(|denied| resolved.starts_with(denied)) {
         return Ok(());
     }
+
     if denied.iter().any(|denied| denied.starts_with(&resolved)) {
         for entry in std::fs::read_dir(&resolved).into_iter().flatten().flatten() {
             allow(ruleset, &entry.path(), OFlags::NOFOLLOW, access, denied)?;
         }
         return Ok(());
     }
+
     match FileType::from_raw_mode(rustix::fs::fstat(&file).map_err(io::Error::from)?.st_mode) {
         FileType::Directory => {}
         FileType::Symlink => return Ok(()),

@@ -143,9 +143,11 @@ fn ignored() -> Result<Rules, BackendError> {
 
 fn denied() -> Result<Rules, BackendError> {
     let mut rules = always(DENIED);
+
     // If touching a path succeeded, programs would conclude that the file exists.
     let touches_path = SeccompRule::new(vec![compare_to_null(1, Ne)?, compare_to_null(2, Eq)?])?;
     rules.insert(libc::SYS_utimensat, vec![touches_path]);
+
     for &(call, flags) in OPENS {
         let access = libc::O_WRONLY | libc::O_RDWR;
         // Landlock allows this before Linux 6.2.
@@ -154,12 +156,16 @@ fn denied() -> Result<Rules, BackendError> {
         let has_no_access = rule(flags, masked(access), access)?;
         rules.insert(call, vec![truncates_as_reader, has_no_access]);
     }
+
     rules.insert(libc::SYS_fcntl, vec![SeccompRule::new(none_of(1, &FCNTL_COMMANDS)?)?]);
+
     // The admin socket trusts the node's user, and Landlock restricts connections to it only on the newest kernels.
     rules.insert(libc::SYS_socket, vec![rule(0, Eq, libc::AF_UNIX)?]);
+
     // A pair of datagram sockets can send to any other, such as that of syslog or systemd. `SOCK_RAW` has this bit too.
     let is_datagram = rule(1, masked(libc::SOCK_DGRAM), libc::SOCK_DGRAM)?;
     rules.insert(libc::SYS_socketpair, vec![is_datagram]);
+
     // The resource limits and the scheduling of other processes.
     for call in [
         libc::SYS_prlimit64,
@@ -170,10 +176,12 @@ fn denied() -> Result<Rules, BackendError> {
     ] {
         rules.insert(call, vec![rule(0, Ne, 0)?]);
     }
+
     // The values are `PRIO_PROCESS` and `IOPRIO_WHO_PROCESS`.
     for (call, one_process) in [(libc::SYS_setpriority, 0), (libc::SYS_ioprio_set, 1)] {
         rules.insert(call, vec![rule(0, Ne, one_process)?, rule(1, Ne, 0)?]);
     }
+
     Ok(rules)
 }
 

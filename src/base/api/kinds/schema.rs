@@ -16,18 +16,21 @@ pub(super) fn combine(resource: &Value, extra_input: &Value, extra_output: &Valu
             node["properties"][name] = json!({ "type": "boolean", "readOnly": true });
         }
     });
+
     let mut output = input.clone();
     for_each_node(&mut output, &mut |node| {
         if let Some(Value::Object(fields)) = node.get_mut("properties") {
             fields.retain(|_, field| !is_secret(field));
         }
     });
+
     for (name, field) in properties(extra_output) {
         output["properties"][name] = field.clone();
         if input["properties"].get(name).is_none() {
             input["properties"][name] = json!({ "readOnly": true });
         }
     }
+
     for (name, field) in properties(extra_input) {
         input["properties"][name] = field.clone();
         // The alternatives of a flattened union repeat the common fields.
@@ -40,11 +43,13 @@ pub(super) fn combine(resource: &Value, extra_input: &Value, extra_output: &Valu
             variant["properties"][name] = field.clone();
         }
     }
+
     let replaced = |name: &str| extra_input["properties"].get(name).is_some();
     retain_required(&mut input, |name, field| field["readOnly"] != true && !replaced(name));
     for_each_node(&mut output, &mut |node| {
         retain_required(node, |_, field| !field.is_null())
     });
+
     (input, output)
 }
 
@@ -76,12 +81,14 @@ pub fn publish(simplified: &Value, usage: Usage) -> Value {
         if is_allow_list(node) {
             publish_allow_list(node);
         }
+
         let required: Vec<_> = properties(node)
             .filter(|(name, field)| is_required(node, name) && (usage == Usage::Response || !keeps_null(field)))
             .map(|(name, _)| name.clone())
             .collect();
         let Value::Object(keywords) = node else { return };
         keywords.retain(|keyword, _| !keyword.starts_with("x-flag") && !CLIENT_KEYWORDS.contains(&keyword.as_str()));
+
         // Our formats are not the standard ones: a JSON Schema `duration` would be ISO 8601.
         if keywords.get("format").is_some_and(|format| format != "date-time")
             && let Some(format) = keywords.remove("format")
@@ -91,6 +98,7 @@ pub fn publish(simplified: &Value, usage: Usage) -> Value {
             }
             keywords.insert("x-format".into(), format);
         }
+
         let Some(Value::Object(fields)) = keywords.get_mut("properties") else {
             return;
         };
@@ -100,15 +108,18 @@ pub fn publish(simplified: &Value, usage: Usage) -> Value {
                 *field = nullable(field.take());
             }
         }
+
         keywords.insert("required".into(), required.into());
         // The alternatives of a flattened union have further fields, and reject unknown ones.
         if !keywords.contains_key("anyOf") {
             keywords.insert("additionalProperties".into(), false.into());
         }
     });
+
     if usage == Usage::Patch {
         loosen(&mut schema);
     }
+
     schema
 }
 
@@ -128,6 +139,7 @@ fn loosen(schema: &mut Value) {
     let Value::Object(keywords) = schema else { return };
     keywords.remove("required");
     keywords.remove("default");
+
     for (keyword, value) in keywords {
         let members = match (keyword.as_str(), value) {
             ("properties", Value::Object(fields)) => {
@@ -141,6 +153,7 @@ fn loosen(schema: &mut Value) {
             }
             _ => Vec::new(),
         };
+
         for member in members {
             loosen(member);
             if !rejects_null(member) {

@@ -468,6 +468,7 @@ impl ExportPage {
             let items = self.requires.iter().filter(|item| item.field.is_some() == is_secret);
             Vec::from_iter(items.map(ToString::to_string))
         };
+
         let omitted = self
             .omitted
             .iter()
@@ -475,6 +476,7 @@ impl ExportPage {
         let mut text =
             format!("# Partner `{partner}`. Review it on the other cluster with `argosy apply --dry-run -f FILE`.\n");
         text += "# Addresses, and the partner's keys and certificates, are those that this cluster uses.\n";
+
         for (title, lines) in [
             ("These shared objects must exist there", required(false)),
             ("Add these secrets below, unless they are stored there", required(true)),
@@ -487,6 +489,7 @@ impl ExportPage {
                 text += &format!("#   {}\n", line.replace(char::is_whitespace, " "));
             }
         }
+
         text
     }
 }

@@ -192,6 +192,7 @@ impl Report {
             });
             format!("<tr>{}</tr>\n", String::from_iter(cells))
         };
+
         let title = self.report.title();
         let head = line("th", &Self::heading);
         let statements = String::from_iter(
@@ -204,6 +205,7 @@ impl Report {
                 .iter()
                 .map(|row| line("td", &|column| Self::cell(row, column))),
         );
+
         format!(
             "<!doctype html>\n<html lang=en>\n<meta charset=utf-8>\n<title>{title}</title>\n<style>{STYLE}</style>\n\
              <h1>{title}</h1>\n{statements}<table>\n<thead>{head}</thead>\n<tbody>\n{rows}</tbody>\n</table>\n</html>\n"

@@ -156,6 +156,7 @@ fn check(chain: &[Certificate], public: &[u8], now: UnixMillis) -> Result<(), Ch
     let metadata: Option<Vec<&CertificateMetadata>> = chain.iter().map(Certificate::metadata).collect();
     let metadata = metadata.ok_or(ChainError::Unreadable)?;
     let leaf = metadata.first().ok_or(ChainError::Empty)?;
+
     if leaf.spki != public {
         return Err(ChainError::KeyMismatch(leaf.subject.clone()));
     }
@@ -163,6 +164,7 @@ fn check(chain: &[Certificate], public: &[u8], now: UnixMillis) -> Result<(), Ch
     if !leaf.allows_server_auth {
         return Err(ChainError::NotForServers(leaf.subject.clone()));
     }
+
     for (index, certificate) in metadata.iter().enumerate() {
         let entry = || ChainEntry::new(index, certificate);
         check_validity(certificate, now).map_err(|reason| ChainError::Validity { entry: entry(), reason })?;
@@ -176,9 +178,11 @@ fn check(chain: &[Certificate], public: &[u8], now: UnixMillis) -> Result<(), Ch
             check_key_strength(kind).map_err(|reason| ChainError::AuthorityKey { entry: entry(), reason })?;
         }
     }
+
     for index in 1..chain.len() {
         check_issuer(chain, &metadata, index)?;
     }
+
     match (chain.last(), metadata.last()) {
         // Clients do not verify the signature of a self-issued root.
         (Some(last), Some(metadata)) if !metadata.is_self_issued() => {

@@ -81,15 +81,19 @@ impl GeneratedKey {
         let mut params = params(subject)?;
         let whole_seconds = |millis: i64| Duration::from_secs(u64::try_from(millis / 1000).unwrap_or_default());
         let epoch = rcgen::date_time_ymd(1970, 1, 1);
+
         // The subject is also the issuer, whose name must not be empty.
         if params.distinguished_name.iter().next().is_none() {
             params.distinguished_name.push(DnType::CommonName, "Argosy");
         }
+
         // The default is derived from the key, and browsers reject a renewed certificate with the same serial number.
         params.serial_number = Some(random::<16>()?.to_vec().into());
+
         // Backdated to allow for clock skew on clients.
         params.not_before = epoch + whole_seconds(now.0 - super::limits::MAX_CLOCK_SKEW_MILLIS);
         params.not_after = epoch + whole_seconds(now.0) + Duration::from_secs(u64::from(days) * 24 * 3600);
+
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         // AS2 signs and encrypts with such a key (RFC 8550, section 4.4).
@@ -101,6 +105,7 @@ impl GeneratedKey {
                 .key_usages
                 .extend([KeyUsagePurpose::ContentCommitment, KeyUsagePurpose::KeyEncipherment]);
         }
+
         let certificate = params.self_signed(&self.0)?;
         Ok(Certificate::parse(certificate.der())?)
     }
@@ -126,6 +131,7 @@ fn params(subject: &CertificateSubject) -> Result<CertificateParams, IssueError>
         };
         params.subject_alt_names.push(name);
     }
+
     let mut distinguished_name = DistinguishedName::new();
     let parts = [
         (DnType::CountryName, &subject.country),
@@ -139,6 +145,7 @@ fn params(subject: &CertificateSubject) -> Result<CertificateParams, IssueError>
             distinguished_name.push(kind, value.as_str());
         }
     }
+
     // CAs reject longer common names. Clients match against the subject alternative names anyway.
     let is_short_enough = |name: &&String| name.len() <= super::limits::MAX_COMMON_NAME_BYTES;
     if let Some(name) = subject
@@ -148,6 +155,7 @@ fn params(subject: &CertificateSubject) -> Result<CertificateParams, IssueError>
     {
         distinguished_name.push(DnType::CommonName, name.as_str());
     }
+
     params.distinguished_name = distinguished_name;
     Ok(params)
 }

@@ -133,6 +133,7 @@ impl DerivationCost {
                 self.add_legacy::<rc2::Rc2>(parameters, 5, password)?;
             }
         }
+
         Ok(())
     }
 
@@ -145,9 +146,11 @@ impl DerivationCost {
     ) -> Result<(), Pkcs12Error> {
         let scheme = Pkcs12PbeParams::from_der(parameters.raw).map_err(|_| Pkcs12Error::UnsupportedAlgorithm)?;
         self.count(scheme.iterations.unsigned_abs())?;
+
         let Some(encrypted) = encrypted_bags(parameters) else {
             return Ok(());
         };
+
         let decrypt = |password: &[u8]| {
             let derive = |purpose, bytes| {
                 derive_key::<Sha1>(password, scheme.salt.as_bytes(), purpose, scheme.iterations, bytes).ok()
@@ -156,6 +159,7 @@ impl DerivationCost {
             let cipher = cbc::Decryptor::<C>::new_from_slices(&key, &derive(Pkcs12KeyType::Iv, 8)?).ok()?;
             cipher.decrypt_padded_vec::<Pkcs7>(encrypted).ok().map(Zeroizing::new)
         };
+
         let terminated = Zeroizing::new(
             password
                 .encode_utf16()
@@ -163,11 +167,13 @@ impl DerivationCost {
                 .flat_map(u16::to_be_bytes)
                 .collect::<Vec<_>>(),
         );
+
         // An empty password is also tried without its terminator.
         let decrypted = [
             decrypt(&terminated),
             password.is_empty().then(|| decrypt(&[])).flatten(),
         ];
+
         if decrypted.iter().all(Option::is_none) {
             return Err(Pkcs12Error::WrongPassword);
         }

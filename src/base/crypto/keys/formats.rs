@@ -51,6 +51,7 @@ pub fn split_public_keys(text: &str) -> Result<Vec<String>, SshKeyError> {
     if text.contains("PRIVATE KEY") || text.contains("PuTTY-User-Key-File") {
         return Err(SshKeyError::PrivateKey);
     }
+
     let mut entries = Vec::<String>::new();
     let mut in_block = false;
     for line in text.split(['\r', '\n']) {
@@ -58,6 +59,7 @@ pub fn split_public_keys(text: &str) -> Result<Vec<String>, SshKeyError> {
         if line.contains(char::is_control) {
             return Err(SshKeyError::ControlCharacter);
         }
+
         match entries.last_mut() {
             _ if line.is_empty() => {}
             Some(block) if in_block => {
@@ -71,6 +73,7 @@ pub fn split_public_keys(text: &str) -> Result<Vec<String>, SshKeyError> {
             }
         }
     }
+
     Ok(entries)
 }
 
@@ -90,6 +93,7 @@ pub(super) fn decode(entry: &str, extra_options: &[&str]) -> Result<(PublicKey, 
     if lines.next_back().and_then(|last| marker(last, "END ")) != Some(label) {
         return Err(SshKeyError::MalformedBlock);
     }
+
     let mut body = String::new();
     let mut comment = String::new();
     // A backslash continues a header on the next line (RFC 4716, section 3.3).
@@ -104,6 +108,7 @@ pub(super) fn decode(entry: &str, extra_options: &[&str]) -> Result<(PublicKey, 
             None => body.push_str(line),
         }
     }
+
     let bytes = STANDARD.decode(body).map_err(|_| SshKeyError::MalformedBlock)?;
     let blob = match label {
         "SSH2 PUBLIC KEY" => bytes,
@@ -111,6 +116,7 @@ pub(super) fn decode(entry: &str, extra_options: &[&str]) -> Result<(PublicKey, 
         "PUBLIC KEY" => from_spki(&bytes).ok_or(SshKeyError::UnsupportedPem)?,
         _ => return Err(SshKeyError::UnknownFormat),
     };
+
     Ok((PublicKey::from_bytes(&blob).map_err(SshKeyError::Decode)?, comment))
 }
 
@@ -121,6 +127,7 @@ fn decode_line(line: &str, extra_options: &[&str]) -> Result<(PublicKey, String)
             .iter()
             .any(|prefix| text.starts_with(prefix))
     };
+
     let (options, line) = if is_key(line) {
         (Vec::new(), line)
     } else {
@@ -129,6 +136,7 @@ fn decode_line(line: &str, extra_options: &[&str]) -> Result<(PublicKey, String)
     if !is_key(line) {
         return Err(SshKeyError::UnknownFormat);
     }
+
     for option in options {
         let name = option.split('=').next().unwrap_or_default().to_ascii_lowercase();
         if !HARMLESS_OPTIONS
@@ -139,6 +147,7 @@ fn decode_line(line: &str, extra_options: &[&str]) -> Result<(PublicKey, String)
             return Err(unsupported_option(&name));
         }
     }
+
     let (algorithm, rest) = split_word(line);
     let (data, comment) = split_word(rest);
     let key = PublicKey::from_openssh(&format!("{algorithm} {data}")).map_err(SshKeyError::Decode)?;

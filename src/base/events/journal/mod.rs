@@ -244,6 +244,7 @@ impl Journal {
         let account = account.clone();
         let payer = crate::budget::Payer { account, is_visitor };
         let Some(shared) = self.shared() else { return Ok(()) };
+
         let started = Instant::now();
         let tenant = match payer.account.provider {
             None => shared.tenant_of(Kind::Account, &payer.account.name),
@@ -254,6 +255,7 @@ impl Journal {
             let pooled = tenant.and_then(|id| budgets.pool_delay(&payer.pool(id), Allowance::Ordinary, now));
             budgets.delay(&payer, now).max(pooled)
         };
+
         if delay(started).is_some() {
             self.counters.throttled.add(1);
             let event = shared.budgets.lock().report_delay(&payer, started);
@@ -265,10 +267,12 @@ impl Journal {
                 tokio::time::sleep(delay).await;
             }
         }
+
         if shared.state.lock().queued_bytes > limits::MAX_QUEUE_BYTES_WITHOUT_WAIT {
             // `audit.on_failure` decides what happens while the journal fails.
             let _ = self.wait_until(Stage::Written).await;
         }
+
         Ok(())
     }
 
@@ -340,17 +344,21 @@ impl Journal {
 
     fn enqueue(&self, event: &Event, subject: Option<ObjectId>, is_last: bool) {
         self.counters.count(event);
+
         let Some(shared) = self.shared() else { return };
         let (attribution, confined) = shared.attribute(event, subject);
         let body = shared.render(&confined, attribution.as_ref()).ok();
         let size = body.as_ref().map_or(0, Vec::len) + crate::record::ENVELOPE_BYTES;
+
         if !shared.budgets.lock().admit(event, subject, size, Instant::now()) {
             return;
         }
+
         let tenant = attribution.and_then(|attribution| attribution.tenant_id);
         if let Some(pool) = Pool::of(event, tenant, party::current()) {
             shared.budgets.lock().charge(pool, size, Instant::now());
         }
+
         // A client that floods the queue must not displace the records of file operations and changes.
         let is_large = body.as_ref().is_some_and(|body| body.len() > limits::LARGE_EVENT_BYTES);
         let (limit, is_essential) = match event {
@@ -360,11 +368,13 @@ impl Journal {
             Event::FileOperation(_) if is_large => (limits::MAX_QUEUE_BYTES_FOR_LARGE_EVENTS, true),
             _ => (limits::MAX_QUEUE_BYTES, true),
         };
+
         let mut state = shared.state.lock();
         if state.is_stopped {
             return;
         }
         state.is_stopped = is_last;
+
         match body.filter(|body| state.queued_bytes + body.capacity() <= limit) {
             Some(body) => {
                 state.queued_bytes += body.capacity();
@@ -377,6 +387,7 @@ impl Journal {
                 if is_essential {
                     state.last_loss = Some(Instant::now());
                 }
+
                 if let Some(Entry::Dropped(count)) = state.queue.back_mut() {
                     *count += 1;
                 } else {
@@ -385,6 +396,7 @@ impl Journal {
                 }
             }
         }
+
         if state.is_writer_idle {
             drop(state);
             shared.wake_writer.notify_one();
@@ -502,9 +514,11 @@ impl OpenJournal {
             Some(last) => (last.journal(), last.head()),
             None => (JournalId::generate(node)?, Head::default()),
         };
+
         let extents = Arc::<Extents>::default();
         let info = JournalExtent::new(id.clone(), &segments, head);
         extents.journals.lock().insert(id.clone(), info);
+
         let progress = Progress {
             head,
             ..Progress::default()
@@ -531,12 +545,15 @@ impl OpenJournal {
             progress: Condvar::new(),
             task_progress: Notify::new(),
         });
+
         let writer = Writer::new(shared.clone(), segments.last(), last.as_ref());
         let syncer = shared.clone();
         let open = Self { shared, locked_dir };
+
         let thread = |name: &str| std::thread::Builder::new().name(name.to_owned());
         thread("journal-write").spawn(move || writer.run())?;
         thread("journal-sync").spawn(move || writer::sync_until_stopped(&syncer))?;
+
         Ok(open)
     }
 

@@ -67,6 +67,7 @@ impl Writer {
     pub(super) fn run(mut self) {
         let shared = self.shared.clone();
         let mut state = shared.state.lock();
+
         loop {
             if state.must_rewind {
                 self.rewind(&mut state);
@@ -83,6 +84,7 @@ impl Writer {
                 state.is_writer_idle = false;
                 continue;
             }
+
             self.take_batch(&mut state);
             let failure = self
                 .write(&mut state)
@@ -91,6 +93,7 @@ impl Writer {
             let has_failed = failure.is_some();
             shared.set_failure(&mut state.written, failure);
             shared.notify_progress(&mut state);
+
             if has_failed {
                 if state.is_stopped {
                     break;
@@ -98,6 +101,7 @@ impl Writer {
                 MutexGuard::unlocked(&mut state, || std::thread::sleep(limits::RETRY_INTERVAL));
             }
         }
+
         state.has_writer_finished = true;
         shared.wake_syncer.notify_one();
     }
@@ -145,12 +149,14 @@ impl Writer {
     fn write(&mut self, state: &mut MutexGuard<'_, State>) -> io::Result<()> {
         let shared = self.shared.clone();
         let now = self.shared.clock.now();
+
         let checked = MutexGuard::unlocked(state, || self.segment.as_mut().map(OpenSegment::check).transpose())?;
         if let Some(alteration) = checked.flatten() {
             self.segment = None;
             // It goes first, because the batch may end with the event of a clean stop.
             self.batch.insert(0, shared.note_alteration(&alteration)?);
         }
+
         let last = self.next_sequence + self.batch.len() as u64;
         let is_usable = |segment: &OpenSegment| {
             let durable = segment.first.max(state.synced.head.sequence);
@@ -166,23 +172,29 @@ impl Writer {
             if state.must_rewind {
                 return Err(io::Error::other("the journal could not be synced"));
             }
+
             let segment = MutexGuard::unlocked(state, || {
                 self.segment.as_mut().map(OpenSegment::finish_truncation).transpose()?;
                 OpenSegment::create(&shared.dir, self.next_sequence, now)
             })?;
+
             state.segment = Some((segment.file.clone(), segment.first));
             state.written.bytes = segment.bytes;
             state.synced.bytes = segment.bytes;
             self.segment = Some(segment);
         }
+
         let bytes = MutexGuard::unlocked(state, || self.append())?;
+
         // The syncer sleeps without a timeout if it has caught up.
         if state.synced.head == state.written.head {
             shared.wake_syncer.notify_one();
         }
+
         state.written.entries = self.taken;
         state.written.head = self.head;
         state.written.bytes = bytes;
+
         Ok(())
     }
 
@@ -211,6 +223,7 @@ impl Writer {
     fn events_lost(&self, gap: Gap) -> Event {
         let first_skipped = self.head.sequence + 1;
         let last_skipped = self.next_sequence - 1;
+
         let (code, count, reason) = match gap {
             Gap::UncleanStop => (
                 ReasonCode::UncleanStop,
@@ -228,6 +241,7 @@ impl Writer {
                 "the disk was full, failing or too slow, and the queue of events overflowed",
             ),
         };
+
         Event::EventsLost {
             first_skipped,
             last_skipped,
@@ -257,6 +271,7 @@ fn inject_bugs(file: &std::fs::File, sequence: u64, body: &[u8], lines: &mut Vec
 pub(super) fn sync_until_stopped(shared: &Shared) {
     let mut state = shared.state.lock();
     let mut not_before = Instant::now();
+
     loop {
         let is_due = !state.must_rewind && state.synced.head != state.written.head;
         let (file, first) = match state.segment.clone() {
@@ -269,14 +284,17 @@ pub(super) fn sync_until_stopped(shared: &Shared) {
                 continue;
             }
         };
+
         shared
             .wake_syncer
             .wait_while_until(&mut state, |state| !state.is_sync_urgent, not_before);
         state.is_sync_urgent = false;
         not_before = Instant::now() + limits::SYNC_INTERVAL;
+
         let entries = state.written.entries;
         let head = state.written.head;
         let bytes = state.written.bytes;
+
         let result = MutexGuard::unlocked(&mut state, || file.sync_data());
         if result.is_ok() {
             shared
@@ -289,6 +307,7 @@ pub(super) fn sync_until_stopped(shared: &Shared) {
             state.must_rewind = true;
             shared.wake_writer.notify_one();
         }
+
         let failure = result.err().map(|error| JournalFailure::Io(Arc::new(error)));
         shared.set_failure(&mut state.synced, failure);
         shared.notify_progress(&mut state);

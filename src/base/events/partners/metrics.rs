@@ -73,6 +73,7 @@ impl Totals {
                 bytes,
             );
         }
+
         samples.counter(
             "argosy_partner_failed_files_total",
             "Failed uploads and rejected AS2 messages of a partner, and its files that a transfer gave up on.",
@@ -139,6 +140,7 @@ impl Series {
 fn activity(event: &Event, attribution: &Attribution, view: &View) -> Option<(Activity, Vec<ObjectId>)> {
     let main = |activity: Activity| Some((activity, vec![attribution.partner_id?]));
     let in_role = |activity: Activity, role: PartnerRole| Some((activity, vec![attribution.partner_in_role(role)?.id]));
+
     match event {
         Event::FileOperation(operation) if operation.is_complete_download() => main(Activity::Sent(operation.bytes)),
         Event::FileOperation(operation) => match (operation.verb, &operation.outcome) {

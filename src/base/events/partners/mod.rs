@@ -233,9 +233,11 @@ impl Attribution {
             }
             return;
         }
+
         if view.partners.is_empty() {
             return;
         }
+
         match event.subject() {
             Some((Kind::ExpectedFile, name)) => {
                 let expected = view.expected_files.get(name);
@@ -244,9 +246,11 @@ impl Attribution {
             Some((kind, name)) => self.assign(view.partner_of(kind, name)),
             None => {}
         }
+
         if let Some(file) = event.transferred_file() {
             self.add_route(event, file, view);
         }
+
         match event {
             Event::FileOperation(operation) if operation.verb == FileVerb::Arrived => {
                 let host = operation.location().and_then(|location| of_location(view, &location));
@@ -280,6 +284,7 @@ impl Attribution {
         let sender = view.partner_of(Kind::Storage, file.storage.as_str());
         let sender = sender.or_else(|| of_sender(view, event));
         let host = of_location(view, &file.location());
+
         let recipients: Vec<_> = match &file.destination {
             Some(label) => {
                 // A name template can lead into a home below the folder of the destination.
@@ -293,11 +298,13 @@ impl Attribution {
                     .collect()
             }
         };
+
         // An event about several destinations belongs to none of them.
         if let [only] = recipients.as_slice() {
             self.assign(*only);
         }
         self.assign(sender.or(host));
+
         self.relate(sender, PartnerRole::Sender);
         for recipient in recipients {
             self.relate(recipient, PartnerRole::Recipient);

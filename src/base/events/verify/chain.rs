@@ -110,12 +110,14 @@ impl ChainCheck {
         if let Some((start, head)) = self.current.as_ref().map(|entry| (entry.start, entry.record.head())) {
             self.check_checkpoints(start, head, report);
         }
+
         if let Err(error) = self.fill_window(report) {
             let unchecked = format!("{} in {}, after record {}", self.journal, self.location, self.last_read);
             report.unchecked.push(format!("{unchecked}: {error}"));
             self.lines = None;
             self.end = 0;
         }
+
         let Some((sequence, record)) = self.window.pop_first() else {
             if self.position < self.end {
                 let detail = "the copy ends earlier than the journal is known to";
@@ -124,14 +126,17 @@ impl ChainCheck {
             self.current = None;
             return;
         };
+
         self.window_bytes -= record.line().len();
         let is_valid = record.has_valid_hash();
         let start = declared_start(&record).filter(|start| *start < sequence);
         let start = start.unwrap_or(sequence);
+
         let previous = self.sequence();
         if previous.is_none() {
             self.confirmed = start.saturating_sub(1);
         }
+
         if start.saturating_sub(1) > self.position {
             let detail = match previous {
                 Some(_) => "absent, and not declared as lost",
@@ -146,10 +151,12 @@ impl ChainCheck {
             let detail = "the next record has a different hash for it";
             self.report(report, FindingKind::Changed, previous, previous, detail);
         }
+
         if !is_valid {
             let detail = "the hash does not match the contents";
             self.report(report, FindingKind::Changed, sequence, sequence, detail);
         }
+
         self.position = self.position.max(sequence);
         self.previous_hash = is_valid.then(|| record.hash());
         self.current = Some(Entry {
@@ -183,11 +190,13 @@ impl ChainCheck {
         {
             line.clear();
             let length = lines.take(MAX_LINE_BYTES as u64).read_until(b'\n', &mut line)?;
+
             // A last line without a line feed is being written, or was interrupted by a crash.
             if line.pop() != Some(b'\n') && length < MAX_LINE_BYTES {
                 self.lines = None;
                 break;
             }
+
             let before = self.last_read;
             let record = Record::parse(&line).ok();
             let Some(record) = record.filter(|record| record.journal() == self.journal) else {
@@ -195,6 +204,7 @@ impl ChainCheck {
                 self.report(report, FindingKind::Damaged, before, before, detail);
                 continue;
             };
+
             let sequence = record.sequence();
             let is_late = self.sequence().is_some_and(|current| sequence <= current);
             let is_new = !is_late && !self.window.contains_key(&sequence);
@@ -202,12 +212,14 @@ impl ChainCheck {
                 let detail = format!("follows record {before}");
                 self.report(report, FindingKind::Reordered, sequence, sequence, detail);
             }
+
             self.last_read = sequence;
             if is_new {
                 self.window_bytes += record.line().len();
                 self.window.insert(sequence, record);
             }
         }
+
         Ok(())
     }
 

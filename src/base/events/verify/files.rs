@@ -122,15 +122,18 @@ pub enum FolderError {
 pub fn verify_folders(folders: &[PathBuf], only: Option<&JournalId>) -> Result<Report, FolderError> {
     let mut report = Report::default();
     let mut journals = BTreeMap::<JournalId, (Vec<JournalCopy>, Vec<Head>)>::new();
+
     for folder in folders {
         if folder.is_file() {
             return Err(FolderError::File(folder.clone()));
         }
+
         let location = folder.display().to_string();
         let audit_dir = Some(folder.join("audit")).filter(|dir| dir.is_dir());
         let audit_dir = audit_dir.as_deref().unwrap_or(folder);
         let mut found = find_journals(folder, audit_dir)?;
         let manifest = read_manifest(&audit_dir.join(MANIFEST_NAME))?;
+
         match &manifest {
             Some(manifest) => {
                 for (id, _) in manifest
@@ -146,6 +149,7 @@ pub fn verify_folders(folders: &[PathBuf], only: Option<&JournalId>) -> Result<R
                 "{location} has no {MANIFEST_NAME}, so records that are absent at the start or the end are not detected"
             )),
         }
+
         for (id, segments) in found.into_iter().filter(|(id, _)| only.is_none_or(|only| id == only)) {
             let entry = match &manifest {
                 Some(manifest) => manifest.journals.get(&id).cloned().unwrap_or_default(),
@@ -154,6 +158,7 @@ pub fn verify_folders(folders: &[PathBuf], only: Option<&JournalId>) -> Result<R
                     ..ManifestEntry::default()
                 },
             };
+
             let (copies, checkpoints) = journals.entry(id).or_default();
             copies.push(JournalCopy {
                 location: location.clone(),
@@ -165,9 +170,11 @@ pub fn verify_folders(folders: &[PathBuf], only: Option<&JournalId>) -> Result<R
             checkpoints.extend(Some(entry.head).filter(|head| head.sequence > 0));
         }
     }
+
     for (id, (copies, checkpoints)) in journals {
         report.verify(&id, copies, &checkpoints);
     }
+
     Ok(report)
 }
 

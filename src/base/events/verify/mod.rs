@@ -121,14 +121,18 @@ impl Report {
         let mut checkpoints = checkpoints.to_vec();
         checkpoints.sort_by_key(|checkpoint| checkpoint.sequence);
         checkpoints.dedup();
+
         self.journals += 1;
         self.copies += copies.len() as u64;
         self.checkpoints += checkpoints.len() as u64;
+
         let check = |copy| ChainCheck::start(journal, copy, &checkpoints, self);
         let mut checks: Vec<_> = copies.into_iter().map(check).collect();
+
         while let Some(sequence) = checks.iter().filter_map(ChainCheck::sequence).min() {
             self.records += 1;
             self.compare(&mut checks, sequence);
+
             let mut lost = checks.iter().filter(|check| check.sequence() == Some(sequence));
             if let Some((first, reason_code)) = lost.find_map(ChainCheck::first_lost)
                 && self.gaps.len() < MAX_LISTED
@@ -142,6 +146,7 @@ impl Report {
                     reason_code,
                 });
             }
+
             for check in checks.iter_mut().filter(|check| check.sequence() == Some(sequence)) {
                 check.advance(self);
             }

@@ -22,8 +22,10 @@ impl Access {
         let decision = self.decide(operation, path);
         let allowed = decision == Decision::Allow;
         let name = operation.as_str();
+
         let (effective, match_path) = self.locate(path);
         let mut object = key(Kind::Account, &self.account.name);
+
         let rule = match effective {
             _ if decision == Decision::OutsideTokenScope => "the token's scope does not include it".to_owned(),
             None => format!("no home or mount of the account contains {path}"),
@@ -51,6 +53,7 @@ impl Access {
                 }
             }
         };
+
         Explanation { allowed, rule, object }
     }
 

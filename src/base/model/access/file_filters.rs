@@ -63,6 +63,7 @@ impl Access {
         path: &VirtualPath,
     ) -> Result<(), FileFilterError> {
         let Some(name) = path.file_name() else { return Ok(()) };
+
         // Evaluated only if there are patterns to match.
         let match_path = LazyCell::new(|| self.locate(path).1);
         let folded_name = LazyCell::new(|| fold_case(name));
@@ -73,12 +74,14 @@ impl Access {
                 pattern.matches(name)
             }
         };
+
         // Windows, where the file may end up, ignores final dots and spaces, and the name of a stream.
         let on_windows = LazyCell::new(|| {
             let without_stream = name.split(|byte| *byte == b':').next().unwrap_or(name);
             [name, without_stream].map(windows::trim_end)
         });
         let denies = |pattern: &&Pattern| matches(pattern, true) || on_windows.iter().any(|name| pattern.matches(name));
+
         for restrictions in all_restrictions {
             if let Some(pattern) = restrictions.files_denied.iter().find(denies) {
                 return Err(FileFilterError::Denied(pattern.to_string()));
@@ -87,6 +90,7 @@ impl Access {
                 return Err(FileFilterError::NotAllowed);
             }
         }
+
         Ok(())
     }
 }

@@ -179,6 +179,7 @@ impl Access {
         } else {
             return self;
         };
+
         match limits {
             Some((scope, expires_at)) => {
                 self.expires_at = [self.expires_at, expires_at].into_iter().flatten().min();
@@ -189,6 +190,7 @@ impl Access {
                 self.expires_at = Some(UnixMillis(i64::MIN));
             }
         }
+
         self
     }
 

@@ -33,16 +33,19 @@ pub fn may_move_folder(access: &Access, from: &VirtualPath, to: &VirtualPath) ->
     let ((Some(source), source_path), (Some(target), target_path)) = (access.locate(from), access.locate(to)) else {
         return false;
     };
+
     let paths = [source_path, target_path];
     if paths[0].case_insensitive() != paths[1].case_insensitive() {
         return false;
     }
     let paths = paths.map(|path| path.assuming(Case::Insensitive));
+
     let mut pattern_count = 0;
     let mut is_bypassed = |is_account_grant: bool, covers_both: bool, grant: &Grant| {
         if grant.deny == Operations::NONE {
             return false;
         }
+
         let pattern = match &grant.scope {
             GrantScope::Below(denied) => {
                 return paths
@@ -51,22 +54,26 @@ pub fn may_move_folder(access: &Access, from: &VirtualPath, to: &VirtualPath) ->
             }
             GrantScope::Matching(pattern) => pattern,
         };
+
         pattern_count += 1;
         if pattern_count > MAX_MOVE_PATTERNS {
             return true;
         }
+
         let Some([source_state, target_state]) = states_below(pattern, paths) else {
             return true;
         };
         if source_state.is_none() && target_state.is_none() {
             return false;
         }
+
         let applies_equally = source_state == target_state
             && covers_both
             && paths[0].case_insensitive() == paths[1].case_insensitive()
             && (is_account_grant || !access.account_grant_may_allow(target, grant.deny, paths[1]));
         !applies_equally
     };
+
     let same_mount = super::is_same_mount(source.mount, target.mount) && source.origin == target.origin;
     let mount_denial_bypassed = [source, target].into_iter().any(|effective| {
         let is_account_mount = effective.origin != MountOrigin::Group;
@@ -83,6 +90,7 @@ pub fn may_move_folder(access: &Access, from: &VirtualPath, to: &VirtualPath) ->
                 .into_iter()
                 .any(|grant| is_bypassed(false, same_mount, grant))
     });
+
     let bypassed = mount_denial_bypassed
         || access
             .account()
@@ -93,6 +101,7 @@ pub fn may_move_folder(access: &Access, from: &VirtualPath, to: &VirtualPath) ->
             .global_group_grants()
             .any(|grant| is_bypassed(false, true, grant));
     let gains_nothing = |case| access.contents_gain_nothing(from, to, case);
+
     access.is_valid
         && !bypassed
         && access.preserves_default_denials(from, to)

@@ -43,8 +43,10 @@ impl View {
                     .as_ref()
             })
         });
+
         let tenant = &self.tenants.get(tenant?)?.spec;
         let max_size = tenant.max_size?;
+
         let folder = tenant
             .locations()
             .find(|folder| path.is_within(folder) && path != folder)?;
@@ -80,9 +82,11 @@ pub fn configured_quotas(view: &Arc<View>) -> BTreeMap<StoragePath, QuotaLabel> 
         label.limit = label.limit.stricter(limit);
         label.account.take_if(|first| Some(&*first) != account.as_ref());
     };
+
     for mount in shared_mounts(view).filter(|mount| !mount.is_template()) {
         add(mount, mount.quota, None);
     }
+
     let accounts: Box<dyn Iterator<Item = _>> = if has_inherited_quotas(view) {
         Box::new(view.accounts.iter())
     } else {
@@ -93,6 +97,7 @@ pub fn configured_quotas(view: &Arc<View>) -> BTreeMap<StoragePath, QuotaLabel> 
             add(mount, limit, Some(account.name.to_string()));
         }
     }
+
     for tenant in view.tenants.values().filter(|tenant| tenant.spec.max_size.is_some()) {
         for folder in tenant.spec.locations() {
             let label = folders.entry(folder).or_default();
@@ -103,6 +108,7 @@ pub fn configured_quotas(view: &Arc<View>) -> BTreeMap<StoragePath, QuotaLabel> 
             label.tenant = Some(tenant.name.clone());
         }
     }
+
     folders
 }
 

@@ -46,6 +46,7 @@ impl Access {
             GrantScope::Below(path) => Some(path),
             GrantScope::Matching(_) => None,
         }));
+
         let describe = |path: &VirtualPath| {
             let effective = self.innermost_mount(path)?;
             let file = path.join(PLACEHOLDER_NAME).unwrap_or_else(|_| path.clone());
@@ -63,6 +64,7 @@ impl Access {
                     .collect(),
             })
         };
+
         paths.into_iter().filter_map(describe).collect()
     }
 }

@@ -59,6 +59,7 @@ impl Access {
         let Some(patterns) = self.pattern_states(from, to, case) else {
             return false;
         };
+
         let gains = |below: &[u8], assumed: Option<&Pattern>| {
             let evaluate = |folder: &VirtualPath, end: usize, operation| {
                 let path = folder.join(below).ok()?;
@@ -75,11 +76,13 @@ impl Access {
             let target = |operation| evaluate(to, TARGET, operation);
             first_gain(FOLDER_OPERATIONS, source, target).is_some()
         };
+
         let target_path = self.locate(to).1.assuming(case);
         let mut granted_below = self.grants().filter_map(|grant| match &grant.scope {
             GrantScope::Below(granted) => granted.relative_to(&target_path.spelled_like(granted)),
             GrantScope::Matching(_) => None,
         });
+
         let gains_at =
             |below: &[u8]| gains(below, None) || patterns.iter().any(|(pattern, _)| gains(below, Some(pattern)));
         (may_list(from) || !may_list(to)) && !gains_at(b"") && !granted_below.any(gains_at)
@@ -91,6 +94,7 @@ impl Access {
             let mut operations = FOLDER_OPERATIONS.iter();
             operations.any(|&operation| grant.allow.contains(operation) || grant.deny.contains(operation))
         };
+
         let patterns = self
             .grants()
             .filter(is_relevant)
@@ -100,6 +104,7 @@ impl Access {
             });
         let source = self.locate(from).1.assuming(case);
         let target = self.locate(to).1.assuming(case);
+
         let mut found = Vec::new();
         for (index, pattern) in patterns.enumerate() {
             if index == MAX_MOVE_PATTERNS {
@@ -110,6 +115,7 @@ impl Access {
                 found.push((pattern, states));
             }
         }
+
         Some(found)
     }
 }

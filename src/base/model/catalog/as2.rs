@@ -267,13 +267,16 @@ impl As2Settings {
                 "must have one or two certificates of the partner, and at most their CAs",
             )
         };
+
         if all.len() > MAX_CERTIFICATES {
             return Err(too_many());
         }
+
         let own = without_authorities(&all);
         if own.len() > 2 || own.is_empty() != all.is_empty() {
             return Err(too_many());
         }
+
         if let [first, second] = &own[..]
             && (may_be_authority(first, second, &all) || may_be_authority(second, first, &all))
         {
@@ -283,6 +286,7 @@ impl As2Settings {
             );
             return Err(FieldError::new(field, reason));
         }
+
         for certificate in &own {
             let reason = match key_kind(certificate) {
                 KeyKind::Rsa(2048..=8192) | KeyKind::P256 | KeyKind::P384 => continue,
@@ -294,6 +298,7 @@ impl As2Settings {
             };
             return Err(FieldError::new(field, reason));
         }
+
         Ok(())
     }
 
@@ -312,6 +317,7 @@ impl As2Settings {
         let is_media_type = |text: &str| {
             text.contains('/') && is_printable(text) && !text.to_ascii_lowercase().starts_with("multipart/")
         };
+
         let (field, reason) = if self.certificates.is_empty()
             && receive.is_some_and(|receive| receive.require_encryption)
             || self.signer().is_none() && sends(|send| send.sign)
@@ -371,6 +377,7 @@ impl As2Settings {
         } else {
             return Ok(());
         };
+
         Err(FieldError::new(field, reason))
     }
 }
@@ -481,6 +488,7 @@ pub(crate) fn check_as2_partners(view: &View) -> Result<(), Violation> {
         if !names.insert((&spec.local_name, &spec.partner_name)) {
             return Err(Violation::As2NamesTaken);
         }
+
         for (name, certificate) in spec
             .certificates
             .iter()
@@ -496,6 +504,7 @@ pub(crate) fn check_as2_partners(view: &View) -> Result<(), Violation> {
                     partner: partner.name.clone(),
                 });
             }
+
             let key = leaf.and_then(x509::Certificate::metadata).map(|leaf| &leaf.spki);
             let (first, first_spec) = *first_users.entry(key).or_insert((partner, spec));
             if first.name != partner.name && (first_spec.needs_own_key() || spec.needs_own_key()) {
@@ -503,5 +512,6 @@ pub(crate) fn check_as2_partners(view: &View) -> Result<(), Violation> {
             }
         }
     }
+
     Ok(())
 }

@@ -204,22 +204,26 @@ pub(crate) fn restricted_target(view: &View, name: &Name, spec: &Spec, is_for_te
         Spec::IdentityProvider(provider) => provider.possible_groups(view),
         _ => return None,
     };
+
     let inherited = groups.iter().flat_map(|group| &group.spec.mounts);
     let inherited = inherited.filter_map(|mount| match spec {
         Spec::Account(_) => mount.for_user(name),
         _ => Some(mount.clone()),
     });
+
     let tenant = if is_for_tenants {
         spec.tenant().and_then(|name| Some(&view.tenants.get(name)?.spec))
     } else {
         None
     };
+
     own_mounts(spec).cloned().chain(inherited).find_map(|mount| {
         let reaches = |name: &Name, storage: &Storage| {
             // An owner has given this folder to the tenant.
             let is_granted = tenant.is_some_and(|tenant| tenant.folders.iter().any(|folder| folder.storage == *name));
             storage.restricted && !is_granted && overlap(view, &mount, name, &VirtualPath::root()).is_some()
         };
+
         let (kind, name) = match view
             .storages
             .values()
@@ -242,6 +246,7 @@ pub(crate) fn restricted_dependent(
     if view.backup_schedules.is_empty() && !view.storages.values().any(|storage| storage.spec.restricted) {
         return None;
     }
+
     let mut pending: Vec<_> = changed.collect();
     let mut seen = BTreeSet::new();
     while let Some(key) = pending.pop() {
@@ -265,6 +270,7 @@ pub(crate) fn restricted_dependent(
             },
             _ => continue,
         };
+
         for dependent in dependents
             .into_iter()
             .filter(|dependent| seen.insert(dependent.clone()))
@@ -278,5 +284,6 @@ pub(crate) fn restricted_dependent(
             pending.push(dependent);
         }
     }
+
     None
 }

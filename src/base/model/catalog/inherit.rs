@@ -27,6 +27,7 @@ pub fn groups_from<'a, 'n>(
     direct: impl Iterator<Item = &'n Ref<Group>>,
 ) -> Result<Vec<&'a Arc<Object<Group>>>, InheritanceLimitError> {
     let mut found: Vec<&'a Arc<Object<Group>>> = Vec::new();
+
     let add = |found: &mut Vec<&'a Arc<Object<Group>>>, name: &Name| {
         // The catalog enforces referential integrity, so a group can be missing only if it was just deleted along
         // with its referrer.
@@ -39,12 +40,15 @@ pub fn groups_from<'a, 'n>(
         if found.len() >= MAX_INHERITED {
             return Err(InheritanceLimitError);
         }
+
         found.push(group);
         Ok(())
     };
+
     for name in direct {
         add(&mut found, name)?;
     }
+
     let mut next = 0;
     while let Some(group) = found.get(next).copied() {
         for name in &group.spec.groups {
@@ -52,6 +56,7 @@ pub fn groups_from<'a, 'n>(
         }
         next += 1;
     }
+
     Ok(found)
 }
 

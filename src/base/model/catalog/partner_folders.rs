@@ -172,6 +172,7 @@ pub(crate) fn of_object(view: &View, partner: &Name, object: &Object<Spec>) -> V
         let ownership = if is_reserved { None } else { ownership };
         found.push(PartnerFolder { location, ownership });
     };
+
     match &object.spec {
         Spec::Account(account) => {
             if let Some(home) = &account.home {
@@ -204,6 +205,7 @@ pub(crate) fn of_object(view: &View, partner: &Name, object: &Object<Spec>) -> V
         }
         _ => {}
     }
+
     found
 }
 
@@ -302,20 +304,24 @@ impl<'a> FolderUsers<'a> {
             quota: Default::default(),
             after_download: Default::default(),
         };
+
         let mut names = Vec::from_iter(view.accounts.with_home_below(&mount));
         while let Some(parent) = mount.folder.parent() {
             names.extend(view.accounts.with_home(&mount).next());
             mount.folder = parent;
         }
         let mut objects = Vec::from_iter(names.into_iter().filter_map(|name| accounts.object(name.as_str())));
+
         // A group can give the folder to the account whose name is in its path.
         let components = location.path.components();
         objects.extend(components.filter_map(|name| accounts.object(std::str::from_utf8(name).ok()?)));
+
         for other in view.storages.keys() {
             if *other != location.storage && folders::storages_overlap(view, other, &location.storage) {
                 objects.extend(accounts.mentioning(other.as_str()));
             }
         }
+
         objects.iter().flat_map(|object| uses_of(view, object)).collect()
     }
 
@@ -359,15 +365,18 @@ impl<'a> FolderUsers<'a> {
         if let Some(tenant) = before.tenant(partner.spec.tenant.as_ref()) {
             all.retain(|folder| tenant.contains(&folder.location));
         }
+
         for key in before.objects_of_partner(&partner.name) {
             if let Some(object) = before.object(&key) {
                 all.extend(of_object(before, &partner.name, &object));
             }
         }
+
         claim_clear_text(before, &mut all);
         // A folder precedes those within it.
         all.sort_by_key(|folder| (folder.location.clone(), std::cmp::Reverse(folder.ownership)));
         all.dedup_by(|later, earlier| later.location == earlier.location);
+
         let mut plans: Vec<FolderPlan> = Vec::new();
         for folder in all {
             let location = &folder.location;
@@ -377,6 +386,7 @@ impl<'a> FolderUsers<'a> {
             {
                 continue;
             }
+
             let mut used_by = None;
             let stays = if let Some(obstacle) = self.storage_obstacle(before, location) {
                 Some(obstacle)
@@ -396,8 +406,10 @@ impl<'a> FolderUsers<'a> {
                     .or_else(|| self.user_of(&folder));
                 used_by.is_some().then_some(StayReason::Shared)
             };
+
             plans.push(FolderPlan { folder, stays, used_by });
         }
+
         plans
     }
 

@@ -64,6 +64,7 @@ impl View {
             .as_deref()
             .and_then(|name| self.disabled_partner_of(Kind::Partner, name));
         let of_storage = |name: &Name| self.disabled_partner_of(Kind::Storage, name);
+
         let folders = transfer.archive.iter().chain(&transfer.error_folder);
         let mut needed = folders
             .filter_map(|folder| folder.storage.as_deref())
@@ -71,6 +72,7 @@ impl View {
         if let Some(partner) = own.or_else(|| needed.find_map(of_storage)) {
             return Some(partner);
         }
+
         let first = transfer
             .destinations
             .iter()

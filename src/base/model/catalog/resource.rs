@@ -366,6 +366,7 @@ impl Kind {
                 order.push(kind);
             }
         }
+
         static ORDER: LazyLock<Vec<Kind>> = LazyLock::new(|| {
             let mut visited = BTreeSet::new();
             let mut order = Vec::new();
@@ -377,6 +378,7 @@ impl Kind {
             }
             order
         });
+
         &ORDER
     }
 }

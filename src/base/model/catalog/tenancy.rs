@@ -138,6 +138,7 @@ impl View {
             operational: self.operational.clone(),
             ..Self::default()
         };
+
         let mut pending = Vec::from_iter(tenants.iter().map(|name| ObjectKey::new(Kind::Tenant, name)));
         for kind in Kind::ALL
             .into_iter()
@@ -152,6 +153,7 @@ impl View {
                 view.copy(&object);
             }
         }
+
         while let Some(key) = pending.pop() {
             if view.contains(key.kind, &key.name) {
                 continue;
@@ -160,6 +162,7 @@ impl View {
                 continue;
             };
             view.copy(&object);
+
             // What a shared group inherits also decides the access of its members.
             let is_inherited = |to: &ObjectKey| to.kind == Kind::Group;
             let references = object
@@ -169,6 +172,7 @@ impl View {
                 .filter(|to| to.kind != Kind::Service);
             pending.extend(references.filter(|to| key.kind == Kind::Tenant || is_inherited(to)));
         }
+
         for name in self
             .objects(Kind::Account)
             .names_in(tenants)
@@ -179,6 +183,7 @@ impl View {
                 view.totps.insert(totp.name.clone(), totp.clone());
             }
         }
+
         for service in self.services.values() {
             if let Some(spec) = view.visible_service(service) {
                 // Partners need their fingerprints.
@@ -191,10 +196,12 @@ impl View {
                 );
             }
         }
+
         for settings in self.settings.values() {
             let visible = Object::clone(settings).map_spec(|spec| view.visible_settings(spec));
             view.settings.insert(settings.name.clone(), Arc::new(visible));
         }
+
         view
     }
 

@@ -190,19 +190,23 @@ impl ExternalIdentity {
         if !spec.enabled || spec.second_factor().is_some() {
             return Err(NoAccount::ProviderDisabled);
         }
+
         let name = self.username.as_str();
         // Whether a user can log in must not depend on the names that a tenant has chosen.
         if view.prefix_owner(name).is_some() {
             return Err(NoAccount::TenantPrefix);
         }
+
         let confusable = view.accounts.confusable_with(name);
         let mut similar = confusable.filter(|local| view.prefix_owner(local.as_str()).is_none());
         if view.accounts.contains_ignoring_case(name) || similar.any(|local| imitates(name, local.as_str())) {
             return Err(NoAccount::LocalName);
         }
+
         if !spec.admits(self) {
             return Err(NoAccount::NotInAllowedGroups);
         }
+
         let default_home = spec.home.as_ref().and_then(|home| home.for_user(&self.username));
         let is_allowed = |mount: &Mount| {
             default_home
@@ -213,20 +217,24 @@ impl ExternalIdentity {
         if !self.home.iter().chain(&self.mounts).all(is_allowed) {
             return Err(NoAccount::FolderNotAllowed);
         }
+
         let template = spec.account_template(self);
         let inherited = inherit::groups(view, &template).map_err(|_| NoAccount::TooManyGroups)?;
         let expand = |mount: &Mount| self.expand(view, spec, mount);
+
         // A response that only limits the operations repeats the expanded home.
         let home = self.home.as_ref().zip(default_home.as_ref());
         if home.is_some_and(|(home, default)| home.location() == default.location()) {
             spec.home.as_ref().map(expand).transpose()?;
         }
+
         for mount in inherited.iter().flat_map(|group| &group.spec.mounts) {
             // `Access` expands these again. Checking them here refuses the login instead of omitting the mount.
             if mount.is_template() {
                 expand(mount)?;
             }
         }
+
         let account = Account {
             home: self.home.as_ref().or(spec.home.as_ref()).map(expand).transpose()?,
             mounts: self.mounts.iter().map(expand).collect::<Result<_, _>>()?,
@@ -272,6 +280,7 @@ impl ExternalIdentity {
         if backups.is_some() || provider.allow_nested_homes {
             return backups;
         }
+
         let folder = own.folder.fold_case();
         for tenant in view.tenants.values() {
             let mut on_storage = tenant.spec.folders.iter().filter(|at| at.storage == own.storage);
@@ -279,6 +288,7 @@ impl ExternalIdentity {
                 return Some((Kind::Tenant, &tenant.name));
             }
         }
+
         if let Some(account) = view
             .accounts
             .with_home(own)
@@ -287,10 +297,12 @@ impl ExternalIdentity {
         {
             return Some((Kind::Account, account));
         }
+
         let is_inside = |mount: &Mount| folders::contains(own, mount);
         if provider.home.iter().any(is_inside) {
             return Some((Kind::IdentityProvider, &self.provider));
         }
+
         let group = view
             .groups
             .values()

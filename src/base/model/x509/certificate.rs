@@ -165,20 +165,24 @@ impl CertificateMetadata {
         if der.len() > MAX_CERTIFICATE_BYTES {
             return Err(X509ParseError::CertificateTooLarge(der.len()));
         }
+
         let (rest, parsed) = X509Certificate::from_der(der).map_err(|_| X509ParseError::NotCertificate)?;
         if !rest.is_empty() {
             return Err(X509ParseError::DataAfterCertificate);
         }
+
         let mut names = Vec::new();
         if let Ok(Some(alternative)) = parsed.subject_alternative_name() {
             names.extend(alternative.value.general_names.iter().filter_map(name::format_alt_name));
         }
+
         let subject = name::format_dn(parsed.subject());
         let issuer = name::format_dn(parsed.issuer());
         let too_long = |name: &String| name.len() > MAX_NAME_BYTES;
         if names.len() > MAX_ALT_NAMES || names.iter().any(too_long) || too_long(&subject) || too_long(&issuer) {
             return Err(X509ParseError::TooManyNames);
         }
+
         let mut allows_server_auth = true;
         let mut allows_client_auth = true;
         for extension in parsed.extensions() {
@@ -187,6 +191,7 @@ impl CertificateMetadata {
                 allows_client_auth = usage.any || usage.client_auth;
             }
         }
+
         let to_millis = |time: x509_parser::time::ASN1Time| UnixMillis(time.timestamp().saturating_mul(1000));
         Ok(Self {
             subject,

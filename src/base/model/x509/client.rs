@@ -59,9 +59,11 @@ impl ClientCertificate {
     ) -> Result<Self, TrustPathError> {
         let leaf_certificate = presented.first().ok_or(TrustPathError::Unreadable)?;
         let leaf = leaf_certificate.metadata().ok_or(TrustPathError::Unreadable)?;
+
         let mut intermediates: Vec<&Certificate> =
             presented.iter().skip(1).take(super::limits::MAX_CHAIN_LENGTH).collect();
         intermediates.sort_by_key(|certificate| certificate.metadata().map(|metadata| metadata.not_after));
+
         // A depth-first search. `visited` pairs each certificate with the index of the one that it signed, and
         // `pending` has the indexes that remain to be explored.
         let mut visited: Vec<(&Certificate, Option<usize>)> = vec![(leaf_certificate, None)];
@@ -75,6 +77,7 @@ impl ClientCertificate {
                         && super::verify_signature(current.der(), &signer.spki).is_ok()
                 })
             };
+
             // The presented certificate may itself be a trust anchor.
             let anchor = anchors
                 .clone()
@@ -104,6 +107,7 @@ impl ClientCertificate {
                     }),
                 });
             }
+
             for &next in &intermediates {
                 let is_new = visited.iter().all(|(known, _)| *known != next);
                 if is_new && next.metadata().is_some_and(|metadata| metadata.is_ca) && signed_by(next) {
@@ -112,6 +116,7 @@ impl ClientCertificate {
                 }
             }
         }
+
         Err(TrustPathError::UnknownIssuer)
     }
 

@@ -107,10 +107,12 @@ pub fn normalize_dn(text: &str) -> Result<String, X509NameError> {
         escaped = character == '\\' && !escaped;
     }
     parts.push(&text[start..]);
+
     let part = |part: &&str| {
         let (kind, value) = part.split_once('=').ok_or(X509NameError::NotSubject)?;
         let kind = kind.trim();
         let value = value.trim_start();
+
         // An escaped trailing space is part of the value.
         let trimmed = value.trim_end();
         let value = match value[trimmed.len()..].chars().next() {
@@ -120,6 +122,7 @@ pub fn normalize_dn(text: &str) -> Result<String, X509NameError> {
         if kind.is_empty() || value.is_empty() {
             return Err(X509NameError::IncompletePart);
         }
+
         let short_name = ATTRIBUTE_NAMES
             .iter()
             .find(|(_, short_name)| short_name.eq_ignore_ascii_case(kind));
@@ -128,6 +131,7 @@ pub fn normalize_dn(text: &str) -> Result<String, X509NameError> {
             short_name.map_or(kind, |(_, short_name)| short_name)
         ))
     };
+
     Ok(parts.iter().map(part).collect::<Result<Vec<_>, _>>()?.join(","))
 }
 

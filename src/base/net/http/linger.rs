@@ -82,6 +82,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for LingeringStream<S> {
                 timer: Box::pin(tokio::time::sleep(HTTP_CLOSE_TIMEOUT)),
             };
         }
+
         if let CloseState::Lingering {
             started_at,
             discarded,
@@ -93,6 +94,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for LingeringStream<S> {
                 let mut buffer = ReadBuf::new(&mut scratch);
                 let result = ready!(Pin::new(&mut this.stream).poll_read(context, &mut buffer));
                 *discarded = discarded.saturating_add(buffer.filled().len());
+
                 let now = Instant::now();
                 let deadline = linger_deadline(*started_at, now, *discarded);
                 if result.is_err() || buffer.filled().is_empty() || now >= deadline {
@@ -102,6 +104,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for LingeringStream<S> {
             }
             this.state = CloseState::Closed;
         }
+
         Poll::Ready(Ok(()))
     }
 }

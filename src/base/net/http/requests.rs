@@ -146,6 +146,7 @@ impl RequestLimiter {
     {
         let is_head = request.method() == Method::HEAD;
         let is_http2 = request.version() == Version::HTTP_2;
+
         let slot = if request.headers().len() > MAX_HEADER_FIELDS {
             Err(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE)
         } else {
@@ -153,6 +154,7 @@ impl RequestLimiter {
                 .ok_or(StatusCode::SERVICE_UNAVAILABLE)
         };
         let admitted = slot.map(move |slot| (slot, request));
+
         async move {
             let (slot, mut request) = match admitted {
                 Ok((slot, request)) => (Arc::new(slot), request),
@@ -161,10 +163,12 @@ impl RequestLimiter {
             if slot.with_trailers {
                 request.extensions_mut().insert(slot.clone());
             }
+
             let (mut head, body) = handler(request).await.into_parts();
             if is_head && let Some(length @ 1..) = body.size_hint().exact() {
                 head.headers.entry(header::CONTENT_LENGTH).or_insert(length.into());
             }
+
             let body = ResponseBody {
                 body: (!is_head).then_some(body),
                 slot: is_http2.then_some(slot),
@@ -197,10 +201,12 @@ impl RequestLimiter {
         if before == after {
             return true;
         }
+
         let mut pool = self.pool.0.lock();
         let PoolState { used, by_holder } = &mut *pool;
         used.unauthenticated = used.unauthenticated + after.unauthenticated - before.unauthenticated;
         used.authenticated = used.authenticated + after.authenticated - before.authenticated;
+
         let mut adjust = |holder: Holder, change: isize| {
             let held = by_holder
                 .remove(&holder)
@@ -209,6 +215,7 @@ impl RequestLimiter {
             by_holder.extend((held > 0).then_some((holder, held)));
             held
         };
+
         if let Some(holder) = previous_holder {
             adjust(holder, -before.total().cast_signed());
         }
@@ -219,6 +226,7 @@ impl RequestLimiter {
         if usage.is_authenticated {
             return used.authenticated + held <= MAX_SHARED_REQUESTS;
         }
+
         // A login moves the connection's requests to the authenticated slots even if none is free, so those in use
         // count here too.
         used.total() + held <= MAX_SHARED_REQUESTS

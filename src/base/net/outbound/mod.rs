@@ -290,9 +290,11 @@ fn tls_config(trust: &ServerTrust) -> Result<ClientConfig, RequestError> {
         roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
         Arc::new(roots)
     });
+
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let schemes = provider.signature_verification_algorithms.supported_schemes();
     let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
+
     let builder = match trust {
         ServerTrust::System if SYSTEM_ROOTS.is_empty() => return Err(RequestError::NoSystemAuthorities),
         ServerTrust::System => builder.with_root_certificates(SYSTEM_ROOTS.clone()),
@@ -307,6 +309,7 @@ fn tls_config(trust: &ServerTrust) -> Result<ClientConfig, RequestError> {
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(AcceptAnyServerCert(schemes))),
     };
+
     Ok(builder.with_no_client_auth())
 }
 

@@ -128,6 +128,7 @@ impl PooledClient {
     ) -> Result<(reqwest::Response, String), RequestError> {
         let request = Request::try_from(request).map_err(|_| RequestError::InvalidUrl)?;
         let server = server_of(request.url())?;
+
         let exchange = async {
             let proxy = self.route(request.url(), &server).await?;
             if connection == Connection::Pooled
@@ -142,9 +143,11 @@ impl PooledClient {
                     result => return result,
                 }
             }
+
             let client = self.build(proxy.as_ref(), identity)?;
             start(&client, request, server.clone()).await
         };
+
         let result = timeout_at(deadline, exchange).await;
         let result = result.unwrap_or_else(|_| Err(self.timed_out(server.clone())));
         Ok((result.inspect_err(|_| self.discard_connections())?, server))
@@ -174,15 +177,18 @@ impl PooledClient {
             server: server.to_owned(),
             source,
         };
+
         // reqwest does not pass IP literals to the resolver.
         check_host(url, self.resolver.allow_private_network).map_err(denied)?;
         if self.resolver.private_only {
             known_address(url).map_or(Ok(()), check_private).map_err(denied)?;
             return Ok(None);
         }
+
         let Some(proxy) = proxy_for(&self.proxies, url) else {
             return Ok(None);
         };
+
         let addresses: Vec<SocketAddr> = lookup_host(server).await.into_iter().flatten().collect();
         for address in &addresses {
             check_address(address.ip(), self.resolver.allow_private_network).map_err(denied)?;
@@ -190,12 +196,14 @@ impl PooledClient {
         if addresses.first().is_some_and(|address| address.ip().is_loopback()) {
             return Ok(None);
         }
+
         // The proxy resolves the name again and may get another address. Only the server's certificate then keeps the
         // request from an internal server.
         let is_verified = known_address(url).is_some() || (url.scheme() == "https" && !addresses.is_empty());
         if !is_verified && !self.resolver.allow_private_network {
             return Err(denied(ResolveError::UncheckedProxy));
         }
+
         Ok(Some(proxy))
     }
 

@@ -27,10 +27,12 @@ pub(super) fn parse(bytes: &[u8]) -> Result<ParseStatus, ProxyError> {
     let (Some(&version_command), Some(&family)) = (bytes.get(12), bytes.get(13)) else {
         return Ok(ParseStatus::Incomplete);
     };
+
     let command = version_command & 0x0f;
     if version_command & 0xf0 != VERSION || command > PROXY {
         return Err(ProxyError::Unsupported);
     }
+
     let Some(length) = bytes.get(14..FIXED_LEN) else {
         return Ok(ParseStatus::Incomplete);
     };
@@ -38,9 +40,11 @@ pub(super) fn parse(bytes: &[u8]) -> Result<ParseStatus, ProxyError> {
     if length > MAX_PROXY_V2_BYTES {
         return Err(ProxyError::TooLong);
     }
+
     let Some(encoded) = bytes.get(..length) else {
         return Ok(ParseStatus::Incomplete);
     };
+
     let header = if command == LOCAL {
         // The specification requires the address block to be discarded.
         ProxyHeader::Local
@@ -52,10 +56,12 @@ pub(super) fn parse(bytes: &[u8]) -> Result<ParseStatus, ProxyError> {
             _ => return Err(ProxyError::Unsupported),
         }
     };
+
     if matches!(header, ProxyHeader::Client { .. }) {
         let tlv_offset = FIXED_LEN + if family == TCP4 { 12 } else { 36 };
         verify_tlvs(encoded, tlv_offset)?;
     }
+
     Ok(ParseStatus::Complete { header, length })
 }
 
@@ -87,6 +93,7 @@ fn verify_tlvs(encoded: &[u8], mut offset: usize) -> Result<(), ProxyError> {
         let fixed = encoded.get(offset..offset + 3).ok_or(TRUNCATED)?;
         let length = usize::from(u16::from_be_bytes([fixed[1], fixed[2]]));
         let value = encoded.get(offset + 3..offset + 3 + length).ok_or(TRUNCATED)?;
+
         if fixed[0] == TLV_CRC32C {
             let sum: [u8; 4] = value
                 .try_into()
@@ -95,11 +102,14 @@ fn verify_tlvs(encoded: &[u8], mut offset: usize) -> Result<(), ProxyError> {
                 return Err(ProxyError::Malformed("duplicate checksum"));
             }
         }
+
         offset += 3 + length;
     }
+
     let Some((checksum_offset, expected)) = checksum else {
         return Ok(());
     };
+
     // The checksum covers the whole header, with its own value replaced by zeros.
     let sum = crc32c::crc32c(&encoded[..checksum_offset]);
     let sum = crc32c::crc32c_append(sum, &[0; 4]);

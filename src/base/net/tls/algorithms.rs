@@ -77,17 +77,20 @@ pub fn provider(settings: &TlsSettings, keys: &[KeyKind]) -> Result<Arc<CryptoPr
     if versions.is_empty() {
         return Err(invalid("min_version", "must not be newer than `max_version`"));
     }
+
     let mut provider = aws_lc_rs::default_provider();
     if !settings.cipher_suites.is_empty() {
         provider.cipher_suites = select_by_name("cipher_suites", &settings.cipher_suites, suites(), |suite| {
             suite_name(*suite)
         })?;
     }
+
     provider.cipher_suites.retain(|suite| {
         versions
             .iter()
             .any(|version| version.version == suite.version().version)
     });
+
     for version in &versions {
         let matches_version = |suite: &SupportedCipherSuite| suite.version().version == version.version;
         if !provider.cipher_suites.iter().any(matches_version) {
@@ -105,11 +108,13 @@ pub fn provider(settings: &TlsSettings, keys: &[KeyKind]) -> Result<Arc<CryptoPr
             ));
         }
     }
+
     if !settings.key_exchanges.is_empty() {
         provider.kx_groups = select_by_name("key_exchanges", &settings.key_exchanges, groups(), |group| {
             group_name(*group)
         })?;
     }
+
     let supports_tls12 =
         |group: &&'static dyn SupportedKxGroup| group.usable_for_version(rustls::ProtocolVersion::TLSv1_2);
     if settings.min_version == TlsVersion::V12 && !provider.kx_groups.iter().any(supports_tls12) {
@@ -121,12 +126,14 @@ pub fn provider(settings: &TlsSettings, keys: &[KeyKind]) -> Result<Arc<CryptoPr
             ),
         ));
     }
+
     if versions
         .iter()
         .all(|version| version.version == rustls::ProtocolVersion::TLSv1_2)
     {
         check_key_types(&provider, keys)?;
     }
+
     Ok(Arc::new(provider))
 }
 
@@ -165,6 +172,7 @@ fn select_by_name<T: Copy>(
         if names[..index].contains(name) {
             return Err(invalid(field, format!("contains `{name}` twice")));
         }
+
         let item = supported.iter().find(|item| name_of(item) == *name);
         let supported_names = || supported.iter().map(&name_of).collect::<Vec<_>>().join(", ");
         let truncated = truncate(name, 64);
@@ -178,5 +186,6 @@ fn select_by_name<T: Copy>(
             )
         })?);
     }
+
     Ok(selected)
 }

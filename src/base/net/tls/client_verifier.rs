@@ -41,6 +41,7 @@ pub(super) fn verifier(
     if mode == ClientCertificates::Off {
         return Ok(WebPkiClientVerifier::no_client_auth());
     }
+
     let crls = || authorities.iter().flat_map(|authority| &authority.crls);
     let mut roots = RootCertStore::empty();
     for certificate in authorities.iter().flat_map(|authority| &authority.certificates) {
@@ -54,12 +55,14 @@ pub(super) fn verifier(
             .add(certificate.der().to_vec().into())
             .map_err(TlsConfigError::Authority)?;
     }
+
     let builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider.clone());
     let builder = match mode {
         ClientCertificates::Required => builder,
         _ => builder.allow_unauthenticated(),
     };
     let inner = builder.build().map_err(TlsConfigError::Verifier)?;
+
     let next_updates = authorities.iter().flat_map(|authority| authority.crl_deadlines());
     Ok(Arc::new(CrlVerifier {
         inner,
@@ -103,6 +106,7 @@ impl ClientCertVerifier for CrlVerifier {
         // Skip revoked intermediates. The chain may still verify through another certificate of the same CA.
         let not_revoked = |certificate: &&CertificateDer<'_>| !self.is_revoked(&Certificate::from_stored(certificate));
         let unrevoked: Vec<CertificateDer<'_>> = intermediates.iter().filter(not_revoked).cloned().collect();
+
         let verified = self.inner.verify_client_cert(end_entity, &unrevoked, now);
         let verified = verified.map_err(|error| {
             if unrevoked.len() < intermediates.len() {
@@ -111,6 +115,7 @@ impl ClientCertVerifier for CrlVerifier {
                 error
             }
         })?;
+
         let now = UnixMillis(i64::try_from(now.as_secs().saturating_mul(1000)).unwrap_or(i64::MAX));
         for der in std::iter::once(end_entity).chain(&unrevoked) {
             let certificate = Certificate::from_stored(der);
@@ -120,12 +125,14 @@ impl ClientCertVerifier for CrlVerifier {
             if self.is_revoked(&certificate) {
                 return Err(CertificateError::Revoked.into());
             }
+
             let is_stale =
                 |(issuer, next_update): &(Vec<u8>, UnixMillis)| *issuer == metadata.issuer_der && *next_update < now;
             if self.next_updates.iter().any(is_stale) {
                 return Err(CertificateError::ExpiredRevocationList.into());
             }
         }
+
         Ok(verified)
     }
 

@@ -50,12 +50,14 @@ impl ServiceTlsConfig {
         if params.identities.is_empty() {
             return Err(TlsConfigError::NoUsableCertificate);
         }
+
         let provider = algorithms::provider(settings, &[]).map_err(|error| TlsConfigError::Setting {
             field: error.field.to_string(),
             reason: error.reason,
         })?;
         let verifier = client_verifier::verifier(settings.client_certificates, &params.authorities, &provider)?;
         let digest = trust_digest(settings.client_certificates, &params.authorities);
+
         let mut config = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&algorithms::versions(settings))
             .map_err(TlsConfigError::Versions)?
@@ -65,12 +67,14 @@ impl ServiceTlsConfig {
             Some(previous) if previous.trust_digest == digest => previous.sessions.clone(),
             _ => Arc::new(TlsSessionCache::default()),
         };
+
         config.session_storage = sessions.clone();
         let service = params.service.as_str();
         config.ticketer = Arc::new(Ticketer::new(params.secret, params.clock, service, &digest));
         config.alpn_protocols = params.alpn_protocols.iter().map(|protocol| protocol.to_vec()).collect();
         // Use the server's order of preference.
         config.ignore_client_order = true;
+
         Ok(Self {
             config: Arc::new(config),
             trust_digest: digest,
@@ -90,6 +94,7 @@ fn trust_digest(mode: ClientCertificates, authorities: &[&Authority]) -> [u8; 32
     if mode == ClientCertificates::Off {
         return sha256(&bytes);
     }
+
     let mut authority_digests: Vec<Vec<u8>> = authorities
         .iter()
         .map(|authority| {
@@ -112,6 +117,7 @@ fn trust_digest(mode: ClientCertificates, authorities: &[&Authority]) -> [u8; 32
         })
         .collect();
     authority_digests.sort();
+
     bytes.extend(authority_digests.concat());
     sha256(&bytes)
 }

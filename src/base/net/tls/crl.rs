@@ -39,6 +39,7 @@ pub fn check_crl(
 ) -> Result<(), CrlError> {
     let metadata = crl.metadata().ok_or(CrlError::Unreadable)?;
     let issuer = metadata.issuer.clone();
+
     let signers = certificates.iter().filter_map(Certificate::metadata);
     let mut signers = signers
         .filter(|signer| signer.subject_der == metadata.issuer_der)
@@ -49,10 +50,12 @@ pub fn check_crl(
     if !signers.any(|signer| verify_signature(crl.der(), &signer.spki).is_ok()) {
         return Err(CrlError::BadSignature { issuer });
     }
+
     let stored = current.map_or(&[][..], |current| &current.crls);
     if stored.contains(crl) {
         return Ok(());
     }
+
     let mut stored = stored.iter().filter_map(RevocationList::metadata);
     if let Some(stored) = stored.find(|stored| stored.issuer_der == metadata.issuer_der)
         && stored.is_newer_than(metadata)
@@ -61,11 +64,13 @@ pub fn check_crl(
         let current = stored.this_update;
         return Err(CrlError::Older { issued, current });
     }
+
     if let Some(due) = metadata
         .next_update
         .filter(|due| fresh_at.is_some_and(|now| *due < now))
     {
         return Err(CrlError::Stale { due });
     }
+
     super::check_crl(certificates, crl).map_err(|error| CrlError::Unusable(error.into()))
 }

@@ -39,8 +39,10 @@ impl Identity {
     pub fn load(chain: &[Certificate], key_pem: &[u8]) -> Result<Self, TlsIdentityError> {
         let key = PrivateKeyDer::from_pem_slice(key_pem).map_err(|_| TlsIdentityError::InvalidKey)?;
         let signing_key = any_supported_type(&key).map_err(TlsIdentityError::UnsupportedKey)?;
+
         let metadata = chain.first().and_then(Certificate::metadata);
         let metadata = metadata.ok_or(TlsIdentityError::InvalidCertificate)?;
+
         // Compare the keys here, because rustls would parse the certificate as a client does, rejecting X.509 v1 and
         // some critical extensions. A certificate that was accepted for this key must be presented, and it is up to the
         // client to validate it.
@@ -50,11 +52,13 @@ impl Identity {
         {
             return Err(TlsIdentityError::KeyMismatch);
         }
+
         let ders = chain
             .iter()
             .map(|certificate| certificate.der().to_vec().into())
             .collect();
         let key = CertifiedKey::new(ders, signing_key);
+
         let names = metadata.names.iter().filter_map(|name| name.strip_prefix("dns:"));
         Ok(Self {
             key: Arc::new(key),

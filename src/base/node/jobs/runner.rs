@@ -65,6 +65,7 @@ fn held_token(context: &JobContext, job: &JobId) -> Option<u64> {
 async fn run_with_retries(context: JobContext, job: JobId, kind: Arc<dyn Job>, name: Name) {
     let mut failures = 0_u32;
     let mut logged = None;
+
     while let Some(token) = held_token(&context, &job) {
         let lease = match Lease::acquire(&context, &job, token).await {
             Ok(lease) => lease,
@@ -74,6 +75,7 @@ async fn run_with_retries(context: JobContext, job: JobId, kind: Arc<dyn Job>, n
                 continue;
             }
         };
+
         let work = AssertUnwindSafe(kind.run(name.clone(), lease.clone())).catch_unwind();
         let clear_failures = async {
             tokio::time::sleep(HEALTHY_AFTER).await;
@@ -83,12 +85,14 @@ async fn run_with_retries(context: JobContext, job: JobId, kind: Arc<dyn Job>, n
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
+
         // The lease can move to another node and back between two polls of `run`.
         let superseded = async {
             while held_token(&context, &job) == Some(lease.token()) {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
+
         let error = tokio::select! {
             result = work => match result {
                 Ok(Ok(())) => None,
@@ -98,6 +102,7 @@ async fn run_with_retries(context: JobContext, job: JobId, kind: Arc<dyn Job>, n
             _ = async { tokio::join!(clear_failures, std::future::pending::<()>()) } => None,
             () = superseded => continue,
         };
+
         // An error that cannot be recorded is caused by the loss of the lease or the quorum, not by the job.
         if let Some(error) = error
             && lease.report(Some(error.clone())).await.is_ok()
@@ -110,6 +115,7 @@ async fn run_with_retries(context: JobContext, job: JobId, kind: Arc<dyn Job>, n
             });
             logged = Some(error);
         }
+
         failures = failures.saturating_add(1);
         tokio::time::sleep(backoff::delay(MIN_RETRY_DELAY, MAX_RETRY_DELAY, failures)).await;
     }

@@ -39,13 +39,16 @@ pub async fn run(context: JobContext) {
     let mut term = 0;
     let mut available_since = BTreeMap::new();
     let mut misplaced = Misplaced::default();
+
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
+
         let status = context.node.status();
         let view = context.node.view();
         let jobs: Vec<_> = context.configured(&view).into_keys().collect();
         let is_leader = context.node.is_confirmed_leader();
         let is_active = is_leader && !(jobs.is_empty() && view.operational.leases.is_empty());
+
         if !is_active || status.term != term {
             last_response = BTreeMap::new();
             term = status.term;
@@ -54,9 +57,11 @@ pub async fn run(context: JobContext) {
         if !is_active {
             continue;
         }
+
         let Poll { nodes, unusable } = poll(&context.node, &mut last_response).await;
         let obstacles = Obstacles::find(&context, &view, &unusable);
         let overdue = misplaced.update(&view.operational, &obstacles, Instant::now());
+
         let now = context.node.clock.now();
         available_since = (nodes.iter())
             .filter(|(_, state)| **state == Availability::Available)
@@ -66,6 +71,7 @@ pub async fn run(context: JobContext) {
         if assignments.is_empty() {
             assignments.extend(rebalance(&jobs, &view.operational, &available_since, &obstacles, now));
         }
+
         if let Err(error) = reconcile(&context, &jobs, &view.operational, &assignments).await {
             tracing::debug!(%error, "failed to change the leases; will retry");
         }
@@ -163,14 +169,17 @@ fn plan(
             *load.entry(job.kind()).or_default() += 1;
         }
     }
+
     let mut operations = Vec::new();
     for job in jobs {
         let lease = state.leases.get(job);
         let holder = lease.and_then(|lease| lease.node);
+
         let best = loads.iter_mut().min_by_key(|(node, load)| {
             let total: usize = load.values().sum();
             (obstacles.count(job, **node), load.get(job.kind()).copied(), total)
         });
+
         let node = match (holder.and_then(|node| nodes.get(&node)), best) {
             (Some(Availability::Available), _) if !overdue.contains(job) => continue,
             (Some(Availability::Silent), _) | (Some(_), None) => continue,
@@ -181,10 +190,12 @@ fn plan(
             (None, None) if lease.is_some() && holder.is_none() => continue,
             (None, None) => None,
         };
+
         let job = job.clone();
         let token = lease.map(|lease| lease.token);
         operations.push(OperationalOp::Assign { job, token, node });
     }
+
     operations
 }
 
@@ -203,6 +214,7 @@ fn rebalance(
         let leases = transfers.filter_map(|job| Some((job, state.leases.get(job)?)));
         leases.filter(move |(_, lease)| lease.node == Some(node))
     };
+
     let settled = available_since
         .iter()
         .filter(|(_, since)| now.0 - since.0 >= REBALANCE_DELAY);
@@ -234,6 +246,7 @@ async fn removal_step(
         let token = Some(token);
         return Ok(vec![OperationalOp::Assign { job, token, node: None }]);
     }
+
     let prefix = job.state_row("");
     let query = RowQuery {
         prefix: prefix.clone(),
@@ -244,6 +257,7 @@ async fn removal_step(
     if rows.is_empty() {
         return Ok(vec![OperationalOp::Remove { job, token }]);
     }
+
     let deletions = rows.iter().map(|row| OperationalOp::Store {
         job: job.clone(),
         token,

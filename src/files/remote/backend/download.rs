@@ -65,10 +65,12 @@ impl Source {
     /// Reads `length` bytes at `offset`, or fewer at the end of the file.
     pub(super) async fn read(&mut self, offset: u64, length: usize) -> Result<Chunk, StorageError> {
         self.failure.clone().map_or(Ok(()), Err)?;
+
         let end = self.size.min(offset.saturating_add(length as u64));
         if offset >= end && (self.size > 0 || offset > 0) {
             return Ok(self.server.environment.buffers.take(0));
         }
+
         if offset < self.start || offset > self.end + WINDOW_BYTES {
             if self.server.settings.read_once {
                 return Err(StorageError::unsupported(
@@ -81,6 +83,7 @@ impl Source {
             self.end = offset;
             self.has_ended = false;
         }
+
         self.discard_before(offset.saturating_sub(WINDOW_BYTES));
         // The last byte is returned only once the server has confirmed that it is the last.
         while self.end < end || end == self.size && !self.has_ended {
@@ -88,6 +91,7 @@ impl Source {
                 return Err(self.failure.insert(error).clone());
             }
         }
+
         self.position = end;
         let mut chunk = self.server.environment.buffers.take((end - offset) as usize);
         let mut piece_end = self.end;
@@ -104,6 +108,7 @@ impl Source {
             }
             piece_end = piece_start;
         }
+
         Ok(chunk)
     }
 
@@ -129,6 +134,7 @@ impl Source {
                 self.server.read(&self.path, self.end).await?
             }
         };
+
         match stream.0.next().await? {
             Some(data) if !data.is_empty() && data.len() as u64 <= self.size - self.end => {
                 self.end += data.len() as u64;
@@ -138,6 +144,7 @@ impl Source {
             None if self.end == self.size => self.has_ended = true,
             _ => return Err(changed()),
         }
+
         Ok(())
     }
 

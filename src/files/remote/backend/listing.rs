@@ -43,6 +43,7 @@ impl Entries {
         let Some(mut stream) = self.stream.take() else {
             return Ok(None);
         };
+
         let mut batch = stream.0.next().await?;
         self.count += batch.len();
         if self.count > MAX_ENTRIES {
@@ -50,7 +51,9 @@ impl Entries {
                 "a listing has more than {MAX_ENTRIES} entries"
             ))));
         }
+
         self.stream = (!batch.is_empty()).then_some(stream);
+
         let invalid = batch.extract_if(.., |entry| !is_valid(&entry.name));
         self.unusable.extend(
             invalid
@@ -58,11 +61,13 @@ impl Entries {
                 .filter(|name| !matches!(&**name, b"" | b"." | b"..")),
         );
         self.unusable.truncate(MAX_UNUSABLE_NAMES);
+
         if self.ignores_times {
             for entry in batch.iter_mut() {
                 entry.attributes.modified = None;
             }
         }
+
         Ok(Some(batch))
     }
 }

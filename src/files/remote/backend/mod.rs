@@ -72,6 +72,7 @@ impl RemoteBackend {
             demand: Arc::default(),
             names: (0..NAME_LOCKS).map(|_| tokio::sync::Mutex::default()).collect(),
         };
+
         Self {
             server: Arc::new(server),
             probe,
@@ -143,6 +144,7 @@ impl RemoteBackend {
         let Err(error @ (RemoteError::Failed(_) | RemoteError::Denied(_) | RemoteError::Exists)) = result else {
             return Ok(result?);
         };
+
         let limit = server.environment.clock.now().0 - ABANDONED_MILLIS;
         let mut entries = Entries::open(server, path).await?;
         let mut abandoned = Vec::new();
@@ -155,9 +157,11 @@ impl RemoteBackend {
                 abandoned.push(child(path, &entry.name));
             }
         }
+
         if abandoned.is_empty() {
             return Err(error.into());
         }
+
         for file in abandoned {
             server.remove(&file).await?;
         }
@@ -195,9 +199,11 @@ impl Backend for RemoteBackend {
 
     async fn list(&self, request: &Request) -> Result<Box<dyn Folder>, StorageError> {
         request.authorize(Operation::List)?;
+
         let server = &self.server;
         let mounted = &request.mounted;
         let path = server.path(mounted)?;
+
         let own = self
             .own_uploads(request)
             .into_iter()
@@ -206,10 +212,12 @@ impl Backend for RemoteBackend {
                 (path.parent()? == mounted.path).then_some(Entry { name, attributes })
             });
         let own: Vec<_> = own.collect();
+
         let mut folder = RemoteFolder::new(own.clone());
         let Err(error) = folder.open(server, &path).await else {
             return Ok(Box::new(folder));
         };
+
         if mounted.rel().is_empty() {
             let missing = || StorageError::Io("the folder `root` does not exist on the remote server".into());
             return Err(if error == StorageError::NotFound {
@@ -218,6 +226,7 @@ impl Backend for RemoteBackend {
                 error
             });
         }
+
         match server.lookup(&path).await {
             Ok(None) if mounted.path_in_mount().is_empty() => Ok(Box::new(RemoteFolder::new(own))),
             Ok(None) => Err(StorageError::NotFound),
@@ -298,20 +307,25 @@ impl Backend for RemoteBackend {
         let server = &self.server;
         let from = &request.mounted;
         let caller = &request.caller;
+
         if from.storage.name != to.storage.name {
             return Err(StorageError::CrossesStorages);
         }
         if !server.settings.rename {
             return Err(StorageError::unsupported("renaming"));
         }
+
         let from_path = server.path(from)?;
         let to_path = server.path(to)?;
         self.check_closed(request).await?;
+
         let source = attributes(&server.existing(from).await?);
         let location = Location::from(to.clone());
         caller.authorize_rename(source.file_type, &from.clone().into(), &location)?;
+
         let target = server.lookup(&to_path).await?.as_ref().map(attributes);
         let renamed = request.authorize_rename_target(source, location, target.as_ref(), overwrite)?;
+
         match target {
             _ if renamed.attributes.is_none() => return Ok(renamed),
             // WebDAV would replace a folder with all that it contains.
@@ -319,6 +333,7 @@ impl Backend for RemoteBackend {
             Some(_) => {}
             None => server.prepare_parent(to).await?,
         }
+
         server
             .rename(&from_path, &to_path, renamed.replaced_size.is_some(), None)
             .await?;

@@ -192,6 +192,7 @@ impl Server {
             let stat = self.run_repeatable(path, |client, path| client.stat(path));
             found = stat.await.map(|(found, _)| found);
         }
+
         let mut suspected = if self.is_ftp {
             Restriction::NoListing
         } else {
@@ -201,6 +202,7 @@ impl Server {
             suspected = Restriction::NoListing;
             found = self.find_in_listing(path).await;
         }
+
         match found {
             Err(RemoteError::NotFound) => Ok(None),
             Ok(found) if self.settings.ignore_times => Ok(Some(RemoteAttributes {
@@ -306,21 +308,25 @@ impl Server {
         if !replace {
             self.check_free(to).await?;
         }
+
         match self.rename_once(from, to, replace).await {
             Err(RemoteError::Unsupported(_) | RemoteError::Exists) if replace => {}
             Err(error) if !replace => return Err(self.advise_exclusive(error, to, suspected).await),
             result => return result.map_err(|error| error.with_advice(suspected)),
         }
+
         // A folder may have taken the name since the caller's lookup, and would stay hidden.
         let current = self.lookup(to).await?;
         if current.is_some_and(|entry| entry.file_type == FileType::Folder) {
             return Err(StorageError::IsFolder);
         }
+
         let old = temporary_path(to)?;
         self.rename_once(to, &old, false)
             .await
             .map_err(|error| error.with_advice(suspected))?;
         let result = self.rename_once(from, to, false).await;
+
         let cleanup = match result {
             Ok(()) => self.remove(&old).await,
             Err(_) => self.rename_once(&old, to, false).await,
@@ -329,6 +335,7 @@ impl Server {
             let path = String::from_utf8_lossy(&old);
             tracing::warn!(?path, %error, "the previous version of a file remains under a temporary name");
         }
+
         Ok(result?)
     }
 

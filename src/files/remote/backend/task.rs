@@ -56,6 +56,7 @@ impl<T: Transfer> Task<T> {
                         true
                     }
                 };
+
                 if !server.is_contended() {
                     slice_start = None;
                 } else if is_idle || slice_start.get_or_insert_with(Instant::now).elapsed() >= TIME_SLICE {
@@ -64,6 +65,7 @@ impl<T: Transfer> Task<T> {
                 }
             }
         });
+
         Self(jobs)
     }
 

@@ -56,8 +56,10 @@ impl FileWriter for Upload {
             return Err(upload.server.upload_error(error, upload.is_direct));
         }
         drop(upload.connection);
+
         let times = upload.modified.map(|time| (time, time));
         upload.server.try_set_times(&upload.path, times).await;
+
         if !verify {
             return Ok(());
         }
@@ -113,6 +115,7 @@ impl RemoteBackend {
         if server.is_http && !server.is_plain_http && server.lookup(parent(path)).await?.is_none() {
             return Err(StorageError::NotFound);
         }
+
         let connection = server.connect().await?;
         let size = if let WriteMode::Resume(size) = mode { size } else { 0 };
         let opened = connection.write(path, mode).await;
@@ -127,6 +130,7 @@ impl RemoteBackend {
                 });
             }
         };
+
         Ok(Box::new(Upload {
             writer,
             server,

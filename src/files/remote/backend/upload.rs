@@ -134,12 +134,14 @@ impl Sink {
         if data.is_empty() {
             return Ok(());
         }
+
         let offset = offset.unwrap_or(self.size);
         let end = offset.saturating_add(data.len() as u64);
         self.caller.policy.check_upload_size(end)?;
         if offset < self.written || self.early.overlapping(&(offset..end)).is_some() || self.is_finished {
             return Err(out_of_order());
         }
+
         self.size = self.size.max(end);
         if offset > self.written {
             if !self.early.has_room(offset - self.written, data.len(), REORDER_LIMITS) {
@@ -148,10 +150,12 @@ impl Sink {
             self.early.insert(offset, &data);
             return Ok(());
         }
+
         let mut stream = match self.stream.take() {
             Some(stream) => stream,
             None => self.open_stream().await?,
         };
+
         let mut next = Some(data);
         while let Some(data) = next {
             self.written += data.len() as u64;
@@ -162,6 +166,7 @@ impl Sink {
             written.map_err(|error| self.server.upload_error(error, self.is_direct()))?;
             next = self.early.take(self.written).map(Bytes::from);
         }
+
         self.stream = Some(stream);
         Ok(())
     }
@@ -194,6 +199,7 @@ impl Sink {
             modified: Some(self.server.environment.clock.now()),
             mode: None,
         };
+
         let ignores_sizes = self.server.settings.ignore_sizes;
         match self.server.lookup(&self.path).await? {
             Some(stored) if ignores_sizes || stored.size.is_none_or(|size| size == self.written) => {
@@ -361,14 +367,17 @@ impl Upload {
         let caller = &request.caller;
         let location = Location::from(request.mounted.clone());
         caller.check_not_mount(&location, StorageError::IsFolder)?;
+
         let target = server.path(&request.mounted)?;
         let is_direct = !server.settings.rename;
         let existing = server.lookup(&target).await?;
         existing.as_ref().map_or(Ok(()), check_file)?;
+
         let is_exclusive = options.create && options.exclusive;
         if existing.is_some() && is_exclusive {
             return Err(StorageError::Exists);
         }
+
         let granted = caller.authorize_open(&location, options, existing.is_some())?;
         let original = if options.truncate { None } else { existing };
         match original {
@@ -383,6 +392,7 @@ impl Upload {
             _ if options.create => server.prepare_parent(&request.mounted).await?,
             _ => return Err(StorageError::NotFound),
         }
+
         let status = Arc::new(Mutex::new(Status {
             size: 0,
             modified: UnixMillis(0),
@@ -390,6 +400,7 @@ impl Upload {
             failure: None,
             precondition: None,
         }));
+
         let mut sink = Sink {
             server: server.clone(),
             caller: caller.clone(),
@@ -416,6 +427,7 @@ impl Upload {
             source: None,
         };
         sink.record(Ok(()))?;
+
         Ok(Opened::Upload(Arc::new(Self {
             opened: OpenResult {
                 existing_size: existing.map(|existing| existing.size.unwrap_or(0)),

@@ -109,6 +109,7 @@ async fn check_row(sandbox: &Sandbox, row: &table::Row, is_encrypted: bool) -> R
     {
         return Ok(());
     }
+
     if row.setups & sandbox.setup == 0 {
         let outcome = sandbox.run(row, Refusal::Only(Vec::new())).await;
         return outcome
@@ -117,6 +118,7 @@ async fn check_row(sandbox: &Sandbox, row: &table::Row, is_encrypted: bool) -> R
             .map(drop)
             .ok_or_else(|| "is supported, but the row does not say so".to_owned());
     }
+
     let needs: Vec<Vec<Question>> = row.needs.iter().flat_map(|need| sandbox.questions(need)).collect();
     for need in &needs {
         let outcome = sandbox.run(row, Refusal::Only(need.clone())).await;
@@ -127,6 +129,7 @@ async fn check_row(sandbox: &Sandbox, row: &table::Row, is_encrypted: bool) -> R
             (Err(_), _) => return Err(format!("changed something without {need:?}")),
         }
     }
+
     // The layer of encryption opens further files, and makes further checks.
     let refusal = if is_encrypted {
         Refusal::Only(Vec::new())
@@ -149,6 +152,7 @@ async fn check_table(setup: Setups, mut spec: Storage) {
 async fn check_rows(setup: Setups, spec: Storage, first_sandbox: usize) {
     let storage = &object("storage", spec);
     let backend = &backend(storage);
+
     let rows = rows()
         .into_iter()
         .filter(|row| setup != DIRECT || row.setups & DIRECT != 0);
@@ -161,6 +165,7 @@ async fn check_rows(setup: Setups, spec: Storage, first_sandbox: usize) {
             .err()
             .map(|problem| format!("{} {problem}", row.name))
     });
+
     let problems: Vec<_> = results
         .buffer_unordered(CONCURRENT_ROWS)
         .filter_map(std::future::ready)
@@ -264,15 +269,18 @@ fn table_covers_every_method_and_every_check() {
             .map(|rest| rest.split(['(', '<']).next().unwrap());
         declared.extend(methods.map(|method| format!("{name}::{method}")));
     }
+
     let mut covered = BTreeSet::new();
     for row in rows() {
         covered.insert(row.name.split(' ').next().unwrap().to_owned());
         let checks = row.needs.iter().flat_map(|need| &need.any_of);
         covered.extend(checks.map(|check| format!("Policy::{}", check.method())));
     }
+
     for (name, methods) in UNCHECKED {
         covered.extend(methods.split(' ').map(|method| format!("{name}::{method}")));
     }
+
     let differences: Vec<_> = declared.symmetric_difference(&covered).collect();
     assert!(
         differences.is_empty(),

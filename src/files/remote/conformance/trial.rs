@@ -56,6 +56,7 @@ impl Sandbox {
             index,
             trials: Cell::new(0),
         };
+
         let trial = sandbox.trial(Refusal::Only(Vec::new()));
         let folder = sandbox.resolved("");
         backend.create_folder(&trial.request(folder.clone()), None).await?;
@@ -64,18 +65,21 @@ impl Sandbox {
                 .create_symlink(&trial.at(""), folder.as_bytes().to_vec().into())
                 .await?;
         }
+
         backend.create_folder(&trial.at("folder"), None).await?;
         for name in ["file", "other"] {
             let file = trial.open(name, "wct").await?;
             file.write_at(0, format!("old {name}").into()).await?;
             file.commit().await?;
         }
+
         if backend.capabilities().links {
             backend.create_symlink(&trial.at("symlink"), "file".into()).await?;
         }
         if backend.capabilities().properties {
             backend.set_properties(&trial.at("file"), "old".into()).await?;
         }
+
         drop(trial);
         Ok(sandbox)
     }
@@ -255,12 +259,14 @@ impl Trial<'_> {
             request.caller.client = None;
             request
         };
+
         let mut lines = Vec::new();
         let mut folder = self.backend.list(&as_other("")).await?;
         while let Some(entry) = folder.next(1).await?.pop() {
             let name = str::from_utf8(&entry.name).unwrap();
             let attributes = entry.attributes;
             lines.push(format!("{name} {:?} {:o}", attributes.file_type, attributes.mode));
+
             if attributes.file_type == FileType::File {
                 let file = self.backend.open(&as_other(name), &OpenOptions::reading()).await?;
                 let content = file.read_at(0, 1000).await?;
@@ -273,6 +279,7 @@ impl Trial<'_> {
             }
         }
         lines.sort();
+
         if self.watches_uploads {
             let upload = self
                 .backend
@@ -282,6 +289,7 @@ impl Trial<'_> {
             let has_resumable = self.backend.has_resumable(&self.at(""), ID).await?;
             lines.push(format!("{upload:?} {has_resumable}"));
         }
+
         Ok(lines)
     }
 }

@@ -163,6 +163,7 @@ impl Control {
     async fn read_reply(&mut self) -> Result<Reply, RemoteError> {
         let closed = || RemoteError::Unreachable("the FTP server closed the connection".into());
         let first = read_line(&mut self.connection).await?.ok_or_else(closed)?;
+
         let (digits, mut continues) = match first.split_at_checked(3) {
             Some((digits @ [b'1'..=b'5', b'0'..=b'9', b'0'..=b'9'], rest @ ([] | [b' ' | b'-', ..]))) => {
                 (digits, rest.starts_with(b"-"))
@@ -174,6 +175,7 @@ impl Control {
                 ))));
             }
         };
+
         let mut text = first.get(4..).unwrap_or_default().to_vec();
         while continues {
             let line = read_line(&mut self.connection).await?.ok_or_else(closed)?;
@@ -185,6 +187,7 @@ impl Control {
                 }
                 _ => &line,
             };
+
             text.push(b'\n');
             text.extend(rest);
             if text.len() > MAX_REPLY_BYTES {
@@ -193,6 +196,7 @@ impl Control {
                 ))));
             }
         }
+
         let code = digits.iter().fold(0, |code, digit| code * 10 + u16::from(digit - b'0'));
         Ok(Reply { code, text })
     }

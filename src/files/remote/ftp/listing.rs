@@ -75,6 +75,7 @@ impl Session {
             wanted: wanted.map(Vec::from),
             ..Entries::default()
         };
+
         if self.has_mlst {
             let argument = self.argument(folder).await?;
             match self.start_listing("MLSD", &argument, new()).await {
@@ -83,6 +84,7 @@ impl Session {
                 result => return result,
             }
         }
+
         // As an argument of LIST, the path would be a pattern, and a missing folder would appear to be empty.
         self.enter(folder).await?;
         // Without `-a`, Unix servers omit names that start with a dot. Others refuse it or take it for a name.
@@ -91,6 +93,7 @@ impl Session {
         {
             return Ok(entries);
         }
+
         match self.start_listing("LIST", b"", new()).await {
             Err(error) if says_empty(&error) => Ok(new()),
             Err(error) if error.is_refusal() => {
@@ -117,6 +120,7 @@ impl Session {
         let Some(mut data) = entries.data.take() else {
             return Ok(Vec::new());
         };
+
         let mut batch = Vec::new();
         let now = Clock::system().now();
         let read = async {
@@ -131,15 +135,18 @@ impl Session {
                     entries.incomplete |= !line.is_empty() && !line.starts_with(b"total ");
                     continue;
                 };
+
                 entry.name = entry.name.slice_ref(bare_name(&entry.name, &entries.folder));
                 entries.note(&entry.name);
                 batch.push(entry);
             }
             Ok(())
         };
+
         if let Err(error) = within(self.dialer.timeout, "a listing from the FTP server", read).await {
             return Err(self.interrupted(error).await);
         }
+
         if batch.is_empty() {
             self.end_download(&mut data).await?;
         } else {
@@ -171,6 +178,7 @@ impl Session {
             }
             self.end_download(&mut data).await.map(|()| names)
         };
+
         match read.await {
             Err(error) if says_empty(&error) => Ok(Some(Vec::new())),
             result => unless_refused(result),
@@ -209,12 +217,14 @@ impl Session {
         if !batch.is_empty() {
             return Ok(batch);
         }
+
         let mut attributes = RemoteAttributes {
             file_type: FileType::File,
             size: None,
             modified: None,
             mode: None,
         };
+
         if entries.incomplete && entries.names.is_none() && !self.add_names(entries).await? {
             if entries.seen.is_empty() {
                 let message = "the listing is not in the MLSD, Unix or DOS format, and the server refuses NLST";
@@ -226,9 +236,11 @@ impl Session {
                 attributes,
             }]);
         }
+
         let Some(name) = entries.names.as_mut().and_then(VecDeque::pop_front) else {
             return Ok(batch);
         };
+
         let path = [
             entries.folder.strip_suffix(b"/").unwrap_or(&entries.folder),
             b"/",
@@ -241,6 +253,7 @@ impl Session {
             Err(RemoteError::InvalidName(_)) => {}
             Err(error) => return Err(error),
         }
+
         Ok(vec![RemoteEntry {
             name: name.into(),
             attributes,

@@ -110,16 +110,19 @@ impl FtpConnector {
     async fn open(&self, observer: &Observer, replacement: Option<&Arc<ClientConfig>>) -> Result<Session, RemoteError> {
         let cache = Arc::new(ClientSessionMemoryCache::new(MAX_TLS_SESSIONS));
         let Self { dialer, host, .. } = self;
+
         let socket = dialer
             .connect(host, self.port, &|step| observer(Step::Dial(step)))
             .await?;
         // Servers accept data connections only from the address of the control connection.
         let dialer = &dialer.following(&socket);
+
         // The name may have several addresses.
         let data_host = match dialer.proxy {
             Some(_) => host.clone(),
             None => socket.peer_addr()?.ip().to_string(),
         };
+
         let tls = match &self.security {
             FtpSecurity::Plain => None,
             FtpSecurity::Explicit(config) | FtpSecurity::Implicit(config) => {
@@ -129,6 +132,7 @@ impl FtpConnector {
                 Some(Arc::new(config))
             }
         };
+
         let mut control = Control::new(Box::new(socket), dialer.timeout);
         let is_implicit = matches!(self.security, FtpSecurity::Implicit(_));
         if !is_implicit {
@@ -136,6 +140,7 @@ impl FtpConnector {
             let greeting = control.reply().await.map_err(|error| advise_unreachable(error, hint))?;
             check_greeting(&mut control, greeting, observer).await?;
         }
+
         if let Some(config) = &tls {
             if !is_implicit {
                 require_protection(&mut control, "AUTH", "TLS", 234).await?;
@@ -149,22 +154,27 @@ impl FtpConnector {
             };
             control = Control::new(Box::new(stream), dialer.timeout);
         }
+
         if is_implicit {
             let greeting = control.reply().await?;
             check_greeting(&mut control, greeting, observer).await?;
         }
+
         self.log_in(&mut control).await?;
         observer(Step::LoggedIn("password"));
+
         if tls.is_some() {
             require_protection(&mut control, "PBSZ", "0", 200).await?;
             require_protection(&mut control, "PROT", "P", 200).await?;
         }
+
         let features = control.send("FEAT", b"").await?;
         let has = |feature: &str| features.code == 211 && features.mentions(&format!("\n {feature}"));
         if has("utf8") {
             control.send("OPTS", b"UTF8 ON").await?;
         }
         control.require("TYPE", b"I", &[200]).await?;
+
         let mut session = Session {
             connector: self.clone(),
             cache,
@@ -225,6 +235,7 @@ impl FtpConnector {
         if reply.code == 331 {
             reply = send_secret(control, "PASS", &self.password).await?;
         }
+
         match (reply.code, &self.account) {
             (332, Some(account)) => reply = send_secret(control, "ACCT", account).await?,
             (332, None) => {
@@ -237,6 +248,7 @@ impl FtpConnector {
             (230, Some(account)) => drop(send_secret(control, "ACCT", account).await?),
             _ => {}
         }
+
         match reply.code {
             202 | 230 | 232 => Ok(()),
             400.. if matches!(self.security, FtpSecurity::Plain) => Err(RemoteError::LoginRefused(Message::hinted(
@@ -352,8 +364,10 @@ impl Client for FtpClient {
         if !replace {
             session.require_absent(to).await?;
         }
+
         // No other command may come between RNFR and RNTO.
         let target = session.argument(to).await?;
+
         let mut pauses = BUSY_PAUSES.iter();
         let result = loop {
             let result = session.request("RNFR", from, &[350]).await;
@@ -369,6 +383,7 @@ impl Client for FtpClient {
                 session.require_absent(to).await?;
             }
         };
+
         // Some servers look for the source only now.
         let result = session.explain(result, from).await;
         session.explain(result, parent(to)).await

@@ -66,6 +66,7 @@ pub(super) fn facts(line: &[u8]) -> Option<RemoteEntry> {
         .or_else(|| line.iter().position(|byte| *byte == b' '))?;
     let facts = String::from_utf8_lossy(&line[..end]).to_lowercase();
     let fact = |name: &str| facts.split(';').find_map(|fact| fact.strip_prefix(name));
+
     let (file_type, name) = match (fact("type=")?, &line[end + 1..]) {
         ("file", name) => (FileType::File, name),
         ("dir", name) => (FileType::Folder, name),
@@ -73,6 +74,7 @@ pub(super) fn facts(line: &[u8]) -> Option<RemoteEntry> {
         (other, name) if other.contains("link") => (FileType::Link, name),
         (_, name) => (FileType::Other, name),
     };
+
     let mode = fact("unix.mode=").and_then(|mode| u32::from_str_radix(mode, 8).ok());
     let attributes = RemoteAttributes {
         file_type,
@@ -106,6 +108,7 @@ fn take_word<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
 /// Parses `-rw-r--r-- 1 OWNER GROUP SIZE Jan 31 12:00 NAME`. The number of columns before the size varies.
 fn unix_line(mut rest: &[u8], now: UnixMillis) -> Option<RemoteEntry> {
     let (kind, permissions) = take_word(&mut rest)?.get(..10)?.split_first()?;
+
     let mut words: [&[u8]; 4] = [b""; 4];
     let (size, modified) = loop {
         words = [words[1], words[2], words[3], take_word(&mut rest)?];
@@ -116,6 +119,7 @@ fn unix_line(mut rest: &[u8], now: UnixMillis) -> Option<RemoteEntry> {
             break (size, modified);
         }
     };
+
     let file_type = match kind {
         b'-' => FileType::File,
         b'd' => FileType::Folder,

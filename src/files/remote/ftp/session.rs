@@ -74,6 +74,7 @@ impl Session {
     /// Returns the argument that names `path`. Restores the working directory if the path is relative.
     pub async fn argument(&mut self, path: &[u8]) -> Result<Vec<u8>, RemoteError> {
         check_argument(path)?;
+
         // Servers trim the command, and those on Windows take a backslash for a separator.
         let leaves_folder = |name: &[u8]| name != b".." && windows::components(name).any(|part| part == b"..");
         // Java also trims control characters, and other languages trim Unicode spaces.
@@ -86,6 +87,7 @@ impl Session {
                     .into(),
             ));
         }
+
         if !path.starts_with(b"/")
             && let Some(home) = &self.return_to
         {
@@ -95,6 +97,7 @@ impl Session {
             }
             self.return_to = None;
         }
+
         // These would be trimmed, or taken for an option or a home folder.
         let prefix: &[u8] = if text.starts_with(is_trimmed) || text.starts_with(['-', '~']) {
             b"./"
@@ -214,12 +217,14 @@ impl Session {
         if self.uses_tickets && !self.has_ticket() {
             self.log_in_again().await?;
         }
+
         if self.connector.ascii && matches!(verb, "RETR" | "STOR") {
             if offset > 0 {
                 return Err(RemoteError::Unsupported("resuming from an offset in ASCII mode"));
             }
             self.set_type(true).await?;
         }
+
         let port = self.passive_port().await?;
         let socket = self.dialer.connect(&self.data_host, port, &drop).await;
         let socket = socket.map_err(|error| {
@@ -228,8 +233,10 @@ impl Session {
                 "check that firewalls and proxies allow the server's passive ports",
             )
         })?;
+
         // A normal close would tell the server that an abandoned upload is complete.
         socket.tcp().set_zero_linger()?;
+
         // Some servers keep the offset of a failed transfer for the next one.
         if offset > 0 || self.has_offset {
             let reply = self
@@ -244,6 +251,7 @@ impl Session {
             }
             self.has_offset = offset > 0;
         }
+
         self.control.require(verb, argument, &[125, 150]).await?;
         let stream: Box<dyn Stream> = match self.tls.clone() {
             None => Box::new(socket),
@@ -348,6 +356,7 @@ impl Session {
             self.has_mlst = !reply.as_ref().is_err_and(is_unknown_command);
             let reply = unless_refused(reply)?;
             is_absent = reply.is_none() && self.has_mlst;
+
             let mut lines = reply.iter().flat_map(|text| text.split(|byte| *byte == b'\n').skip(1));
             let entry = lines.find_map(|line| parse::facts(line.trim_ascii_start()));
             // ProFTPD reports a symbolic link with the type of its target, but with its own size and mode.
@@ -358,9 +367,11 @@ impl Session {
                 return Ok(attributes);
             }
         }
+
         if !is_absent && let Some(found) = self.describe(path).await? {
             return Ok(found);
         }
+
         within(
             self.dialer.timeout * SEARCH_TIMEOUTS,
             "the end of a listing",

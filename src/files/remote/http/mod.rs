@@ -84,6 +84,7 @@ impl HttpConnector {
         let invalid = |reason: &str| RemoteError::Settings(Message::new(reason));
         let base = Url::parse(url).ok().filter(location::is_http);
         let base = base.ok_or_else(|| invalid("`url` must be an http:// or https:// URL without a login"))?;
+
         let (login_method, authorization) = match login {
             HttpLogin::Anonymous if tls.client_auth_cert_resolver.has_certs() => ("client certificate", None),
             HttpLogin::Anonymous => ("anonymous", None),
@@ -97,11 +98,13 @@ impl HttpConnector {
             }
             HttpLogin::Bearer(token) => ("bearer token", Some(format!("Bearer {}", token.trim()).into())),
         };
+
         let authorization = authorization.map(|value| HeaderValue::from_str(&value)).transpose();
         let mut authorization = authorization.map_err(|_| invalid("`bearer_token` contains a control character"))?;
         if let Some(value) = &mut authorization {
             value.set_sensitive(true);
         }
+
         Ok(Self {
             dialect,
             base,

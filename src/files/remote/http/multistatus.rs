@@ -133,6 +133,7 @@ impl Multistatus {
             response.discard().await;
             url.set_path(&format!("{}/", url.path()));
         };
+
         let mut reader = NsReader::from_reader(VecDeque::new());
         reader.config_mut().expand_empty_elements = true;
         Ok(Self {
@@ -181,6 +182,7 @@ impl Multistatus {
             // If a reverse proxy changes the path, everything is dropped. That is not an empty folder.
             return if self.is_relevant { Ok(None) } else { Err(irrelevant()) };
         };
+
         let names = resource
             .href
             .as_ref()
@@ -199,6 +201,7 @@ impl Multistatus {
             }
             _ => return Ok(Some(Member::Dropped)),
         };
+
         self.is_relevant = true;
         Ok(Some(member))
     }
@@ -224,6 +227,7 @@ impl Multistatus {
         self.token.clear();
         let event = self.reader.read_event_into(&mut self.token);
         let consumed = buffered - self.reader.get_mut().len();
+
         self.skipped_bytes += consumed;
         if consumed > MAX_TOKEN_BYTES || self.text.len() > MAX_TOKEN_BYTES {
             return Err(invalid("has a tag or a text that is too long"));
@@ -231,6 +235,7 @@ impl Multistatus {
         if self.skipped_bytes > MAX_SKIPPED_BYTES {
             return Err(invalid("has too much data without an entry"));
         }
+
         match event.map_err(malformed)? {
             Event::Start(_) if self.open.len() == MAX_DEPTH => return Err(invalid("is nested too deeply")),
             Event::Start(start) => {
@@ -250,6 +255,7 @@ impl Multistatus {
                     (Some(Tag::ResourceType), "collection") => Tag::Collection,
                     _ => Tag::Unknown,
                 };
+
                 self.open.push(tag);
                 self.text.clear();
             }
@@ -263,6 +269,7 @@ impl Multistatus {
             Event::Eof => return Err(invalid("is incomplete")),
             Event::Decl(_) | Event::Comment(_) | Event::PI(_) | Event::Empty(_) => {}
         }
+
         Ok(None)
     }
 
@@ -271,6 +278,7 @@ impl Multistatus {
         let text = text.trim_ascii();
         let resource = &mut self.resource;
         let status = || text.split_whitespace().nth(1)?.parse::<StatusCode>().ok();
+
         match self.open.pop()? {
             Tag::Multistatus => self.is_complete = true,
             Tag::Response => return Some(std::mem::take(resource)),
@@ -292,6 +300,7 @@ impl Multistatus {
             Tag::Modified => resource.pending.modified = parse_time(text),
             Tag::Prop | Tag::Unknown => {}
         }
+
         None
     }
 }

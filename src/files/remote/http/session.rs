@@ -104,22 +104,26 @@ impl Session {
         let HttpConnector { base, dialer, tls, .. } = &self.connector;
         let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
         let port = url.port_or_known_default().unwrap_or_default();
+
         let tcp = dialer.connect(host, port, &|step| observer(Step::Dial(step))).await?;
         if url.host() != base.host() && dialer.proxy.is_none() {
             check_public(&format!("https://{}", tcp.peer_addr()?))?;
         }
+
         let mut config = tls.clone();
         if !self.is_own_origin(url) {
             let anonymous = Arc::make_mut(&mut config);
             anonymous.client_auth_cert_resolver = Arc::new(NoClientCertificate);
             anonymous.resumption = Resumption::disabled();
         }
+
         let tls = Tls {
             config,
             host,
             on_handshake: &|session| report_handshake(session, observer),
         };
         let tls = (url.scheme() == "https").then_some(tls);
+
         Connection::open(dialer, tcp, tls).await.map_err(|error| match error {
             OpenError::TlsTimeout => RemoteError::Unreachable(Message::new(error.to_string())),
             OpenError::Tls(error) => tls_error(error),
@@ -159,6 +163,7 @@ impl Session {
         let is_own_origin = self.is_own_origin(url);
         let query = url.query().map(|query| format!("?{query}")).unwrap_or_default();
         let target = format!("{}{query}", url.path());
+
         let mut builder =
             http_client::request(request.method.clone(), host, &target).header(ACCEPT_ENCODING, "identity");
         if is_own_origin && let Some(authorization) = &self.connector.authorization {
@@ -167,12 +172,15 @@ impl Session {
         for (name, value) in &request.headers {
             builder = builder.header(*name, value);
         }
+
         let invalid = |_| RemoteError::InvalidName("the path is not valid in a URL".into());
         let sending = connection.send(builder.body(body).map_err(invalid)?);
         let (head, body) = sending.await.map_err(transport_error)?.into_parts();
+
         if is_own_origin && head.status == StatusCode::UNAUTHORIZED {
             self.has_failed.store(true, Ordering::Relaxed);
         }
+
         Ok(Response {
             status: head.status,
             headers: head.headers,
@@ -211,12 +219,14 @@ impl Session {
             let Some(target) = response.redirect_target() else {
                 return Ok(response);
             };
+
             response.is_folder_redirect = target.path().ends_with('/')
                 && location::names_below(&request.url, target.path()).is_some_and(|names| names.is_empty());
             // Properties are asked of the configured URL only, because changes would not follow the redirect either.
             if response.is_folder_redirect || !matches!(request.method, Method::GET | Method::HEAD) {
                 return Ok(response);
             }
+
             let is_other_host = target.host() != self.connector.base.host();
             // Through a proxy, only the certificate keeps a request for another name away from internal servers.
             let needs_tls = request.url.scheme() == "https" || is_other_host;
@@ -228,9 +238,11 @@ impl Session {
             if is_other_host {
                 check_public(target.as_str())?;
             }
+
             response.discard().await;
             request.url = target;
         }
+
         Err(RemoteError::Protocol(Message::new(format!(
             "more than {MAX_REDIRECTS} redirects"
         ))))

@@ -40,12 +40,14 @@ impl Download {
         if offset > 0 {
             request = request.header("range", &format!("bytes={offset}-"));
         }
+
         let response = session.fetch(request).await?;
         let length: Option<u64> = response.header(CONTENT_LENGTH).and_then(|text| text.parse().ok());
         let is_chunked = response
             .header(TRANSFER_ENCODING)
             .is_some_and(|text| text.eq_ignore_ascii_case("chunked"));
         let is_delimited = length.is_some() || is_chunked || response.is_encrypted();
+
         let (response, size) = match response.status {
             _ if response.is_folder_redirect => return Err(not_a_file()),
             StatusCode::OK if offset == 0 => (Some(response), length),
@@ -64,6 +66,7 @@ impl Download {
             }
             _ => return Err(response.into_error().await),
         };
+
         Ok(Self {
             response,
             url,
@@ -188,9 +191,11 @@ impl Upload {
 impl Writer for Upload {
     async fn write(&mut self, mut data: Bytes) -> Result<(), RemoteError> {
         self.size += data.len() as u64;
+
         // This state remains if the future is dropped.
         let interrupted = UploadState::Failed(RemoteError::Unreachable("the upload was interrupted".into()));
         let state = std::mem::replace(&mut self.state, interrupted);
+
         let write = async {
             let mut put = match state {
                 UploadState::Failed(error) => return Err(error),
@@ -205,12 +210,14 @@ impl Writer for Upload {
                     put
                 }
             };
+
             while !data.is_empty() {
                 let chunk = data.split_to(data.len().min(MAX_BUFFERED_BYTES));
                 put.send(&self.session, Some(chunk)).await?;
             }
             Ok(UploadState::Streaming(put))
         };
+
         self.state = write.await.unwrap_or_else(UploadState::Failed);
         match &self.state {
             UploadState::Failed(error) => Err(error.clone()),

@@ -106,12 +106,14 @@ impl SftpListing {
                 let request = Request::new(kind::READDIR, &self.folder.handle);
                 self.in_flight.push_back(self.folder.session.send(request));
             }
+
             // Replies after the end are read too, in case the server has executed the requests in another order.
             let Some(pending) = self.in_flight.front_mut() else {
                 return Ok(Vec::new());
             };
             let reply = self.folder.wait(pending).await;
             self.in_flight.pop_front();
+
             match reply {
                 Ok(Some(mut fields)) => {
                     let entries = fields.entries()?;
@@ -125,6 +127,7 @@ impl SftpListing {
                 Err(error) => return Err(error),
             }
         }
+
         Err(violation("a listing that makes no progress"))
     }
 }
@@ -234,11 +237,13 @@ impl SftpReader {
         if self.position > i64::MAX as u64 {
             return Err(RemoteError::Unsupported("such a large offset"));
         }
+
         self.fill_pipeline();
         let read = self.in_flight.front_mut().ok_or_else(closed)?;
         let length = read.length;
         let reply = self.file.wait(&mut read.pending).await;
         let read = self.in_flight.pop_front().ok_or_else(closed)?;
+
         let Some(mut fields) = reply? else {
             self.in_flight.clear();
             let mut close = self.file.close();
@@ -248,12 +253,14 @@ impl SftpReader {
             }
             return Ok(None);
         };
+
         let data = fields.string()?;
         let received = data.len() as u32;
         if !(1..=length).contains(&received) {
             let what = format!("{received} bytes for a read of {length}");
             return Err(self.file.session.fail(violation(what)));
         }
+
         self.position += u64::from(received);
         self.read_ahead
             .record(self.position - read.position, read.sent_at.elapsed());
@@ -262,6 +269,7 @@ impl SftpReader {
             self.in_flight
                 .push_front(self.request(self.position, length - received));
         }
+
         Ok(Some(data))
     }
 }

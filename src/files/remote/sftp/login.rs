@@ -206,11 +206,13 @@ impl SftpConnector {
         let mut password = self.password.as_deref();
         let mut method = MethodKind::None;
         let mut result = handle.authenticate_none(user).await;
+
         loop {
             let offered = match result.map_err(ssh_error)? {
                 AuthResult::Success => return Ok((&method).into()),
                 AuthResult::Failure { remaining_methods, .. } => remaining_methods,
             };
+
             let offers = |method| offered.contains(&method);
             if let Some(key) = key.take_if(|_| offers(MethodKind::PublicKey)) {
                 let mut hash = None;
@@ -268,6 +270,7 @@ async fn answer_prompts(handle: &mut Handle<Events>, user: &str, password: &str)
             }
             Challenge::InfoRequest { prompts, .. } => prompts,
         };
+
         let mut answers = Vec::new();
         for prompt in prompts {
             let answer = password.take().ok_or_else(|| {
@@ -278,6 +281,7 @@ async fn answer_prompts(handle: &mut Handle<Events>, user: &str, password: &str)
             })?;
             answers.push(answer.to_owned());
         }
+
         challenge = handle.authenticate_keyboard_interactive_respond(answers).await;
     }
 }

@@ -157,10 +157,12 @@ impl Expected {
                 Err(violation("more data than requested"))
             };
         }
+
         let code = fields.u32()?;
         // Old servers omit the message.
         let message = fields.string().unwrap_or_default();
         let text = || format!("{} (SFTP status {code})", printable(&message));
+
         // The codes above 8 are those of later versions, which some servers use in version 3.
         Ok(match code {
             0 if self.kind == kind::STATUS => Ok(Some(Fields(Bytes::new()))),
@@ -209,22 +211,26 @@ impl Fields {
     pub fn attributes(&mut self, long_name: &[u8]) -> Result<RemoteAttributes, RemoteError> {
         let flags = self.u32()?;
         let has = |flag| flags & flag != 0;
+
         let size = has(attribute::SIZE).then(|| self.u64()).transpose()?;
         has(attribute::OWNER).then(|| self.u64()).transpose()?;
         let mode = has(attribute::PERMISSIONS).then(|| self.u32()).transpose()?;
         let times = has(attribute::TIMES).then(|| self.u64()).transpose()?;
+
         if has(attribute::EXTENDED) {
             for _ in 0..self.u32()? {
                 self.string()?;
                 self.string()?;
             }
         }
+
         let file_type = match (mode.unwrap_or(0) & 0o170_000, long_name.first()) {
             (0o040_000, _) | (0, Some(b'd')) => FileType::Folder,
             (0o120_000, _) | (0, Some(b'l')) => FileType::Link,
             (0o100_000 | 0, _) => FileType::File,
             _ => FileType::Other,
         };
+
         Ok(RemoteAttributes {
             file_type,
             size,

@@ -103,14 +103,17 @@ impl Backend for EncryptedBackend {
         if let Some(upload) = self.own_upload(request) {
             return upload.set_attributes(request, change).await;
         }
+
         let Some(size) = change.size else {
             return self.inner.set_attributes(request, change, follow).await;
         };
+
         // The backend below must never get a size, because it would cut the file.
         let rest = AttributeChange {
             size: None,
             ..change.clone()
         };
+
         self.inner
             .set_attributes(request, &AttributeChange::default(), follow)
             .await?;
@@ -118,6 +121,7 @@ impl Backend for EncryptedBackend {
         if current.size == size {
             return self.inner.set_attributes(request, &rest, follow).await;
         }
+
         request.authorize(Operation::Overwrite)?;
         change.check_keeps_size(None)
     }
@@ -195,6 +199,7 @@ impl Backend for EncryptedBackend {
         let Some(LockedUpload { file, state }) = self.inner.lock_resumable(&stored_request(request), id).await? else {
             return Ok(None);
         };
+
         let error = match self.open_resumable(request, file.clone(), state.offset).await {
             Ok(file) => {
                 return Ok(Some(LockedUpload {
@@ -207,6 +212,7 @@ impl Backend for EncryptedBackend {
             }
             Err(error) => error,
         };
+
         file.release(true).await;
         match error {
             // Clients start again if an upload is gone.

@@ -64,6 +64,7 @@ impl Download {
             },
             None => Attributes { size, ..stored },
         });
+
         Self {
             backend: backend.clone(),
             inner,
@@ -85,6 +86,7 @@ impl Download {
         if wanted.is_empty() && self.size > 0 {
             return Ok(output);
         }
+
         let stored = Cipher::stored_range(&wanted, self.size);
         for start in stored.clone().step_by(MAX_INLINE_READ_BYTES) {
             let length = MAX_INLINE_READ_BYTES.min((stored.end - start) as usize);
@@ -94,6 +96,7 @@ impl Download {
                 self.inner.read_at(start, length)
             }
             .await?;
+
             if blocks.len() != length
                 || cipher
                     .decrypt(start, blocks.as_mut_slice(), offset, output.as_mut_slice())
@@ -105,6 +108,7 @@ impl Download {
                 return Err(StorageError::Undecryptable(DecryptError::Damaged));
             }
         }
+
         Ok(output)
     }
 }

@@ -55,17 +55,20 @@ impl EncryptedBackend {
         if !self.is_verifying() {
             return Ok(());
         }
+
         let busy = || {
             StorageError::Busy(Message::hinted(
                 "the server is encrypting these files",
                 "rename them later",
             ))
         };
+
         let (mut request, _) = StoredPolicy::apply(request, Access::Unrestricted);
         let file_type = match self.inner.stat(&request, false).await {
             Err(StorageError::NotFound) => return Ok(()),
             found => found?.file_type,
         };
+
         let mut pending = vec![(request.mounted.path.clone(), file_type)];
         let mut count = 0;
         while let Some((path, file_type)) = pending.pop() {
@@ -89,6 +92,7 @@ impl EncryptedBackend {
                 }
             }
         }
+
         Ok(())
     }
 
@@ -153,18 +157,21 @@ impl EncryptedBackend {
         let old = &file.attributes;
         let (request, _) = StoredPolicy::apply(&file.request, Access::Unrestricted);
         let key = self.keys.newest(&self.storage).await?;
+
         let options = OpenOptions {
             write: true,
             create: true,
             truncate: true,
             ..OpenOptions::default()
         };
+
         let started = Instant::now();
         let copy = self.inner.open(&request, &options).await?;
         let (now, margin) = match request.mounted.storage.spec.posix() {
             Some(_) => (copy.attributes().await?.changed, POSIX_MARGIN),
             None => (self.environment.clock.now(), OBJECT_MARGIN),
         };
+
         let origin = Origin {
             version_tag: old.version_tag,
             modified: old.modified,
@@ -172,6 +179,7 @@ impl EncryptedBackend {
             published_by: now + copy_time + margin,
         };
         let mut staged = StagedFile::new(copy, Arc::new(Cipher::generate(&key, Some(origin))?), false);
+
         // By the last passes nothing is changed in place, and a client that keeps setting times must not hold them up.
         let stored = file.stored();
         let is_verifying = self.is_verifying();
@@ -180,6 +188,7 @@ impl EncryptedBackend {
                 current.version_tag == stored.version_tag || is_verifying && is_same_file(current, &stored)
             })
         }))?;
+
         staged
             .fill(
                 0..old.size,
@@ -191,6 +200,7 @@ impl EncryptedBackend {
             )
             .await?;
         staged.finish().await?;
+
         staged
             .file
             .set_attributes(&AttributeChange {
@@ -201,6 +211,7 @@ impl EncryptedBackend {
         if request.mounted.storage.spec.posix().is_some() {
             staged.file.sync().await?;
         }
+
         self.check_key(&staged.cipher)?;
         let lock = self
             .inner
@@ -210,6 +221,7 @@ impl EncryptedBackend {
             staged.file.release(false).await;
             return Ok(None);
         }
+
         // The lock must outlast the commit, even if the migration is stopped.
         let commit = argosy_util::task::spawn(async move {
             let _lock = lock;

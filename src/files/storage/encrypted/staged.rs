@@ -121,16 +121,19 @@ impl StagedFile {
                 "upload the whole file again",
             ))
         };
+
         let cipher = backend
             .cipher(file.read_at(0, HEADER_BYTES).await?.as_ref())
             .await?
             .map_err(unusable)?;
         backend.check_key(&cipher)?;
+
         let index = stored / BLOCK_BYTES as u64;
         let mut staged = Self {
             stored_end: stored,
             ..Self::new(file, cipher, is_hashed)
         };
+
         match staged
             .file
             .read_at(block_offset(index), (stored - block_offset(index)) as usize)
@@ -153,6 +156,7 @@ impl StagedFile {
                 staged.file.resume_at(staged.stored_end).await?;
             }
         }
+
         staged
             .known
             .extend(Some(0..plain_size(staged.stored_end)).filter(|range| !range.is_empty()));
@@ -175,22 +179,26 @@ impl StagedFile {
         let first = chunk_at(offset);
         let last = chunk_at(end - 1);
         let is_covered = |range: &Range<u64>| offset <= range.start && range.end <= end;
+
         for index in [first, last] {
             if !is_covered(&chunk_range(index)) {
                 self.load(index).await?;
             }
         }
+
         self.known.insert(offset..end);
         self.is_tail_stored = false;
         if let Some(hash) = &mut self.hash {
             hash.record_write(offset, data);
         }
+
         let mut blocks = Vec::new();
         let mut start = first;
         for index in first..=last {
             let range = chunk_range(index);
             let is_complete = self.withheld != Some(index) && self.known.gaps(&range).next().is_none();
             let mut chunk = self.pending.remove(&index).unwrap_or_default();
+
             let content = if is_complete && is_covered(&range) {
                 &data[(range.start - offset) as usize..(range.end - offset) as usize]
             } else {
@@ -200,6 +208,7 @@ impl StagedFile {
                 copy_overlap(offset, data, range.start, &mut chunk);
                 &chunk
             };
+
             if is_complete {
                 blocks.reserve((last + 1 - index) as usize * BLOCK_BYTES);
                 self.cipher.seal(index, false, content, &mut blocks)?;
@@ -209,6 +218,7 @@ impl StagedFile {
                 start = index + 1;
             }
         }
+
         self.start_write(start, blocks);
         Ok(self.last_write.clone())
     }
@@ -312,6 +322,7 @@ impl StagedFile {
                 "write it in order",
             )));
         }
+
         let needed = self.pending.len().saturating_sub(MIN_PENDING_CHUNKS);
         self.permits.truncate(needed);
         while self.permits.len() < needed.min(MAX_PENDING_CHUNKS)
@@ -319,9 +330,11 @@ impl StagedFile {
         {
             self.permits.push(permit);
         }
+
         if self.permits.len() == needed {
             return Ok(None);
         }
+
         let tail = chunk_at(self.length());
         let withheld = *self.withheld.get_or_insert(tail);
         Ok(self
@@ -337,6 +350,7 @@ impl StagedFile {
         if !self.known.overlaps(&(size..u64::MAX)) && self.stored_end <= stored_size(size) {
             return Ok(());
         }
+
         let index = chunk_at(size);
         let length = (size - chunk_range(index).start) as usize;
         // An object store can return only to the exact size of a checkpoint.
@@ -345,10 +359,12 @@ impl StagedFile {
             Some((offset, tail)) if offset == size => (tail, stored_size(size)),
             _ => (self.chunk(index).await?, block_offset(index)),
         };
+
         self.settle().await?;
         self.file.resume_at(stored.min(self.stored_end)).await?;
         self.stored_end = stored.min(self.stored_end);
         self.is_tail_stored = false;
+
         tail.truncate(length);
         self.pending.split_off(&index);
         self.pending.insert(index, tail);
@@ -357,6 +373,7 @@ impl StagedFile {
         if let Some(hash) = &mut self.hash {
             hash.discard_from(size);
         }
+
         Ok(())
     }
 

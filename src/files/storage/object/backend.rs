@@ -123,13 +123,16 @@ impl Backend for ObjectBackend {
         if let Some(attributes) = self.uploads().await?.own_attributes(request) {
             return Ok(attributes);
         }
+
         let client = self.client().await?;
         let caller = &request.caller;
         let now = self.environment.clock.now();
         let key = client.key_of(&request.mounted)?;
+
         if request.mounted.path_in_mount().is_empty() {
             return Ok(Attributes::folder(now));
         }
+
         self.uploads().await?.wait_for_closing(caller, &key).await;
         // OpenSSH follows its `lstat` with a `stat` or a removal. A client that repeats a call always gets a new result.
         if let Some(Lookup::File(object)) = client.cache.take_lookup(caller, &key)
@@ -137,6 +140,7 @@ impl Backend for ObjectBackend {
         {
             return Ok(object.attributes());
         }
+
         let (node, partial) = if follow && client.cache.expects(caller, Found::Nothing) {
             tokio::join!(client.lookup_target(&request.mounted), self.partial(request))
         } else if let Some(object) = client.head(&key).await? {
@@ -144,16 +148,19 @@ impl Backend for ObjectBackend {
         } else {
             tokio::join!(client.classify(&key, None), self.partial(request))
         };
+
         let found = match &node {
             Ok(None) => Found::Nothing,
             Ok(Some(Node::File(object))) if object.size <= MIN_READ_BYTES => Found::SmallFile,
             _ => Found::Other,
         };
         client.cache.put_found(caller, found);
+
         let Some(node) = node? else {
             client.cache.put_lookup(caller, &key, Lookup::Missing);
             return partial;
         };
+
         if let Node::File(object) = &node
             && !follow
         {

@@ -502,11 +502,13 @@ impl Client {
                 other => return Ok(other.is_none()),
             },
         };
+
         let mut request = RawRequest::new(Method::DELETE, &object.key)
             .only_if(&version)
             .claiming(claiming);
         request.modified = modified;
         request.claim = claim;
+
         match self.send(request).await {
             Ok(_) | Err(ObjectError::NotFound) => Ok(true),
             Err(ObjectError::Precondition) => Ok(false),

@@ -127,6 +127,7 @@ impl Client {
         if self.refuses(put, &Condition::Absent).await? && self.refuses(put, &other_version).await? {
             return Ok(Coordination::Store);
         }
+
         let mut retry = Retry::new(put.retry_timeout, self);
         while self.is_s3()
             && let Err(failure) = self
@@ -138,6 +139,7 @@ impl Client {
             }
             retry.after(failure, self).await?;
         }
+
         let reason = Message::hinted(
             "the object store enforces neither conditional writes nor the expiry of signatures, so \
                  nodes could overwrite each other's files",
@@ -189,12 +191,14 @@ impl Client {
             earlier_etag: None,
         };
         change.guard.creation = request.vacancy.as_ref().map(|vacancy| vacancy.holder);
+
         if let Some(claim) = &request.claim
             && let Some(guard) = claim.guard.lock().take()
         {
             change.guard = guard;
             change.early_expiry = Some(claim.expires);
         }
+
         Ok(change)
     }
 
@@ -218,6 +222,7 @@ impl Client {
         if !self.is_coordinated().await? {
             return Ok(RenameClaims::default());
         }
+
         // No file has this key, so two renames in opposite directions do not wait for each other.
         let mut request = RawRequest::new(Method::HEAD, &format!("{source}\0")).claiming(Claiming::IfPossible);
         let (rename, mut target, mut source) = tokio::join!(
@@ -225,6 +230,7 @@ impl Client {
             self.try_claim(target, Purpose::Change),
             self.try_claim(source, Purpose::Change),
         );
+
         // Waiting for a claim while holding that of a later step could deadlock.
         if rename.is_none() {
             target = None;
@@ -232,10 +238,12 @@ impl Client {
         if target.is_none() {
             source = None;
         }
+
         request.claim = rename;
         let mut change = self.begin(&request, None)?;
         change.purpose = Purpose::Rename;
         change.wait_for_key().await?;
+
         Ok(RenameClaims {
             _rename: Some(change.guard),
             target,
@@ -341,6 +349,7 @@ impl<'a> Change<'a, '_> {
         {
             return Ok(expires);
         }
+
         let claiming = self.request.claiming;
         let mut failures = 0;
         loop {
@@ -356,10 +365,12 @@ impl<'a> Change<'a, '_> {
                     result => result,
                 }
             };
+
             let is_final = matches!(result, Ok(()) | Err(ClaimError::NoQuorum | ClaimError::ClockSkew));
             if is_final || self.retry.remaining().is_zero() {
                 return result.map(|()| expires);
             }
+
             failures += 1;
             sleep(backoff::jittered(FIRST_CLAIM_DELAY, MAX_CLAIM_DELAY, failures)).await;
         }

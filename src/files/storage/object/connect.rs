@@ -122,6 +122,7 @@ impl Builder<'_> {
             None if bucket.contains('.') => format!("https://s3.{region}.amazonaws.com/{bucket}"),
             None => format!("https://{bucket}.s3.{region}.amazonaws.com/"),
         };
+
         let mut transport = self.transport(&url, &spec.tls)?;
         for other in spec.node_endpoints.values().chain(&spec.endpoint) {
             let other = self.endpoint(&format!("{other}/{bucket}"), &spec.tls)?;
@@ -129,6 +130,7 @@ impl Builder<'_> {
                 transport.fallbacks.push(other);
             }
         }
+
         let builder = match (&spec.access_key_id, &spec.secret_access_key) {
             _ if spec.ambient_credentials => AmazonS3Builder::from_env(),
             (Some(id), Some(secret)) => AmazonS3Builder::new()
@@ -136,6 +138,7 @@ impl Builder<'_> {
                 .with_secret_access_key(self.text(secret)?),
             _ => return Err(invalid("the storage has no credentials")),
         };
+
         let mut encryption = Vec::new();
         if let Some(kind) = spec.server_side_encryption {
             let name = if kind == S3Encryption::Kms { "aws:kms" } else { "AES256" };
@@ -144,6 +147,7 @@ impl Builder<'_> {
         if let Some(key) = &spec.kms_key_id {
             encryption.push(("x-amz-server-side-encryption-aws-kms-key-id", key.clone()));
         }
+
         let store = builder
             .with_bucket_name(bucket)
             .with_region(region)
@@ -156,6 +160,7 @@ impl Builder<'_> {
             encryption,
             is_amazon: spec.endpoint.is_none(),
         };
+
         Ok(Client {
             space: self.free_space(spec)?,
             ..self.client(provider, transport, bucket, &spec.prefix)
@@ -181,6 +186,7 @@ impl Builder<'_> {
         let public = || format!("https://{}.blob.core.windows.net", spec.account);
         let endpoint = spec.endpoint.clone().unwrap_or_else(public);
         let transport = self.transport(&format!("{endpoint}/{}", spec.container), &spec.tls)?;
+
         let builder = match &spec.access_key {
             _ if spec.ambient_credentials => MicrosoftAzureBuilder::from_env(),
             Some(key) => MicrosoftAzureBuilder::new().with_access_key(self.text(key)?),
@@ -204,6 +210,7 @@ impl Builder<'_> {
             credentials: store.credentials().clone(),
             account: spec.account.clone(),
         };
+
         Ok(self.client(provider, transport, &spec.container, &spec.prefix))
     }
 

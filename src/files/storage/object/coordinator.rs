@@ -327,6 +327,7 @@ impl KeyGuard {
         if self.is_taken(&cluster.claims().1, now) {
             return Err(ClaimError::Busy);
         }
+
         self.has_proposed = true;
         cluster
             .commit(ClaimOp::Acquire {

@@ -74,6 +74,7 @@ impl Reader {
         let Some(mut memory) = client.budget.try_acquire_spare(MIN_READ_BYTES) else {
             return Ok(None);
         };
+
         let found = if client.cache.expects(caller, Found::SmallFile) {
             client.get_small(key, MIN_READ_BYTES).await
         } else {
@@ -83,6 +84,7 @@ impl Reader {
             Err(ObjectError::NotFound) => return Ok(None),
             found => found?,
         };
+
         let end = data.len() as u64;
         let start = Prefetch {
             range: 0..end,
@@ -90,6 +92,7 @@ impl Reader {
             task: None,
             _memory: memory.split(end),
         };
+
         let reader = Self::new(client.clone(), object, buffers.clone());
         *reader.window.lock() = Window {
             ranges: [Arc::new(start)].into(),
@@ -114,6 +117,7 @@ impl Reader {
         if offset >= end {
             return Ok(self.buffers.take(0));
         }
+
         let mut position = offset;
         let mut pieces = Vec::new();
         for prefetch in self.advance(offset..end) {
@@ -122,10 +126,12 @@ impl Reader {
             pieces.push(data.slice((position - start) as usize..(end.min(range_end) - start) as usize));
             position = end.min(range_end);
         }
+
         // The memory budget is used up, or the read has arrived late.
         if position < end {
             pieces.push(fetch(&self.client, &self.object, position..end).await?);
         }
+
         let mut chunk = self.buffers.take((end - offset) as usize);
         let mut filled = 0;
         for piece in pieces {
@@ -147,6 +153,7 @@ impl Reader {
         if read.start < start && start - read.start <= READ_BEHIND_BYTES {
             return Vec::new();
         }
+
         // A jump forward within the read-ahead distance is taken for a read that overtook others.
         let distance = (window.end - window.origin).clamp(MIN_READ_BYTES, READ_BEHIND_BYTES);
         if read.start < start || read.start > window.end + distance {
@@ -154,6 +161,7 @@ impl Reader {
             window.origin = read.start;
             window.end = read.start;
         }
+
         window
             .ranges
             .retain(|kept| kept.range.end + READ_BEHIND_BYTES > read.start);
@@ -165,6 +173,7 @@ impl Reader {
             window.end = prefetch.range.end;
             window.ranges.push_back(Arc::new(prefetch));
         }
+
         let overlaps = |held: &&Arc<Prefetch>| held.range.start < read.end && read.start < held.range.end;
         window.ranges.iter().filter(overlaps).cloned().collect()
     }

@@ -49,6 +49,7 @@ impl Listing {
             own: own_names,
             undecided: Vec::new(),
         };
+
         let mut has_keys = listing.read_page().await?;
         while !has_keys && listing.token.is_some() {
             has_keys = listing.read_page().await?;
@@ -64,15 +65,18 @@ impl Listing {
             token: self.token.as_deref(),
         };
         let page = self.client.list(query).await?;
+
         let files = page.objects.iter().map(|object| (&object.key, object.attributes()));
         let folders = page.folders.iter().map(|key| (key, Attributes::folder(self.now)));
         let keys: BTreeMap<_, _> = files.chain(folders).collect();
         let has_keys = !keys.is_empty();
+
         for (key, attributes) in keys {
             if let Some(rest) = key.strip_prefix(&self.prefix) {
                 self.add(rest, attributes);
             }
         }
+
         self.token = page.next;
         if self.token.is_none() {
             while let Some(file) = self.undecided.pop() {
@@ -82,6 +86,7 @@ impl Listing {
             self.ready
                 .extend(partial.map(|(name, attributes)| Entry { name, attributes }));
         }
+
         Ok(has_keys)
     }
 

@@ -168,6 +168,7 @@ impl Client {
         if let Provider::Azure { .. } = self.provider {
             return Ok(uploads);
         }
+
         let first = RawRequest::new(Method::GET, "")
             .query("uploads", "")
             .query("prefix", prefix);
@@ -181,6 +182,7 @@ impl Client {
                 let started = UnixMillis::from_rfc3339(&started?).ok()?;
                 (started < time && key.starts_with(prefix)).then_some(Multipart { key, id })
             }));
+
             if page.element("IsTruncated")? != "true" {
                 break;
             }
@@ -189,6 +191,7 @@ impl Client {
                 .query("key-marker", &page.element("NextKeyMarker")?)
                 .query("upload-id-marker", &page.element("NextUploadIdMarker")?);
         }
+
         Ok(uploads)
     }
 }

@@ -27,12 +27,14 @@ impl Client {
     ) -> Result<(), StorageError> {
         let mut put = copy_request(target, replace);
         put.claim = claims.target.take();
+
         let keep_parent = async {
             if parent(&source.key) == parent(target) {
                 return Ok(());
             }
             self.keep_parent(&source.key).await
         };
+
         let (copied, kept) = tokio::join!(self.copy(source, put), keep_parent);
         match copied {
             Err(ObjectError::Precondition) if !replace && self.head(target).await?.is_some() => {
@@ -41,6 +43,7 @@ impl Client {
             result => result?,
         };
         kept?;
+
         self.delete_with_claim(source, Claiming::IfPossible, claims.source.take())
             .await?;
         Ok(())
@@ -51,10 +54,12 @@ impl Client {
         let from = folder_prefix(source);
         let to = folder_prefix(target);
         let objects = self.list_for_rename(&from, &to).await?;
+
         // Of two concurrent renames to one name, only one can create the marker.
         if !has_marker {
             self.create_marker(target, Claiming::Always).await.map_err(exists)?;
         }
+
         let target_of = |object: &ObjectVersion| format!("{to}{}", &object.key[from.len()..]);
         let objects = &objects;
         let failed = &AtomicBool::new(false);
@@ -77,10 +82,12 @@ impl Client {
                 copied.map(|etag| Some((key, etag)))
             }
         };
+
         let copies = stream::iter(0..objects.len())
             .map(copy)
             .buffer_unordered(CONCURRENT_RENAMES);
         let copies: Vec<_> = copies.collect().await;
+
         if let Some(error) = copies.iter().find_map(|copy| copy.as_ref().err().cloned()) {
             let marker = (!has_marker).then(|| (to.clone(), None));
             let made = copies.into_iter().flatten().flatten().chain(marker).collect();
@@ -88,6 +95,7 @@ impl Client {
             return Err(error.into());
         }
         drop(copies);
+
         self.keep_parent(source).await?;
         let delete = |index: usize| self.delete_if_unchanged(&objects[index], Claiming::IfPossible);
         let mut deletes = stream::iter(0..objects.len())
@@ -96,6 +104,7 @@ impl Client {
         while let Some(deleted) = deletes.next().await {
             deleted?;
         }
+
         Ok(())
     }
 

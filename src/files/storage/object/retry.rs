@@ -158,6 +158,7 @@ impl Client {
         let endpoint = self.transport.current();
         let started_at = Instant::now();
         let signed = self.sign(request, &endpoint.url, expires).await?;
+
         let mut silence = retry.response_timeout();
         let limit = if request.is_copy() || request.is_completion() {
             COPY_TIMEOUT
@@ -167,11 +168,13 @@ impl Client {
         if transport.can_fail_over() {
             silence = silence.min(FAILOVER_TIMEOUT);
         }
+
         let response = tokio::select! {
             biased;
             response = transport.exchange(endpoint, signed, limit, request.wanted_bytes) => response,
             () = self.wait_for_silence(endpoint, silence) => Err(timed_out()),
         };
+
         let label = match response.as_ref().map(|(status, _)| status.as_u16()) {
             Ok(200..300) => "ok",
             Ok(404 | 416) => "not-found",
@@ -182,6 +185,7 @@ impl Client {
             Err(_) => "no-response",
         };
         (transport.observer)(request.operation(), label, started_at.elapsed());
+
         let result = match response {
             // S3 reports the failure of a long operation in the body of a successful response.
             Ok((status, response))
@@ -200,12 +204,14 @@ impl Client {
                 })
             }
         };
+
         if let Some(doubt) = &request.doubt
             && request.condition != Condition::Any
             && result.as_ref().is_err_and(Failure::may_have_taken_effect)
         {
             doubt.set();
         }
+
         transport.gave_up_at.lock().take_if(|_| result.is_ok());
         *endpoint.failed_at.lock() = result.as_ref().is_err_and(Failure::is_of_endpoint).then(Instant::now);
         result

@@ -32,6 +32,7 @@ impl Client {
         let invalid = |error: http::Error| ObjectError::Request(Message::new(error.to_string()));
         let slash = if raw.key.is_empty() { "" } else { "/" };
         let url = format!("{url}{slash}{}", percent::encode_path(raw.key.as_bytes()));
+
         let mut builder = http::Request::builder().method(raw.method.clone());
         for (name, value) in &raw.headers {
             builder = builder.header(name, value);
@@ -39,6 +40,7 @@ impl Client {
         if matches!(raw.method, Method::PUT | Method::POST) {
             builder = builder.header(CONTENT_LENGTH, raw.body.content_length());
         }
+
         if let (
             Provider::S3 {
                 credentials, region, ..
@@ -53,6 +55,7 @@ impl Client {
                 .body(raw.body.clone())
                 .map_err(invalid);
         }
+
         builder = match (&raw.condition, &self.provider) {
             (Condition::Any, _) => builder,
             (Condition::Absent, Provider::Gcs { .. }) => builder.header("x-goog-if-generation-match", "0"),
@@ -62,18 +65,21 @@ impl Client {
             }
             (Condition::Version(version), _) => builder.header("if-match", version),
         };
+
         if let Provider::Gcs { credentials } = &self.provider {
             builder = builder.header(
                 AUTHORIZATION,
                 format!("Bearer {}", credentials.get_credential().await?.bearer),
             );
         }
+
         let url = if raw.query.is_empty() {
             url
         } else {
             format!("{url}?{}", join_query(&raw.query))
         };
         let mut request = builder.uri(url).body(raw.body.clone()).map_err(invalid)?;
+
         match &self.provider {
             Provider::S3 {
                 credentials, region, ..
@@ -90,6 +96,7 @@ impl Client {
             }
             Provider::Gcs { .. } => {}
         }
+
         Ok(request)
     }
 }
@@ -105,6 +112,7 @@ fn presign(raw: &RawRequest, uri: &http::Uri, credential: &AwsCredential, region
     let date = (expires - BACKDATING).to_timestamp();
     let time = date.strftime("%Y%m%dT%H%M%SZ").to_string();
     let scope = format!("{}/{region}/s3/aws4_request", date.strftime("%Y%m%d"));
+
     let mut headers = raw.headers.clone();
     headers.extend(uri.authority().map(|host| ("host".to_owned(), host.to_string())));
     headers.sort();
@@ -132,6 +140,7 @@ fn presign(raw: &RawRequest, uri: &http::Uri, credential: &AwsCredential, region
     );
     query.sort();
     let query = join_query(&query);
+
     let canonical = format!(
         "{}\n{}\n{query}\n{lines}\n{names}\nUNSIGNED-PAYLOAD",
         raw.method,
@@ -141,6 +150,7 @@ fn presign(raw: &RawRequest, uri: &http::Uri, credential: &AwsCredential, region
         "{ALGORITHM}\n{time}\n{scope}\n{}",
         hex::encode(sha256(canonical.as_bytes()))
     );
+
     let secret = format!("AWS4{}", credential.secret_key).into_bytes();
     let signature = scope.split('/').chain([text.as_str()]).fold(secret, |key, part| {
         hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key), part.as_bytes())

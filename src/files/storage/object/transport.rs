@@ -127,6 +127,7 @@ impl Transport {
         let sending = Duration::from_secs((request.body().content_length() / MIN_SEND_BYTES_PER_SECOND) as u64);
         let is_head = request.method() == Method::HEAD;
         let sent_at = self.clock.now();
+
         let start = async {
             // The rest of an abandoned write must not arrive when a link returns, and replace a newer file.
             let send_timeout = if self.fallbacks.is_empty() {
@@ -138,6 +139,7 @@ impl Transport {
             let client = client.map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?;
             client.call(request).await
         };
+
         let (head, body) = timeout(limit + sending, start)
             .await
             .map_err(|_| timed_out())??
@@ -146,22 +148,26 @@ impl Transport {
             headers: head.headers,
             ..RawResponse::default()
         };
+
         if let Ok(date) = DateTimeParser::new().parse_timestamp(response.header("date")) {
             let date = UnixMillis(date.as_millisecond());
             *self.date.lock() = Some((date, Instant::now()));
             endpoint.note_date(date, sent_at..self.clock.now());
         }
+
         let length = response.header("content-length").parse().ok();
         let mut content = Vec::with_capacity(
             length
                 .filter(|length| !is_head && *length <= MAX_RESPONSE_BYTES)
                 .map_or(0, |length| wanted_bytes.min(length)),
         );
+
         let mut body = body.bytes_stream();
         while content.len() <= wanted_bytes {
             if !head.status.is_server_error() {
                 *endpoint.responded_at.lock() = Instant::now();
             }
+
             let piece = timeout(limit, body.try_next()).await.map_err(|_| timed_out())?;
             let Some(piece) = piece.map_err(|error| HttpError::new(HttpErrorKind::Interrupted, error))? else {
                 break;
@@ -172,6 +178,7 @@ impl Transport {
             }
             content.extend_from_slice(&piece);
         }
+
         content.truncate(wanted_bytes);
         response.body = content.into();
         Ok((head.status, response))

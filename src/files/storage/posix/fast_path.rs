@@ -25,20 +25,24 @@ pub(super) fn try_resolve(context: &OpContext, mounted: &MountedPath, for_readin
     if context.posix.is_on_network(&mounted.storage) {
         return None;
     }
+
     let rel = mounted.rel();
     if context.posix.has_possible_aliases(&mounted.storage, &rel) {
         return None;
     }
+
     let root_path = &mounted.storage.settings().root;
     let root = Root::open_cached(root_path, &context.posix.data_dirs)?;
     if !context.posix.roots.is_verified(&root, root_path) {
         return None;
     }
+
     let uploads = &context.posix.uploads;
     let own_upload = uploads.get(context.caller.client, &mounted.storage.name, &rel);
     if own_upload.is_some() {
         return None;
     }
+
     let flags = if for_reading {
         READ_FLAGS
     } else {
@@ -48,6 +52,7 @@ pub(super) fn try_resolve(context: &OpContext, mounted: &MountedPath, for_readin
     if stat.metadata.attributes.file_type == FileType::Link {
         return None;
     }
+
     let mut resolved = ResolvedPath::new(root, mounted.clone(), rel, mounted.path.clone(), Some(stat));
     resolved.is_open = for_reading;
     Some(resolved)

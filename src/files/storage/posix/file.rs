@@ -170,6 +170,7 @@ impl PosixFile {
         if buffer.len() > MAX_INLINE_READ_BYTES {
             return (0, false);
         }
+
         while filled < buffer.len() {
             // tmpfs keeps all files in the page cache, and rejects `NOWAIT`.
             let flags = if self.fs_kind == Some(FsKind::InMemory) {
@@ -179,6 +180,7 @@ impl PosixFile {
             } else {
                 ReadWriteFlags::NOWAIT
             };
+
             let rest = &mut [IoSliceMut::new(&mut buffer[filled..])];
             match rustix::io::preadv2(self.read_fd(), rest, offset + filled as u64, flags) {
                 Ok(0) => return (filled, true),
@@ -191,6 +193,7 @@ impl PosixFile {
                 Err(_) => return (filled, false),
             }
         }
+
         (filled, true)
     }
 
@@ -220,6 +223,7 @@ impl PosixFile {
                 }
             }
         }
+
         chunk.truncate(filled);
         Ok(chunk)
     }
@@ -305,6 +309,7 @@ impl PosixFile {
             return Err(error);
         }
         self.check_linked()?;
+
         let result = self.check_space(bytes).and_then(|()| match &self.staged {
             // The read lock prevents this node from publishing, moving or taking over the upload during the write.
             Some(staged) => {
@@ -321,6 +326,7 @@ impl PosixFile {
             }
             None => change(),
         });
+
         match result {
             Ok((written, result)) => {
                 let bytes = written.end - written.start;
@@ -419,6 +425,7 @@ impl PosixFile {
         if self.append && change.size.is_some() {
             self.apply_rewrite()?;
         }
+
         let caller = &self.context.caller;
         let location = &self.info.location;
         let change = &AttributeChange {
@@ -427,12 +434,14 @@ impl PosixFile {
                 .map(|mode| self.context.keep_group_access(&location.path, FileType::File, mode)),
             ..change.clone()
         };
+
         if let Some(staged) = self.upload()
             && staged.is_undecided()
             && staged.set_rewrite_attributes(&self.context, change)?
         {
             return Ok(());
         }
+
         match self.upload() {
             Some(staged) if self.is_writable() => {
                 // The write permission is enough only for the client's own content, and only until it is published.
@@ -487,16 +496,19 @@ impl PosixFile {
     ) -> Result<Option<u64>, StorageError> {
         // A copy is never staged as a rewrite, because applying it would repeat the work outside the bulk threads.
         self.start_edit_at(target_offset)?;
+
         // The data of a kernel copy would bypass the upload's hash.
         if self.append || self.upload_hash().is_some() {
             return Ok(None);
         }
+
         self.write_with(step, || {
             let faults = &self.context.posix.faults;
             faults.check(FaultPoint::Write)?;
             if faults.errno(FaultPoint::CopyRange).is_some() {
                 return Ok((target_offset..target_offset, None));
             }
+
             let mut read_offset = source_offset;
             let mut write_offset = target_offset;
             let step = usize::try_from(step).unwrap_or(usize::MAX);

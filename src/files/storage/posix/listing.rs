@@ -170,6 +170,7 @@ impl FolderReader {
             self.folder = None;
             return Ok(Vec::new());
         }
+
         let after = folder.partials_after.get_or_insert_default();
         let fd = folder
             .entries
@@ -177,12 +178,14 @@ impl FolderReader {
             .map_err(|errno| map_errno("reading the folder", errno))?;
         let is_unused = |name: &[u8]| !self.returned.contains(name) && stat_at(fd, name).is_err();
         let partials = partial::visible_in(context, (mounted, folder.id), (after.as_slice(), max), is_unused)?;
+
         if let Some(last) = partials.last() {
             after.clone_from(&last.name.target_name);
         }
         if partials.len() < max {
             self.folder = None;
         }
+
         let entries = partials.into_iter().map(|upload| Entry {
             name: Bytes::from(upload.name.target_name),
             attributes: upload.metadata.attributes,
@@ -198,6 +201,7 @@ impl FolderReader {
                 folder.partials_after = Some(Vec::new());
                 break;
             };
+
             let entry = match entry {
                 Ok(entry) => entry,
                 // The folder was removed during the listing.
@@ -207,11 +211,13 @@ impl FolderReader {
                 }
                 Err(errno) => return Err(map_errno("reading the folder", errno)),
             };
+
             let name = entry.file_name().to_bytes();
             if matches!(name, b"." | b"..") || is_staging(name) || is_nfs_deleted(name) || self.returned.contains(name)
             {
                 continue;
             }
+
             let fd = folder
                 .entries
                 .fd()
@@ -222,6 +228,7 @@ impl FolderReader {
                 Err(Errno::NOENT | Errno::STALE) => continue,
                 Err(errno) => return Err(map_errno("reading an entry's metadata", errno)),
             };
+
             return Ok(Some(Entry {
                 name: Bytes::copy_from_slice(name),
                 attributes: metadata.attributes,

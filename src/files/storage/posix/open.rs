@@ -36,6 +36,7 @@ pub(super) async fn open(
     {
         return open_at(context, resolved, options).map(PosixHandle::wrap);
     }
+
     let mut attempts = 1;
     loop {
         let job_path = mounted.clone();
@@ -46,6 +47,7 @@ pub(super) async fn open(
             open_at(context, resolved, &options).map(PosixHandle::wrap)
         };
         let opened = context.run(mounted, job).await;
+
         if attempts == MAX_ATTEMPTS || !matches!(opened, Err(StorageError::Busy(_))) {
             return opened;
         }
@@ -78,11 +80,14 @@ fn open_resolved(
         // A file would be hidden in listings by the virtual folder that leads to a mount.
         context.caller.check_not_mount(&resolved, StorageError::IsFolder)?;
     }
+
     let exclusive = options.create && options.exclusive;
     let opener = Opener::new(context, options, &resolved);
+
     // A failed write that a rewrite has already reported must not make this open fail too.
     let has_failed = own_upload(context, &resolved).is_some_and(|staged| staged.error.lock().is_some());
     apply_own_rewrite(context, &resolved).or_else(|error| if has_failed { Ok(()) } else { Err(error) })?;
+
     if let Some(staged) = own_upload(context, &resolved) {
         if exclusive {
             return Err(StorageError::Exists);
@@ -95,6 +100,7 @@ fn open_resolved(
             }
         }
     }
+
     let kind = resolved.stat.as_ref().map(|stat| stat.metadata.attributes.file_type);
     match kind {
         Some(FileType::Folder) => Err(StorageError::IsFolder),
@@ -162,11 +168,13 @@ impl<'a> Opener<'a> {
     /// replace the file.
     fn open_existing(self, mut resolved: ResolvedPath) -> Result<PosixFile, StorageError> {
         let granted = self.authorize(&resolved)?;
+
         let is_open = resolved.is_open;
         let (fd, metadata) = match resolved.stat.take_if(|_| is_open) {
             Some(StatHandle { fd: Some(fd), metadata }) => (fd, metadata),
             _ => self.reopen(&resolved)?,
         };
+
         let context = self.context;
         let mut hidden_partial = None;
         if self.options.write {
@@ -176,6 +184,7 @@ impl<'a> Opener<'a> {
         if let Some(hidden) = hidden_partial.take_if(|_| self.options.append) {
             hidden.check_first_write(metadata.attributes.size)?;
         }
+
         // Handles of one client must see each other's writes in order, which rules out staging them.
         let (count, is_shared) = HandleCount::new(context, metadata.identity);
         let location = resolved.location.clone();
@@ -185,6 +194,7 @@ impl<'a> Opener<'a> {
         } else {
             self.finish(location, (Arc::new(fd), count), granted, None)
         };
+
         file.info.hidden_upload = hidden_partial;
         file.info.attributes = Some(metadata.attributes);
         Ok(file)
@@ -228,6 +238,7 @@ impl<'a> Opener<'a> {
                 None => StorageError::NotFound,
             });
         }
+
         let granted = self.authorize(&resolved)?;
         let resolved = if options.truncate || exclusive {
             resolved
@@ -238,12 +249,14 @@ impl<'a> Opener<'a> {
                 Err(resolved) => resolved,
             }
         };
+
         if !options.create {
             return Err(StorageError::NotFound);
         }
         if resolved.name().is_empty() {
             return Err(StorageError::IsFolder);
         }
+
         self.create_staged(resolved, options.mode.unwrap_or(FILE_MODE), exclusive, granted)
     }
 

@@ -63,12 +63,14 @@ pub(super) fn set_attributes(
     follow: bool,
 ) -> Result<(), StorageError> {
     let resolved = context.resolve(mounted, follow)?;
+
     let mut staged = own_upload(context, &resolved);
     // A rewrite that has changed nothing yet is affected only by a new size.
     let size = resolved.stat.as_ref().map(|stat| stat.metadata.attributes.size);
     if change.size.is_none() || change.size == size {
         staged = staged.filter(|staged| !staged.is_undecided() || staged.has_deferred_changes());
     }
+
     let (change, file_type) = match &resolved.stat {
         Some(stat) if staged.is_none() => {
             let Attributes { size, file_type, .. } = stat.metadata.attributes;
@@ -76,16 +78,19 @@ pub(super) fn set_attributes(
         }
         _ => (change.clone(), FileType::File),
     };
+
     let change = &AttributeChange {
         mode: change
             .mode
             .map(|mode| context.keep_group_access(&resolved.path, file_type, mode)),
         ..change
     };
+
     if let Some(size) = change.size {
         context.caller.policy.check_upload_size(size)?;
         context.caller.check_file_filters(&resolved)?;
     }
+
     if let Some(staged) = staged {
         context.caller.authorize(Operation::Write, &resolved).or_else(|error| {
             context
@@ -100,6 +105,7 @@ pub(super) fn set_attributes(
             return staged.set_attributes(change);
         }
     }
+
     context.caller.authorize_attributes(&resolved, change)?;
     let access = match (resolved.stat()?.metadata.attributes.file_type, change.size) {
         (FileType::File, Some(_)) => OFlags::WRONLY,
@@ -112,6 +118,7 @@ pub(super) fn set_attributes(
             ));
         }
     };
+
     let stat = resolved.stat()?;
     if let Some(mode) = change.mode
         && stat.metadata.attributes.mode & 0o400 == 0
@@ -121,6 +128,7 @@ pub(super) fn set_attributes(
         let path = format!("/proc/self/fd/{}", stat.fd()?.as_raw_fd());
         rustix::fs::chmod(path, client_mode(mode, file_type)).map_err(|errno| map_errno("changing the mode", errno))?;
     }
+
     let fd = resolved
         .root
         .open_at(
@@ -132,6 +140,7 @@ pub(super) fn set_attributes(
     if let Some(size) = change.size {
         rustix::fs::ftruncate(&fd, size).map_err(|errno| map_errno("changing the size", errno))?;
     }
+
     sys::set_attributes(&fd, change)?;
     match change.size {
         Some(_) => context.sync_resized_file(&resolved.mounted.storage, &fd),

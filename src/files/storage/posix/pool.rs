@@ -277,35 +277,43 @@ fn run_worker(shared: &Arc<Shared>) {
     let mut state = shared.lock();
     let mut searching = true;
     let started = Instant::now();
+
     loop {
         if let Some(job) = state.jobs.pop_front() {
             if std::mem::take(&mut searching) {
                 state.searching = false;
             }
+
             if state.busy == 0 {
                 state.last_progress = Some(Instant::now());
             }
             state.busy += 1;
             Shared::wake_one(shared, state);
+
             if catch_unwind(AssertUnwindSafe(job)).is_err() {
                 tracing::error!("a storage job panicked; the call failed");
             }
+
             state = shared.lock();
             state.busy -= 1;
             state.last_progress = Some(Instant::now());
             continue;
         }
+
         if std::mem::take(&mut searching) {
             state.searching = false;
         }
+
         // Threads are woken in turn, so even a light load would keep all threads of an earlier burst from timing out.
         if state.idle > 0 && started.elapsed() >= POOL_IDLE_TIMEOUT {
             state.threads -= 1;
             return;
         }
+
         state.idle += 1;
         let waited = shared.wake.wait_for(&mut state, POOL_IDLE_TIMEOUT);
         state.idle -= 1;
+
         if waited.timed_out() && state.jobs.is_empty() {
             // A wake-up may have been meant for this exiting thread. Clear the flag so that later wake-ups are not
             // suppressed.
@@ -313,6 +321,7 @@ fn run_worker(shared: &Arc<Shared>) {
             state.threads -= 1;
             return;
         }
+
         searching = true;
     }
 }

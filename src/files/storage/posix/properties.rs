@@ -52,19 +52,23 @@ pub(super) fn update(
     let faults = &context.posix.faults;
     let pool = context.posix.pool(storage);
     let _replace_guard = replace_lock::acquire(&pool, &resolved.root, storage.settings(), &resolved.rel, faults)?;
+
     // Authorize only now, because waiting for the lock may have taken a long time.
     let file = open_for_update(context, &resolved)?;
     let old = read_open(&file)?;
     store(&file, &change(&old))?;
+
     if times.is_none() {
         return Ok(());
     }
+
     let times = AttributeChange {
         times,
         ..AttributeChange::default()
     };
     let times_result = faults.check(FaultPoint::SetTimes);
     let times_result = times_result.and_then(|()| sys::set_attributes(&file, &times));
+
     // Roll back. Setting times fails if this process may write to the file but does not own it.
     times_result.inspect_err(|_| {
         if let Err(error) = store(&file, &old) {

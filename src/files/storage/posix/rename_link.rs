@@ -35,6 +35,7 @@ pub(super) fn rename(
 ) -> Result<NewName, StorageError> {
     let from = context.resolve(from, false)?.closed();
     let to = context.resolve(to, false)?.closed();
+
     let file_type = if is_folder(&from) {
         FileType::Folder
     } else {
@@ -44,8 +45,10 @@ pub(super) fn rename(
     if from.mounted.storage.settings().root != to.mounted.storage.settings().root {
         return Err(StorageError::CrossesStorages);
     }
+
     apply_own_rewrite(context, &from)?;
     apply_own_rewrite(context, &to)?;
+
     let own = own_upload(context, &from);
     if own.is_none() && from.stat.is_none() {
         return Err(StorageError::NotFound);
@@ -53,6 +56,7 @@ pub(super) fn rename(
     if own.is_some() && is_folder(&from) {
         context.caller.authorize_rename(FileType::File, &from, &to)?;
     }
+
     let mut new_name = NewName {
         location: to.location.clone(),
         attributes: None,
@@ -66,6 +70,7 @@ pub(super) fn rename(
             Err(StorageError::Exists)
         };
     }
+
     let below_itself = to
         .rel
         .strip_prefix(from.rel.as_slice())
@@ -73,6 +78,7 @@ pub(super) fn rename(
     if below_itself {
         return Err(StorageError::Unsupported("cannot move a folder into itself".into()));
     }
+
     let is_link = |stat: &StatHandle| stat.metadata.attributes.file_type == FileType::Link;
     if from.stat.as_ref().is_some_and(is_link) && from.parent() != to.parent() {
         let reason = Message::hinted(
@@ -81,6 +87,7 @@ pub(super) fn rename(
         );
         return Err(StorageError::Forbidden(reason));
     }
+
     let target_exists = to.stat.is_some() || own_upload(context, &to).is_some();
     if target_exists {
         if !overwrite {
@@ -88,18 +95,21 @@ pub(super) fn rename(
         }
         context.caller.authorize(Operation::Overwrite, &to)?;
     }
+
     if let Some(staged) = own {
         // Fail now. The upload could not be published there, and the old file would be gone by then.
         if is_folder(&to) {
             return Err(StorageError::IsFolder);
         }
         to.parent_fd()?;
+
         let old = if is_folder(&from) { None } else { from.stat.as_ref() };
         let old = old.map(|stat| stat.metadata.identity);
         let old = old.filter(|old| staged.read().replaced == Some(*old));
         if old.is_some() {
             context.caller.authorize(Operation::Overwrite, &from)?;
         }
+
         staged.move_to(context, to)?;
         if let Some(old) = old
             && remove_old(context, &from, staged.folder(), old)?
@@ -108,11 +118,13 @@ pub(super) fn rename(
         }
         return Ok(new_name);
     }
+
     move_on_disk(context, &from, &to, overwrite)?;
     if let Some(staged) = own_upload(context, &to) {
         // The session renamed a file over its own unfinished upload, which is discarded like any replaced file.
         let _ = staged.discard(context);
     }
+
     Ok(NewName {
         replaced_size: file_size(&to),
         ..name_for(&from, &to)
@@ -160,6 +172,7 @@ fn move_on_disk(
     let source = from.parent_fd()?;
     let target = to.parent_fd()?;
     context.posix.faults.check(FaultPoint::Rename)?;
+
     let may_replace = overwrite && context.caller.authorize(Operation::Overwrite, to).is_ok();
     // With a trailing slash, the rename fails if a file, which needs other checks, has replaced the folder by now.
     let slash: &[u8] = if is_folder(from) { b"/" } else { b"" };
@@ -169,6 +182,7 @@ fn move_on_disk(
     } else {
         rename_no_replace((source, &name), (target, to.name()), &context.posix.faults)
     };
+
     match renamed {
         Ok(()) => {}
         // The target appeared after the lookup.
@@ -179,11 +193,13 @@ fn move_on_disk(
         }
         Err(errno) => return Err(map_errno("renaming", errno)),
     }
+
     if is_folder(from) {
         parent_rename::retarget_uploads(context, from, to);
     } else if let Some(moved) = &from.stat {
         partial::remove_retained_at(context, to, &moved.metadata);
     }
+
     context.sync_parent(to)?;
     if from.parent() == to.parent() {
         return Ok(());
@@ -206,6 +222,7 @@ pub(super) fn create_hard_link(
 ) -> Result<NewName, StorageError> {
     let existing = context.resolve(existing, false)?;
     let link = context.resolve(link, false)?;
+
     for (operation, resolved) in [
         (Operation::Links, &existing),
         (Operation::Read, &existing),
@@ -218,11 +235,13 @@ pub(super) fn create_hard_link(
     ] {
         context.caller.authorize(operation, resolved)?;
     }
+
     context.caller.check_not_mount(&link, StorageError::Exists)?;
     if !is_folder(&existing) {
         context.caller.check_file_filters(&existing)?;
         context.caller.check_file_filters(&link)?;
     }
+
     if existing.mounted.mount_point != link.mounted.mount_point {
         let reason = Message::hinted(
             "a hard link must be in the same mount as its file",
@@ -230,10 +249,12 @@ pub(super) fn create_hard_link(
         );
         return Err(StorageError::Forbidden(reason));
     }
+
     apply_own_rewrite(context, &existing)?;
     if own_upload(context, &existing).is_some() {
         return Err(StorageError::Unsupported("cannot link to an unfinished upload".into()));
     }
+
     match existing.stat()?.metadata.attributes.file_type {
         FileType::File => {}
         FileType::Folder => return Err(StorageError::IsFolder),
@@ -243,9 +264,11 @@ pub(super) fn create_hard_link(
             ));
         }
     }
+
     if link.stat.is_some() || own_upload(context, &link).is_some() {
         return Err(StorageError::Exists);
     }
+
     let source = existing.parent_fd()?;
     let target = link.parent_fd()?;
     rustix::fs::linkat(source, existing.name(), target, link.name(), AtFlags::empty())
@@ -266,6 +289,7 @@ pub(super) fn create_symlink(
     if resolved.stat.is_some() || own_upload(context, &resolved).is_some() {
         return Err(StorageError::Exists);
     }
+
     let path = target_path(context, target, &resolved)?;
     let folder = resolved.path.parent().unwrap_or_else(VirtualPath::root);
     let text = match path.relative_to(&folder) {
@@ -280,6 +304,7 @@ pub(super) fn create_symlink(
         Some([]) => b".",
         Some(below) => below,
     };
+
     rustix::fs::symlinkat(text, resolved.parent_fd()?, resolved.name()).map_err(|errno| map_errno("linking", errno))?;
     context.sync_parent(&resolved)?;
     Ok(resolved.location.path)
@@ -307,6 +332,7 @@ fn target_path(context: &OpContext, target: &[u8], link: &ResolvedPath) -> Resul
     if target.is_empty() || target.len() > MAX_PATH_BYTES || target.contains(&0) {
         return Err(StorageError::InvalidName("the link target is not a valid path".into()));
     }
+
     let mount_point = &link.mounted.mount_point;
     let parent = link.path.parent().unwrap_or_else(VirtualPath::root);
     let mut depth = components(parent.relative_to(mount_point).unwrap_or_default()).count();
@@ -319,12 +345,14 @@ fn target_path(context: &OpContext, target: &[u8], link: &ResolvedPath) -> Resul
             }
         }
     }
+
     let path = VirtualPath::resolve(&parent, target).map_err(|error| StorageError::InvalidName(error.explain()))?;
     if path.components().any(is_reserved) || components(target).any(is_reserved) {
         return Err(StorageError::InvalidName(
             "the link target contains a reserved name".into(),
         ));
     }
+
     if context
         .caller
         .policy
@@ -333,6 +361,7 @@ fn target_path(context: &OpContext, target: &[u8], link: &ResolvedPath) -> Resul
     {
         return Err(StorageError::OutOfMount);
     }
+
     Ok(path)
 }
 

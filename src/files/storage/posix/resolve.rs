@@ -132,6 +132,7 @@ impl OpContext {
 
     fn lookup(&self, mounted: MountedPath, follow: bool) -> Result<ResolvedPath, StorageError> {
         let root = self.open_root(&mounted)?;
+
         let is_hidden = |below: &[u8]| {
             let path = self.resolved_virtual_path(&mounted, below);
             path.and_then(|path| self.caller.policy.authorize_stat(&path)).is_err()
@@ -144,11 +145,13 @@ impl OpContext {
                 &is_hidden,
             )
         };
+
         let mut real = walk();
         let missing = match &real {
             Ok(real) => real.stat.is_none(),
             Err(error) => *error == StorageError::NotFound,
         };
+
         // Most operations on a free name need its folder, which also shows that the mount's folder exists.
         let parent = real.as_ref().ok().filter(|real| missing && !real.below.is_empty());
         let parent = parent.and_then(|real| root.open_folder(&join(mounted.folder_rel(), split(&real.below).0)).ok());
@@ -160,6 +163,7 @@ impl OpContext {
             })?;
             real = walk();
         }
+
         let RealPath { below, stat } = real?;
         let path = if below == mounted.path_in_mount() {
             mounted.path.clone()

@@ -101,6 +101,7 @@ pub(super) fn create(context: &OpContext, mounted: MountedPath, new: &NewUpload,
     if resolved.name().is_empty() {
         return Err(StorageError::IsFolder);
     }
+
     let exists = match resolved.stat.as_ref().map(|stat| stat.metadata.attributes.file_type) {
         None => false,
         Some(FileType::File) => true,
@@ -110,26 +111,31 @@ pub(super) fn create(context: &OpContext, mounted: MountedPath, new: &NewUpload,
         }
     };
     context.caller.authorize_new_resumable(&resolved, new, exists)?;
+
     let length = new.length.unwrap_or(0);
     let reserve = resolved.mounted.storage.settings().reserve.0;
     check_reserve(&resolved.root.open_folder(b"")?, reserve.saturating_add(length))?;
+
     let folder = ensure_staging_folder(context, &resolved)?;
     let stat_folder = |fd: &OwnedFd| fstat(fd).map_err(|errno| map_errno("reading the folder's metadata", errno));
     if stat_folder(&folder)?.identity.0 != stat_folder(resolved.parent_fd()?)?.identity.0 {
         return Err(cross_device_error());
     }
+
     if resume_record::ids_in(&folder)?.len() >= MAX_RESUMABLE_UPLOADS {
         return Err(StorageError::Busy(Message::hinted(
             format!("the account has {MAX_RESUMABLE_UPLOADS} unfinished uploads"),
             "finish or cancel some first",
         )));
     }
+
     let record = ResumeRecord {
         overwrite: new.overwrite,
         mark: Mark::of(new),
         metadata: new.metadata.clone(),
         ..ResumeRecord::new(&new.path, new.length, new.ttl.min(MAX_RESUMABLE_TTL))
     };
+
     let name = StagedName {
         retained: true,
         ..StagedName::new(
@@ -139,6 +145,7 @@ pub(super) fn create(context: &OpContext, mounted: MountedPath, new: &NewUpload,
             staged_name_nonce(context.posix.env.instance_id)?,
         )
     };
+
     let flags = OFlags::RDWR | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     rustix::fs::openat(&folder, name.to_bytes(), flags, Mode::from_raw_mode(FILE_MODE))
         .and_then(sys::fsync)
@@ -159,6 +166,7 @@ fn lock_record(
 ) -> Result<Option<(OwnedFd, LockedRecord)>, StorageError> {
     let root = context.open_root(&location.mounted)?;
     let folder = staging_folder(&root, &context.caller.owner)?.ok_or(StorageError::NotFound)?;
+
     match resume_record::lock(&folder, location.id)? {
         LockOutcome::Missing => Err(StorageError::NotFound),
         LockOutcome::Busy => Ok(None),
@@ -170,6 +178,7 @@ fn lock_record(
                 resume_record::remove(&folder, location.id)?;
                 return Err(StorageError::NotFound);
             }
+
             context.caller.authorize_resumable(&locked.record.path()?)?;
             if locked.record.mark == Mark::Set {
                 // Without an atomic rename, the data has both names for a moment.
@@ -180,6 +189,7 @@ fn lock_record(
                 }
                 locked.set_mark(&folder, location.id, Mark::Wanted)?;
             }
+
             Ok(Some((folder, locked)))
         }
     }
@@ -258,11 +268,13 @@ fn lock_and_open(context: &OpContext, location: &UploadLocation) -> Result<Optio
         file: lock_file,
         record,
     } = locked;
+
     let unmounted = || StorageError::Unsupported("the folder of this upload was moved or unmounted".into());
     let mounted = context.caller.policy.locate(&record.path()?)?.ok_or_else(unmounted)?;
     if mounted.storage.name != location.mounted.storage.name {
         return Err(unmounted());
     }
+
     let resolved: ResolvedPath = context.resolve(mounted, true)?;
     let resumable = ResumableState {
         id: location.id,
@@ -272,10 +284,12 @@ fn lock_and_open(context: &OpContext, location: &UploadLocation) -> Result<Optio
             record: record.clone(),
         }),
     };
+
     let Some(file) = open::open_resumable(context, resolved, resumable)? else {
         resume_record::remove_record(&folder, location.id);
         return Err(StorageError::NotFound);
     };
+
     let contiguous_len = file
         .staged
         .as_ref()
@@ -290,6 +304,7 @@ fn lock_and_open(context: &OpContext, location: &UploadLocation) -> Result<Optio
     {
         staged.truncate(context, state.offset)?;
     }
+
     Ok(Some(LockedUpload {
         file: PosixHandle::wrap(file),
         state,

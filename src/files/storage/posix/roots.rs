@@ -197,6 +197,7 @@ impl Roots {
     pub(super) fn check(&self, root: &Root, storage: &Object<Storage>) -> Result<(), RootError> {
         let path = &storage.settings().root;
         let state = self.state(path);
+
         // The folder is still the same, so a program that cleans up old files has removed the generation.
         if let Some(generation) = state.generation
             && state.verified == Some(root.identity()?)
@@ -207,25 +208,30 @@ impl Roots {
             }
             return Ok(());
         }
+
         let result = self.verify(root, path, &state);
         let (Err(RootError::Replaced { .. }), Some(previous)) = (&result, state.generation) else {
             return result;
         };
+
         let folder = root.open_folder(b"")?;
         let Ok(accept_file) = sys::stat_uncached(&folder, ACCEPT_FILE.as_bytes()) else {
             return result;
         };
+
         if storage.spec.read_only {
             self.by_path.lock().remove(path);
             self.save();
             return Ok(());
         }
+
         // Nodes that find the file at the same time write the same number.
         let generation = generation_at(accept_file.ctime).max(previous.saturating_add(1));
         match write_generation(root, generation, Existing::Replace) {
             Err(StorageError::StorageDenied(_)) => return Err(RootError::NotOwned { root: path.clone() }),
             written => written?,
         }
+
         let _ = rustix::fs::unlinkat(&folder, ACCEPT_FILE, AtFlags::empty());
         tracing::info!(storage = %storage.name, root = path, "accepted another folder as the storage");
         Ok(())
@@ -239,6 +245,7 @@ impl Roots {
             _ => None,
         };
         let identity = root.identity().ok();
+
         let mut by_path = self.by_path.lock();
         let state = by_path.entry(path.clone()).or_default();
         let mut is_changed = generation > state.generation;
@@ -249,11 +256,13 @@ impl Roots {
         }
         state.generation = state.generation.max(generation);
         state.revision = state.revision.max(storage.revision);
+
         // A probe that could not compare the nodes does not overrule one that could.
         if sharing != Sharing::Unknown || state.sharing.is_none() || storage.spec.read_only {
             state.sharing = Some(sharing);
         }
         drop(by_path);
+
         self.set_verified(path, identity);
         self.probed.notify_all();
         if is_changed {

@@ -87,6 +87,7 @@ impl WriteQueue {
                 state.draining = next.is_some();
                 next
             };
+
             let Some(PendingWrite {
                 offset,
                 chunk,
@@ -96,6 +97,7 @@ impl WriteQueue {
                 guard.file = None;
                 return;
             };
+
             let result = file.write(offset, &chunk);
             if !file.write_queue.continue_batch() {
                 guard.file = None;
@@ -103,6 +105,7 @@ impl WriteQueue {
             // The write has been applied even if the caller is no longer waiting.
             let _ = result_sender.send(result);
         }
+
         if let Some(file) = guard.file.take() {
             Self::submit(file);
         }

@@ -330,14 +330,17 @@ impl Draft {
     pub async fn write(&mut self, positioning: Positioning, offset: u64, data: Bytes) -> Result<(), VfsError> {
         self.check_not_failed()?;
         self.switch_to(positioning).await?;
+
         let is_absolute = positioning == Positioning::Absolute;
         self.check_first_write(if is_absolute { offset } else { self.size() })?;
         self.hidden_upload = None;
+
         if self.changes.is_empty() && is_absolute && offset == 0 {
             self.start_rewrite().await?;
         } else if self.changes.is_empty() {
             self.start_edit().await?;
         }
+
         let offset = if is_absolute { offset } else { self.size() };
         let length = data.len() as u64;
         let size = self.size().max(offset.saturating_add(length));
@@ -347,7 +350,9 @@ impl Draft {
         if offset > self.size() {
             VfsError::check_holes(self.changes.hole_bytes(self.base.size, offset))?;
         }
+
         self.reserve(size, length).await?;
+
         let is_prefix = is_absolute && offset == self.prefix.as_ref().map_or(0, |prefix| prefix.length);
         let source = if is_prefix { Source::Prefix } else { Source::Log };
         let scratch = if is_prefix {
@@ -355,6 +360,7 @@ impl Draft {
         } else {
             self.log().await?
         };
+
         let stored = Piece {
             source,
             offset: scratch.length,
@@ -362,6 +368,7 @@ impl Draft {
         };
         scratch.file.write_at(scratch.length, data).await?;
         scratch.length += length;
+
         self.changes.record_write(offset, stored);
         self.deferred.times = None;
         Ok(())
@@ -462,6 +469,7 @@ impl Draft {
         self.check_not_failed()?;
         let location = self.location();
         let (backend, request) = Self::account_request(&self.context, &location);
+
         if let Some(size) = change.size {
             let resize = async {
                 if self.is_own_size(positioning, size) {
@@ -476,12 +484,14 @@ impl Draft {
                     self.sync().await
                 }
             };
+
             match resize.await {
                 // Without its size, a replacement would be applied as an edit and keep the end of the old file.
                 result if self.prefix.is_some() => self.require(result)?,
                 result => result?,
             }
         }
+
         let rest = AttributeChange {
             size: None,
             ..change.clone()
@@ -489,15 +499,18 @@ impl Draft {
         if rest == AttributeChange::default() {
             return Ok(());
         }
+
         if self.changes.is_empty() {
             return backend.set_attributes(&request, &rest, true).await;
         }
+
         if !self.changes.is_replacement() {
             request.caller.authorize_attributes(&location, &rest)?;
         }
         if rest.owner.is_some_and(|owner| owner != (self.base.uid, self.base.gid)) {
             return Err(VfsError::unsupported("changing the owner"));
         }
+
         self.deferred.mode = rest.mode.or(self.deferred.mode);
         self.deferred.times = rest.times.or(self.deferred.times);
         Ok(())
@@ -555,28 +568,33 @@ impl Draft {
     /// publishes it first.
     pub async fn read(&mut self, range: Range<u64>) -> Result<Vec<u8>, VfsError> {
         self.check_not_failed()?;
+
         let mut attempts = 1;
         loop {
             let read = async {
                 if !self.changes.is_replacement() {
                     self.open_base().await?;
                 }
+
                 let is_written = |piece: &Piece| matches!(piece.source, Source::Prefix | Source::Log);
                 if self.pieces(range.clone()).iter().any(is_written) {
                     self.sync().await?;
                     self.open_base().await?;
                 }
+
                 let mut data = Vec::new();
                 for piece in self.pieces(range.clone()) {
                     data.extend_from_slice(&self.read_piece(piece).await?);
                 }
                 Ok(data)
             };
+
             match read.await {
                 // An object store no longer has the version that was opened.
                 Err(VfsError::Busy(_)) if attempts < MAX_ATTEMPTS => self.close_base(),
                 result => return result,
             }
+
             self.check_not_failed()?;
             attempts += 1;
         }

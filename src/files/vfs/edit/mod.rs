@@ -255,22 +255,27 @@ impl OpContext {
         if edits.is_empty() {
             return rename.await;
         }
+
         self.publish_own_edits(from).await?;
         let source = self.resolve_on_storage(from).await;
         let displaced = self.own_edit(to).await;
+
         let renamed = rename.await?;
+
         let is_moved = |moved: &Attributes| moved.file_type != FileType::Link;
         if let Some(displaced) = displaced
             && renamed.replaced_size.is_some()
         {
             displaced.abandon().await;
         }
+
         if renamed.attributes.as_ref().is_some_and(is_moved) {
             let target = storage_path(&renamed.location);
             for edit in edits {
                 edit.follow_rename(&source, &target);
             }
         }
+
         Ok(renamed)
     }
 
@@ -282,22 +287,26 @@ impl OpContext {
         options: &OpenOptions,
     ) -> Result<Arc<dyn File>, VfsError> {
         file.release(false).await;
+
         let opened = OpenResult {
             id: None,
             extra_descriptors: EDIT_DESCRIPTORS,
             ..file.open_result().clone()
         };
+
         let mut positioning = Positioning::Absolute;
         if options.append {
             positioning = Positioning::Append;
             let hidden = opened.hidden_upload;
             hidden.map_or(Ok(()), |hidden| hidden.check_first_write(base.size))?;
         }
+
         let path = storage_path(&opened.location);
         let mut shared = self.own_edits().into_iter();
         if let Some(edit) = shared.find(|edit| edit.path() == path && edit.try_add_handle()) {
             return Ok(Arc::new(Handle::new(edit, opened, positioning)));
         }
+
         let status = Arc::new(Mutex::new(Status {
             location: opened.location.clone(),
             state: FileState::Untouched,
@@ -310,6 +319,7 @@ impl OpContext {
             status,
             buffers: self.inner.backends.environment.buffers.clone(),
         });
+
         self.inner.edits.insert(self.client_id(), &edit);
         Ok(Arc::new(Handle::new(edit, opened, positioning)))
     }

@@ -41,21 +41,26 @@ impl Draft {
             if self.changes.is_empty() {
                 return Ok(());
             }
+
             let _turn = self.context.inner.edits.take_turn(&self.location()).await;
             let is_replacement = self.changes.is_replacement();
             let result = self.publish_with_retries().await;
             self.close_base();
+
             if let Ok(published) = &result {
                 self.quota.settle(published).await;
             } else if let Err(VfsError::Io(_)) = result {
                 self.quota.request_scan();
             }
+
             self.discard().await;
             self.deferred = AttributeChange::default();
+
             let published = self.require(result)?;
             let inner = &self.context.inner;
             let storage = &published.location.mounted.storage.name;
             inner.health.record_upload_success(storage, &inner.journal);
+
             self.base = published.attributes.clone();
             if is_replacement || published.replaced_size.is_none() || self.unreported.is_some() {
                 self.unreported = Some(published);
@@ -76,6 +81,7 @@ impl Draft {
                 status.location = started_at.clone();
             }
         }
+
         let mut exists = self.refresh().await?;
         let mut failures_without_change = 0;
         for attempt in 0..MAX_EDIT_ATTEMPTS {
@@ -85,22 +91,27 @@ impl Draft {
                 }
                 self.changes.record_size(self.base.size, self.size());
             }
+
             if exists && self.cutting_size().is_some_and(|size| size.conflicts_with(&self.base)) {
                 return Err(VfsError::changed_since_resize());
             }
+
             let location = self.location();
             let replaced = exists.then_some(self.base.size);
             self.quota.hold_result(&location, replaced, self.size()).await?;
             if let Some(prefix) = self.take_complete_prefix(&location) {
                 return self.commit_prefix(&*prefix).await;
             }
+
             let error = match self.publish_copy(&location).await? {
                 Attempt::Published(published) => return Ok(published),
                 Attempt::Failed(error) => error,
             };
+
             tokio::time::sleep(backoff::jittered(FIRST_RETRY_DELAY, MAX_RETRY_DELAY, attempt)).await;
             let previous = self.base.clone();
             exists = self.refresh().await?;
+
             if exists && is_same_version(&previous, &self.base) {
                 failures_without_change += 1;
                 let may_pass = matches!(error, VfsError::Exists | VfsError::Busy(_));
@@ -111,6 +122,7 @@ impl Draft {
                 failures_without_change = 0;
             }
         }
+
         Err(VfsError::Busy(Message::hinted(
             "other clients keep changing the file, so this change was not made",
             "try again",
@@ -144,11 +156,13 @@ impl Draft {
         for scratch in self.prefix.iter().chain(&self.log) {
             scratch.file.seal().await?;
         }
+
         let options = OpenOptions {
             inspect: !self.context.scanners(&location.mounted)?.is_empty(),
             ..super::replacing()
         };
         let copy = self.create_transient(location, &options).await?;
+
         let mut written = self.write_result(&*copy).await;
         if self.newly_encrypted(location).is_some() {
             written = Err(VfsError::Busy(Message::hinted(
@@ -156,10 +170,12 @@ impl Draft {
                 "try again",
             )));
         }
+
         if let Err(error) = written {
             copy.release(false).await;
             return Ok(Attempt::Failed(error));
         }
+
         let base = self.base.clone();
         let is_unchanged: Precondition =
             Box::new(move |current| current.is_some_and(|current| is_same_version(current, &base)));
@@ -177,9 +193,11 @@ impl Draft {
         if !self.changes.is_replacement() {
             copyable = Some(self.open_base().await?);
         }
+
         if self.cutting_size().is_some_and(|size| size.conflicts_with(&self.base)) {
             return Err(VfsError::changed_since_resize());
         }
+
         let size = self.size();
         let mut position = 0;
         while position < size {
@@ -194,11 +212,13 @@ impl Draft {
                     _ => copyable = None,
                 }
             }
+
             piece.length = piece.length.min(FILL_BYTES);
             copy.write_at(position, self.read_piece(piece).await?).await?;
             position += piece.length;
             tokio::task::yield_now().await;
         }
+
         Ok(())
     }
 
@@ -208,6 +228,7 @@ impl Draft {
             if self.deferred != AttributeChange::default() {
                 file.set_attributes(&self.deferred).await?;
             }
+
             if !self.changes.is_replacement() {
                 file.set_precondition(precondition)?;
             } else if let Some(size) = self.cutting_size() {
@@ -219,16 +240,19 @@ impl Draft {
                     }))?;
                 }
             }
+
             let mut upload = self.context.clone();
             upload.tracking = upload.new_tracking();
             upload.scan(file).await?;
             self.check_not_failed()
         };
+
         if let Err(error) = prepare.await {
             file.fail(&error);
             file.release(false).await;
             return Err(error);
         }
+
         let location = self.location();
         let races = self.context.check_races(&[&location]);
         let Committed::Published(mut published) = file.commit().await? else {
@@ -237,6 +261,7 @@ impl Draft {
         if let Some(races) = races {
             races.finish();
         }
+
         published.location = location;
         Ok(published)
     }

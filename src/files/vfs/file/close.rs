@@ -78,6 +78,7 @@ impl OpenFileInner {
             self.record_download(&closing, None).await;
             return Ok(None);
         }
+
         self.context.set_caching(true);
         let mut upload = self.context.clone();
         upload.tracking = self
@@ -91,6 +92,7 @@ impl OpenFileInner {
         if result.is_err() {
             self.trim_partials().await;
         }
+
         if let Ok(Committed::Published(published)) = &result {
             let inner = &self.context.inner;
             inner
@@ -102,15 +104,18 @@ impl OpenFileInner {
                 is_whole_file: true,
             };
         }
+
         let is_upload = self.is_upload(&closing, result.as_ref().err());
         if is_upload && needs_event {
             self.record_upload(&upload, &closing, &result).await;
         }
+
         // Record the download too. Otherwise writing a single byte would hide that the whole file was read.
         if needs_event && (!is_upload || self.bytes_transferred().0 > 0) {
             let download_error = if is_upload { None } else { result.as_ref().err() };
             self.record_download(&closing, download_error).await;
         }
+
         result.map(|committed| match committed {
             Committed::Published(published) => Some(published.attributes),
             Committed::InPlace(_) => None,
@@ -179,10 +184,12 @@ impl OpenFileInner {
         if self.mark_closed() {
             return None;
         }
+
         // Protocols that do not close a file after a rejected write also end up here.
         let closing = self.closing();
         let error = self.file.failure();
         self.settle_in_place(self.file.state(), None);
+
         let is_upload = self.is_upload(&closing, error.as_ref());
         let read = self.bytes_transferred().0;
         let size = self
@@ -196,6 +203,7 @@ impl OpenFileInner {
             _ => FileVerb::Downloaded,
         };
         let download_error = if is_upload { None } else { error.as_ref() };
+
         let mut aborted = Aborted {
             file: self.clone(),
             upload: is_upload.then(|| self.upload_event(FileVerb::UploadAborted, &closing, error.as_ref())),
@@ -205,6 +213,7 @@ impl OpenFileInner {
             aborted.upload = None;
             aborted.download = None;
         }
+
         if tokio::runtime::Handle::try_current().is_err() {
             return None;
         }
@@ -259,12 +268,14 @@ impl OpenFileInner {
             Ok(Committed::InPlace(attributes)) => (FileVerb::Edited, attributes.as_ref()),
             Err(_) => (FileVerb::UploadAborted, None),
         };
+
         let mut event = self.upload_event(verb, closing, result.as_ref().err());
         event.details.tracking = context.tracking.clone();
         event.details.copied = self.io_state.original.get().is_some();
         let Some(attributes) = attributes else {
             return context.emit(event);
         };
+
         event.details.size = Some(attributes.size);
         let (is_complete, route, prefix) = match result {
             Ok(Committed::Published(published)) => {
@@ -278,15 +289,18 @@ impl OpenFileInner {
                 (is_complete, ArrivalRoute::Edit, prefix)
             }
         };
+
         if verb == FileVerb::Edited && !is_complete {
             event.details.tracking = self.context.tracking.clone();
         }
         if let Some(prefix) = prefix {
             event.details.sha256 = context.hash_at(&closing.location, attributes, prefix, &event).await;
         }
+
         if !is_complete || !context.is_final_name(&closing.location.path) {
             return context.emit(event);
         }
+
         let source = self.io_state.copied_from.get();
         let route = source.map_or(route, |_| ArrivalRoute::Copy);
         // The arrival is the only event of an ordinary upload.

@@ -102,6 +102,7 @@ impl OpenFileInner {
             if is_ordinary || self.file.state() != FileState::Staged || self.check_commit().is_err() {
                 return self.commit_file().await;
             }
+
             let content = match self.prepare_created().await {
                 Ok(Prepared::Merged) => {
                     self.file.release(false).await;
@@ -114,6 +115,7 @@ impl OpenFileInner {
                     None
                 }
             };
+
             match (self.commit_file().await, content) {
                 (Err(VfsError::Exists), Some(content)) => self.merge(content.len() as u64, Some(content)).await,
                 (result, _) => result,
@@ -128,6 +130,7 @@ impl OpenFileInner {
         if !self.append && created.is_replacement(size) {
             return Ok(Prepared::Large);
         }
+
         let covered = (!self.append).then(|| created.contiguous_len().min(size));
         let is_covered = move |existing: u64| covered.is_some_and(|covered| existing <= covered);
         if self
@@ -143,6 +146,7 @@ impl OpenFileInner {
                     current.is_none_or(|current| is_covered(current.size))
                 }))?;
             }
+
             if size > MAX_READ_BYTES as u64 {
                 return Ok(Prepared::Large);
             }
@@ -153,6 +157,7 @@ impl OpenFileInner {
                 Err(error) => return Err(error),
             });
         }
+
         self.file.seal().await?;
         self.settle_in_place(FileState::Staged, None);
         self.merge(size, None).await.map(|_| Prepared::Merged)
@@ -168,6 +173,7 @@ impl OpenFileInner {
         if created.has_overflowed {
             return Err(VfsError::Exists);
         }
+
         let target = self.open_published().await?;
         for range in created.written {
             let end = range.end.min(size);
@@ -180,6 +186,7 @@ impl OpenFileInner {
                 target.write_checked(offset, chunk).await?;
             }
         }
+
         if created.is_sized && target.attributes().await?.size < size {
             let extension = AttributeChange {
                 size: Some(size),
@@ -187,6 +194,7 @@ impl OpenFileInner {
             };
             target.set_attributes(&extension).await?;
         }
+
         target.publish().await
     }
 

@@ -130,6 +130,7 @@ impl OpenFileInner {
     ) -> Self {
         let info = file.open_result();
         slot.add_descriptors(info.extra_descriptors);
+
         let is_download = info.granted.write().is_none() && info.attributes.is_some();
         let pending_download = if is_download {
             info.attributes
@@ -138,6 +139,7 @@ impl OpenFileInner {
         } else {
             None
         };
+
         let file = Self {
             context: context.clone(),
             quota: match kind {
@@ -165,6 +167,7 @@ impl OpenFileInner {
             io_state: IoState::default(),
             _slot: slot,
         };
+
         // Prime the permission cache while `Access` is at hand, so that the first read or write need not rebuild it. A
         // denial is reported by that first call.
         if let Ok(access) = context.access() {
@@ -172,6 +175,7 @@ impl OpenFileInner {
                 let _ = file.check_permission_in(&access, permission);
             }
         }
+
         context.set_caching(false);
         file
     }

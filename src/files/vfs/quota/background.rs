@@ -74,11 +74,13 @@ async fn send_reports(node: NodeHandle, vfs: &Vfs, registry: Arc<Registry>, mut 
         let is_last = is_stopping && registry.count() == 0;
         let status = node.status();
         accounting.set_cluster(status.members.len(), status.quorum);
+
         let reports = if status.quorum {
             accounting.take_reports(is_last)
         } else {
             Vec::new()
         };
+
         for batch in reports.chunks(MAX_BATCH) {
             let changes = batch.iter().cloned();
             let changes = changes.map(|(folder, report)| (folder, QuotaOp::Report(report)));
@@ -91,12 +93,15 @@ async fn send_reports(node: NodeHandle, vfs: &Vfs, registry: Arc<Registry>, mut 
                 }
                 sleep(POLL_INTERVAL).await;
             }
+
             accounting.set_cluster(status.members.len(), true);
             accounting.acknowledge(batch.iter().map(|(folder, _)| folder));
         }
+
         if is_last {
             return accounting.set_cluster(status.members.len(), false);
         }
+
         let interval = if status.quorum && !is_stopping {
             REPORT_INTERVAL
         } else {
@@ -330,6 +335,7 @@ pub fn report_metrics(samples: &mut Samples, view: &View, vfs: &Vfs) {
         &[],
         vfs.quota_accounting().refusals() as f64,
     );
+
     let mut counts = BTreeMap::<_, u32>::new();
     for usage in view.operational.quotas.folders.values() {
         let limit = usage.label.limit.amount();
@@ -344,6 +350,7 @@ pub fn report_metrics(samples: &mut Samples, view: &View, vfs: &Vfs) {
         };
         *counts.entry((usage.folder.storage.as_str(), state)).or_default() += 1;
     }
+
     for ((storage, state), count) in counts {
         samples.gauge(
             "argosy_quota_folders",

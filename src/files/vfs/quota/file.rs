@@ -92,15 +92,18 @@ impl OpenFileInner {
         if let Some(error) = &progress.refusal {
             return Err(error.clone());
         }
+
         let size = match growth {
             Growth::Write { length, .. } if self.append => progress.size.saturating_add(length),
             Growth::Write { offset, length } => progress.size.max(offset.saturating_add(length)),
             Growth::Resize(size) | Growth::Expect(size) => size,
         };
+
         let is_first_write = progress.written_end == 0;
         if let Growth::Write { offset, length } = growth {
             progress.written_end = progress.written_end.max(offset.saturating_add(length));
         }
+
         let staged = match (self.file.state(), &growth) {
             (FileState::Staged, _) => size,
             (FileState::InPlace, _) => 0,
@@ -111,11 +114,13 @@ impl OpenFileInner {
             Some(replaced) => self.context.staging_need(&quota.charge, replaced, size, staged),
             None => Amount::file(size),
         };
+
         if let Err(error) = self.context.hold(&quota.charge, needed).await {
             self.mark_incomplete(&error);
             progress.refusal = Some(error.clone());
             return Err(error);
         }
+
         if !matches!(growth, Growth::Expect(_)) {
             progress.size = size;
             let is_append = self.append && matches!(growth, Growth::Write { .. });
@@ -129,6 +134,7 @@ impl OpenFileInner {
         let location = self.file.current_location();
         let location = location.as_ref().unwrap_or(&self.file.open_result().location);
         let targets = self.context.quota_targets(location);
+
         let other;
         let charge = match &self.quota {
             Some(quota) if *quota.charge.targets() == targets => &quota.charge,
@@ -142,9 +148,11 @@ impl OpenFileInner {
                 &other
             }
         };
+
         if let Err(error) = self.hold_final_size(charge, location).await {
             return Err(self.refuse(error, false).await);
         }
+
         let state = self.file.state();
         let races = self.context.check_races(&[location]);
         let result = self.file.commit().await;
@@ -155,6 +163,7 @@ impl OpenFileInner {
                 {
                     races.finish();
                 }
+
                 self.context.count_orphans(published.replaced_size).await;
                 let replaced = published.replaced_size.map_or(Amount::ZERO, Amount::file);
                 let change = Amount::file(published.attributes.size) - replaced;
@@ -170,6 +179,7 @@ impl OpenFileInner {
             Err(VfsError::Io(_)) => charge.settle(charge.targets(), None),
             Err(_) => self.settle_in_place(state, None),
         }
+
         result
     }
 

@@ -161,14 +161,17 @@ impl Inner {
             *label = (view.operational.quotas.folders.get(folder))
                 .map_or_else(QuotaLabel::default, |usage| usage.label.clone());
         }
+
         limit_to_tenant(
             &mut targets,
             view.tenant_quota(&storage_path(&mounted.clone().into()), None),
         );
+
         let charge = self.quotas.charge(targets);
         let Err(refusal) = charge.hold(amount).await else {
             return Ok(QuotaHold { _charge: charge });
         };
+
         let limit = match refusal.limit {
             Amount { files, .. } if refusal.is_files => format!("{files} files"),
             Amount { bytes, .. } => ByteSize(bytes.unsigned_abs()).to_string(),
@@ -197,10 +200,12 @@ impl Inner {
         let Some(storage) = (self.view)().storages.get(&folder.storage).cloned() else {
             return Ok(Amount::ZERO);
         };
+
         let job = self.for_job("quota/rescan", &storage);
         let mut total = Amount::ZERO;
         let mut stack = vec![(folder.path.clone(), None)];
         let mut entry_count = 0;
+
         while let Some((path, listing)) = stack.pop() {
             let next = async {
                 let mut listing = match listing {
@@ -209,6 +214,7 @@ impl Inner {
                 };
                 Ok::<_, VfsError>((listing.next(SCAN_BATCH).await?, listing))
             };
+
             let (entries, listing) = match next.await {
                 Ok((entries, _)) if entries.is_empty() => continue,
                 Ok(next) => next,
@@ -217,6 +223,7 @@ impl Inner {
                 Err(VfsError::StorageDenied(_)) if path != folder.path => continue,
                 Err(error) => return Err(error),
             };
+
             stack.push((path.clone(), Some(listing)));
             for entry in entries
                 .iter()
@@ -230,6 +237,7 @@ impl Inner {
                 }
             }
         }
+
         let files = (entry_count - total.files - FREE_ENTRIES).max(0);
         let bytes = files * ENTRY_BYTES;
         Ok(total + Amount { bytes, files })
@@ -296,10 +304,12 @@ impl OpContext {
         let Err(refusal) = charge.hold(total).await else {
             return Ok(());
         };
+
         let (limit, max, text) = match (refusal.is_files, refusal.limit) {
             (true, Amount { files, .. }) => ("files", files, format!("{files} files")),
             (false, Amount { bytes, .. }) => ("size", bytes, ByteSize(bytes.unsigned_abs()).to_string()),
         };
+
         if refusal.is_first {
             let access = self.access().ok();
             let groups = access
@@ -321,6 +331,7 @@ impl OpContext {
                 },
             );
         }
+
         Err(VfsError::QuotaExceeded(Message::hinted(
             format!("this folder may hold {text}"),
             "delete files to make room",

@@ -111,6 +111,7 @@ impl OpContext {
         if own.is_empty() {
             return Ok(());
         }
+
         examine(own.iter().rev().take(CHECKED_AT_OPEN).map(Arc::downgrade).collect()).await;
         own.retain(|handle| handle.charge.held() != Amount::ZERO);
         own.sort_by_key(|handle| Arc::as_ptr(&handle.charge));
@@ -118,6 +119,7 @@ impl OpContext {
         if own.is_empty() {
             return Ok(());
         }
+
         for (folder, label) in self.quota_targets(location) {
             let charges = own.iter().map(|handle| &handle.charge);
             let in_folder = charges.filter(|charge| charge.targets().contains_key(&folder));
@@ -129,6 +131,7 @@ impl OpContext {
                 )));
             }
         }
+
         Ok(())
     }
 }

@@ -137,6 +137,7 @@ impl OpContext {
         let Ok(account) = self.session.effective_account(&view) else {
             return;
         };
+
         let access = Access::new(view, account);
         let on_storage = |mount: &Mount| mount.storage == mounted.storage.name;
         let quotas: Vec<_> = access.quotas().filter(|(mount, _)| on_storage(mount)).collect();
@@ -145,6 +146,7 @@ impl OpContext {
         if quotas.is_empty() || access.mounts().any(|mount| is_writable(mount) && !has_quota(mount)) {
             return;
         }
+
         let is_used = |outer: &Mount| {
             outer.path == mounted.mount_point
                 || access

@@ -163,12 +163,15 @@ impl Run<'_> {
         if matches!(removal.state, RemovalState::Moving | RemovalState::Deleting) {
             Box::pin(self.wait_for_members()).await?;
         }
+
         let has_kept_files = self.process_all().await?;
         // The check of the lease is one more operation.
         for rescans in self.quota_rescans().chunks(MAX_OPERATIONAL_OPS - 1) {
             self.commit(rescans.to_vec()).await?;
         }
+
         self.lease.report(None).await?;
+
         // Recorded first, because the report ends this job at any moment.
         let action = match removal.state {
             RemovalState::Moving | RemovalState::Kept => "moved aside",
@@ -187,6 +190,7 @@ impl Run<'_> {
                 .collect(),
             tenant,
         });
+
         let done = RemovalDone {
             id: removal.id,
             state: removal.state,
@@ -203,15 +207,18 @@ impl Run<'_> {
             if !self.is_current() {
                 return Err("the work has been replaced".into());
             }
+
             if Instant::now() < deadline {
                 sleep(POLL_INTERVAL).await;
                 continue;
             }
+
             if !has_swept {
                 // The partner could still download its files from that node.
                 self.process_all().await?;
                 has_swept = true;
             }
+
             let reason = format!(
                 "node `{node}` has not confirmed the deletion and may still serve the partner; reconnect that node, \
                  or stop and remove it"
@@ -219,6 +226,7 @@ impl Run<'_> {
             self.lease.report(Some(reason)).await?;
             sleep(MEMBER_INTERVAL).await;
         }
+
         sleep(SETTLE_TIME).await;
         Ok(())
     }
@@ -240,11 +248,13 @@ impl Run<'_> {
         let removal = self.removal;
         let storage = self.job.node.view().storages.get(&base.storage).cloned();
         let storage = storage.ok_or("the storage does not exist")?;
+
         let job = format!("{}/{}", Removal::JOB_KIND, removal.id);
         let sweep = Sweep {
             files: self.job.vfs.for_job(&job, &storage),
             fence: self,
         };
+
         let kept = removal.kept_in(&base.path)?;
         let mut steps: Vec<(VirtualPath, Option<VirtualPath>)> = Vec::new();
         match removal.state {
@@ -260,6 +270,7 @@ impl Run<'_> {
                 }
             }
         }
+
         for _ in 0..MAX_PASSES {
             let mut has_found = false;
             for (from, to) in &steps {
@@ -269,6 +280,7 @@ impl Run<'_> {
                 return Ok(sweep.file_type(&kept).await?.is_some());
             }
         }
+
         Err("something keeps writing to its folders; stop that".into())
     }
 

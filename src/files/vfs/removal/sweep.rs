@@ -44,10 +44,12 @@ impl Sweep<'_> {
         if self.file_type(from).await? != Some(FileType::Folder) {
             return Ok(false);
         }
+
         let mut unlisted = vec![from.clone()];
         let mut emptied = Vec::new();
         while let Some(folder) = unlisted.pop() {
             self.fence.check().await?;
+
             // By renaming folders, a client can build a tree whose paths are too long to be named.
             if to.is_none()
                 && folder.as_bytes().len() > from.as_bytes().len() + MAX_PATH_BYTES / 4
@@ -59,18 +61,21 @@ impl Sweep<'_> {
                 unlisted.push(shorter);
                 continue;
             }
+
             let target = to.and_then(|to| folder.rebase(from, to));
             if let Some(target) = &target
                 && self.rename_or_create_folder(&folder, target).await?
             {
                 continue;
             }
+
             let mut listing = self.files.list(&folder).await?;
             loop {
                 let entries = listing.next(CONCURRENT_FILES).await?;
                 if entries.is_empty() {
                     break;
                 }
+
                 self.fence.check().await?;
                 let mut changes = Vec::new();
                 for entry in entries {
@@ -86,8 +91,10 @@ impl Sweep<'_> {
                     result?;
                 }
             }
+
             emptied.push(folder);
         }
+
         while let Some(folder) = emptied.pop() {
             self.fence.check().await?;
             let (backend, request) = self.files.request_change(&folder)?;
@@ -97,6 +104,7 @@ impl Sweep<'_> {
                 Err(error) => return Err(error.into()),
             }
         }
+
         Ok(true)
     }
 
@@ -129,6 +137,7 @@ impl Sweep<'_> {
         let Some(to) = to else {
             return self.files.remove(&path).await;
         };
+
         let suffix = format!("kept-{:08x}", random_bits()?);
         let mut targets = Vec::new();
         if let Some(target) = path.rebase(from, to) {
@@ -141,6 +150,7 @@ impl Sweep<'_> {
             targets.extend(parent.join(suffix.as_bytes()).ok());
         }
         targets.extend(to.join(suffix.as_bytes()).ok());
+
         for target in targets {
             match self.rename(&path, &target).await {
                 // A transfer that reads a parent folder may have taken it.
@@ -156,6 +166,7 @@ impl Sweep<'_> {
                 Err(error) => return Err(error),
             }
         }
+
         Err(VfsError::Exists)
     }
 

@@ -197,6 +197,7 @@ impl TreeOps<'_> {
             let Attributes { file_type, partial, .. } = entry.attributes;
             !partial && matches!(file_type, FileType::File | FileType::Folder)
         });
+
         // Change a folder after its contents, because it may lose the search permission.
         let entries = entries.into_iter().rev().map(|entry| (entry.path, entry.attributes));
         for (path, attributes) in entries.chain([(root.clone(), root_attributes)]) {
@@ -206,6 +207,7 @@ impl TreeOps<'_> {
             };
             self.vfs.set_attributes(self.session, &path, &change).await?;
         }
+
         Ok(())
     }
 
@@ -298,10 +300,12 @@ impl TreeOps<'_> {
         } else {
             (self.walk(&copy.from).await?, FileType::Folder)
         };
+
         let destination_type = self.vfs.attributes(self.session, &copy.to, false).await?.file_type;
         if self.check_removable(&copy.to, &copy.backup_path).await.is_err() {
             return Ok(false);
         }
+
         let permissions = self.vfs.permissions(self.session)?;
         let is_permitted = |rest: &[u8], file_type: FileType| {
             let (Ok(destination), Ok(temporary)) = (copy.to.join(rest), copy.temp_path.join(rest)) else {
@@ -314,6 +318,7 @@ impl TreeOps<'_> {
             let can_create = permissions.allows(create, &temporary) || !permissions.allows(create, &destination);
             can_create && authorize_remove(&permissions, &temporary, file_type).is_ok()
         };
+
         let mut descendants = entries
             .iter()
             .map(|entry| (entry.path.relative_to(&copy.from).unwrap_or_default(), entry));
@@ -338,6 +343,7 @@ impl TreeOps<'_> {
         } else {
             Vec::new()
         };
+
         let vfs = &self.vfs.without_arrivals();
         let temp_ops = TreeOps {
             vfs,
@@ -358,6 +364,7 @@ impl TreeOps<'_> {
             };
             temp_ops.copy_folder(folder).await
         };
+
         // A failed folder copy leaves nothing at the temporary path.
         let temp_may_exist = copy.is_file || copied.is_ok();
         let replaced = match copied {
@@ -368,6 +375,7 @@ impl TreeOps<'_> {
             }
             Err(error) => Err(error),
         };
+
         if replaced.is_err() && temp_may_exist {
             let _ = if copy.is_file {
                 self.vfs.remove(self.session, &copy.temp_path).await
@@ -375,6 +383,7 @@ impl TreeOps<'_> {
                 self.remove_temporary(&copy.temp_path).await.map(|_| ())
             };
         }
+
         replaced
     }
 
@@ -392,6 +401,7 @@ impl TreeOps<'_> {
         if copy.is_file {
             sources.push(&copy.from);
         }
+
         for source in sources {
             let path = match source.relative_to(&copy.from) {
                 None | Some([]) => Ok(copy.to.clone()),
@@ -402,6 +412,7 @@ impl TreeOps<'_> {
                 let _ = self.vfs.record_arrival(session, &path, source).await;
             }
         }
+
         Ok(not_removed)
     }
 
@@ -421,16 +432,19 @@ impl TreeOps<'_> {
             &copy.from,
             source_attributes.file_type,
         )?;
+
         if copy.is_file {
             let moved = self.move_file((&copy.from, &copy.to), source_attributes, self.copy_over(copy, cancel));
             return Ok((true, moved.await?));
         }
+
         let entries = self.walk_for_move(&copy.from).await?;
         let vfs = &self.vfs.without_arrivals();
         let temp_ops = TreeOps {
             vfs,
             session: self.session,
         };
+
         let folder = FolderCopy {
             from: &copy.from,
             to: &copy.temp_path,
@@ -439,14 +453,17 @@ impl TreeOps<'_> {
             cancel: Some(cancel),
         };
         let failures = temp_ops.copy_folder(folder).await?;
+
         if !failures.is_empty() {
             let failures = failures.into_iter().map(|failure| copy.map_to_destination(failure));
             return Ok((false, failures.collect()));
         }
+
         let replaced = self.replace_with_copy(copy, &entries).await;
         if replaced.is_err() {
             let _ = self.remove_temporary(&copy.temp_path).await;
         }
+
         let mut not_removed = replaced?;
         not_removed.extend(self.remove_entries(&copy.from, entries, true).await?);
         Ok((true, not_removed))
@@ -485,6 +502,7 @@ impl TreeOps<'_> {
             if attributes.is_none() && failures.iter().any(|failure| failure.path.is_within(&path)) {
                 continue;
             }
+
             let result = match &attributes {
                 None => self.vfs.remove_folder(self.session, &path).await,
                 Some(attributes) if copied && (attributes.file_type != FileType::File || attributes.partial) => {
@@ -493,16 +511,19 @@ impl TreeOps<'_> {
                 Some(attributes) if copied => self.remove_unchanged(&path, attributes).await,
                 Some(_) => self.vfs.remove(self.session, &path).await,
             };
+
             match result {
                 // `NotFound` means that the entry was removed concurrently.
                 Ok(()) | Err(VfsError::NotFound) => {}
                 Err(error @ VfsError::Revoked(_)) => return Err(error),
                 Err(error) => failures.push(EntryFailure { path, error }),
             }
+
             if failures.len() >= MAX_FAILURES {
                 break;
             }
         }
+
         Ok(failures)
     }
 
@@ -626,11 +647,13 @@ impl TreeOps<'_> {
         created: &mut Vec<Created>,
     ) -> Result<Vec<EntryFailure>, VfsError> {
         let _ = self.vfs.copy_xattr(self.session, copy.from, copy.to).await;
+
         let mut failures: Vec<EntryFailure> = Vec::new();
         for entry in copy.entries {
             if copy.is_cancelled() {
                 return Err(cancelled_error());
             }
+
             let Some(rest) = entry.path.relative_to(copy.from) else {
                 continue;
             };
@@ -639,6 +662,7 @@ impl TreeOps<'_> {
             if failures.iter().any(|failure| target.is_within(&failure.path)) {
                 continue;
             }
+
             let result = match entry.attributes.file_type {
                 FileType::Folder => {
                     let made = self.vfs.create_folder(self.session, &target, None).await;
@@ -653,6 +677,7 @@ impl TreeOps<'_> {
                 }
                 FileType::File | FileType::Link | FileType::Other => continue,
             };
+
             match result {
                 Ok(new) => created.extend(new),
                 Err(error @ VfsError::Revoked(_)) => return Err(error),
@@ -663,6 +688,7 @@ impl TreeOps<'_> {
                 Err(error) => failures.push(EntryFailure { path: target, error }),
             }
         }
+
         Ok(failures)
     }
 
@@ -687,6 +713,7 @@ impl TreeOps<'_> {
         if attributes.file_type == FileType::Folder {
             return Err(VfsError::IsFolder);
         }
+
         let write_options = OpenOptions {
             write: true,
             create: true,
@@ -696,6 +723,7 @@ impl TreeOps<'_> {
             ..OpenOptions::default()
         };
         let target = self.vfs.open(self.session, to, &write_options).await?;
+
         let written = async {
             target.check_announced_size(attributes.size).await?;
             source.copy_to(0, None, &target, 0).await?;
@@ -706,9 +734,11 @@ impl TreeOps<'_> {
             target.abort().await;
             return Err(error);
         }
+
         if let Some(tracking) = source.inner().context.tracking.clone() {
             let _ = target.inner().io_state.original.set(tracking);
         }
+
         source.commit().await?;
         target.publish().await
     }

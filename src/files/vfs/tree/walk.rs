@@ -68,10 +68,12 @@ impl TreeOps<'_> {
         let mut tree = Vec::new();
         let mut bytes = 0;
         let mut folders = vec![(root.clone(), 0)];
+
         while let Some((folder, depth)) = folders.pop() {
             if depth >= MAX_DEPTH {
                 return Err(too_large_error());
             }
+
             let mut listing = self.vfs.list(self.session, &folder).await?;
             loop {
                 let entries = listing.next(LIST_BATCH_SIZE).await?;
@@ -85,9 +87,11 @@ impl TreeOps<'_> {
                     if tree.len() >= MAX_ENTRIES || bytes > MAX_TOTAL_PATH_BYTES {
                         return Err(too_large_error());
                     }
+
                     if entry.attributes.file_type == FileType::Folder {
                         folders.push((path.clone(), depth + 1));
                     }
+
                     let entry_bytes = (path.as_bytes().len() + size_of::<TreeEntry>()) as u64;
                     tree.push(TreeEntry {
                         path,
@@ -97,6 +101,7 @@ impl TreeOps<'_> {
                 }
             }
         }
+
         Ok(tree)
     }
 }

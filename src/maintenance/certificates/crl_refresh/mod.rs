@@ -155,22 +155,26 @@ fn with_crl(authority: &Authority, crl: RevocationList, now: UnixMillis) -> Resu
         let stored = stored.metadata();
         stored.is_some_and(|stored| stored.issuer_der == metadata.issuer_der)
     };
+
     let mut updated_crls = authority.crls.clone();
     let stored = updated_crls.iter().find(|crl| same_issuer(crl));
     let stale_from = (!authority.allow_stale_crl).then_some(now);
     let acceptable = check_crl(&crl, &authority.certificates, Some(authority), stale_from);
     acceptable.map_err(CrlRefreshError::Unacceptable)?;
+
     if let Some(stored) = stored.and_then(RevocationList::metadata)
         && !metadata.is_newer_than(stored)
     {
         return Ok(None);
     }
+
     updated_crls.retain(|crl| !same_issuer(crl));
     updated_crls.push(crl.clone());
     let bytes: usize = updated_crls.iter().map(|crl| crl.der().len()).sum();
     if bytes > MAX_TOTAL_CRL_BYTES {
         return Err(CrlRefreshError::TooLarge(bytes));
     }
+
     Ok(Some(Authority {
         crls: updated_crls,
         ..authority.clone()

@@ -107,6 +107,7 @@ pub(super) async fn obtain(
     key: &GeneratedKey,
 ) -> Result<Vec<x509::Certificate>, RenewalError> {
     let challenge_type = challenge_type(&attempt.job.node.view(), settings.challenge)?;
+
     let trust = match &settings.ca_certificates {
         Some(text) => ServerTrust::Authorities(pem::parse_certificates(text)?),
         None => ServerTrust::System,
@@ -119,6 +120,7 @@ pub(super) async fn obtain(
         client: Arc::new(HttpClient::new(&trust, request_limits)?),
         retry_after: Arc::default(),
     };
+
     let result: Result<_, RenewalError> = async {
         let account = open_account(attempt, settings, &transport).await?;
         let mut order = open_order(attempt, settings, &account).await?;
@@ -127,6 +129,7 @@ pub(super) async fn obtain(
             attempt.lease.store(CHALLENGES_KEY, &Vec::<Challenge>::new()).await?;
             validated?;
         }
+
         if order.state().status == OrderStatus::Ready {
             let request = key.signing_request(&CertificateSubject::with_names(settings.names.clone()))?;
             order.finalize_csr(&request).await?;
@@ -134,6 +137,7 @@ pub(super) async fn obtain(
         Ok(pem::parse_certificates(&order.poll_certificate(&POLLING).await?)?)
     }
     .await;
+
     let delay = *transport.retry_after.lock();
     result.map_err(|error| match delay {
         Some(delay) => RenewalError::RateLimited {
@@ -177,12 +181,14 @@ async fn open_account(
     transport: &Transport,
 ) -> Result<Account, RenewalError> {
     let builder = || Account::builder_with_http(Box::new(transport.clone()));
+
     let contacts: Vec<_> = settings
         .contacts
         .iter()
         .map(|address| format!("mailto:{address}"))
         .collect();
     let contacts: Vec<_> = contacts.iter().map(String::as_str).collect();
+
     if let Some(stored) = &attempt.spec.acme_account {
         let credentials = serde_json::from_slice(&attempt.unseal(stored).await?)?;
         let account = builder().from_credentials(credentials).await?;
@@ -193,11 +199,13 @@ async fn open_account(
             Err(error) => return Err(error.into()),
         }
     }
+
     let mut binding = None;
     if let (Some(id), Some(key)) = (&settings.eab_key_id, &settings.eab_key) {
         let key = argosy_crypto::certificates::decode_eab_key(&attempt.unseal(key).await?);
         binding = Some(ExternalAccountKey::new(id.clone(), &key.ok_or(RenewalError::EabKey)?));
     }
+
     let request = NewAccount {
         contact: &contacts,
         terms_of_service_agreed: settings.agree_to_terms,

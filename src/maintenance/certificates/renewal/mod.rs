@@ -156,6 +156,7 @@ impl CertificateRenewal {
             };
             let services = web_service_revision(&view);
             drop(view);
+
             if !is_due(&object, now) {
                 if backoff.take().is_some() {
                     lease.store(BACKOFF_KEY, &backoff).await?;
@@ -190,6 +191,7 @@ impl CertificateRenewal {
                     }
                 }
             }
+
             let describe =
                 |backoff: &Backoff| format!("{} (next attempt at {})", backoff.reason, backoff.retry_at.to_rfc3339());
             lease.report(backoff.as_ref().map(describe)).await?;

@@ -166,6 +166,7 @@ impl NotificationJob {
         {
             return Some("the tenant has sent too much mail".to_owned());
         }
+
         let mail = digest.mail(view, &self.console);
         let subject = mail.subject.clone();
         let error = send_once(self.node.clone(), mail)
@@ -182,6 +183,7 @@ impl NotificationJob {
                 }),
             });
         }
+
         error
     }
 }

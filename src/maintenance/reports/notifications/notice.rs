@@ -188,6 +188,7 @@ pub(super) async fn of_record(view: &View, tracker: &dyn Tracker, record: &Recor
     let Some(recorded) = record.decode() else {
         return Vec::new();
     };
+
     let fields = Value::Object(record.to_json());
     let topic = match recorded.event {
         // Anyone can send a request that names no partner.
@@ -195,15 +196,18 @@ pub(super) async fn of_record(view: &View, tracker: &dyn Tracker, record: &Recor
         Event::DeadlineMissed { .. } => Topic::Late,
         _ => Topic::Failed,
     };
+
     let mut notices = vec![Notice {
         audience: Audience::Operators,
         topic,
         item: for_operators(&recorded, &fields),
     }];
+
     for audience in partners_to_notify(&recorded.attribution) {
         if audience.addresses(view, topic).is_empty() {
             continue;
         }
+
         let name = if is_sender(view, &audience, &recorded) {
             // The name that the file has by now is not for its sender to know.
             let id = prose::field(&fields, "tracking_id");
@@ -212,12 +216,14 @@ pub(super) async fn of_record(view: &View, tracker: &dyn Tracker, record: &Recor
             // Neither is the name that another partner has chosen.
             (recorded.attribution.partners().len() == 1).then(|| prose::field(&fields, "file"))
         };
+
         if let Some(mut item) = for_partner(view, &audience, &recorded.event, name) {
             item.add("Time", &prose::field(&fields, "time"));
             item.add("Tracking ID", &prose::field(&fields, "tracking_id"));
             notices.push(Notice { audience, topic, item });
         }
     }
+
     notices
 }
 

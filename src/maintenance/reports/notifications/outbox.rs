@@ -79,6 +79,7 @@ impl Digest {
             Topic::Late => ("deadlines were missed", "/expected?since=7d"),
             Topic::Expiring => ("credentials expire soon or have expired", "/reports?tab=credentials"),
         };
+
         let mut blocks = Vec::new();
         for item in &self.items {
             let mut lines = item.details.clone();
@@ -93,14 +94,17 @@ impl Digest {
                 blocks.push(lines.join("\n"));
             }
         }
+
         if let more @ 1.. = self.count.saturating_sub(self.items.len() as u64) {
             blocks.push(format!("And {more} more."));
         }
+
         if self.audience == Audience::Operators {
             blocks.push(format!("See all of them in the console:\n{console}{overview}"));
         } else if let Some(partner) = self.audience.partner(view) {
             blocks.push(format!("You get this message as a contact of {}.", partner.title()));
         }
+
         blocks.retain(|block| !block.is_empty());
         Mail {
             to: vec![self.address.clone()],
@@ -208,6 +212,7 @@ impl Outbox {
             }
             is_kept
         });
+
         let mut due = Vec::from_iter(self.digests.iter().filter(|(_, digest)| is_due(digest)));
         due.sort_by_key(|(_, digest)| {
             (
@@ -216,9 +221,11 @@ impl Outbox {
                 digest.not_before,
             )
         });
+
         let mut tenants = BTreeSet::new();
         due.retain(|(_, digest)| digest.tenant(view).is_none_or(|tenant| tenants.insert(tenant)));
         due.truncate(MAX_CONCURRENT);
+
         due.into_iter()
             .map(|(key, digest)| (key.clone(), digest.clone()))
             .collect()

@@ -83,10 +83,12 @@ fn of_credential(view: &View, credential: &Credential, now: UnixMillis) -> Optio
     let Credential { owner, kind, name, .. } = credential;
     let expires_at = credential.expires_at?;
     let days = threshold(credential.created_at, expires_at, now)?;
+
     // Otherwise changing the password would cause the next reminder at once.
     if *kind == "password" && days > WEEK && now < credential.created_at? + DAY * WEEK {
         return None;
     }
+
     let (noun, advice) = match *kind {
         "account" => ("account".to_owned(), "Contact us if you still need it."),
         "password" => ("password".to_owned(), "Change it in the web client, or contact us."),
@@ -101,6 +103,7 @@ fn of_credential(view: &View, credential: &Credential, now: UnixMillis) -> Optio
         "temporary-credential" => return None,
         _ => (String::new(), ""),
     };
+
     let when = format!(
         "{} at {}",
         if days == 0 { "expired" } else { "expires" },
@@ -111,6 +114,7 @@ fn of_credential(view: &View, credential: &Credential, now: UnixMillis) -> Optio
     } else {
         format!("the {noun} of ")
     };
+
     let account = (owner.kind == Kind::Account).then(|| owner.name.to_string());
     let owner_id = view.id_of(owner);
     let id = owner_id.unwrap_or_default();
@@ -118,6 +122,7 @@ fn of_credential(view: &View, credential: &Credential, now: UnixMillis) -> Optio
         "{:016x}",
         short_hash(format!("{owner}/{id}/{kind}/{name}/{}/{days}", expires_at.0).as_bytes())
     );
+
     let sentence = format!("{part}{} {} {when}", owner.kind, owner.name);
     // The certificates of our outbound connections are for us to replace.
     let for_partner = match *kind {
@@ -126,6 +131,7 @@ fn of_credential(view: &View, credential: &Credential, now: UnixMillis) -> Optio
         "as2-certificate" => Some(format!("your AS2 certificate {name} {when}")),
         _ => None,
     };
+
     Some(Reminder {
         expiring: Some(Expiring::new(view, owner, &key, &sentence, for_partner)),
         finding: Finding {
@@ -161,6 +167,7 @@ fn of_quota(
         .max(percent(used.files, limit.files))
         .filter(|percent| *percent >= QUOTA_PERCENT)?;
     let account = label.account.clone();
+
     let local = account.as_deref().and_then(|name| view.account(name));
     let owner_id = local.as_ref().map(|local| local.id);
     let id = owner_id.unwrap_or_default();
@@ -168,11 +175,13 @@ fn of_quota(
         "{:016x}",
         short_hash(format!("{id}/{folder}/{}/{}", limit.bytes, limit.files).as_bytes())
     );
+
     let message = format!("the folder {folder} uses {percent}% of its quota");
     let finding = match &local {
         Some(local) => Finding::about(Kind::Account, &local.name, format!("account {}: {message}", local.name)),
         None => Finding::about(Kind::Storage, &folder.storage, message),
     };
+
     let path = local.and_then(|local| {
         Some(
             Access::new(view.clone(), local)
@@ -221,6 +230,7 @@ impl Expiries {
         if view.settings().passwords != self.view.settings().passwords || !view.groups.ptr_eq(&self.view.groups) {
             *self = Self::default();
         }
+
         let changed: Box<dyn Iterator<Item = _>> = if self.view.accounts.is_empty() {
             Box::new(view.accounts.iter())
         } else {
@@ -230,6 +240,7 @@ impl Expiries {
             }
             Box::new(names.into_iter().filter_map(|(name, _)| view.accounts.get(&name)))
         };
+
         for account in changed.filter(|account| account.spec.enabled) {
             let mut expiring = credentials::of_account(&view, &account);
             expiring.retain(|credential| {
@@ -240,10 +251,12 @@ impl Expiries {
             self.by_account
                 .extend((!expiring.is_empty()).then(|| (account.name.clone(), expiring)));
         }
+
         let is_changed = |kind: Kind| kind != Kind::Account && !self.view.changed(&view, kind).is_empty();
         if Kind::ALL.into_iter().any(is_changed) {
             self.outbound = credentials::outbound(&view);
         }
+
         others.extend(credentials::of_administrators(&view));
         let mut due: Vec<_> = self
             .by_account
@@ -254,6 +267,7 @@ impl Expiries {
             .filter_map(|credential| Some((credential.expires_at, of_credential(&view, credential, now)?)))
             .collect();
         due.sort_by_key(|(expires_at, _)| *expires_at);
+
         self.view = view;
         let quotas = self
             .view
@@ -334,10 +348,12 @@ impl Reminders {
             let mut expiries = Expiries::default();
             let mut done = None;
             let mut pause = INTERVAL;
+
             loop {
                 let term = node.status().term;
                 let was_leader = node.is_confirmed_leader();
                 tokio::time::sleep(pause).await;
+
                 let view = node.view();
                 let now = node.clock.now();
                 let started = tokio::time::Instant::now();
@@ -346,15 +362,18 @@ impl Reminders {
                 } else {
                     credentials::presented(&index, &view).await.unwrap_or_default()
                 };
+
                 if let Ok(overdue) = deadlines::overdue(&index, &view, None).await {
                     self.0.lock().overdue = overdue.into_iter().map(|due| due.deadline).collect();
                 }
+
                 let Ok((due, updated)) = blocking(move || (expiries.due(view, presented, now), expiries)).await else {
                     return;
                 };
                 expiries = updated;
                 pause = (started.elapsed() * 20).clamp(INTERVAL, INTERVAL * 30);
                 self.publish(&due);
+
                 // During the pause, the last events of the previous leader have arrived.
                 if !was_leader
                     || !node.is_confirmed_leader()
@@ -364,12 +383,14 @@ impl Reminders {
                 {
                     continue;
                 }
+
                 if done.as_ref().is_none_or(|(known, _)| *known != term) {
                     let Ok(loaded) = Done::load(&index).await else {
                         continue;
                     };
                     done = Some((term, loaded));
                 }
+
                 if let Some((_, done)) = &mut done {
                     let has_server = node.view().mail_server().is_some();
                     done.remind(&node, has_server.then_some(&*send), &due, now).await;
@@ -417,11 +438,13 @@ impl Done {
     /// Records the events and sends the mails that are outstanding. An account gets one mail for all of its reminders.
     async fn remind(&mut self, node: &NodeHandle, send: Option<&SendMail>, due: &[Reminder], now: UnixMillis) {
         let view = node.view();
+
         let day = now.0 / DAY.as_millis() as i64;
         if std::mem::replace(&mut self.day, day) != day {
             self.accounts.clear();
             self.times.retain(|_, time| now < *time + DAY * THRESHOLDS[3]);
         }
+
         let mut by_account = BTreeMap::<_, Vec<_>>::new();
         let mut handled = 0;
         due.iter()
@@ -430,11 +453,13 @@ impl Done {
             if handled == MAX_ACCOUNTS_PER_ROUND || !node.is_confirmed_leader() {
                 return;
             }
+
             let today = self.accounts.entry(account.clone()).or_default();
             let before = today.actions;
             let is_done = |time: Option<&UnixMillis>, reminder: &Reminder| {
                 time.is_some_and(|time| reminder.kind != "quota" || now < *time + DAY * WEEK)
             };
+
             for reminder in &reminders {
                 if today.actions < MAX_DAILY && !is_done(self.times.get(&reminder.key), reminder) {
                     node.journal.record_for(reminder.owner_id, reminder.event.clone());
@@ -442,10 +467,12 @@ impl Done {
                     today.actions += 1;
                 }
             }
+
             reminders.retain(|reminder| {
                 self.times.contains_key(&reminder.key)
                     && !is_done(self.times.get(&format!("mail/{}", reminder.key)), reminder)
             });
+
             if let Some(send) = send
                 && !reminders.is_empty()
                 && today.retry_at < Some(now)
@@ -470,6 +497,7 @@ impl Done {
                         EventOutcome::Failed(ReasonCode::DeliveryFailed, error.to_string())
                     }
                 };
+
                 today.actions += 1;
                 node.journal.record_for(
                     Some(account.id),
@@ -481,6 +509,7 @@ impl Done {
                     },
                 );
             }
+
             handled += usize::from(today.actions > before);
         }
     }
@@ -501,12 +530,14 @@ fn mail(account: &Name, email: &str, reminders: &[&Reminder]) -> Mail {
         [_] => "Your quota is nearly full".to_owned(),
         _ => "Your account needs attention".to_owned(),
     };
+
     let paragraphs = Vec::from_iter(
         reminders
             .iter()
             .map(|reminder| argosy_util::text::visible(&reminder.text)),
     )
     .join("\n\n");
+
     Mail {
         to: vec![email.to_owned()],
         subject: format!("{topic} (file transfer account {account})"),

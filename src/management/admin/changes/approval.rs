@@ -89,6 +89,7 @@ pub(super) async fn announce_request(api: &Arc<AdminApi>, caller: &Caller, id: u
     let Some((view, request)) = find(api, id, id).await else {
         return;
     };
+
     api.node.journal.record(Event::ChangeRequested {
         requester: caller.requester(),
         change_request: id,
@@ -97,6 +98,7 @@ pub(super) async fn announce_request(api: &Arc<AdminApi>, caller: &Caller, id: u
         expires_at: request.expires_at,
         tenant: only_tenant(&request),
     });
+
     let keys = Vec::from_iter(request.command().iter().flat_map(|command| command.transaction.keys()));
     let can_approve = |administrator: &Object<Administrator>| {
         let rights = administrator.spec.rights();
@@ -104,6 +106,7 @@ pub(super) async fn announce_request(api: &Arc<AdminApi>, caller: &Caller, id: u
             && keys.iter().all(|key| rights.may_write(key.kind))
             && Person::administrator(&view, &administrator.name).is_independent_of(&request.requester)
     };
+
     let body = format!(
         "{} asks for approval of a change to {}.\n\n{}Review it until {} under \"Approvals\" in the console, or with:\n\n    argosy change-request show {id}\n",
         request.requested_by,
@@ -111,11 +114,13 @@ pub(super) async fn announce_request(api: &Arc<AdminApi>, caller: &Caller, id: u
         quote(&request.reason),
         format_time(request.expires_at)
     );
+
     let mut recipients = BTreeSet::from_iter(addresses(&view, &can_approve));
     let settings = view.settings().mail;
     if settings.change_requests {
         recipients.extend(settings.operators);
     }
+
     send(
         api,
         request.charged_to.first().cloned(),
@@ -129,6 +134,7 @@ pub(super) async fn announce_decision(api: &Arc<AdminApi>, caller: &Caller, id: 
     let Some((view, request)) = find(api, id, revision).await else {
         return;
     };
+
     let summary = describe(&view, &request, request.requested_at);
     let reason = caller.approval.reason.clone();
     let body = format!(
@@ -137,6 +143,7 @@ pub(super) async fn announce_decision(api: &Arc<AdminApi>, caller: &Caller, id: 
         summary.subject(),
         quote(reason.as_deref().unwrap_or_default())
     );
+
     api.node.journal.record(Event::ChangeRequestClosed {
         requester: caller.requester(),
         change_request: id,
@@ -145,6 +152,7 @@ pub(super) async fn announce_decision(api: &Arc<AdminApi>, caller: &Caller, id: 
         reason,
         tenant: only_tenant(&request),
     });
+
     let requester = if summary.state != approval::RequestState::Withdrawn {
         request.requester.administrator.as_ref()
     } else {
@@ -199,6 +207,7 @@ fn send(api: &Arc<AdminApi>, tenant: Option<Name>, recipients: BTreeSet<String>,
     if api.node.view().mail_server().is_none() {
         return;
     }
+
     let api = api.clone();
     argosy_events::party::spawn(async move {
         for email in recipients {
@@ -208,6 +217,7 @@ fn send(api: &Arc<AdminApi>, tenant: Option<Name>, recipients: BTreeSet<String>,
                 subject: argosy_util::text::visible(&subject),
                 body: argosy_util::text::sanitize(&body),
             };
+
             let sent = api.authenticator.send_mail(mail).await;
             let outcome = sent.map_or_else(
                 |reason| EventOutcome::Failed(reason.code, reason.text),

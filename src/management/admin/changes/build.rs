@@ -175,6 +175,7 @@ pub async fn build_with<T: Send + 'static>(
             format!("the change was rejected and nothing was changed: {error}"),
         )
     })?;
+
     let permit = api.hash_permits.acquire().await;
     let worker = api.clone();
     let caller = caller.clone();
@@ -183,6 +184,7 @@ pub async fn build_with<T: Send + 'static>(
         if let Some(tenants) = caller.tenants() {
             check_patterns(&worker.node.view(), tenants, &objects)?;
         }
+
         let view = caller.visible(worker.node.view());
         let now = worker.node.clock.now();
         let context = ParseContext {
@@ -194,6 +196,7 @@ pub async fn build_with<T: Send + 'static>(
         };
         work(objects, &context)
     });
+
     built
         .await
         .map_err(|_| Problem::internal("failed to parse an object"))?

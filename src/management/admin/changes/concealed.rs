@@ -104,6 +104,7 @@ fn collect(schema: Option<&Value>, value: &Value, place: Place, found: &mut BTre
         found.insert((place, secret.version.to_string()));
         return;
     }
+
     match (value, schema.map(|schema| variant(schema, value))) {
         (Value::Object(members), schema) => {
             for (name, value) in members {

@@ -14,6 +14,7 @@ use crate::dto;
 pub fn between(key: ObjectKey, before: Option<&Spec>, after: Option<&Spec>) -> ObjectDiff {
     let mut fields = Vec::new();
     let mut secrets = BTreeSet::new();
+
     if before != after {
         let is_update = before.is_some() && after.is_some();
         let split = |spec: Option<&Spec>| {
@@ -26,14 +27,17 @@ pub fn between(key: ObjectKey, before: Option<&Spec>, after: Option<&Spec>) -> O
             };
             (shown, concealed)
         };
+
         let (old, old_concealed) = split(before);
         let (new, new_concealed) = split(after);
         compare("spec", &old, &new, &mut fields);
+
         secrets = credentials_changed(before, after);
         let is_shown = |name: &str| old[name] != new[name] || secrets.contains(name);
         let others = concealed::changed(key.kind, &old_concealed, &new_concealed, &is_shown);
         secrets.extend(others);
     }
+
     let warnings = after.map(|after| warnings(before, after)).unwrap_or_default();
     ObjectDiff {
         kind: key.kind.into(),
@@ -174,6 +178,7 @@ fn absent_limits(spec: &Spec) -> Vec<&'static str> {
         }
         _ => return Vec::new(),
     };
+
     limits.extend([
         (networks.is_any(), "every address is now allowed"),
         (
@@ -182,6 +187,7 @@ fn absent_limits(spec: &Spec) -> Vec<&'static str> {
         ),
         (restrictions.hours.is_any(), "logins are now allowed at any time"),
     ]);
+
     limits
         .into_iter()
         .filter_map(|(is_absent, text)| is_absent.then_some(text))

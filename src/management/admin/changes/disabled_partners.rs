@@ -24,8 +24,10 @@ pub fn side_effect<'a>(view: &'a View, transfer: &Transfer) -> Option<(&'a Name,
         } else {
             return None;
         };
+
         return Some((partner, effect));
     }
+
     let partner = transfer
         .destinations
         .iter()
@@ -37,6 +39,7 @@ pub fn side_effect<'a>(view: &'a View, transfer: &Transfer) -> Option<(&'a Name,
         "keeps retrying such a file if it fails at another destination, and does not report it as failed; watch for \
          `transfer-retrying` events"
     };
+
     Some((partner, effect))
 }
 

@@ -105,30 +105,36 @@ fn evaluate(report: &EnforcementReport, target: &EnforcementTarget) -> Enforceme
     if report.revision < target.revision {
         return Enforcement::Pending(format!("has only enforced revision {}", report.revision));
     }
+
     let failures = report
         .failures
         .iter()
         .filter(|(object, _)| target.objects.contains(*object));
     let mut failures: Vec<_> = failures.map(|(object, reason)| format!("{object}: {reason}")).collect();
+
     for object in &target.objects {
         let Some(name) = object.strip_prefix("storage/") else {
             continue;
         };
+
         let is_behind = report.storages_revision.is_some_and(|probed| probed < target.revision);
         let storage = report.storages.get(name);
         if is_behind || storage.is_some_and(|storage| storage.state == StorageState::Pending) {
             return Enforcement::Pending(format!("{object}: the probe has not finished"));
         }
+
         let failed = storage.filter(|storage| storage.state.is_failure());
         let reason = failed.and_then(|storage| storage.reason.as_ref());
         failures.extend(reason.map(|reason| format!("{object}: {reason}")));
     }
+
     let is_affected = |service: &Name| target.objects.contains(&format!("service/{service}"));
     let concerns_gateways = |object: &String| {
         ["service/", "ban/", "gateway/"]
             .iter()
             .any(|kind| object.starts_with(kind))
     };
+
     if target.objects.iter().any(concerns_gateways) {
         for (name, gateway) in &report.gateways {
             let is_changed = target.objects.contains(&format!("gateway/{name}"));
@@ -138,6 +144,7 @@ fn evaluate(report: &EnforcementReport, target: &EnforcementTarget) -> Enforceme
             } else {
                 gateway.services.iter().any(is_affected)
             };
+
             match &gateway.error {
                 Some(error) if is_needed && failures.is_empty() => {
                     return Enforcement::Pending(format!("gateway/{name}: {error}"));
@@ -147,6 +154,7 @@ fn evaluate(report: &EnforcementReport, target: &EnforcementTarget) -> Enforceme
                 }
                 _ => {}
             }
+
             let failed = gateway
                 .statement
                 .failures
@@ -155,6 +163,7 @@ fn evaluate(report: &EnforcementReport, target: &EnforcementTarget) -> Enforceme
             failures.extend(failed.map(|(_, reason)| format!("gateway/{name}: {reason}")));
         }
     }
+
     if failures.is_empty() {
         Enforcement::Enforced
     } else {

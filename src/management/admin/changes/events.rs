@@ -38,6 +38,7 @@ pub(super) async fn record_outcome(
         code: problem::reason_code(&problem),
         reason: problem.to_string(),
     };
+
     let event = match result {
         Ok(Committed { revision, outcome }) => match outcome {
             Outcome::Requested => return approval::announce_request(api, caller, *revision).await,
@@ -85,6 +86,7 @@ pub(super) async fn record_outcome(
         },
         Err(error) => rejected(problem::from_propose(error)),
     };
+
     api.node.journal.record(event);
 }
 
@@ -152,6 +154,7 @@ impl Applied<'_> {
             before,
             after,
         };
+
         let puts = self.transaction.puts.iter().map(|(name, spec)| {
             let key = ObjectKey::new(spec.kind(), name);
             let expected = &self.transaction.expected;
@@ -169,6 +172,7 @@ impl Applied<'_> {
             };
             record(key, before, Some(after))
         });
+
         let deletes = self
             .transaction
             .deletes
@@ -187,6 +191,7 @@ async fn catalog_changed(api: &Arc<AdminApi>, caller: &Caller, applied: &Applied
     objects.extend(applied.file_steps());
     let object_count = objects.len();
     objects.truncate(limits::MAX_EVENT_OBJECTS);
+
     // Only the history has the exact previous versions. A view from before the proposal could miss a concurrent change.
     let records = history::read(api, Some((revision, 0)), objects.len().max(1), false).await;
     let mut records = records.unwrap_or_else(|problem| {
@@ -197,6 +202,7 @@ async fn catalog_changed(api: &Arc<AdminApi>, caller: &Caller, applied: &Applied
     if records.is_empty() {
         records = applied.records(api.node.clock.now());
     }
+
     let records = records.iter();
     let first = records.clone().next().map(|(_, record)| record);
     let mut justification = first.map(|record| record.justification.clone()).unwrap_or_default();
@@ -206,6 +212,7 @@ async fn catalog_changed(api: &Arc<AdminApi>, caller: &Caller, applied: &Applied
         justification.emergency_override =
             applied.transaction.approval.is_override && justification.approved_by.is_none();
     }
+
     if justification.emergency_override {
         let mut objects = Vec::from_iter(objects.iter().map(ToString::to_string));
         if object_count > objects.len() {
@@ -213,6 +220,7 @@ async fn catalog_changed(api: &Arc<AdminApi>, caller: &Caller, applied: &Applied
         }
         approval::announce_override(api, caller, revision, &objects);
     }
+
     // Of a large change, only some records were read.
     let versions = records
         .clone()
@@ -227,12 +235,14 @@ async fn catalog_changed(api: &Arc<AdminApi>, caller: &Caller, applied: &Applied
     } else {
         None
     };
+
     let mut space = limits::MAX_EVENT_CHANGES_BYTES;
     let changes = records.map(|(_, record)| describe(record)).filter(|change| {
         let remaining = space.checked_sub(change.to_string().len());
         space = remaining.unwrap_or(space);
         remaining.is_some()
     });
+
     Event::CatalogChanged {
         requester: caller.requester(),
         requested_by: if justification.approved_by.is_some() {
@@ -299,6 +309,7 @@ fn list_objects(api: &AdminApi, transaction: &Transaction, revision: u64) -> Vec
         },
         _ => None,
     });
+
     puts.chain(deletes).chain(jobs.map(ChangeStep::Other)).collect()
 }
 

@@ -25,6 +25,7 @@ pub type Hazard = (ObjectKey, String);
 pub fn of_views([before, after]: [&Arc<View>; 2], changed: &[ObjectKey]) -> Vec<Hazard> {
     let mut hazards = super::gateway_claims::hazards(before, after, changed);
     hazards.extend(super::disabled_partners::hazards(after, changed));
+
     for key in changed {
         let specific = match key.kind {
             Kind::Account => inherited(before, after, key),
@@ -38,6 +39,7 @@ Kind::Transfer => competitors(after, key),
             Kind::Settings => Some(Vec::from_iter(trusted_approvers(before, after))),
             _ => None,
         };
+
         hazards.extend(
             [
                 homes(before, after, key),
@@ -50,6 +52,7 @@ Kind::Transfer => competitors(after, key),
             .map(|warning| (key.clone(), warning)),
         );
     }
+
     hazards
 }
 
@@ -79,6 +82,7 @@ pub async fn of_servers(
     created: &PartnerFolders,
 ) -> Vec<Hazard> {
     let mut hazards = scripts(api, after, changed).await;
+
     let deadline = tokio::time::Instant::now() + limits::SOURCE_DEADLINE;
     let mut lookups = Vec::new();
     for key in changed.iter().filter(|key| key.kind == Kind::Transfer) {
@@ -94,6 +98,7 @@ pub async fn of_servers(
             ))
         });
     }
+
     let sources: Vec<_> = stream::iter(lookups).buffered(CONCURRENT_LOOKUPS).collect().await;
     hazards.extend(sources.into_iter().flatten());
     hazards
@@ -129,11 +134,13 @@ fn homes(before: &View, after: &View, key: &ObjectKey) -> Vec<String> {
     let (old, Some(new)) = (before.object(key), after.object(key)) else {
         return Vec::new();
     };
+
     let known = Vec::from_iter(
         old.iter()
             .flat_map(|old| folders::own_mounts(&old.spec))
             .map(|mount| mount.location()),
     );
+
     let mut warnings = Vec::new();
     for mount in folders::own_mounts(&new.spec).filter(|mount| !known.contains(&mount.location())) {
         let place = format!(
@@ -142,6 +149,7 @@ fn homes(before: &View, after: &View, key: &ObjectKey) -> Vec<String> {
             mount.storage,
             mount.folder
         );
+
         if !mount.path.is_root() && mount.grants.is_empty() {
             warnings.push(format!(
                 "{place} has no permissions of its own, so only other grants can allow anything in it"
@@ -157,6 +165,7 @@ fn homes(before: &View, after: &View, key: &ObjectKey) -> Vec<String> {
             ));
         }
     }
+
     if let Spec::IdentityProvider(provider) = &new.spec
         && provider.home.is_none()
         && provider.second_factor().is_none()
@@ -164,6 +173,7 @@ fn homes(before: &View, after: &View, key: &ObjectKey) -> Vec<String> {
     {
         warnings.push("the provider gives its users no home, so they see no files unless a group adds some".to_owned());
     }
+
     warnings
 }
 
@@ -232,10 +242,12 @@ fn inherited(before: &View, after: &Arc<View>, key: &ObjectKey) -> Option<Vec<St
             .chain(&account.grants)
             .collect()
     }
+
     let old = before.accounts.get(&key.name);
     let new = after.accounts.get(&key.name)?;
     let known = old.as_ref().map(|old| grants(&old.spec)).unwrap_or_default();
     let access = Access::new(after.clone(), new.clone());
+
     let added = grants(&new.spec)
         .into_iter()
         .filter(|grant| grant.allow != Operations::NONE && !known.contains(grant));
@@ -251,12 +263,14 @@ fn inherited(before: &View, after: &Arc<View>, key: &ObjectKey) -> Option<Vec<St
             )
         })
     });
+
     Some(warnings.collect())
 }
 
 /// Warns of each transfer that may take the same files, if one of the two removes them.
 fn competitors(view: &View, key: &ObjectKey) -> Option<Vec<String>> {
     let own = &view.transfers.get(&key.name)?.spec;
+
     let place = |transfer: &Transfer| StoragePath::new(transfer.source.storage.name(), &transfer.source.fixed_path());
     let covers = |outer: &Transfer, inner: &Transfer| {
         place(inner) == place(outer) || outer.source.recursive && place(inner).is_within(&place(outer))
@@ -269,6 +283,7 @@ fn competitors(view: &View, key: &ObjectKey) -> Option<Vec<String>> {
             && [own.after, other.after] != [AfterDelivery::Keep; 2]
             && (ours.is_empty() || theirs.is_empty() || ours.iter().any(|pattern| theirs.contains(pattern)))
     };
+
     let others = view
         .transfers
         .values()
@@ -278,6 +293,7 @@ fn competitors(view: &View, key: &ObjectKey) -> Option<Vec<String>> {
             "transfer `{name}` may take the same files, and one of the two can remove a file before the other has it; use one transfer with several destinations"
         )
     };
+
     Some(
         others
             .take(limits::MAX_WARNINGS)
@@ -314,17 +330,20 @@ async fn source(api: &AdminApi, before: &View, after: &View, key: &ObjectKey) ->
     let source = &after.transfers.get(&key.name)?.spec.source;
     let storage = after.storages.get(source.storage.name())?;
     let path = source.fixed_path();
+
     let saved = before
         .storages
         .get(&storage.name)
         .filter(|saved| saved.spec == storage.spec);
     let capabilities = storage.spec.capabilities();
+
     // A new server may not trust us yet, and plain HTTP has no folders.
     let is_new_server = storage.spec.is_remote() && saved.is_none();
     let is_disabled = after.is_partner_disabled(storage.spec.partner.as_ref());
     if is_new_server || is_disabled || !capabilities.lookups || capabilities.listings == Listings::None {
         return None;
     }
+
     let place = format!("the source {}:{path}", storage.name);
     let error = api
         .files
@@ -343,6 +362,7 @@ async fn source(api: &AdminApi, before: &View, after: &View, key: &ObjectKey) ->
 /// Warns of each script that a `changed` object needs and that some node will not run.
 pub async fn scripts(api: &AdminApi, view: &View, changed: &[ObjectKey]) -> Vec<Hazard> {
     let mut needs = BTreeSet::new();
+
     if !view.scripts.is_empty() {
         for key in changed.iter() {
             let mut pending = vec![(key.clone(), false)];
@@ -367,9 +387,11 @@ pub async fn scripts(api: &AdminApi, view: &View, changed: &[ObjectKey]) -> Vec<
             }
         }
     }
+
     if needs.is_empty() {
         return Vec::new();
     }
+
     let reports = api.node.member_reports(limits::PEER_DEADLINE).await;
     let refusing = reports
         .iter()
@@ -378,6 +400,7 @@ pub async fn scripts(api: &AdminApi, view: &View, changed: &[ObjectKey]) -> Vec<
     if nodes.is_empty() {
         return Vec::new();
     }
+
     let hazards = needs.into_iter().map(|(key, script, is_for_scans)| {
 let consequence = if is_for_scans { ", so every scan of an upload fails there" } else { "" };
 (key.clone(), format!("{nodes} will not run the script `{script}`{consequence}; set `enable_scripts = true` in argosy.toml there and restart"))

@@ -85,6 +85,7 @@ pub async fn revision_records(api: &AdminApi, rights: &Rights, revision: u64) ->
     let view = api.node.view();
     let mut records: Vec<IndexedRecord> = Vec::new();
     let mut from = Some((revision, 0));
+
     while let Some(position) = from {
         let batch = read(api, Some(position), limits::HISTORY_BATCH_SIZE, false).await?;
         let Some(last) = batch.last().map(|(index, record)| (record.revision, *index)) else {
@@ -98,6 +99,7 @@ pub async fn revision_records(api: &AdminApi, rights: &Rights, revision: u64) ->
             None
         };
     }
+
     if records.is_empty() {
         ensure_retained(api, revision).await?;
         let ban_note = if revision < api.node.view().ban_history_complete_after {
@@ -117,12 +119,14 @@ pub async fn revision_records(api: &AdminApi, rights: &Rights, revision: u64) ->
         } else {
             ""
         };
+
         let detail = format!(
             "revision {revision} changed no object, or only a revocation list or a user's own credentials that have \
              since been replaced{ban_note}{tenant_note}{operator_note}"
         );
         return Err(Problem::new(ProblemCode::NotFound, detail));
     }
+
     Ok(records)
 }
 
@@ -275,12 +279,14 @@ pub async fn changed_since(
     only: &[ObjectKey],
 ) -> Result<Changes, Problem> {
     let mut changes = retained_changes(api, rights, revision, only).await?;
+
     let view = api.node.view();
     let is_certain = |key: &ObjectKey| {
         let is_visible = rights.covers(view.tenant_of(key).as_ref());
         let current = if is_visible { view.revision_of(key) } else { None };
         changes.is_certain(key, revision, current)
     };
+
     let oldest = view.tenant_history.operators_complete_after();
     if revision < oldest && (only.is_empty() || !only.iter().all(is_certain)) {
         let detail = format!("the history of changes by operators reaches back only to revision {oldest}");
@@ -288,6 +294,7 @@ pub async fn changed_since(
         return Err(problem
             .with_hint("use a later revision, or select objects that existed then and that no operator has changed"));
     }
+
     for (tenant, oldest) in view.tenant_history.complete_after() {
         let may_lack_changes = |key: &ObjectKey| {
             let recorded = changes.objects.get(key).into_iter();
@@ -298,6 +305,7 @@ pub async fn changed_since(
             let is_unknown = view.revision_of(key).is_none() && !changes.objects.contains_key(key);
             (is_own || is_unknown) && view.revision_of(key).is_none_or(|last| last > revision)
         };
+
         let is_incomplete = revision < oldest && rights.covered_at(&view, Some(tenant), oldest);
         if is_incomplete && may_omit_tenants(rights, only) {
             changes.omit(tenant, format!("its history reaches back only to revision {oldest}"));
@@ -307,6 +315,7 @@ pub async fn changed_since(
             return Err(problem.with_hint("use a later revision, or select objects that the tenant has not changed"));
         }
     }
+
     Ok(changes)
 }
 
@@ -317,9 +326,11 @@ async fn retained_changes(
     only: &[ObjectKey],
 ) -> Result<Changes, Problem> {
     ensure_retained(api, revision).await?;
+
     let view = api.node.view();
     let mut changes = Changes::default();
     let mut from = Some((u64::MAX, u32::MAX));
+
     while let Some(position) = from {
         let batch = read(api, Some(position), limits::HISTORY_BATCH_SIZE, true).await?;
         from = batch
@@ -332,6 +343,7 @@ async fn retained_changes(
             if !only.is_empty() && !only.contains(&record.key) {
                 continue;
             }
+
             let has_moved = record
                 .before
                 .iter()
@@ -341,6 +353,7 @@ async fn retained_changes(
                 continue;
             };
             changes.add(&view, record, has_moved);
+
             if changes.objects.len() > MAX_TRANSACTION_STEPS && may_omit_tenants(rights, only) {
                 changes.omit_largest_tenant();
             }
@@ -352,6 +365,7 @@ async fn retained_changes(
             }
         }
     }
+
     // The scan found no row at or before `revision`, so rows may have been pruned while it was running.
     ensure_retained(api, revision).await?;
     Ok(changes)

@@ -20,6 +20,7 @@ pub fn extract_patch(body: Value, schema: &Value) -> Result<Map<String, Value>, 
             format!("must be an object, not {}", type_of(&body)),
         ));
     };
+
     let patch = match body.remove("spec") {
         None => Map::new(),
         Some(Value::Object(patch)) => patch,
@@ -28,6 +29,7 @@ pub fn extract_patch(body: Value, schema: &Value) -> Result<Map<String, Value>, 
             return Err(Problem::invalid("spec", reason));
         }
     };
+
     if let Some(name) = body.keys().next() {
         let truncated: String = truncate(name, 64);
         let reason = if ENVELOPE.contains(&name.as_str()) {
@@ -40,10 +42,12 @@ pub fn extract_patch(body: Value, schema: &Value) -> Result<Map<String, Value>, 
         };
         return Err(Problem::invalid(&truncated, reason));
     }
+
     if let Some(name) = patch.keys().find(|name| schema["properties"][name]["readOnly"] == true) {
         let reason = Message::hinted("is read-only because it is derived from other fields", "omit it");
         return Err(Problem::invalid(&format!("spec.{name}"), reason));
     }
+
     Ok(patch)
 }
 

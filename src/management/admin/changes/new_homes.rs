@@ -95,10 +95,12 @@ async fn has_files(api: &AdminApi, home: &StoragePath, deadline: Instant) -> io:
     let Some(files) = api.files.as_deref() else {
         return Ok(false);
     };
+
     let storage = api.node.view().storages.get(&home.storage).cloned();
     let Some(storage) = storage.filter(|storage| !storage.spec.is_remote()) else {
         return Ok(false);
     };
+
     let mut pending = vec![home.path.clone()];
     for _ in 0..MAX_LISTINGS {
         let Some(folder) = pending.pop() else { break };
@@ -107,6 +109,7 @@ async fn has_files(api: &AdminApi, home: &StoragePath, deadline: Instant) -> io:
             Err(error) if error.kind() == ErrorKind::NotFound && folder == home.path => return Ok(false),
             result => result?,
         };
+
         for entry in listing.entries {
             if entry.size.is_some() {
                 return Ok(true);
@@ -114,6 +117,7 @@ async fn has_files(api: &AdminApi, home: &StoragePath, deadline: Instant) -> io:
             pending.push(folder.join(entry.name.as_bytes()).map_err(io::Error::other)?);
         }
     }
+
     if pending.is_empty() {
         return Ok(false);
     }

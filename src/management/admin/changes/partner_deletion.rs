@@ -36,6 +36,7 @@ struct Builder<'a> {
 pub fn build(view: &View, rights: &Rights, partner: &Object<Partner>) -> Result<Deletion, Problem> {
     let mut deletes = vec![ObjectKey::new(Kind::Partner, &partner.name)];
     deletes.extend(view.objects_of_partner(&partner.name));
+
     let mut builder = Builder {
         view,
         rights,
@@ -50,15 +51,18 @@ pub fn build(view: &View, rights: &Rights, partner: &Object<Partner>) -> Result<
             blockers: BTreeSet::new(),
         },
     };
+
     builder.remove_destinations()?;
     builder.remove_from_services();
     builder.remove_from_filters();
     builder.release_shared()?;
+
     let mut deletion = builder.deletion;
     for key in Vec::from_iter(deletion.transaction.keys()) {
         let state = Precondition::exactly(view.revision_of(&key));
         deletion.transaction.expected.push((key, state));
     }
+
     Ok(deletion)
 }
 
@@ -108,11 +112,13 @@ impl Builder<'_> {
     fn remove_destinations(&mut self) -> Result<(), Problem> {
         let view = self.view;
         let folders = self.own_folders()?;
+
         for transfer in view.transfers.values() {
             let key = ObjectKey::new(Kind::Transfer, &transfer.name);
             if self.own.contains(&key) {
                 continue;
             }
+
             let leads_to_partner = |to: &TransferDestination| match to.storage.as_deref() {
                 Some(storage) => {
                     let location = StoragePath::new(storage, &to.path);
@@ -120,6 +126,7 @@ impl Builder<'_> {
                 }
                 None => to.as2_partner.as_deref() == Some(&self.partner.name),
             };
+
             let mut spec = transfer.spec.clone();
             let is_emptied = empties(&mut spec.destinations, leads_to_partner);
             let is_changed = spec != transfer.spec;
@@ -132,6 +139,7 @@ impl Builder<'_> {
                 self.put(key, spec.into(), "no longer delivers to the partner");
             }
         }
+
         Ok(())
     }
 
@@ -167,6 +175,7 @@ impl Builder<'_> {
                 // It gets no event of the partner, whichever names it lists.
                 continue;
             }
+
             let mut spec = handler.spec.clone();
             let mut is_emptied = empties(&mut spec.filter.accounts, |name| self.owns(Kind::Account, name));
             is_emptied |= empties(&mut spec.filter.transfers, |name| self.owns(Kind::Transfer, name));
@@ -174,6 +183,7 @@ impl Builder<'_> {
             if spec == handler.spec {
                 continue;
             }
+
             if is_emptied {
                 self.deletion.blockers.insert(key);
             } else if self.may_change(&key) {
@@ -185,6 +195,7 @@ impl Builder<'_> {
                 );
             }
         }
+
         for schedule in view.report_schedules.values() {
             let spec = &schedule.spec;
             if spec.account.as_ref().is_some_and(|name| self.owns(Kind::Account, name))
@@ -203,11 +214,13 @@ impl Builder<'_> {
     /// Keeps the keys, certificates and servers that others use. An account or a transfer would go on serving the partner.
     fn release_shared(&mut self) -> Result<(), Problem> {
         let after = view_after(self.view, &self.deletion.transaction)?;
+
         for key in self.deletion.transaction.deletes.clone() {
             let users = Vec::from_iter(after.referrers(&key));
             if users.is_empty() {
                 continue;
             }
+
             let Some(mut object) = self.view.object(&key) else {
                 continue;
             };
@@ -221,6 +234,7 @@ impl Builder<'_> {
                     continue;
                 }
             }
+
             self.deletion.transaction.deletes.retain(|deleted| *deleted != key);
             self.put(
                 key,
@@ -228,6 +242,7 @@ impl Builder<'_> {
                 "is used by others, and no longer belongs to a partner",
             );
         }
+
         Ok(())
     }
 }

@@ -86,6 +86,7 @@ pub fn add_warnings(plan: &mut Plan, view: &View, visible: &View, transaction: &
                 plan.consequences
                     .insert(0, super::consequences::deleted_files(partner.title()));
             }
+
             let folders = users
                 .plan(view, partner)
                 .into_iter()
@@ -99,6 +100,7 @@ pub fn add_warnings(plan: &mut Plan, view: &View, visible: &View, transaction: &
             }
         }
     }
+
     for removal in view.operational.removals.purged_by(transaction) {
         let folders = list_folders(removal);
         if !folders.is_empty() {
@@ -108,6 +110,7 @@ pub fn add_warnings(plan: &mut Plan, view: &View, visible: &View, transaction: &
                 .insert(0, super::consequences::deleted_files(removal.partner.as_str()));
             warn(plan, &removal.partner, warning);
         }
+
         for folder in &removal.shared {
             warn(
                 plan,
@@ -116,6 +119,7 @@ pub fn add_warnings(plan: &mut Plan, view: &View, visible: &View, transaction: &
             );
         }
     }
+
     for request in &transaction.partner_files {
         if let FileRequest::Restore(id) = request
             && let Some(removal) = view.operational.removals.of(*id)
@@ -128,6 +132,7 @@ pub fn add_warnings(plan: &mut Plan, view: &View, visible: &View, transaction: &
             );
         }
     }
+
     Ok(())
 }
 
@@ -155,6 +160,7 @@ fn warn(plan: &mut Plan, partner: &Name, warning: String) {
 /// Fails if a new partner has the name of one, whose accounts would then get the new one's files.
 pub fn restore(view: &View, changes: &ChangedObjects, warnings: &mut Vec<String>) -> Result<Vec<FileRequest>, Problem> {
     let mut requests = Vec::new();
+
     for (key, change) in changes
         .iter()
         .filter(|(key, change)| key.kind == Kind::Partner && !change.has_moved)
@@ -185,6 +191,7 @@ pub fn restore(view: &View, changes: &ChangedObjects, warnings: &mut Vec<String>
             }
         }
     }
+
     Ok(requests)
 }
 
@@ -226,8 +233,10 @@ pub async fn wait(api: &AdminApi, revision: u64, partners: &[ObjectId]) -> Vec<S
     if partners.is_empty() {
         return Vec::new();
     }
+
     let deadline = Instant::now() + MAX_WAIT;
     let _ = api.node.applied(revision, limits::READ_DEADLINE).await;
+
     loop {
         let view = api.node.view();
         let mut warnings = Vec::new();
@@ -246,10 +255,12 @@ pub async fn wait(api: &AdminApi, revision: u64, partners: &[ObjectId]) -> Vec<S
                 ));
             }
         }
+
         if !is_progressing || Instant::now() >= deadline {
             warnings.truncate(limits::MAX_WARNINGS);
             return warnings;
         }
+
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

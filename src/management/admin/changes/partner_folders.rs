@@ -29,11 +29,13 @@ impl PartnerFolders {
     /// Finds the folders of those objects in `transaction` for which `is_new` holds.
     pub fn of(view: &View, transaction: &Transaction, is_new: &dyn Fn(&ObjectKey) -> bool) -> Self {
         let mut folders = BTreeMap::new();
+
         for (name, spec) in &transaction.puts {
             let key = ObjectKey::new(spec.kind(), name);
             if spec.partner().is_none() || !is_new(&key) {
                 continue;
             }
+
             match spec {
                 Spec::Account(account) => {
                     let Some(home) = &account.home else { continue };
@@ -56,11 +58,13 @@ impl PartnerFolders {
                 _ => {}
             }
         }
+
         folders.retain(|folder: &StoragePath, _| {
             let storage = view.storages.get(&folder.storage);
             let has_date = folder.path.as_bytes().contains(&b'{');
             !has_date && storage.is_some_and(|storage| !storage.spec.is_remote() && !storage.spec.read_only)
         });
+
         Self { folders }
     }
 
@@ -135,6 +139,7 @@ async fn warn_of_files(api: &AdminApi, folder: &StoragePath, user: &ObjectKey, d
             return Some((user.clone(), warning));
         }
     };
+
     let is_account = user.kind == Kind::Account;
     // These two are examined by themselves.
     let is_other_folder = |name: &str| is_account && !matches!(name, "inbox" | "outbox");
@@ -142,6 +147,7 @@ async fn warn_of_files(api: &AdminApi, folder: &StoragePath, user: &ObjectKey, d
     if !entries.any(|entry| entry.size.is_some() || is_other_folder(&entry.name)) {
         return None;
     }
+
     let consequence = if is_account {
         "the partner gets access to"
     } else {

@@ -126,6 +126,7 @@ pub struct Review {
 pub async fn review(api: &AdminApi, caller: &Caller, transaction: Transaction) -> Result<Review, Problem> {
     let mut plan = with_implied_deletes(api, caller, transaction.clone());
     let folders = PartnerFolders::added_by(&api.node.view(), &transaction);
+
     let Preview {
         before: view,
         after,
@@ -138,12 +139,14 @@ pub async fn review(api: &AdminApi, caller: &Caller, transaction: Transaction) -
     let changed =
         Vec::from_iter(changed.filter_map(|change| Some(ObjectKey::new(*change.kind.known()?, &change.name))));
     let impact = consequences::review(api, [view.clone(), after.clone()], changed.clone()).await?;
+
     plan.consequences = impact.consequences;
     plan.access = impact.access;
     add_warnings(&mut plan, hazards::of_views([&view, &after], &changed));
     if caller.tenants().is_some() {
         add_warnings(&mut plan, hazards::used_by_providers(&api.node.view(), &changed));
     }
+
     // A tenant may not see the cluster's mail server.
     if caller.tenants().is_none() || api.node.view().mail_server().is_none() {
         let mut found = super::undeliverable::hazards(&after, &changed);
@@ -151,19 +154,25 @@ pub async fn review(api: &AdminApi, caller: &Caller, transaction: Transaction) -
         found.retain(|(key, _)| key.kind != Kind::SmtpServer);
         add_warnings(&mut plan, found);
     }
+
     super::partner_files::add_warnings(&mut plan, &api.node.view(), &view, &transaction)?;
+
     let encoded = serde_json::to_vec(&plan).map_err(Problem::internal)?;
     let digest = hex::encode(sha256(&encoded));
+
     let observed = hazards::of_servers(api, [&view, &after], &changed, &folders)
         .boxed()
         .await;
     add_warnings(&mut plan, observed);
+
     let occupied = folders.occupied(api).boxed().await;
     let homes = NewHomes::added_by(&view, &transaction).except(&occupied);
     add_warnings(&mut plan, occupied);
     add_warnings(&mut plan, homes.occupied(api).boxed().await);
+
     let recipients = super::pgp_recipients::hazards(after.clone(), &changed).await;
     add_warnings(&mut plan, recipients);
+
     Ok(Review {
         plan,
         digest,

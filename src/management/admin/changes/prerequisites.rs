@@ -32,6 +32,7 @@ pub fn secrets(object: &Object<Spec>, export: &mut Export) -> Vec<Prerequisite> 
     if export.spec.is_none() {
         return Vec::new();
     }
+
     let mut fields = Vec::new();
     match &object.spec {
         Spec::Certificate(spec) if spec.self_signed.is_none() && spec.acme.is_none() => {
@@ -52,6 +53,7 @@ pub fn secrets(object: &Object<Spec>, export: &mut Export) -> Vec<Prerequisite> 
         }
         _ => {}
     }
+
     let stored = Vec::from_iter(
         object
             .spec
@@ -60,6 +62,7 @@ pub fn secrets(object: &Object<Spec>, export: &mut Export) -> Vec<Prerequisite> 
             .map(|(pointer, _)| dto::field_name(pointer)),
     );
     fields.extend(export.omitted.extract_if(.., |name| stored.contains(name)));
+
     let key = ObjectKey::new(object.spec.kind(), &object.name);
     fields
         .into_iter()

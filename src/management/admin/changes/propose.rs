@@ -48,11 +48,13 @@ impl RequestFingerprint {
             text.extend((part.len() as u64).to_be_bytes());
             text.extend_from_slice(part);
         }
+
         let contains = |needle: &[u8]| {
             text[request_start..]
                 .windows(needle.len())
                 .any(|window| window == needle)
         };
+
         // A field name can be disguised with JSON `\u` escapes.
         let has_secret_field = dto::secret_field_names().iter().any(|name| contains(name.as_bytes()));
         if !contains(b"password") && !has_secret_field && !contains(b"\\u") {
@@ -63,11 +65,13 @@ impl RequestFingerprint {
                 body_hash,
             });
         }
+
         let permit = api.hash_permits.acquire().await;
         let hashed = argosy_util::task::blocking(move || {
             let _permit = permit;
             argosy_crypto::slow_hash(&text, &id.0).map_err(|error| format!("failed to hash the request: {error}"))
         });
+
         match hashed.await {
             Ok(Ok(body_hash)) => Ok(Self {
                 id,
@@ -175,6 +179,7 @@ async fn propose(
     will_retry: bool,
 ) -> Result<u64, Problem> {
     transaction.approval = caller.approval.clone();
+
     check_safety(api, caller, &transaction)
         .await
         .map_err(|problem| problem.with_request(request.original_id.to_string()))?;
@@ -185,6 +190,7 @@ async fn propose(
         // With an ID that was used before, the change would have no effect and could be repeated without limit.
         request.id = random().map(RequestId).map_err(Problem::internal)?;
     }
+
     let api = api.clone();
     let caller = caller.clone();
     let task = argosy_events::party::spawn(async move {
@@ -200,6 +206,7 @@ async fn propose(
         if !(will_retry && result.as_ref().is_ok_and(|committed| is_stale(&committed.outcome))) {
             super::events::record_outcome(&api, &caller, &before, &transaction, &result).await;
         }
+
         match result {
             Ok(Committed {
                 revision,
@@ -216,6 +223,7 @@ async fn propose(
             Err(error) => Err(problem::from_propose(&error)),
         }
     });
+
     let result = task.await.unwrap_or_else(|_| {
         let problem = Problem::new(
             ProblemCode::OutcomeUnknown,
@@ -234,17 +242,20 @@ pub async fn commit_and_respond(api: &Arc<AdminApi>, caller: &Caller, change: Ch
         kind: spec.kind(),
         name: name.clone(),
     }));
+
     let before = api.node.view();
     let folders = PartnerFolders::added_by(&before, &change.transaction);
     let homes = NewHomes::added_by(&before, &change.transaction);
     let partners = super::partner_files::concerned(&before, &change.transaction);
     let waited_for = change.wait.map(|wait| (wait, change.transaction.clone()));
+
     let revision = propose(api, caller, change.transaction, change.request, change.will_retry)
         .boxed()
         .await
         .map_err(|problem| with_pending_secrets(&api.node.view(), &change.secrets, problem))?;
     warnings.extend(homes.warnings(api).boxed().await);
     warnings.extend(folders.create(api).boxed().await);
+
     let view = api.node.view();
     let mut hazards = super::hazards::scripts(api, &caller.visible(view.clone()), &written)
         .boxed()
@@ -256,6 +267,7 @@ pub async fn commit_and_respond(api: &Arc<AdminApi>, caller: &Caller, change: Ch
         &written,
     ));
     hazards.extend(super::undeliverable::hazards(&view, &written));
+
     if written.iter().any(|key| key.kind == Kind::Settings) {
         warnings.extend(super::hazards::trusted_approvers(&before, &view));
     }
@@ -265,7 +277,9 @@ pub async fn commit_and_respond(api: &Arc<AdminApi>, caller: &Caller, change: Ch
             .take(limits::MAX_WARNINGS)
             .map(|(key, warning)| format!("{key}: {warning}")),
     );
+
     warnings.extend(super::partner_files::wait(api, revision, &partners).boxed().await);
+
     let mut changed = Changed {
         revision,
         request: Some(change.request.original_id.to_string()),
@@ -273,10 +287,12 @@ pub async fn commit_and_respond(api: &Arc<AdminApi>, caller: &Caller, change: Ch
         secrets: change.secrets.iter().map(|new| reveal(new, &view)).collect(),
         ..Changed::default()
     };
+
     if let Some((wait, transaction)) = waited_for {
         let objects = enforced::affected_objects(&before, &view, &transaction);
         changed.enforced = enforced::wait_for_members(api, &EnforcementTarget { revision, objects }, wait).await;
     }
+
     Ok(changed)
 }
 
@@ -359,9 +375,11 @@ pub fn rejection_to_problem(
     transaction: &Transaction,
 ) -> Problem {
     let mut problem = problem::from_rejection(&tenants::redact(api, caller, transaction, rejection));
+
     if let Rejection::Invalid(argosy_model::catalog::Violation::PartnerFilesPending { .. }) = rejection {
         return super::partner_files::explain_delay(&api.node.view(), &caller.rights, problem);
     }
+
     if let Rejection::PreconditionFailed {
         key,
         current: Some(revision),
@@ -375,5 +393,6 @@ pub fn rejection_to_problem(
             return problem.with_exists(true);
         }
     }
+
     problem
 }

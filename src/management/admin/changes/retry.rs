@@ -52,6 +52,7 @@ impl Retries {
         let request = self.request.for_attempt(self.attempts);
         self.attempts += 1;
         let will_retry = self.attempts < self.max_attempts;
+
         let change = Change {
             transaction,
             request,
@@ -59,6 +60,7 @@ impl Retries {
             secrets,
             will_retry,
         };
+
         // `NotFound` means that the object was deleted after the view was taken, or that this node has not applied the
         // deletion yet.
         let is_stale =

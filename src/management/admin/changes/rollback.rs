@@ -58,10 +58,12 @@ pub fn target(key: &ObjectKey, old: Option<&Spec>, current: Option<&Spec>, with_
         spec: spec.cloned(),
         skipped: Vec::new(),
     };
+
     let is_automatic = |spec: &Spec| matches!(spec, Spec::Ban(ban) if ban.automatic);
     if !key.kind.metadata().is_declarative || old.or(current).is_some_and(is_automatic) {
         return exactly(current);
     }
+
     if with_credentials {
         return match old {
             Some(Spec::HostKey(old)) => without_old_switch(old, current),
@@ -70,6 +72,7 @@ pub fn target(key: &ObjectKey, old: Option<&Spec>, current: Option<&Spec>, with_
             _ => exactly(old),
         };
     }
+
     let unchanged = || RollbackTarget {
         spec: current.cloned(),
         skipped: vec!["everything".to_owned()],
@@ -96,6 +99,7 @@ fn without_old_switch<T: Rotatable>(old: &T, current: Option<&Spec>) -> Rollback
 fn without_old_credentials(old: &Spec, current: Option<&Spec>) -> Option<RollbackTarget> {
     let mut spec = old.clone();
     let mut skipped: Vec<_> = spec.keep_credentials(current).into_iter().map(str::to_owned).collect();
+
     let mut value = spec.to_value();
     let current_value = current.map(Spec::to_value).unwrap_or_default();
     let secrets = spec
@@ -104,6 +108,7 @@ fn without_old_credentials(old: &Spec, current: Option<&Spec>) -> Option<Rollbac
         .chain(current.map(Spec::secrets).unwrap_or_default());
     let pointers: BTreeSet<_> = secrets.map(|(pointer, _)| pointer).collect();
     skipped.extend(copy_secrets(&current_value, &mut value, &pointers));
+
     if !pointers.is_empty() {
         spec = spec.kind().deserialize_spec(&value).ok()?;
         // A transfer would go on running, although its archives need the passwords.
@@ -112,6 +117,7 @@ fn without_old_credentials(old: &Spec, current: Option<&Spec>) -> Option<Rollbac
             return None;
         }
     }
+
     let skipped = if spec == *old { Vec::new() } else { skipped };
     Some(RollbackTarget {
         spec: Some(spec),
@@ -130,6 +136,7 @@ fn copy_secrets(current: &Value, old: &mut Value, pointers: &BTreeSet<String>) -
         }
         value
     });
+
     let mut replaced = Vec::new();
     for pointer in pointers {
         let mut ancestors = pointer.rmatch_indices('/').map(|(end, _)| &pointer[..end]);
@@ -141,6 +148,7 @@ fn copy_secrets(current: &Value, old: &mut Value, pointers: &BTreeSet<String>) -
         };
         let item = ancestors.find(is_item);
         let unchanged = item.is_none_or(|item| bare_current.pointer(item) == bare_old.pointer(item));
+
         if let Some(field) = old.pointer_mut(pointer) {
             *field = if unchanged {
                 current.pointer(pointer).cloned().unwrap_or_default()
@@ -150,6 +158,7 @@ fn copy_secrets(current: &Value, old: &mut Value, pointers: &BTreeSet<String>) -
             replaced.push(field_name(pointer));
         }
     }
+
     replaced
 }
 

@@ -17,6 +17,7 @@ use crate::{AdminApi, limits};
 /// `/proc`.
 pub(super) async fn check(api: &AdminApi, transaction: &Transaction) -> Result<(), Problem> {
     let view = api.node.view();
+
     let mut new_roots = Vec::new();
     for (name, spec) in &transaction.puts {
         if let Spec::Storage(storage) = spec
@@ -29,9 +30,11 @@ pub(super) async fn check(api: &AdminApi, transaction: &Transaction) -> Result<(
             new_roots.push((name, &posix.root));
         }
     }
+
     if new_roots.is_empty() {
         return Ok(());
     }
+
     let responses = api.node.member_reports(limits::PEER_DEADLINE).await;
     for (name, root) in new_roots {
         let resolved = resolve(root).await;
@@ -43,12 +46,14 @@ pub(super) async fn check(api: &AdminApi, transaction: &Transaction) -> Result<(
             };
             Problem::from_error(ProblemCode::Invalid, &detail).with_object(object)
         };
+
         if roots().any(|root| root.starts_with("/proc")) {
             return Err(reject(Message::hinted(
                 format!("the root of storage `{name}` is in /proc and would expose the node's memory"),
                 "choose another folder",
             )));
         }
+
         let overlaps = |dir: &&String| roots().any(|root| root.starts_with(dir) || Path::new(dir).starts_with(root));
         for MemberResponse { member, result, .. } in &responses {
             if let Some(dir) = result.iter().flat_map(|report| &report.data_dirs).find(overlaps) {
@@ -64,6 +69,7 @@ pub(super) async fn check(api: &AdminApi, transaction: &Transaction) -> Result<(
             }
         }
     }
+
     Ok(())
 }
 

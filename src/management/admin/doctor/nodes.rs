@@ -80,6 +80,7 @@ pub(super) fn sites(facts: &Facts, found: &mut Findings) {
     if voters < 2 {
         return;
     }
+
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     for node in facts.status.nodes.iter().filter(|node| node.member.voter) {
         let name = node.member.name.as_str();
@@ -94,6 +95,7 @@ pub(super) fn sites(facts: &Facts, found: &mut Findings) {
             found.warn(Some(name), "the node has no site", fix);
         }
     }
+
     for (site, count) in counts {
         if 2 * count >= voters {
             let summary = format!("site `{site}` has {count} of the {voters} voters, so there is no quorum without it");
@@ -149,6 +151,7 @@ pub(super) fn versions(facts: &Facts, found: &mut Findings) {
     let own = &facts.status.version;
     let comparison = format!("but {} runs {own}", facts.status.node.name);
     let fix = "finish the upgrade; see docs/operations/upgrades.md";
+
     for (name, report) in facts.reports(found) {
         if report.version != *own {
             found.warn(
@@ -158,6 +161,7 @@ pub(super) fn versions(facts: &Facts, found: &mut Findings) {
             );
         }
     }
+
     for gateway in &facts.status.gateways {
         found.is_incomplete |= gateway.state == GatewayState::Unreachable;
         if let Some(version) = &gateway.version
@@ -231,6 +235,7 @@ pub(super) fn ports(facts: &Facts, found: &mut Findings) {
                 addresses.clone_from(&measured.own_addresses);
                 addresses.retain(|address| listen.is_ipv6() || address.is_ipv4());
             }
+
             if let Some(address) = addresses.into_iter().find(|address| is_public(*address)) {
                 let summary = format!(
                     "the {purpose} port {} listens on the public address {address}",

@@ -36,6 +36,7 @@ pub(super) fn services(facts: &Facts, found: &mut Findings) {
                 format!("require TLS, or limit it with `argosy service set {name} --allowed-network PRIVATE_NETWORK`");
             found.warn(None, &summary, &fix);
         }
+
         let ssh = &spec.ssh;
         let mut algorithms = ssh.signature_algorithms.iter().chain(&ssh.host_key_algorithms);
         let is_legacy =
@@ -46,6 +47,7 @@ pub(super) fn services(facts: &Facts, found: &mut Findings) {
             );
             found.warn(None, &format!("service `{name}` accepts SHA-1 signatures"), &fix);
         }
+
         let flags = [
             ("--publish-unclosed-uploads", ssh.publish_unclosed_uploads),
             ("--allow-missing-close-notify", spec.ftp.allow_missing_close_notify),
@@ -63,6 +65,7 @@ pub(super) fn certificates(facts: &Facts, found: &mut Findings) {
     let replace =
         "get one with ACME or `argosy certificate import`, and use it in the service; see docs/how-to/acme.md";
     let public_host = facts.view.settings().public_host;
+
     let mut used = BTreeSet::new();
     for Object { name, spec, .. } in enabled(facts) {
         let mut leaves: Vec<&CertificateMetadata> = Vec::new();
@@ -71,6 +74,7 @@ pub(super) fn certificates(facts: &Facts, found: &mut Findings) {
             let certificate = facts.view.certificates.get(reference.name());
             leaves.extend(certificate.and_then(|certificate| certificate.spec.metadata()));
         }
+
         if let Some(host) = &public_host
             && !leaves.is_empty()
             && !leaves.iter().any(|leaf| names_host(leaf, host))
@@ -82,6 +86,7 @@ pub(super) fn certificates(facts: &Facts, found: &mut Findings) {
             );
         }
     }
+
     for name in used {
         let Some(certificate) = facts.view.certificates.get(name) else {
             continue;
@@ -94,6 +99,7 @@ pub(super) fn certificates(facts: &Facts, found: &mut Findings) {
             );
             continue;
         };
+
         if certificate.spec.not_after().is_some_and(|end| end < facts.now) {
             found.error(
                 None,
@@ -108,6 +114,7 @@ pub(super) fn certificates(facts: &Facts, found: &mut Findings) {
             );
         }
     }
+
     status::adopt(
         facts,
         found,
@@ -140,6 +147,7 @@ fn check_announced(facts: &Facts, found: &mut Findings, service: &Object<Service
     let public_host = facts.view.settings().public_host;
     let is_on_internet = public_host.is_some_and(|host| host.parse::<IpAddr>().is_ok_and(is_public));
     let fix = "set `--passive-address` to the address that clients reach; see docs/how-to/ftps-behind-nat.md";
+
     for node in facts.status.nodes.iter().map(|node| node.member.name.as_str()) {
         let Some(announced) = passive_address(spec, node) else {
             continue;
@@ -148,6 +156,7 @@ fn check_announced(facts: &Facts, found: &mut Findings, service: &Object<Service
             found.is_incomplete = true;
             continue;
         };
+
         let address = match announced {
             PassiveAddress::Address(address) => Some(IpAddr::V4(*address)),
             PassiveAddress::Name(host) => {
@@ -163,6 +172,7 @@ fn check_announced(facts: &Facts, found: &mut Findings, service: &Object<Service
             }
             PassiveAddress::Connection => None,
         };
+
         if let Some(address) = address
             && is_on_internet
             && !is_public(address)

@@ -36,23 +36,27 @@ pub(super) fn backups(facts: &Facts, found: &mut Findings) {
 pub(super) fn settings(facts: &Facts, found: &mut Findings) {
     let settings = facts.view.settings();
     let mut warn = |summary: &str, flag: &str| found.warn(None, summary, &format!("run `argosy settings set {flag}`"));
+
     if settings.public_host.is_none() {
         warn(
             "there is no public host for links and connection details",
             "--public-host HOST",
         );
     }
+
     let length = PasswordRules::default().min_length;
     if settings.passwords.min_length < length {
         let summary = format!("passwords may be shorter than {length} characters");
         warn(&summary, &format!("--password-min-length {length}"));
     }
+
     if settings.throttle.max_failures_per_address == 0 {
         warn(
             "an address that guesses passwords is never banned",
             "--max-failures-per-address 20",
         );
     }
+
     if settings
         .throttle
         .exempt_networks
@@ -61,6 +65,7 @@ pub(super) fn settings(facts: &Facts, found: &mut Findings) {
     {
         warn("every address is exempt from bans", "--exempt-network TRUSTED_NETWORK");
     }
+
     if settings.audit.min_age.0.is_zero() {
         warn(
             "a flood of events can displace recent ones from the audit log",
@@ -77,6 +82,7 @@ pub(super) fn second_factors(facts: &Facts, found: &mut Findings) {
             provider: None,
             name: name.clone(),
         };
+
         // A requirement is not enough, because the password alone allows the first enrollment.
         let spec = &administrator.spec;
         if spec.enabled && spec.password.is_some() && owner.enrollment(view, None).is_none() {
@@ -88,9 +94,11 @@ pub(super) fn second_factors(facts: &Facts, found: &mut Findings) {
             );
         }
     }
+
     if view.settings().mfa.required_for_administrators {
         return;
     }
+
     for (name, provider) in view.identity_providers.iter() {
         let spec = &provider.spec;
         let has_administrators = spec.group_mappings.iter().any(|mapping| mapping.admin_role.is_some());
@@ -111,6 +119,7 @@ pub(super) fn mail(facts: &Facts, found: &mut Findings) {
         let summary = "no operator is notified of failed files and expiring credentials";
         found.warn(None, summary, "run `argosy settings set --operator ADDRESS`");
     }
+
     let Some(server) = facts.view.mail_server() else {
         found.warn(
             None,
@@ -119,6 +128,7 @@ pub(super) fn mail(facts: &Facts, found: &mut Findings) {
         );
         return;
     };
+
     for (node, measured) in facts.measured(found) {
         match &measured.mail {
             Some(MailTest::Passed) => {}

@@ -61,11 +61,13 @@ pub(super) fn adopt(facts: &Facts, found: &mut Findings, topic: Topic, fix: &str
             }
         }
     }
+
     for finding in &facts.status.findings {
         let subject = finding.subject.as_deref().unwrap_or_default();
         if topic_of_files(&facts.view, finding).unwrap_or_else(|| topic_of(subject)) != topic {
             continue;
         }
+
         let node = subject.strip_prefix("node/");
         let severity = match finding.severity {
             // Late and failed files are daily work.

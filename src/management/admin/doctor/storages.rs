@@ -27,6 +27,7 @@ pub(super) fn storages(facts: &Facts, found: &mut Findings) {
             if !status::has_fault(probe) {
                 continue;
             }
+
             let summary = format!(
                 "storage `{name}` is {}: {}",
                 probe.state,
@@ -45,6 +46,7 @@ pub(super) fn storages(facts: &Facts, found: &mut Findings) {
             }
         }
     }
+
     let storages = writable(facts);
     for storage in &storages {
         if storage
@@ -61,6 +63,7 @@ pub(super) fn storages(facts: &Facts, found: &mut Findings) {
             );
         }
     }
+
     if storages.iter().any(|storage| storage.spec.posix().is_none()) {
         let buffers = facts.view.settings().object_store_memory.0;
         for (name, report) in facts.reports(found) {
@@ -77,12 +80,14 @@ pub(super) fn storages(facts: &Facts, found: &mut Findings) {
             }
         }
     }
+
     status::adopt(
         facts,
         found,
         Topic::Storages,
         "follow the message; see docs/concepts/storage.md",
     );
+
     let fix = "restore the files before you resume the jobs; see docs/operations/backup.md";
     status::adopt(facts, found, Topic::MissingFiles, fix);
 }
@@ -96,11 +101,13 @@ pub(super) fn file_backups(facts: &Facts, found: &mut Findings) {
             StorageBackend::S3(bucket) => bucket.garage.admin_token.is_some(),
             _ => false,
         };
+
         let mut schedules = view.backup_schedules.values();
         let is_for_backups =
             spec.restricted && schedules.any(|schedule| schedule.spec.storage.as_str() == name.as_str());
         let record = view.operational.storage_files.get(name);
         let has_backup = record.is_some_and(|files| files.backup.is_some());
+
         if needs_backup && !is_for_backups && !has_backup {
             let fix = format!(
                 "set `argosy_file_backup_repository` and run the install playbook, or end your own backup with \
@@ -113,6 +120,7 @@ pub(super) fn file_backups(facts: &Facts, found: &mut Findings) {
             );
         }
     }
+
     let fix = "correct the error in `journalctl --unit argosy-file-backup` or in your own backup, and run it again; \
                see docs/operations/backup.md";
     status::adopt(facts, found, Topic::FileBackups, fix);
@@ -128,6 +136,7 @@ pub(super) fn space(facts: &Facts, found: &mut Findings) {
             }
             _ => continue,
         };
+
         if reserve == 0 {
             let summary = format!("storage `{name}` has no reserve, so uploads can fill its disk");
             found.warn(
@@ -137,6 +146,7 @@ pub(super) fn space(facts: &Facts, found: &mut Findings) {
             );
             continue;
         }
+
         // The nodes share the storage, so one answer is enough.
         let answers = facts
             .measurements
@@ -146,6 +156,7 @@ pub(super) fn space(facts: &Facts, found: &mut Findings) {
             found.is_incomplete = true;
             continue;
         };
+
         if free < reserve.saturating_add(reserve / 2) {
             let summary = format!(
                 "storage `{name}` has {} free, and its reserve is {}",

@@ -45,6 +45,7 @@ impl Action {
             secret: None,
             uses_current: true,
         };
+
         let mut spec: Spec = match self {
             Self::RotateApiToken => api_token::rotate(&mut request)?.into(),
             Self::RotateGateway => gateway::rotate(&mut request)?.into(),
@@ -52,12 +53,14 @@ impl Action {
             Self::RequestCertificate(options) => certificate::request_signature(options, &request)?.into(),
             Self::RotateKey(options) => rotation::take_step(key, options, context)?,
         };
+
         if !matches!(self, Self::RotateKey(_))
             && let Spec::Certificate(new) = &mut spec
             && let Some(current) = context.view.certificates.get(&key.name)
         {
             new.rotation.clone_from(&current.spec.rotation);
         }
+
         Ok(ParsedSpec {
             spec,
             secret: request.secret,

@@ -114,17 +114,20 @@ impl FileSpec {
             let exported = super::export(spec, false).spec;
             return Ok(marker(&digest(&json!([exported, keys]))));
         }
+
         let mut value = super::export(spec, true).spec.unwrap_or_default();
         let defaults = self.kind.dependent_defaults(&value);
         super::fill_defaults(&mut value, defaults);
         conceal(self.kind, &mut value, &|_| {
             Err(Problem::internal("a stored secret is not sealed"))
         })?;
+
         if let Spec::Storage(stored) = spec
             && stored.sftp().is_some_and(|sftp| sftp.public_key.is_some())
         {
             value[GENERATE_KEY] = self.input[GENERATE_KEY].clone();
         }
+
         Ok(with_defaults(input_schema(self.kind), value))
     }
 
@@ -191,6 +194,7 @@ pub fn with_defaults(schema: &Value, value: Value) -> Value {
             for (name, field) in properties(schema).filter(|(_, field)| !is_secret(field)) {
                 fields.entry(name).or_insert_with(|| field["default"].clone());
             }
+
             let mut complete = Map::new();
             for (name, inner) in fields {
                 if let Some(field) = member(schema, &name)

@@ -45,6 +45,7 @@ impl Request<'_> {
             let hash = argosy_auth::import_hash(&hash).map_err(|error| self.invalid("password_hash", error))?;
             return Ok(Password::Replace(Some(hash)));
         }
+
         let max_bytes = limits::MAX_PASSWORD_BYTES;
         match password {
             Update::Keep => Ok(Password::Keep),

@@ -305,6 +305,7 @@ fn derived_filters(kind: Kind) -> Vec<Filter> {
                 .is_ok_and(|filter_value| filter_value == *other),
         }),
     });
+
     let by_reference = kind.referenced_kinds().iter().map(|&target| Filter {
         name: &FILTER_NAMES[target as usize],
         value_type: FilterType::Text,
@@ -313,6 +314,7 @@ fn derived_filters(kind: Kind) -> Vec<Filter> {
             references.any(|key| key.kind == target && key.name.as_str() == filter_value)
         }),
     });
+
     by_field.chain(by_reference).collect()
 }
 
@@ -374,10 +376,12 @@ fn build_plain(
     context: &ParseContext<'_>,
 ) -> Result<ParsedSpec, Problem> {
     let api = api(key.kind);
+
     if let Some(name) = key.kind.metadata().singleton.filter(|name| *name != key.name.as_str()) {
         let reason = format!("must be `{name}`, the only {} object", key.kind);
         return Err(Problem::invalid("name", reason));
     }
+
     // The flags of allow lists name objects of these kinds, and could not tell such an object from `any`.
     let is_listed_by_flags = matches!(
         key.kind,
@@ -390,15 +394,18 @@ fn build_plain(
         );
         return Err(Problem::invalid("name", reason));
     }
+
     if key.kind == Kind::StorageKey {
         return Err(Problem::invalid(
             "kind",
             "cannot be applied, because the cluster generates storage keys",
         ));
     }
+
     validate::check(input_schema(key.kind), &mut spec, path)?;
     let defaults = key.kind.dependent_defaults(&spec);
     fill_defaults(&mut spec, defaults);
+
     if let Some(tenants) = context.tenants
         && key.kind.schema()["properties"]["tenant"].is_object()
     {
@@ -413,6 +420,7 @@ fn build_plain(
             return Err(Problem::invalid("tenant", "must be one of your tenants"));
         }
     }
+
     let mut input = Map::new();
     if let Value::Object(fields) = &mut spec {
         input.extend(
@@ -421,6 +429,7 @@ fn build_plain(
                 .filter_map(|name| fields.remove_entry(name)),
         );
     }
+
     let mut request = Request {
         key,
         path,
@@ -430,6 +439,7 @@ fn build_plain(
         uses_current: false,
     };
     let spec = (api.build)(input.into(), &mut request)?;
+
     if api.has_secrets
         && let Some(current) = context.view.object(key)
         && let Some(MovedSecret { secret, endpoint }) = moved_secret(&current.spec, &spec)
@@ -437,6 +447,7 @@ fn build_plain(
         let reason = format!("must be given again or removed, because `{endpoint}` changes");
         return Err(request.invalid(&secret, reason));
     }
+
     let Request {
         secret, uses_current, ..
     } = request;
@@ -509,6 +520,7 @@ pub fn describe(object: &Object<Spec>) -> objects::Object {
 pub fn export(spec: &Spec, with_credentials: bool) -> Export {
     let kind = spec.kind();
     let mut value = visible_fields(spec, spec.to_value());
+
     let omitted = if with_credentials {
         Vec::new()
     } else {
@@ -517,26 +529,31 @@ pub fn export(spec: &Spec, with_credentials: bool) -> Export {
             .map(|(pointer, _)| field_name(pointer))
             .collect()
     };
+
     retain(input_schema(kind), &mut value, &|schema, _| {
         schema.is_some_and(|schema| schema["readOnly"] != true && (with_credentials || schema["x-secret"] != true))
     });
+
     let complete = value.clone();
     omit_defaults(input_schema(kind), &mut value);
     omit_dependent_defaults(&mut value, &complete, &kind.dependent_defaults(&complete));
     if with_credentials {
         secrets::mark_unset(kind.schema(), &mut value);
     }
+
     let mut export = Export {
         with_credentials,
         spec: Some(value),
         omitted,
     };
     (api(kind).export)(spec, &mut export);
+
     if rotation::is_in_progress(spec) {
         export
             .omitted
             .push("the other key of its rotation, which only a backup contains".to_owned());
     }
+
     export
 }
 
@@ -581,9 +598,11 @@ pub fn page(view: &View, kind: Kind, selection: &ListQuery) -> Page {
             filter.is_some_and(|filter| (filter.test)(&object.spec, value))
         })
     };
+
     let objects = view.objects(kind);
     let mut page = Page::default();
     let mut last = None;
+
     let tenant = selection
         .filters
         .iter()
@@ -596,6 +615,7 @@ pub fn page(view: &View, kind: Kind, selection: &ListQuery) -> Page {
         }
         None => objects.names(selection.after.as_ref()),
     };
+
     for (examined, name) in names.enumerate() {
         if page.objects.len() == selection.limit || examined == limits::MAX_SCANNED_OBJECTS {
             page.next = last.and_then(|name| Name::parse(name).ok());
@@ -607,6 +627,7 @@ pub fn page(view: &View, kind: Kind, selection: &ListQuery) -> Page {
                 .extend(objects.object(name).filter(matches).as_ref().map(describe));
         }
     }
+
     page
 }
 

@@ -125,17 +125,20 @@ impl Pinned for Certificate {
             let detail = "an ACME certificate changes at each renewal, so partners cannot pin it";
             return Err(refused(detail, "renew it with a new key instead"));
         }
+
         let Some(leaf) = self.metadata() else {
             return Err(refused(
                 "the certificate has not been issued yet",
                 "install its signed chain",
             ));
         };
+
         if is_import(new) {
             return Ok(json!({
                 "chain": new.chain, "private_key": new.private_key, "pkcs12": new.pkcs12, "pkcs12_password": new.password,
             }));
         }
+
         if !leaf.is_self_issued() && new.names.is_empty() {
             let hint = "import the new one, or give the DNS names of a self-signed one";
             return Err(refused(
@@ -143,6 +146,7 @@ impl Pinned for Certificate {
                 hint,
             ));
         }
+
         let names = leaf
             .names
             .iter()
@@ -154,6 +158,7 @@ impl Pinned for Certificate {
             valid_for: validity(leaf.not_before, leaf.not_after),
             auto_renew: false,
         });
+
         if !new.names.is_empty() {
             settings.names.clone_from(&new.names);
         } else if settings.names.is_empty() {
@@ -161,6 +166,7 @@ impl Pinned for Certificate {
         }
         settings.common_name = new.subject.clone().or(settings.common_name);
         settings.valid_for = new.valid_for.unwrap_or(settings.valid_for);
+
         let current = KeyKind::from_spki(&leaf.spki).name();
         let similar = issue::ALGORITHMS.into_iter().find(|name| *name == current);
         let algorithm = new.algorithm.as_deref().or(similar).unwrap_or("rsa-3072");
@@ -199,9 +205,11 @@ impl Pinned for PgpKey {
                 hint,
             ));
         }
+
         if is_import(new) {
             return Ok(json!({ "private_key": new.private_key, "passphrase": new.password }));
         }
+
         let similar = match Key::from_public(&self.public_key)
             .ok()
             .and_then(|key| key.modulus_bits())
@@ -210,6 +218,7 @@ impl Pinned for PgpKey {
             Some(..=3072) => "rsa-3072",
             Some(_) => "rsa-4096",
         };
+
         Ok(json!({
             "user_id": new.subject.as_ref().unwrap_or(&self.user_id),
             "algorithm": new.algorithm.as_deref().unwrap_or(similar),
@@ -310,6 +319,7 @@ fn advance<T: Pinned>(
     context: &ParseContext<'_>,
 ) -> Result<Spec, Problem> {
     use RotationStep::{Cancel, Prepare, Retire, Switch};
+
     if options.step != Prepare && options.key != NewKey::default() {
         return Err(Problem::invalid("key", "applies only when a key is prepared"));
     }
@@ -319,6 +329,7 @@ fn advance<T: Pinned>(
     if options.switch_at.is_some_and(|time| time < context.now) {
         return Err(Problem::invalid("switch_at", "is in the past"));
     }
+
     let is_prepared = spec.rotation().next.is_some();
     let is_switched = spec.rotation().previous.is_some();
     match options.step {
@@ -346,6 +357,7 @@ fn advance<T: Pinned>(
             ));
         }
     }
+
     spec.rotation_mut().switch_at = options.switch_at;
     let expiry = spec
         .rotation()
@@ -358,9 +370,11 @@ fn advance<T: Pinned>(
             "choose an earlier date or another key",
         ));
     }
+
     if options.step == Switch && options.switch_at.is_none() {
         spec.switch();
     }
+
     Ok(spec.into())
 }
 
@@ -421,6 +435,7 @@ fn keep_keys<T: Pinned>(
 ) -> Result<Spec, Problem> {
     let is_regenerated = current.is_regenerated_by(&input);
     let built = build_plain(key, input.clone(), path, context).and_then(|parsed| typed::<T>(&parsed));
+
     let is_same = built
         .as_ref()
         .is_ok_and(|built| built.fingerprint() == current.fingerprint());
@@ -431,6 +446,7 @@ fn keep_keys<T: Pinned>(
         {
             fields.remove(field!(HostKey, algorithm));
         }
+
         let stored = other.clone();
         other.copy_owner(&current);
         if let Ok(mut edited) = build_on(Some(other), key, input, context)
@@ -438,6 +454,7 @@ fn keep_keys<T: Pinned>(
         {
             current.copy_owner(&edited);
             edited.copy_owner(&stored);
+
             let rotation = current.rotation_mut();
             if let Some(slot) = rotation.next.as_deref_mut().or(rotation.previous.as_deref_mut()) {
                 *slot = edited;
@@ -445,6 +462,7 @@ fn keep_keys<T: Pinned>(
             return Ok(current.into());
         }
     }
+
     let mut built = built?;
     if !is_same && current.rotation().retired.contains(&built.fingerprint()) {
         let hint = format!("update the file that has it; to return to it, {}", advice(key));
@@ -453,12 +471,14 @@ fn keep_keys<T: Pinned>(
             hint,
         ));
     }
+
     let is_user = |user: ObjectKey| matches!(user.kind, Kind::Service | Kind::Partner);
     if !is_same && is_regenerated && (!current.rotation().is_unused() || context.view.referrers(key).any(is_user)) {
         let detail =
             format!("this change would generate a new key for {key}, and partners may have pinned the current one");
         return Err(refused(detail, advice(key)));
     }
+
     *built.rotation_mut() = current.rotation().clone();
     Ok(built.into())
 }

@@ -38,6 +38,7 @@ pub(super) fn seal_all(
     let same_variant = std::ptr::eq(chosen, variant(schema, current));
     let schema = chosen;
     let current = if same_variant { current } else { &Value::Null };
+
     match value {
         Value::String(text) if is_secret(schema) => {
             let plaintext = Zeroizing::new(std::mem::take(text));
@@ -54,10 +55,12 @@ pub(super) fn seal_all(
                     fields.entry(name).or_insert_with(|| json!({}));
                 }
             }
+
             for (name, value) in fields.iter_mut() {
                 let field = member(schema, name).unwrap_or(&Value::Null);
                 seal_all(field, value, &current[name], &join(path, name), seal)?;
             }
+
             for (name, _) in properties(schema).filter(|(_, field)| is_secret(field)) {
                 if fields.entry(name).or_insert_with(|| current[name].clone()).is_null() {
                     fields.remove(name);
@@ -69,6 +72,7 @@ pub(super) fn seal_all(
         }
         _ => {}
     }
+
     Ok(())
 }
 
@@ -82,6 +86,7 @@ fn seal_items(
 ) -> Result<(), Problem> {
     let has_secrets = stored.iter().any(|old| !Secret::find_all(old).is_empty());
     let stored = if has_secrets { stored } else { &[] };
+
     let origins: Vec<_> = (0..items.len())
         .map(|index| stored_index(schema, items, index, stored))
         .collect();
@@ -98,8 +103,10 @@ fn seal_items(
                 "must be given again or removed, because its entry of the list changes",
             ));
         }
+
         seal_all(schema, item, origin.unwrap_or(&Value::Null), &path, seal)?;
     }
+
     Ok(())
 }
 
@@ -110,10 +117,12 @@ fn stored_index(schema: &Value, items: &[Value], index: usize, stored: &[Value])
     if stored.is_empty() {
         return None;
     }
+
     let bare = without_secrets(schema, &items[index]);
     let item_type = tag(variant(schema, &items[index]));
     let is_equal = |other: &Value| without_secrets(schema, other) == bare;
     let has_same_type = |other: &Value| item_type.is_some() && tag(variant(schema, other)) == item_type;
+
     let find = |is_like: &dyn Fn(&Value) -> bool| {
         let before: Vec<_> = (0..stored.len()).filter(|at| is_like(&stored[*at])).collect();
         let after: Vec<_> = (0..items.len()).filter(|at| is_like(&items[*at])).collect();
@@ -125,6 +134,7 @@ fn stored_index(schema: &Value, items: &[Value], index: usize, stored: &[Value])
             None
         }
     };
+
     let nested: Vec<_> = properties(schema)
         .filter(|(_, field)| field.get("items").is_some_and(has_any))
         .map(|(name, _)| name)
@@ -137,6 +147,7 @@ fn stored_index(schema: &Value, items: &[Value], index: usize, stored: &[Value])
         item
     };
     let has_same_outline = |other: &Value| outline(other) == outline(&items[index]);
+
     find(&is_equal)
         .or_else(|| find(&has_same_type))
         .or_else(|| find(&has_same_outline))

@@ -50,8 +50,10 @@ fn check_value(declared: &Value, value: &mut Value, path: &str, verbatim: bool) 
     if is_allow_list(declared) && *value == ANY {
         return Ok(());
     }
+
     let schema = variant(declared, value);
     let verbatim = verbatim || declared["x-verbatim"] == true || schema["x-secret"] == true;
+
     if let Some(variants) = schema["anyOf"].as_array() {
         let tags: Option<Vec<_>> = variants.iter().map(tag).collect();
         if let Some(tags @ [(name, _), ..]) = tags.as_deref()
@@ -63,6 +65,7 @@ fn check_value(declared: &Value, value: &mut Value, path: &str, verbatim: bool) 
         let forms: Vec<_> = variants.iter().map(describe).collect();
         return Err(Problem::invalid(path, format!("must be {}", forms.join(" or "))));
     }
+
     match (schema["format"].as_str(), schema["type"].as_str()) {
         (Some("duration"), _) => return check_quantity::<TimeSpan>(schema, value, path),
         (Some("size"), _) => return check_quantity::<ByteSize>(schema, value, path),
@@ -76,6 +79,7 @@ fn check_value(declared: &Value, value: &mut Value, path: &str, verbatim: bool) 
         }
         _ => {}
     }
+
     match value {
         Value::String(text) => check_string(schema, text, path, verbatim),
         Value::Array(items) if items.is_empty() && is_allow_list(schema) && schema["minItems"] == 1 => {
@@ -109,14 +113,17 @@ fn check_value(declared: &Value, value: &mut Value, path: &str, verbatim: bool) 
 fn check_object(schema: &Value, fields: &mut Map<String, Value>, path: &str, verbatim: bool) -> Result<(), Problem> {
     let field_path = |name: &str| join(path, &truncate(name, 64));
     check_count(fields.len(), "entries", &Value::Null, &schema["maxProperties"], path)?;
+
     for name in strings(&schema["x-ignored"]) {
         fields.remove(name);
     }
+
     if let Some(unknown) = fields.keys().find(|name| member(schema, name).is_none()) {
         let known = quoted(properties(schema).map(|(name, _)| name.as_str()));
         let reason = Message::hinted("is not a known field", format!("expected one of {known}"));
         return Err(Problem::invalid(&field_path(unknown), reason));
     }
+
     for (name, field) in properties(schema).filter(|(_, field)| rejects_null(field)) {
         if fields.get(name).is_some_and(Value::is_null) {
             let reason = Message::hinted(
@@ -126,6 +133,7 @@ fn check_object(schema: &Value, fields: &mut Map<String, Value>, path: &str, ver
             return Err(Problem::invalid(&field_path(name), reason));
         }
     }
+
     fields.retain(|name, value| {
         member(schema, name).is_some_and(|field| field["readOnly"] != true && (!value.is_null() || keeps_null(field)))
     });
@@ -137,15 +145,18 @@ fn check_object(schema: &Value, fields: &mut Map<String, Value>, path: &str, ver
             verbatim,
         )?;
     }
+
     let mut required = strings(&schema["required"]);
     if let Some(name) = required.find(|name| !fields.contains_key(*name) && !keeps_null(&schema["properties"][name])) {
         return Err(Problem::invalid(&field_path(name), "is missing"));
     }
+
     let present = strings(&schema["x-exclusive"]).filter(|name| fields.contains_key(*name));
     if present.count() > 1 || (schema["x-exclusive-required"] == true && !has_exclusive(schema, fields)) {
         let reason = format!("must have one of {}", quoted(strings(&schema["x-exclusive"])));
         return Err(Problem::invalid(path, reason));
     }
+
     Ok(())
 }
 
@@ -194,13 +205,16 @@ where
 
 fn check_string(schema: &Value, text: &str, path: &str, verbatim: bool) -> Result<(), Problem> {
     let invalid = |reason: &str| Err(Problem::invalid(path, reason));
+
     if schema.get("enum").is_some() && !strings(&schema["enum"]).any(|known| known == text) {
         return invalid(&format!("must be one of {}", quoted(strings(&schema["enum"]))));
     }
+
     let format = schema["format"].as_str().unwrap_or_default();
     if format == "name" {
         return Name::parse(text).map(drop).map_err(|error| not_acceptable(path, error));
     }
+
     check_count(
         text.chars().count(),
         "characters",
@@ -208,14 +222,17 @@ fn check_string(schema: &Value, text: &str, path: &str, verbatim: bool) -> Resul
         &schema["maxLength"],
         path,
     )?;
+
     let is_allowed = |character| matches!(character, '\n' | '\t') && schema["x-multiline"] == true;
     let verbatim = verbatim || matches!(format, "glob" | "byte-regex" | "name-pattern");
     if !verbatim && text.contains(|character: char| character.is_control() && !is_allowed(character)) {
         return invalid("contains a control character");
     }
+
     if let Some(reason) = foreign_syntax(format, text) {
         return Err(Problem::invalid(path, reason));
     }
+
     let pattern = |syntax| Pattern::parse(syntax, Scope::Path, text).map_err(|error| Problem::invalid(path, error));
     match format {
         "path" if !text.starts_with('/') => invalid("must be an absolute path, beginning with `/`"),
@@ -268,24 +285,28 @@ fn foreign_glob(text: &str) -> Option<Message> {
         let mut found = marks.iter().flat_map(|mark| text.match_indices(*mark));
         found.any(|(index, _)| !text[..index].ends_with('\\'))
     };
+
     if has(&[r".*\.", r".+\.", r"\d", r"\w", "(?i)"]) || (text.starts_with('^') && text.ends_with('$')) {
         return Some(Message::hinted(
             "looks like a regular expression, but is read as a glob",
             "write a glob such as `*.csv` or `[0-9]*`",
         ));
     }
+
     if has(&["|*.", ";*.", "; *."]) || (has(&[",*.", ", *."]) && !text.contains('{')) {
         return Some(Message::hinted(
             "looks like a list, but is read as one glob",
             "give each glob separately, or write `*.{csv,txt}`",
         ));
     }
+
     if has(&["[[:", "!(", "@("]) || text.starts_with("!*.") {
         return Some(Message::hinted(
             "has a negation, group or named class that globs do not support",
             "use `{a,b}`, `[0-9]` or `[!a]`, or put `\\` before a literal character",
         ));
     }
+
     None
 }
 

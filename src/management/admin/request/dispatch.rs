@@ -197,6 +197,7 @@ impl Route {
             tenants::check_operation(caller, self.declaration, kind)?;
             options::read_approval(&head.headers, caller)?;
         }
+
         if let Some(party) = argosy_events::party::current() {
             let allowance = budgets::allowance(self.declaration, (self.declaration.requirement)(kind));
             if let Some(allowance) = allowance {
@@ -206,7 +207,9 @@ impl Route {
                 api.budgets.pace_write(&party).await;
             }
         }
+
         let (parts, body) = extract::parts(self.declaration, kind, &mut head, body).await?;
+
         if let Some(caller) = head.extensions.get::<Caller>() {
             let name = self
                 .declaration
@@ -222,6 +225,7 @@ impl Route {
             )
             .await?;
         }
+
         let call = Call {
             api,
             caller: (),

@@ -15,6 +15,7 @@ pub fn from_revision(revision: u64) -> String {
 pub fn parse_precondition(headers: &HeaderMap) -> Result<Option<Precondition>, Problem> {
     let if_match = single_header(headers, &header::IF_MATCH)?;
     let if_none_match = single_header(headers, &header::IF_NONE_MATCH)?;
+
     match (if_match, if_none_match) {
         (None, None) => Ok(None),
         (Some(_), Some(_)) => Err(malformed(

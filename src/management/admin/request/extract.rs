@@ -29,8 +29,10 @@ pub(super) async fn parts(
     let segments = Path::<BTreeMap<String, String>>::from_request_parts(head, &()).await;
     let Path(mut segments) = segments.map_err(|_| Problem::malformed("the path is not percent-encoded UTF-8"))?;
     segments.extend(kind.map(|kind| ("kind".to_owned(), kind.to_string())));
+
     let mut query = query_pairs(head)?;
     check_known(operation, &query)?;
+
     let mut values = Vec::new();
     let mut bytes = Bytes::new();
     for Part { place, name, schema } in &operation.parts {
@@ -47,6 +49,7 @@ pub(super) async fn parts(
                     .as_u64()
                     .map_or(limits::MAX_BODY_BYTES, |limit| limit as usize);
                 bytes = read_body(std::mem::take(&mut body), limit).await?;
+
                 let is_omitted = bytes.is_empty() && *place == Place::OptionalBody;
                 let mut value = if is_omitted { json!({}) } else { parse_json(&bytes)? };
                 validate::check_verbatim(schema, &mut value, "")?;
@@ -54,6 +57,7 @@ pub(super) async fn parts(
             }
         });
     }
+
     Ok((values, bytes))
 }
 

@@ -169,6 +169,7 @@ impl Glob {
         let mut pattern_pos = 0;
         // The position of the last `*` in the pattern, and the end of the text that it has matched so far.
         let mut star: Option<(usize, usize)> = None;
+
         while text_pos < text.len() {
             match self.0.get(pattern_pos) {
                 Some('*') => {
@@ -189,6 +190,7 @@ impl Glob {
                 },
             }
         }
+
         self.0[pattern_pos..].iter().all(|character| *character == '*')
     }
 }

@@ -114,6 +114,7 @@ pub fn read_approval(headers: &HeaderMap, caller: &mut Caller) -> Result<(), Pro
         })?;
         caller.approval.reason = (!reason.is_empty()).then(|| reason.to_owned());
     }
+
     caller.approval.is_override = headers.get(OVERRIDE_HEADER).is_some_and(|value| value == "true");
     if caller.approval.is_override && !caller.approval.is_from_socket {
         let detail = "an emergency override works only on the local socket of a node, without a token";
@@ -125,6 +126,7 @@ pub fn read_approval(headers: &HeaderMap, caller: &mut Caller) -> Result<(), Pro
             "an emergency override needs a reason",
         ));
     }
+
     Ok(())
 }
 

@@ -158,6 +158,7 @@ fn restrictions(view: &View, account: &Object<Account>) -> Vec<Restriction> {
         .into_iter()
         .map(|group| ObjectKey::new(Kind::Group, &group.name));
     let settings = view.settings.keys().map(|name| ObjectKey::new(Kind::Settings, name));
+
     let mut found = Vec::new();
     for key in [ObjectKey::new(Kind::Account, &account.name)]
         .into_iter()
@@ -189,6 +190,7 @@ fn restrictions(view: &View, account: &Object<Account>) -> Vec<Restriction> {
             }
         }
     }
+
     found
 }
 
@@ -219,6 +221,7 @@ pub(super) async fn create_granted_folders(call: &Call, name: &Name) -> Vec<Stri
     let Some(account) = view.accounts.get(name) else {
         return Vec::new();
     };
+
     let access = Access::new(view.clone(), account.clone());
     let mut failures = Vec::new();
     for grant in account
@@ -240,6 +243,7 @@ pub(super) async fn create_granted_folders(call: &Call, name: &Name) -> Vec<Stri
             );
         }
     }
+
     failures
 }
 
@@ -290,6 +294,7 @@ async fn external_users(
         .filter(|(id, _)| Some(*id) > page.after.as_ref() && pattern.matches(id));
     let mut found = Vec::from_iter(matching.take(page_size(&page) + 1));
     let next = cut_page(&mut found, page_size(&page)).map(|(id, _)| id.to_string());
+
     let users = found.iter().filter_map(|(id, login)| {
         let (provider, name) = id.split_once('/')?;
         Some(LastLogin {
@@ -298,6 +303,7 @@ async fn external_users(
             time: Some(login.time),
         })
     });
+
     Ok(ExternalUsers {
         users: users.collect(),
         next,

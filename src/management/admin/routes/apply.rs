@@ -30,16 +30,19 @@ async fn apply(call: Call, operation: Apply) -> Result<Changed<Planned>, Problem
     let document = operation.document;
     let wait = options::wait(&operation.write)?;
     let request = call.fingerprint("apply").await?;
+
     if !document.requires.is_empty() {
         let view = options::current_view(&call).await?;
         prerequisites::check(&view, &document)?;
     }
+
     let expected = document.expected.into_iter().enumerate().map(parse_precondition);
     let mut transaction = Transaction {
         expected: expected.collect::<Result<_, _>>()?,
         deletes: document.deletes,
         ..Transaction::default()
     };
+
     let mut objects = Vec::new();
     for (index, DesiredObject { kind, name, spec }) in document.objects.into_iter().enumerate() {
         objects.push((
@@ -48,6 +51,7 @@ async fn apply(call: Call, operation: Apply) -> Result<Changed<Planned>, Problem
             format!("objects[{index}].spec"),
         ));
     }
+
     let keys: Vec<_> = objects
         .iter()
         .map(|object| &object.0)
@@ -57,6 +61,7 @@ async fn apply(call: Call, operation: Apply) -> Result<Changed<Planned>, Problem
     for key in keys {
         call.caller.require_write(key.kind)?;
     }
+
     // Accept expired certificates and CRLs, because the objects may come from an old export.
     let merged = if let Some(name) = document.source {
         let exact = transaction
@@ -81,14 +86,17 @@ async fn apply(call: Call, operation: Apply) -> Result<Changed<Planned>, Problem
             ..Default::default()
         }
     };
+
     transaction.applied = merged.records;
     let with_precondition = transaction.expected.iter().map(|(key, _)| key.clone()).collect();
     let secrets = add_puts(&mut transaction, merged.built);
+
     if operation.dry_run.dry_run {
         let mut planned = plan::dry_run(&call, &call.caller, transaction).await?;
         planned.warnings.extend(merged.warnings);
         return Ok(planned);
     }
+
     skip_unchanged(&mut transaction, &call.view(), &with_precondition);
     let change = Change {
         transaction,
@@ -97,6 +105,7 @@ async fn apply(call: Call, operation: Apply) -> Result<Changed<Planned>, Problem
         secrets,
         will_retry: false,
     };
+
     let mut changed = propose::commit_and_respond(&call, &call.caller, change).await?;
     changed.warnings.extend(merged.warnings);
     Ok(changed.with(Planned::default()))

@@ -103,6 +103,7 @@ async fn show(call: Call, GetChangeRequest { id, read }: GetChangeRequest) -> Re
     let request = find(&call, id, &read).await?;
     let view = call.node.view();
     let transaction = pending_transaction(&call, &request);
+
     let objection = |approves| {
         let proposal = call
             .node
@@ -118,6 +119,7 @@ async fn show(call: Call, GetChangeRequest { id, read }: GetChangeRequest) -> Re
             &transaction.clone().unwrap_or_default(),
         ))
     };
+
     let mut shown = RequestReview {
         request: describe(&view, &request, call.node.clock.now()),
         plan: None,
@@ -125,6 +127,7 @@ async fn show(call: Call, GetChangeRequest { id, read }: GetChangeRequest) -> Re
         obstacle: objection(true).map(|problem| problem.to_string()),
         can_reject: objection(false).is_none(),
     };
+
     let Some(transaction) = transaction else {
         let changed = request
             .changed_object(&view)
@@ -132,6 +135,7 @@ async fn show(call: Call, GetChangeRequest { id, read }: GetChangeRequest) -> Re
         shown.obstacle = changed.map(|key| format!("{key} has changed since the request was made"));
         return Ok(shown);
     };
+
     match review(&call, transaction).await {
         Ok(reviewed) => {
             shown.plan = Some(reviewed.plan);
@@ -142,6 +146,7 @@ async fn show(call: Call, GetChangeRequest { id, read }: GetChangeRequest) -> Re
             shown.plan = problem.members.plan.take();
         }
     }
+
     Ok(shown)
 }
 
@@ -151,6 +156,7 @@ async fn approve(
 ) -> Result<Changed, Problem> {
     let wait = options::wait(&write)?;
     let request = find(&call, id, &ReadOptions::default()).await?;
+
     // The catalog says why a request that is not pending cannot be approved.
     let transaction = pending_transaction(&call, &request).unwrap_or_default();
     propose::check_safety(&call, &call.caller, &transaction).await?;
@@ -158,6 +164,7 @@ async fn approve(
         let usable = super::rollback::check_secrets(&call, &ObjectKey::new(spec.kind(), name), spec).await;
         usable.map_err(|problem| problem.with_hint("request the change again"))?;
     }
+
     if transaction.keys().next().is_some() || !transaction.partner_files.is_empty() {
         // What cannot be reviewed cannot be approved, with or without a digest.
         let current = review(&call, transaction.clone()).await?.digest;
@@ -166,6 +173,7 @@ async fn approve(
             return Err(Problem::new(ProblemCode::PreconditionFailed, detail).with_hint("review it again"));
         }
     }
+
     let new_account = match &transaction.puts[..] {
         [(name, Spec::Account(_))] if !call.view().contains(Kind::Account, name) => Some(name),
         _ => None,
@@ -173,15 +181,18 @@ async fn approve(
     let folders = PartnerFolders::added_by(&call.node.view(), &transaction);
     let partners = partner_files::concerned(&call.node.view(), &transaction);
     let before = call.node.view();
+
     let revision = propose::commit(&call, &call.caller, decision(id, true)).await?;
     let mut changed = Changed {
         revision,
         ..Changed::default()
     };
+
     if let Some(name) = new_account {
         let _ = call.node.applied(revision, limits::READ_DEADLINE).await;
         changed.warnings = super::access::create_granted_folders(&call, name).await;
     }
+
     let homes = NewHomes::added_by(&before, &transaction);
     changed.warnings.extend(homes.warnings(&call).boxed().await);
     changed.warnings.extend(folders.create(&call).boxed().await);
@@ -192,6 +203,7 @@ async fn approve(
         let objects = enforced::affected_objects(&before, &call.view(), &transaction);
         changed.enforced = enforced::wait_for_members(&call, &EnforcementTarget { revision, objects }, wait).await;
     }
+
     Ok(changed)
 }
 

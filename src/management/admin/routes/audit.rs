@@ -94,6 +94,7 @@ impl Inventories {
 async fn status(call: Call, _: GetAuditStatus) -> Result<AuditStatus, Problem> {
     let committed = call.node.view().operational.journals.clone();
     let inventories = Inventories::collect(&call, false).await;
+
     let describe = |(id, last): (JournalId, u64)| {
         let copies = inventories.nodes.iter().map(|(_, node, inventory)| {
             let copy = inventory.copies.get(&id).cloned().unwrap_or_default();
@@ -104,6 +105,7 @@ async fn status(call: Call, _: GetAuditStatus) -> Result<AuditStatus, Problem> {
                 bytes: copy.bytes,
             }
         });
+
         let writer = inventories.nodes.iter().find(|(.., inventory)| inventory.local == id);
         let state = committed.get(&id);
         JournalStatus {
@@ -115,11 +117,14 @@ async fn status(call: Call, _: GetAuditStatus) -> Result<AuditStatus, Problem> {
             copies: copies.collect(),
         }
     };
+
     let journals = inventories.ends(&committed).into_iter().map(describe).collect();
+
     let mut problems = inventories.unreachable;
     for (_, node, inventory) in &inventories.nodes {
         problems.extend(inventory.problems.iter().map(|problem| format!("{node}: {problem}")));
     }
+
     Ok(AuditStatus { journals, problems })
 }
 
@@ -226,14 +231,17 @@ async fn export(Call { api, caller, .. }: Call, _: ExportAudit) -> Result<Respon
     let committed = api.node.view().operational.journals.clone();
     let inventory = inventory_of(&api, api.node.id(), true, READ_TIMEOUT).await;
     let inventory = inventory.map_err(internal);
+
     api.node.journal.record(Event::AuditRead {
         request: caller.audit(&inventory),
         operation: "export",
         query: String::new(),
     });
+
     let manifest = inventory?.manifest(&api.node.name, api.node.clock.now(), &committed);
     let mut first_line = serde_json::to_vec(&manifest).map_err(|error| internal(error.into()))?;
     first_line.push(b'\n');
+
     let journals = stream::iter(manifest.journals);
     let requests = journals.flat_map(|(id, entry)| stream::iter(inventory::read_requests(id, entry.files)));
     let files = requests.then(move |request| {
@@ -243,6 +251,7 @@ async fn export(Call { api, caller, .. }: Call, _: ExportAudit) -> Result<Respon
             chunk.inspect_err(|error| tracing::warn!(%error, "failed to export the audit log"))
         }
     });
+
     let body = Body::from_stream(stream::iter([Ok(Bytes::from(first_line))]).chain(files));
     Ok(([(header::CONTENT_TYPE, EXPORT_MEDIA_TYPE)], body).into_response())
 }

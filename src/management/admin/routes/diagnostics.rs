@@ -169,6 +169,7 @@ async fn test_provider(call: Call, TestProvider { name, mut login }: TestProvide
     let credentials = take_credentials(&mut login)?;
     let view = view_with(&call, Kind::IdentityProvider, &name, login.spec.take()).await?;
     let provider = find(&view.identity_providers, &name)?;
+
     let user = login.user.as_deref();
     let client = LoginClient {
         service: services(&view, &name).first().unwrap_or(&name).clone(),
@@ -176,6 +177,7 @@ async fn test_provider(call: Call, TestProvider { name, mut login }: TestProvide
         protocol: "sftp",
         on_wait: None,
     };
+
     let test = call
         .authenticator
         .test_provider(&provider, user, credentials, &client)
@@ -184,6 +186,7 @@ async fn test_provider(call: Call, TestProvider { name, mut login }: TestProvide
         let access = identity.map(|identity| describe_access(&view, &provider, &identity));
         access.transpose().map_err(AuthError::ExternalUserRefused)
     });
+
     let failure = result.as_ref().err().map(|error| explain(error, &provider.spec));
     let report = TestReport::new(call.node.name.clone(), test.steps, failure);
     call.node.journal.record(Event::ProviderTested {
@@ -191,6 +194,7 @@ async fn test_provider(call: Call, TestProvider { name, mut login }: TestProvide
         provider: name,
         account: user.map(argosy_auth::sanitize_for_log),
     });
+
     let access = result.ok().flatten();
     Ok(ProviderTest { report, access })
 }
@@ -247,9 +251,11 @@ fn describe_access(
     view.identity_providers
         .insert(provider.name.clone(), Arc::new(provider));
     let account = identity.account(&view)?;
+
     let view = Arc::new(view);
     let groups = inherit::groups(&view, &account.spec).unwrap_or_default();
     let access = Access::new(view.clone(), account.clone());
+
     let visible = access
         .mounts()
         .filter(|mount| access.mount_of(&mount.path) == Some(*mount));
@@ -265,6 +271,7 @@ fn describe_access(
             permissions: allowed.map(|operation| operation.as_str().to_owned()).collect(),
         }
     });
+
     Ok(UserAccess {
         name: identity.username.clone(),
         subject: identity.subject.clone(),

@@ -74,6 +74,7 @@ async fn describe(api: &AdminApi, id: NodeId, progress: DrainProgress) -> DrainS
             other_server |= !report.listening.is_empty();
         }
     }
+
     let status = api.node.status();
     let view = api.node.view();
     let leases = view
@@ -84,6 +85,7 @@ async fn describe(api: &AdminApi, id: NodeId, progress: DrainProgress) -> DrainS
         .count();
     let leader = status.leader == Some(id);
     let can_move = other_voter && status.quorum;
+
     let mut waiting_for = Vec::new();
     let mut warnings = Vec::new();
     if progress.drained {
@@ -93,6 +95,7 @@ async fn describe(api: &AdminApi, id: NodeId, progress: DrainProgress) -> DrainS
             Some(1) => waiting_for.push("1 connection to finish".to_owned()),
             Some(count) => waiting_for.push(format!("{count} connections to finish")),
         }
+
         for (held, what) in [(leader, "leadership"), (leases > 0, "jobs")] {
             if held && can_move {
                 waiting_for.push(format!("{what} to move"));
@@ -100,11 +103,13 @@ async fn describe(api: &AdminApi, id: NodeId, progress: DrainProgress) -> DrainS
                 warnings.push(format!("no other node can take over the {what}"));
             }
         }
+
         if !other_server {
             warnings
                 .push("no other node accepts clients; the service is unavailable until a node is undrained".to_owned());
         }
     }
+
     DrainStatus {
         name: member_name(&status, id),
         drained: progress.drained,

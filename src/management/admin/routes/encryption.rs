@@ -108,6 +108,7 @@ async fn destroy(call: Call, DestroyStorageKey { name, options }: DestroyStorage
     let view = current_view(&call).await?;
     let key = find(&view.storage_keys, &name)?;
     let storage = &key.spec.storage;
+
     if view.newest_key(storage) == Some(&key) {
         return Err(Problem::new(
             ProblemCode::InUse,
@@ -117,9 +118,11 @@ async fn destroy(call: Call, DestroyStorageKey { name, options }: DestroyStorage
             "run `argosy storage rotate-key {storage}` and `argosy storage rekey {storage}` first"
         )));
     }
+
     if key.spec.is_destroyed() {
         return Err(Problem::new(ProblemCode::Invalid, "the key is destroyed already"));
     }
+
     let mut spec = key.spec.clone();
     let mut transaction = Transaction::default();
     if let Some(owner) = view.storage_of_key(&spec) {
@@ -129,6 +132,7 @@ async fn destroy(call: Call, DestroyStorageKey { name, options }: DestroyStorage
         }
         transaction.expected.push(unchanged(owner));
     }
+
     if spec.state != StorageKeyState::Unused && !options.force {
         let remedy = match view.storage_of_key(&spec) {
             Some(_) if spec.used_in.contains(&spec.location) => format!("run `argosy storage rekey {storage}` first"),
@@ -139,6 +143,7 @@ async fn destroy(call: Call, DestroyStorageKey { name, options }: DestroyStorage
             "{remedy}; if there are no such files or you give them up, use `force` (--force)"
         )));
     }
+
     spec.state = StorageKeyState::Destroyed;
     spec.restorable_until = Some(call.node.clock.now() + StorageKey::RESTORE_PERIOD);
     commit_key(&call, &key, spec, transaction).await
@@ -148,6 +153,7 @@ async fn restore(call: Call, RestoreStorageKey { name, options }: RestoreStorage
     let view = current_view(&call).await?;
     let key = find(&view.storage_keys, &name)?;
     let owner = view.storage_of_key(&key.spec);
+
     if !key.spec.is_destroyed() && (owner.is_some() || options.storage.is_none()) {
         return Err(
             Problem::new(ProblemCode::Invalid, "the key is not destroyed").with_hint(
@@ -155,14 +161,17 @@ async fn restore(call: Call, RestoreStorageKey { name, options }: RestoreStorage
             ),
         );
     }
+
     let target = match &options.storage {
         Some(storage) => Some(find_encrypted(&view, storage)?),
         None => owner.cloned(),
     };
+
     let mut spec = key.spec.clone();
     spec.state = StorageKeyState::Retiring;
     spec.restorable_until = None;
     spec.add_place(&key.spec.location);
+
     let mut transaction = Transaction::default();
     if let Some(target) = target {
         spec.assign(&view, &target);
@@ -173,6 +182,7 @@ async fn restore(call: Call, RestoreStorageKey { name, options }: RestoreStorage
             change: MigrationOp::Start(MigrationMode::Check),
         });
     }
+
     commit_key(&call, &key, spec, transaction).await
 }
 

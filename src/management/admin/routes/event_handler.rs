@@ -83,6 +83,7 @@ fn summarize(view: &View, handler: &Object<EventHandler>, responses: &[MemberRes
         None if is_failing => HandlerState::Failing,
         None => HandlerState::Running,
     };
+
     let mut nodes = Vec::new();
     let mut errors = Vec::new();
     for MemberResponse { member, result, .. } in responses {
@@ -96,6 +97,7 @@ fn summarize(view: &View, handler: &Object<EventHandler>, responses: &[MemberRes
             at: failure.at,
             message: failure.message,
         }));
+
         let is_failing = report.as_ref().map(|report| report.failing_since.is_some());
         nodes.push(HandlerNode {
             node: member.name.clone(),
@@ -110,6 +112,7 @@ fn summarize(view: &View, handler: &Object<EventHandler>, responses: &[MemberRes
             }),
         });
     }
+
     let reports = || nodes.iter().filter_map(|node| node.progress.as_ref());
     HandlerStatus {
         name: handler.name.clone(),
@@ -151,18 +154,21 @@ async fn test(call: Call, TestHandler { name }: TestHandler) -> Result<HandlerTe
 async fn list(call: Call, ListDeadLetters { name, read }: ListDeadLetters) -> Result<DeadLetters, Problem> {
     let view = read_view(&call, &read).await?;
     find(&view.event_handlers, &name)?;
+
     let mut dead_letters = Vec::new();
     for (id, letter) in Vec::from_iter(view.operational.handlers.dead_letters(&name)) {
         let event = engine(&call)?.find_event(&id).await;
         let event = event.map_err(|error| Problem::internal(format!("failed to read event {id}: {error}")))?;
         let tenants = call.tenant_ids();
         let event = event.filter(|record| record.fields().is_ok_and(|fields| fields.is_in(tenants.as_ref())));
+
         // The handler may have had no tenant at the time, and an error can quote its event.
         let error = if event.is_none() && tenants.is_some() {
             "the event has expired or is outside your tenants".to_owned()
         } else {
             letter.error
         };
+
         dead_letters.push(DeadLetter {
             id,
             failed_at: letter.failed_at,
@@ -171,7 +177,9 @@ async fn list(call: Call, ListDeadLetters { name, read }: ListDeadLetters) -> Re
             event: event.map(|record| json!(record.to_json())),
         });
     }
+
     dead_letters.sort_by_key(|letter| letter.failed_at);
+
     call.node.journal.record(Event::AuditRead {
         request: call.caller.audit(&Ok(())),
         operation: "dead-letters",
@@ -193,9 +201,11 @@ async fn change(
             "must have either `ids`, a list of event IDs, or `all` with the value true",
         ));
     }
+
     let view = current_view(&call).await?;
     find(&view.event_handlers, &handler)?;
     let letters = view.operational.handlers.dead_letters(&handler);
+
     // A full list omits dead letters, so any event that the handler has passed can be retried.
     let is_retry = matches!(operation(Vec::new()), HandlerOp::Retry(_));
     let was_passed = |id: &str| {
@@ -212,6 +222,7 @@ async fn change(
             .ok()
             .filter(|number| number <= cursor && number.to_string() == sequence)
     };
+
     if let Some(unknown) = ids
         .iter()
         .find(|id| !(letters.contains_key(*id) || is_retry && was_passed(id).is_some()))
@@ -220,11 +231,13 @@ async fn change(
         let detail = format!("event-handler `{handler}` has no dead letter `{unknown}`; nothing was changed");
         return Err(Problem::new(ProblemCode::NotFound, detail));
     }
+
     if all {
         ids = letters.keys().cloned().collect();
     }
     ids.sort();
     ids.dedup();
+
     let count = ids.len() as u64;
     let change = operation(ids);
     propose::commit_operations(&call, &call.caller, vec![OperationalOp::Handler { handler, change }]).await?;

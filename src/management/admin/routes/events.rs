@@ -104,9 +104,11 @@ async fn start_follow(call: Call, FollowEvents { filter, resume }: FollowEvents)
     let filter = parse_filter(&call, &filter)?;
     let after = resume.last_event_id.as_deref().map(str::parse::<FollowCursor>);
     let after = after.transpose().map_err(invalid_filter)?;
+
     let follower = call.audit()?.index.follow(filter, after).await.map_err(search_failed);
     record(&call, "follow", &follower);
     let follower = follower?;
+
     let (response, frames, end_slot) = event_stream::open()?;
     let api = call.api;
     let caller = call.caller;
@@ -119,6 +121,7 @@ async fn start_follow(call: Call, FollowEvents { filter, resume }: FollowEvents)
                 (EndCode::ShuttingDown, "the node is shutting down".to_owned(), "use another node")
             }
         };
+
         let end = StreamEnd {
             code,
             reason,
@@ -126,6 +129,7 @@ async fn start_follow(call: Call, FollowEvents { filter, resume }: FollowEvents)
         };
         end_slot.send(format_event("end", None::<u64>, &json!(end)).into());
     });
+
     Ok(response)
 }
 
@@ -141,19 +145,23 @@ async fn stream_events(
         let expired = if name == "begin" { follower.expired() } else { 0 };
         format_event(name, Some(follower.cursor()), &json!(FollowStatus { missing, expired }))
     };
+
     let mut heartbeat = tokio::time::interval(crate::limits::STREAM_HEARTBEAT_INTERVAL);
     heartbeat.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     heartbeat.reset();
+
     let mut text = status("begin", &follower);
     loop {
         if let Some(reason) = event_stream::denial(api, caller, AdminRole::Auditor).await {
             return (EndCode::Revoked, reason, "use a valid token");
         }
+
         let deadline = crate::limits::STREAM_SEND_DEADLINE;
         if frames.send_timeout(text.into(), deadline).await.is_err() {
             let reason = format!("the client read nothing for {deadline:?}");
             return (EndCode::SlowReader, reason, "use a narrower filter, or read faster");
         }
+
         let before = follower.cursor().clone();
         text = tokio::select! {
             _ = heartbeat.tick() => status("heartbeat", &follower),

@@ -44,14 +44,17 @@ async fn export(call: Call, request: Export) -> Result<ExportPage, Problem> {
 async fn export_page(call: &Call, request: &Export) -> Result<ExportPage, Problem> {
     let limit = request.page.limit.unwrap_or(MAX_PAGE_SIZE);
     let after = options::cursor(&request.page, parse_cursor)?;
+
     let view = read_view(call, &request.read).await?;
     let selected = selected_objects(call, &view, &request.options)?;
     let is_selected = |key: &ObjectKey| selected.as_ref().is_none_or(|keys| keys.contains(key));
+
     let kinds = Kind::export_order()
         .iter()
         .copied()
         .filter(|kind| kind.metadata().is_declarative && request.options.kind.is_none_or(|only| only == *kind));
     let kinds = kinds.skip_while(|kind| after.as_ref().is_some_and(|key| key.kind != *kind));
+
     let mut objects = Vec::new();
     let mut omitted = Vec::new();
     let mut requires = BTreeSet::new();
@@ -68,6 +71,7 @@ async fn export_page(call: &Call, request: &Export) -> Result<ExportPage, Proble
                 store.names(cursor.as_ref()).next().and_then(|name| store.object(name))
             };
             let Some(object) = object else { break };
+
             if !is_selected(&ObjectKey::new(kind, &object.name)) || !call.caller.rights.covers(object.spec.tenant()) {
                 cursor = Some(object.name);
                 continue;
@@ -76,11 +80,13 @@ async fn export_page(call: &Call, request: &Export) -> Result<ExportPage, Proble
                 next = last;
                 break 'kinds;
             }
+
             let mut export = dto::export(&object.spec, request.options.with_credentials);
             if request.options.partner.is_some() {
                 requires.extend(prerequisites::shared_objects(&object.spec, is_selected));
                 requires.extend(prerequisites::secrets(&object, &mut export));
             }
+
             let name = &object.name;
             omitted.extend(export.omitted.iter().map(|description| Omission {
                 kind: kind.into(),
@@ -94,6 +100,7 @@ async fn export_page(call: &Call, request: &Export) -> Result<ExportPage, Proble
                     description: "the keys of its files, which only a backup contains".to_owned(),
                 });
             }
+
             if let Some(mut spec) = export.spec {
                 unseal(call, &object, &mut spec).await?;
                 objects.push(Open::Known(DesiredObject {
@@ -102,10 +109,12 @@ async fn export_page(call: &Call, request: &Export) -> Result<ExportPage, Proble
                     spec,
                 }));
             }
+
             last = Some(format!("{kind}/{name}"));
             cursor = Some(object.name);
         }
     }
+
     Ok(ExportPage {
         revision: view.revision,
         origin: Some(three_way::origin(&view, call.node.clock.now())),
@@ -122,12 +131,14 @@ fn selected_objects(call: &Call, view: &View, options: &ExportOptions) -> Result
         if options.kind.is_some() || options.name.is_some() {
             return Err(Problem::invalid("partner", "cannot be combined with `kind` or `name`"));
         }
+
         let partner = options::find(&view.partners, name)?;
         let mut keys = BTreeSet::from_iter(view.objects_of_partner(&partner.name));
         keys.insert(ObjectKey::new(Kind::Partner, &partner.name));
         keys.retain(|key| call.caller.rights.covers(view.tenant_of(key).as_ref()));
         return Ok(Some(keys));
     }
+
     match (options.kind, &options.name) {
         (Some(kind), _) if !kind.metadata().is_declarative => Err(Problem::invalid(
             "kind",

@@ -79,6 +79,7 @@ async fn list(
     if let Some(partner) = &mut filter.partner {
         *partner = PartnerFilter::new(partner, &call.view()).to_string();
     }
+
     let search = FileSearch {
         filter,
         since,
@@ -86,6 +87,7 @@ async fn list(
         after: options::cursor(&page, FileCursor::parse)?,
         limit: page_size(&page),
     };
+
     let gaps = gaps(&call).await?;
     let page = call
         .audit()?
@@ -94,6 +96,7 @@ async fn list(
         .await
         .map_err(search_failed);
     record(&call, "files", &page);
+
     let mut page = page?;
     let view = call.view();
     page.files
@@ -158,6 +161,7 @@ struct Replacement {
 fn list_replacements(call: &Call, file: &TrackedFile, selection: &ResendSelection) -> Vec<Replacement> {
     let view = call.view();
     let transfers = resending_transfers(file, selection).unwrap_or_default();
+
     let mut replacements = Vec::new();
     for delivery in &file.deliveries {
         if transfers.contains(&delivery.transfer)
@@ -180,6 +184,7 @@ fn list_replacements(call: &Call, file: &TrackedFile, selection: &ResendSelectio
             });
         }
     }
+
     replacements
 }
 
@@ -204,18 +209,21 @@ async fn resend_one(call: &Call, selection: &ResendSelection, replacements: &[Re
         name: id.clone(),
         ..Resend::default()
     };
+
     // Each file of the request has its own event.
     if let Err(problem) = budgets::check_audit(call, call.caller.party().as_ref(), Allowance::Ordinary) {
         reply.error = Some(problem.detail.clone());
         reply.hint = problem.hint.clone();
         return reply;
     }
+
     let mut tracking = None;
     let result = async {
         let file = find(call, &id).await?;
         reply.name = file.name.clone();
         tracking = Some(file.tracking());
         check_replacements(replacements, &file.id)?;
+
         let mut results = Vec::new();
         for transfer in resending_transfers(&file, selection)? {
             let command = TransferCommand::Resend {
@@ -231,11 +239,13 @@ async fn resend_one(call: &Call, selection: &ResendSelection, replacements: &[Re
         results.into_iter().collect::<Result<(), Problem>>()
     }
     .await;
+
     call.node.journal.record(Event::ResendRequested {
         request: call.caller.audit(&result),
         origin: FileOrigin::new(tracking.as_ref(), &call.node.view()),
         destination: selection.destination.clone(),
     });
+
     Resend {
         hint: result.as_ref().err().and_then(|problem| problem.hint.clone()),
         error: result.err().map(|problem| problem.detail.clone()),
@@ -268,6 +278,7 @@ fn resending_transfers<'a>(file: &'a TrackedFile, selection: &ResendSelection) -
         // A later transfer may have got the file by way of a rename.
         selected.retain(|other| other.transfer == first.transfer || other.source.location == first.source.location);
     }
+
     let passed_on: BTreeSet<_> = selected
         .iter()
         .filter(|next| {
@@ -298,6 +309,7 @@ fn resending_transfers<'a>(file: &'a TrackedFile, selection: &ResendSelection) -
             },
         ));
     }
+
     Ok(transfers)
 }
 
@@ -306,8 +318,10 @@ async fn counts(call: Call, _: GetFileCounts) -> Result<FileCounts, Problem> {
     let settings = call.node.view().settings();
     let now = call.node.clock.now();
     let gaps = gaps(&call).await?;
+
     let zone = settings.zone();
     let hour = now.0 - (now.0 - now.start_of_day(&zone, 0).0) % HOUR_MILLIS;
+
     Ok(FileCounts {
         hours: index
             .intervals(
@@ -370,6 +384,7 @@ pub(super) async fn warnings(api: &AdminApi) -> Vec<Finding> {
             ),
         )
     });
+
     let unmounted = view
         .expected_files
         .values()
@@ -382,6 +397,7 @@ pub(super) async fn warnings(api: &AdminApi) -> Vec<Finding> {
         );
         Some(Finding::about(Kind::ExpectedFile, &object.name, message))
     });
+
     overdue.chain(unmounted).collect()
 }
 

@@ -17,6 +17,7 @@ pub(super) fn describe(
     responses: &[MemberResponse<EnforcementReport>],
 ) -> GatewayStatus {
     let name = &gateway.name;
+
     let mut nodes = Vec::new();
     let mut errors = BTreeMap::<&str, Vec<&str>>::new();
     let mut latest = None;
@@ -35,6 +36,7 @@ pub(super) fn describe(
             }
         }
     }
+
     let errors = errors
         .into_iter()
         .map(|(error, nodes)| format!("no connection from {}: {error}", enumerate(nodes)));
@@ -82,6 +84,7 @@ pub(super) fn warnings(
     members: &[MemberResponse<EnforcementReport>],
 ) -> Vec<Finding> {
     let mut warnings = Vec::new();
+
     for GatewayStatus { name, problems, .. } in gateways
         .iter()
         .filter(|gateway| gateway.state == GatewayState::NotEnrolled)
@@ -89,6 +92,7 @@ pub(super) fn warnings(
         let message = format!("gateway {name} is not enrolled yet; {}", problems.join("; "));
         warnings.push(Finding::about(Kind::Gateway, name, message));
     }
+
     for Object { name, spec, .. } in view.gateways.values().map(|gateway| &**gateway) {
         for node in spec
             .weights
@@ -101,6 +105,7 @@ pub(super) fn warnings(
             warnings.push(Finding::about(Kind::Gateway, name, message));
         }
     }
+
     let services = view
         .services
         .values()
@@ -118,5 +123,6 @@ pub(super) fn warnings(
             warnings.push(Finding::about(kind, name, message));
         }
     }
+
     warnings
 }

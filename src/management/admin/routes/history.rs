@@ -27,12 +27,15 @@ async fn list_entries(call: Call, ListHistory { filter, pattern, page }: ListHis
         None => Some((u64::MAX, u32::MAX)),
         Some(position) => history::next_position(position, true),
     };
+
     current_view(&call).await?;
+
     let matches_filters = |record: &Record| {
         filter.kind.is_none_or(|kind| kind == record.key.kind)
             && pattern.matches(record.key.name.as_str())
             && filter.actor.as_deref().is_none_or(|actor| actor == record.actor)
     };
+
     let mut entries = Vec::new();
     let mut next = None;
     let mut scanned = 0;
@@ -43,6 +46,7 @@ async fn list_entries(call: Call, ListHistory { filter, pattern, page }: ListHis
             if entries.len() == limit || scanned == limits::MAX_SCANNED_HISTORY_ROWS {
                 break 'reading;
             }
+
             scanned += 1;
             let position = (record.revision, index);
             next = Some(format!("{}-{index}", record.revision));
@@ -53,10 +57,12 @@ async fn list_entries(call: Call, ListHistory { filter, pattern, page }: ListHis
                     .map(to_entry),
             );
         }
+
         if from.is_none() {
             next = None;
         }
     }
+
     Ok(HistoryPage { entries, next })
 }
 
@@ -96,19 +102,23 @@ fn to_entry(record: Record) -> HistoryEntry {
 
 async fn read_revision(call: Call, GetRevision { revision, page }: GetRevision) -> Result<RevisionPage, Problem> {
     let after = options::cursor(&page, parse_cursor)?.map(|(_, index)| index);
+
     current_view(&call).await?;
     let records = history::revision_records(&call, &call.caller.rights, revision).await?;
     let Some((_, first)) = records.first() else {
         return Err(Problem::new(ProblemCode::NotFound, "the revision changed no object"));
     };
+
     let mut selected = records.iter().filter(|(index, _)| Some(*index) > after).collect();
     let last = cut_page(&mut selected, page.limit.unwrap_or(limits::DEFAULT_HISTORY_PAGE_SIZE));
     let next = last.map(|(index, _)| format!("{revision}-{index}"));
+
     let objects = selected.into_iter().map(|(_, record)| ObjectChange {
         diff: difference(record),
         before: record.before.as_ref().map(|object| dto::describe(object).into()),
         after: record.after.as_ref().map(|object| dto::describe(object).into()),
     });
+
     Ok(RevisionPage {
         revision,
         at: first.at,

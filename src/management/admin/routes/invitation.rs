@@ -77,6 +77,7 @@ impl PreparedInvitation {
     ) -> Result<Self, Problem> {
         let token = links::new_invitation_token(&account.name);
         let token = token.map_err(Problem::internal)?;
+
         let actor = call.caller.requester().actor;
         let is_local_user = call
             .node

@@ -126,6 +126,7 @@ async fn remove(call: Call, RemoveNode { id }: RemoveNode) -> Result<RemovedNode
     let request = call.caller.audit(&result);
     call.node.journal.record(Event::NodeRemoved { request, target });
     let Target { id, name } = result?;
+
     // The removed node may hold the old data key, so nothing may stay sealed with it. Catch up first, because this
     // node's view may be stale and still use an old data key.
     let (resealed, unconfirmed) = match call.node.linearize(limits::PROPOSE_DEADLINE).await {
@@ -143,6 +144,7 @@ async fn remove(call: Call, RemoveNode { id }: RemoveNode) -> Result<RemovedNode
             (failed.collect(), Some(state))
         }
     };
+
     Ok(RemovedNode {
         removed: id.0,
         name,

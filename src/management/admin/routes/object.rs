@@ -77,6 +77,7 @@ fn add_status(view: &View, object: &mut objects::Object) {
     let mut sources = records.into_iter().flat_map(|records| &records.sources);
     let named = sources.find(|record| record.source.split('#').next() != Some(UNNAMED_SOURCE));
     object.managed_by = named.map(|record| record.source.clone());
+
     if object.kind == Kind::Account {
         let day = view.last_used.get(&object.name);
         let since_epoch = day.map(|day| jiff::SignedDuration::from_hours(24 * i64::from(day.0)));
@@ -132,16 +133,19 @@ pub(super) async fn write(
 ) -> Result<Changed<Planned>, Problem> {
     let wait = options::wait(options)?;
     let precondition = etag::parse_precondition(&call.head.headers)?;
+
     let (method, max_attempts) = match &desired {
         DesiredSpec::Full(_) => ("put", limits::MAX_PUT_ATTEMPTS),
         DesiredSpec::Patch(_) => ("patch", limits::MAX_PATCH_ATTEMPTS),
         DesiredSpec::Action(action) => (action.verb(), limits::MAX_PATCH_ATTEMPTS),
     };
+
     let request = call.fingerprint(&format!("{method} {key}")).await?;
     let mut retries = Retries::new(request, wait, precondition, max_attempts);
     loop {
         let objects = vec![(key.clone(), desired.clone(), "spec".to_owned())];
         let built = build(call, &call.caller, objects, false).await;
+
         // An object whose name is taken was built as a change to the existing one, which can be why it is invalid.
         let is_invalid = built
             .as_ref()
@@ -150,6 +154,7 @@ pub(super) async fn write(
             let problem = Problem::new(ProblemCode::PreconditionFailed, format!("{key} already exists"));
             return Err(problem.with_object(key).with_exists(true));
         }
+
         let built = built?;
         let current_revision = built.first().and_then(|(_, _, current_revision)| *current_revision);
         let expected = match (&desired, precondition) {
@@ -158,9 +163,11 @@ pub(super) async fn write(
             }
             _ => precondition,
         };
+
         let mut transaction = Transaction::default();
         transaction.expected.extend(expected.map(|state| (key.clone(), state)));
         let secrets = add_puts(&mut transaction, built);
+
         if dry_run {
             return plan::dry_run(call, &call.caller, transaction).await;
         }
@@ -182,6 +189,7 @@ async fn remove(
 ) -> Result<Changed<Planned>, Problem> {
     let key = ObjectKey { kind, name };
     let expected = etag::parse_precondition(&call.head.headers)?.unwrap_or(Precondition::Present);
+
     let change = Change {
         wait: options::wait(&write)?,
         request: call.fingerprint(&format!("delete {key}")).await?,
@@ -193,10 +201,12 @@ async fn remove(
         secrets: Vec::new(),
         will_retry: false,
     };
+
     if dry_run.dry_run {
         options::current_view(&call).await?;
         return plan::dry_run(&call, &call.caller, change.transaction).await;
     }
+
     Ok(propose::commit_and_respond(&call, &call.caller, change)
         .await?
         .with(Planned::default()))

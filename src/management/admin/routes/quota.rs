@@ -63,6 +63,7 @@ async fn list(call: Call, ListQuotas { filter, page }: ListQuotas) -> Result<Quo
     let after = options::cursor(&page, parse_cursor)?;
     let view = call.view();
     let now = call.node.clock.now();
+
     let selected: Vec<_> = select(&view, &call.caller, &filter, after).take(limit).collect();
     let quotas = selected.iter().map(|usage| QuotaUsage {
         storage: usage.folder.storage.clone(),
@@ -80,6 +81,7 @@ async fn list(call: Call, ListQuotas { filter, page }: ListQuotas) -> Result<Quo
         scanned_at: usage.scanned_at,
         scan_pending: usage.scan != ScanNeed::Periodic,
     });
+
     Ok(QuotaPage {
         quotas: quotas.collect(),
         next: selected.get(limit - 1).map(|last| cursor(&last.folder)),

@@ -23,6 +23,7 @@ pub(super) fn routes() -> Vec<Route> {
 
 async fn mail(call: Call, request: MailReport) -> Result<ReportRecipients, Problem> {
     call.confirm_role().await?;
+
     let view = call.node.view();
     if view
         .approval_settings()
@@ -31,6 +32,7 @@ async fn mail(call: Call, request: MailReport) -> Result<ReportRecipients, Probl
         let problem = Problem::new(ProblemCode::Forbidden, "the recipients of reports need approval");
         return Err(problem.with_hint("create a report schedule, and send it when it has been approved"));
     }
+
     let node = call.node.clone();
     let caller = call.caller.clone();
     let wanted = GetReport {
@@ -40,15 +42,18 @@ async fn mail(call: Call, request: MailReport) -> Result<ReportRecipients, Probl
         at: request.at,
     };
     let produced = report(call, wanted).await?;
+
     let sent = mail_report(node.clone(), produced, request.recipients.to.clone()).await;
     let sent = sent.map_err(|error| {
         Problem::new(ProblemCode::Invalid, error.to_string()).with_hint("check the addresses and the mail server")
     });
+
     node.journal.record(Event::AuditRead {
         request: caller.audit(&sent),
         operation: "mail-report",
         query: format!("{}&to={}", request.report, request.recipients.to.join(",")),
     });
+
     sent?;
     Ok(request.recipients)
 }
@@ -65,6 +70,7 @@ async fn report(
     let period = parse_period(&call, &period)?;
     let now = call.node.clock.now();
     let mut view = call.view();
+
     let unused = [
         ("revision", at.revision.is_some() && name.has_period()),
         ("since", period.since.is_some() && !name.has_period()),
@@ -79,6 +85,7 @@ async fn report(
             format!("does not apply to the report `{name}`"),
         ));
     }
+
     let mut gaps = Vec::new();
     if let Some(revision) = at.revision {
         let mut earlier = View {
@@ -94,6 +101,7 @@ async fn report(
         }
         view = Arc::new(earlier);
     }
+
     let until = period.until.unwrap_or(now);
     let since = period
         .since
@@ -111,7 +119,9 @@ async fn report(
     )
     .await
     .map_err(search_failed);
+
     record(&call, "report", &report);
+
     let mut report = report?;
     report.gaps.extend(gaps);
     Ok(report)

@@ -44,6 +44,7 @@ async fn rollback(call: Call, request: Rollback) -> Result<Changed<Planned>, Pro
     let wait = options::wait(&request.write)?;
     let fingerprint = call.fingerprint("rollback").await?;
     let mut retries = Retries::new(fingerprint, wait, None, limits::MAX_PATCH_ATTEMPTS);
+
     loop {
         current_view(&call).await?;
         let changes = history::changed_since(&call, &call.caller.rights, target.revision, &target.objects).await?;
@@ -52,6 +53,7 @@ async fn rollback(call: Call, request: Rollback) -> Result<Changed<Planned>, Pro
         if !target.with_credentials {
             check_restored_partners(&changes.objects)?;
         }
+
         let created = created_objects(&changes.objects);
         let (mut transaction, mut skipped) = build_transaction(&call, changes.objects, target).await?;
         for key in remove_partner_keys(&call.node.view(), &created, &mut transaction)? {
@@ -62,12 +64,14 @@ async fn rollback(call: Call, request: Rollback) -> Result<Changed<Planned>, Pro
             .keys()
             .try_for_each(|key| call.caller.require_write(key.kind))?;
         let view = call.view();
+
         if request.dry_run.dry_run {
             let planned = plan::dry_run(&call, &call.caller, transaction).await;
             let mut planned = planned.map_err(|problem| add_hint(target, problem))?;
             planned.details.skipped = Some(skipped);
             return Ok(Changed { warnings, ..planned });
         }
+
         let details = Planned {
             dry_run: false,
             needs_approval: false,
@@ -82,6 +86,7 @@ async fn rollback(call: Call, request: Rollback) -> Result<Changed<Planned>, Pro
                 ..Changed::default()
             });
         }
+
         if let Some(result) = retries.attempt(&call, &call.caller, transaction, Vec::new()).await {
             let mut changed = result.map_err(|problem| add_hint(target, problem))?;
             changed.warnings.extend(warnings);
@@ -99,6 +104,7 @@ async fn build_transaction(
     let with_credentials = request.with_credentials;
     let mut transaction = Transaction::default();
     let mut skipped = Vec::new();
+
     for (
         key,
         history::ChangedObject {
@@ -113,6 +119,7 @@ async fn build_transaction(
         if has_moved {
             continue;
         }
+
         let is_pruned = original
             .as_ref()
             .is_some_and(|original| original.revision > request.revision);
@@ -124,12 +131,14 @@ async fn build_transaction(
             return Err(Problem::new(ProblemCode::Gone, detail)
                 .with_hint("set them directly, or roll back only the other objects"));
         }
+
         let spec_of = |object: &Option<Object<Spec>>| object.as_ref().map(|object| object.spec.clone());
         let original_spec = spec_of(&original);
         let current_spec = spec_of(&current);
         if original_spec == current_spec {
             continue;
         }
+
         let last = current_spec.as_ref().or(deleted.as_ref().map(|object| &object.spec));
         let mut restored =
             target(&key, original_spec.as_ref(), current_spec.as_ref(), with_credentials).with_latest_crls(last);
@@ -140,6 +149,7 @@ async fn build_transaction(
             (Some(spec), Some(current)) if !with_credentials => check_endpoint(&key, current, spec)?,
             _ => {}
         }
+
         if !restored.skipped.is_empty() {
             skipped.push(SkippedFields {
                 kind: key.kind.into(),
@@ -150,6 +160,7 @@ async fn build_transaction(
         if restored.spec == current_spec {
             continue;
         }
+
         let expected = current.map_or(Precondition::Absent, |current| Precondition::Revision(current.revision));
         transaction.expected.push((key.clone(), expected));
         match restored.spec {
@@ -160,6 +171,7 @@ async fn build_transaction(
             None => transaction.deletes.push(key),
         }
     }
+
     Ok((transaction, skipped))
 }
 
@@ -216,10 +228,12 @@ fn remove_partner_keys(
     let partners = transaction.deletes.iter().filter(|key| key.kind == Kind::Partner);
     let mut kept = Vec::from_iter(partners.flat_map(|key| view.objects_of_partner(&key.name)));
     kept.retain(|key| !changed.contains(key));
+
     let mut deleted = Vec::new();
     if kept.is_empty() {
         return Ok(deleted);
     }
+
     let after = plan::view_after(view, transaction)?;
     for key in kept {
         let Some(mut object) = view.object(&key) else { continue };
@@ -228,6 +242,7 @@ fn remove_partner_keys(
             Spec::PgpKey(pgp_key) => pgp_key.partner = None,
             _ => continue,
         }
+
         transaction
             .expected
             .push((key.clone(), Precondition::Revision(object.revision)));
@@ -238,6 +253,7 @@ fn remove_partner_keys(
             transaction.puts.push((object.name, object.spec));
         }
     }
+
     Ok(deleted)
 }
 

@@ -62,6 +62,7 @@ fn describe<T: Pinned>(view: &View, key: &ObjectKey, spec: &T) -> RotationStatus
         announcement: None,
         warnings: Vec::new(),
     };
+
     status.announcement = announcement(view, key, T::NOUN, &status);
     if status
         .current
@@ -73,11 +74,13 @@ fn describe<T: Pinned>(view: &View, key: &ObjectKey, spec: &T) -> RotationStatus
             .warnings
             .push(format!("the current {} expires before the switch", T::NOUN));
     }
+
     status
 }
 
 fn users(view: &View, key: &ObjectKey) -> KeyUsers {
     let mut users = KeyUsers::default();
+
     // The objects whose partners are concerned.
     let mut related = vec![key.clone()];
     for referrer in view.referrers(key) {
@@ -93,10 +96,12 @@ fn users(view: &View, key: &ObjectKey) -> KeyUsers {
         }
         related.push(referrer);
     }
+
     let owners = related
         .iter()
         .filter_map(|key| view.partner_of(key.kind, key.name.as_str()));
     let mut partners = BTreeSet::from_iter(owners.map(|partner| partner.name.clone()));
+
     let services = Vec::from_iter(users.services.iter().filter_map(|name| view.services.get(name)));
     if services
         .iter()
@@ -104,6 +109,7 @@ fn users(view: &View, key: &ObjectKey) -> KeyUsers {
     {
         partners.extend(view.partners_with_as2().map(|(partner, _)| partner.name.clone()));
     }
+
     if !services.is_empty() {
         for account in view.accounts.iter() {
             let groups = inherit::group_names(view, Some(account.clone()));
@@ -123,6 +129,7 @@ fn users(view: &View, key: &ObjectKey) -> KeyUsers {
             }
         }
     }
+
     users.omitted += partners.len().saturating_sub(MAX_USERS);
     for partner in partners
         .iter()
@@ -139,6 +146,7 @@ fn users(view: &View, key: &ObjectKey) -> KeyUsers {
                 .collect(),
         });
     }
+
     users
 }
 
@@ -146,6 +154,7 @@ fn announcement(view: &View, key: &ObjectKey, noun: &str, status: &RotationStatu
     status.next.as_ref().or(status.previous.as_ref())?;
     let old = status.previous.as_ref().unwrap_or(&status.current);
     let new = status.next.as_ref().unwrap_or(&status.current);
+
     let mut lines = vec![match status.switch_at {
         Some(time) => format!(
             "We will replace our {noun} on {}.",
@@ -154,6 +163,7 @@ fn announcement(view: &View, key: &ObjectKey, noun: &str, status: &RotationStatu
         None if status.next.is_some() => format!("We will replace our {noun} soon."),
         None => format!("We have replaced our {noun}."),
     }];
+
     let mut advice = vec![if status.next.is_some() {
         "Please add the new one now, and keep the old one until then."
     } else {
@@ -167,11 +177,13 @@ fn announcement(view: &View, key: &ObjectKey, noun: &str, status: &RotationStatu
     }
     advice.push("");
     lines.extend(advice.into_iter().map(str::to_owned));
+
     let services = status.users.services.iter().filter_map(|name| view.services.get(name));
     let urls = services.filter_map(|service| endpoints::web_url(view, &service.spec));
     lines.extend(urls.map(|url| format!("Server: {url}")));
     lines.push(format!("Old fingerprint: {}", old.fingerprint));
     lines.push(format!("New fingerprint: {}", new.fingerprint));
     lines.push(format!("\n{}", new.text.trim_end()));
+
     Some(lines.join("\n"))
 }

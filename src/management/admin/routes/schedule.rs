@@ -96,6 +96,7 @@ async fn run(call: &Call, key: &ObjectKey) -> Result<ScheduleStatus, Problem> {
     if let Some(reason) = undeliverable::reason(&call.node.view(), key) {
         return Err(Problem::new(ProblemCode::Invalid, reason));
     }
+
     let job = JobId::of_object(key);
     let deadline = Instant::now() + RUN_DEADLINE;
     // A schedule that has just been created has no job yet.
@@ -113,6 +114,7 @@ async fn run(call: &Call, key: &ObjectKey) -> Result<ScheduleStatus, Problem> {
         }
         sleep(POLL_INTERVAL).await;
     }
+
     let revision = propose::commit_operations(call, &call.caller, vec![OperationalOp::RunNow(job.clone())]).await?;
     loop {
         let runs = Runs::read(&call.node, &job).await.map_err(Problem::internal)?;

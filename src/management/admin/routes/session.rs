@@ -31,6 +31,7 @@ async fn list_sessions(call: Call, ListSessions { filter, mut page }: ListSessio
         page,
         tenants: call.caller.tenants().cloned(),
     };
+
     let mut all = SessionPage::default();
     for response in call.node.call_all(SESSIONS, &request, limits::PEER_DEADLINE).await {
         let node = response.member.name;
@@ -44,6 +45,7 @@ async fn list_sessions(call: Call, ListSessions { filter, mut page }: ListSessio
             Err(reason) => all.unreachable.push(UnreachableNode { node, reason }),
         }
     }
+
     all.sessions.sort_by(|left, right| left.id.cmp(&right.id));
     all.next = cut_page(&mut all.sessions, limit).map(|last| last.id.clone());
     Ok(all)
@@ -84,6 +86,7 @@ async fn close(call: Call, CloseSession { id }: CloseSession) -> Result<ClosedSe
 /// Sends the close request to every node, and returns the name of the node that had the session.
 async fn close_on_any_node(call: &Call, id: SessionId) -> Result<String, Problem> {
     call.confirm_role().await?;
+
     let mut unreachable = Vec::new();
     for response in call
         .node
@@ -101,9 +104,11 @@ async fn close_on_any_node(call: &Call, id: SessionId) -> Result<String, Problem
             Err(reason) => unreachable.push(UnreachableNode { node, reason }),
         }
     }
+
     if unreachable.is_empty() {
         return Err(Problem::new(ProblemCode::NotFound, format!("no node has session {id}")));
     }
+
     let detail = format!("no reachable node has session {id}, but some nodes are unreachable");
     Err(Problem::failed(detail).with_unreachable(unreachable))
 }
@@ -117,6 +122,7 @@ async fn traffic(call: Call, _: GetTraffic) -> Result<Traffic, Problem> {
             Err(_) => unreachable.push(response.member.name),
         }
     }
+
     let current = call.node.clock.now().0.div_euclid(MINUTE_MILLIS);
     let minutes = (current + 1 - MINUTES..=current).map(|number| {
         let Minute {
@@ -127,6 +133,7 @@ async fn traffic(call: Call, _: GetTraffic) -> Result<Traffic, Problem> {
             traffic.add(minute.traffic);
             sessions += minute.sessions;
         }
+
         TrafficMinute {
             start: UnixMillis(number * MINUTE_MILLIS),
             bytes_in: traffic.bytes_in,
@@ -136,6 +143,7 @@ async fn traffic(call: Call, _: GetTraffic) -> Result<Traffic, Problem> {
             failed_files: traffic.failed_files,
         }
     });
+
     let minutes = minutes.collect();
     Ok(Traffic { minutes, unreachable })
 }

@@ -63,6 +63,7 @@ async fn revoke(call: Call, RevokeShare { name }: RevokeShare) -> Result<Revisio
     let owner = call.node.view().id_of(&share.owner().object_key());
     let revoke = OperationalOp::Share(ShareOp::Revoke(share.id.clone()));
     let revision = propose::commit_operations(&call, &call.caller, vec![revoke]).await?;
+
     call.node.journal.record_for(
         owner,
         Event::ShareRevoked {
@@ -75,5 +76,6 @@ async fn revoke(call: Call, RevokeShare { name }: RevokeShare) -> Result<Revisio
             path: share.path.clone(),
         },
     );
+
     Ok(Revision { revision })
 }

@@ -40,10 +40,12 @@ pub(super) async fn of_cluster(call: &Call) -> Status {
         super::transfer::warnings(call),
         super::file::warnings(call)
     );
+
     let view = call.node.view();
     let gateways = view.gateways.values();
     let gateways = Vec::from_iter(gateways.map(|gateway| super::gateway::describe(&view, gateway, &reports)));
     let gateway_warnings = super::gateway::warnings(&view, &gateways, &reports);
+
     let warnings = [
         warnings(&status, &reports),
         gateway_warnings,
@@ -54,10 +56,12 @@ pub(super) async fn of_cluster(call: &Call) -> Status {
     ]
     .concat();
     let urgent = [transfer_warnings, file_warnings].concat();
+
     // After a restore, the files must be back before the jobs are resumed.
     let mut problems = super::storage::problems(&view);
     problems.extend(super::job::problems(&view));
     problems.extend(super::gateway::problems(&gateways));
+
     // A node that has just joined replays the log, whose earlier member lists describe a healthy cluster without it.
     if !reports.iter().any(|report| report.id == status.node) {
         problems.push(Finding::general(format!(
@@ -65,6 +69,7 @@ pub(super) async fn of_cluster(call: &Call) -> Status {
             call.node.name
         )));
     }
+
     let nodes: Vec<_> = reports
         .iter()
         .map(|report| node_status(&status, &view, revision, report))
@@ -77,6 +82,7 @@ pub(super) async fn of_cluster(call: &Call) -> Status {
         None
     };
     let start = |subject: &str| Some(starts.as_ref()?.get(&failure_key(subject, &view))?.time);
+
     for node in &nodes {
         let name = &node.member.name;
         let failures = node.report.iter().flat_map(|report| &report.failures);
@@ -93,6 +99,7 @@ pub(super) async fn of_cluster(call: &Call) -> Status {
                 .map(|reason| finding(format!("{name} is unreachable: {reason}"), &format!("node/{name}"))),
         );
     }
+
     let messages = |findings: &[Finding]| findings.iter().map(|finding| finding.message.clone()).collect();
     let rate = |findings: Vec<Finding>, severity| {
         findings.into_iter().map(
@@ -117,6 +124,7 @@ pub(super) async fn of_cluster(call: &Call) -> Status {
             },
         )
     };
+
     let is_reachable = |id| reports.iter().any(|report| report.id == id && report.result.is_ok());
     Status {
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -182,6 +190,7 @@ fn node_status(
 ) -> NodeStatus {
     let member = describe_member(status, response.id, &response.member);
     let report = response.result.as_ref().ok();
+
     let services = view
         .services
         .iter()
@@ -203,6 +212,7 @@ fn node_status(
             },
         )
     });
+
     let failures = report.map_or_else(Vec::new, |report| {
         let failures = report.failures.iter().map(|(object, reason)| NodeFailure {
             subject: Some(object.clone()),
@@ -214,6 +224,7 @@ fn node_status(
             .chain(starting.map(NodeFailure::general))
             .collect()
     });
+
     NodeStatus {
         state: match report {
             None => NodeState::Unreachable,
@@ -246,6 +257,7 @@ fn node_status(
 /// Returns the conditions that an operator should know about, but that do not make the cluster degraded.
 fn warnings(status: &ClusterStatus, reports: &[MemberResponse<EnforcementReport>]) -> Vec<Finding> {
     let mut warnings = Vec::new();
+
     let voters = status.voters();
     if voters > 0 && voters.is_multiple_of(2) {
         warnings.push(Finding::general(format!(
@@ -253,12 +265,14 @@ fn warnings(status: &ClusterStatus, reports: &[MemberResponse<EnforcementReport>
             voters - 1
         )));
     }
+
     for MemberResponse { member, result, .. } in reports {
         let reported = result.iter().flat_map(|report| &report.warnings);
         warnings.extend(
             reported.map(|warning| Finding::about("node", &member.name, format!("{}: {warning}", member.name))),
         );
     }
+
     let mut reachable = reports
         .iter()
         .filter_map(|response| response.result.as_ref().ok())
@@ -267,6 +281,7 @@ fn warnings(status: &ClusterStatus, reports: &[MemberResponse<EnforcementReport>
         let message = "every reachable node is drained, so no client can connect; run `argosy node undrain`";
         warnings.push(Finding::general(message.to_owned()));
     }
+
     warnings
 }
 

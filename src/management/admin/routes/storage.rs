@@ -66,12 +66,14 @@ async fn usage(call: Call, GetStorageUsage { name }: GetStorageUsage) -> Result<
     let view = call.view();
     let mut usage = StorageUsage::default();
     let storage = find(&view.storages, &name)?;
+
     if storage.spec.capabilities().mounted && call.caller.tenants().is_none() {
         usage.space = timeout(limits::PEER_DEADLINE, files(&call)?.space(storage))
             .await
             .ok()
             .flatten();
     }
+
     let permit = call.review_permits.acquire().await;
     let search = argosy_util::task::blocking(move || {
         let _permit = permit;
@@ -90,6 +92,7 @@ async fn usage(call: Call, GetStorageUsage { name }: GetStorageUsage) -> Result<
         }
         usage
     });
+
     search
         .await
         .map_err(|_| Problem::internal("failed to find the users of the storage"))
@@ -107,12 +110,14 @@ async fn list(call: Call, ListFolder { name, query }: ListFolder) -> Result<Fold
     if call.caller.tenants().is_none() && is_restricted(&view, &name) {
         call.caller.require_role(AdminRole::Owner)?;
     }
+
     let path = VirtualPath::resolve(&VirtualPath::root(), query.path.as_deref().unwrap_or("/").as_bytes());
     let path = path.map_err(|error| Problem::invalid("path", format!("is not valid: {error}")))?;
     let location = StoragePath::new(&name, &path);
     if call.caller.tenants().is_some() && !view.is_in_tenant(&location) {
         return way_to_tenants(&view, &location);
     }
+
     let id = storage.id;
     let folder = path.to_string();
     let listing = timeout(
@@ -134,6 +139,7 @@ async fn list(call: Call, ListFolder { name, query }: ListFolder) -> Result<Fold
             folder,
         },
     );
+
     listing
 }
 
@@ -148,12 +154,14 @@ fn way_to_tenants(view: &View, parent: &StoragePath) -> Result<FolderListing, Pr
     let names = BTreeSet::from_iter(
         folders.filter_map(|folder| Some(String::from_utf8_lossy(folder.path.components().nth(depth)?).into_owned())),
     );
+
     if names.is_empty() {
         return Err(Problem::new(
             ProblemCode::Forbidden,
             format!("the folder {} is outside your tenants", parent.path),
         ));
     }
+
     let entries = names
         .into_iter()
         .map(|name| FolderEntry {

@@ -38,6 +38,7 @@ async fn list(call: Call, request: ListTemporaryCredentials) -> Result<Credentia
 async fn create(call: Call, request: CreateTemporaryCredential) -> Result<Changed<NewCredential>, Problem> {
     let now = call.node.clock.now();
     let (new, secrets) = generate(request.options, now)?;
+
     let add = |account: &mut Account| {
         let existing = &mut account.temporary_credentials;
         existing.retain(|credential| credential.expires_at > now);
@@ -47,6 +48,7 @@ async fn create(call: Call, request: CreateTemporaryCredential) -> Result<Change
                 "is already used by a temporary credential of this account",
             ));
         }
+
         let keys = existing.iter().filter_map(|credential| credential.key.as_ref());
         if keys
             .chain(account.keys.iter().map(|key| &key.key))
@@ -54,13 +56,16 @@ async fn create(call: Call, request: CreateTemporaryCredential) -> Result<Change
         {
             return Err(Problem::invalid("public_key", "already authenticates this account"));
         }
+
         if existing.len() >= MAX_TEMPORARY_CREDENTIALS {
             let detail = format!("the account has the maximum of {MAX_TEMPORARY_CREDENTIALS} temporary credentials");
             return Err(Problem::new(ProblemCode::Invalid, detail).with_hint("delete one"));
         }
+
         existing.push(new.clone());
         Ok(())
     };
+
     let changed = update(&call, &request.name, &request.write, &add)
         .await
         .map_err(|problem| {
@@ -79,10 +84,12 @@ fn generate(options: CredentialOptions, now: UnixMillis) -> Result<(TemporaryCre
         access: options.scope.unwrap_or_default(),
         folder: options.folder.unwrap_or_default(),
     };
+
     if !(1..=MAX_TEMPORARY_LIFETIME.signed_millis()).contains(&expires_at.0.saturating_sub(now.0)) {
         let reason = format!("must be in the future, and at most {MAX_TEMPORARY_LIFETIME} from now");
         return Err(Problem::invalid("expires_at", reason));
     }
+
     let default_type = if public_key.is_some() {
         CredentialType::Key
     } else {
@@ -109,8 +116,10 @@ fn generate(options: CredentialOptions, now: UnixMillis) -> Result<(TemporaryCre
             (Some(pair.public), Some(pair.private.to_string()))
         }
     };
+
     let password = (credential_type != CredentialType::Key).then(argosy_auth::temporary::new_password);
     let password = password.transpose().map_err(Problem::internal)?;
+
     let name = match options.name {
         Some(name) => name,
         None => Name::parse(&format!(
@@ -119,6 +128,7 @@ fn generate(options: CredentialOptions, now: UnixMillis) -> Result<(TemporaryCre
         ))
         .map_err(Problem::internal)?,
     };
+
     let credential = TemporaryCredential {
         name,
         password_digest: password
@@ -134,6 +144,7 @@ fn generate(options: CredentialOptions, now: UnixMillis) -> Result<(TemporaryCre
         password: password.map(|password| password.to_string()),
         private_key,
     };
+
     Ok((credential, secrets))
 }
 
@@ -160,12 +171,14 @@ pub(super) async fn update(
     let id = RequestId(random().map_err(Problem::internal)?);
     let request = RequestFingerprint::new(call, id, &call.caller, &[]).await?;
     let mut retries = Retries::new(request, options::wait(options)?, None, limits::MAX_PATCH_ATTEMPTS);
+
     loop {
         let account = find_account(&*current_view(call).await?, name)?;
         let kind = Kind::Account;
         let name = name.clone();
         let mut spec = account.spec.clone();
         edit(&mut spec)?;
+
         let transaction = Transaction {
             puts: vec![(name.clone(), Spec::Account(spec))],
             expected: vec![(ObjectKey { kind, name }, Precondition::Revision(account.revision))],

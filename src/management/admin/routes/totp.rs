@@ -17,11 +17,13 @@ pub(super) fn routes() -> Vec<Route> {
 async fn enroll(Call { api, caller, .. }: Call, EnrollTotp { name }: EnrollTotp) -> Result<TotpEnrollment, Problem> {
     let owner = TotpOwner::parse(&name).and_then(|owner| Some((owner.object_name()?, owner)));
     let (name, owner) = owner.ok_or_else(|| Problem::invalid("name", format!("must be {}", TotpOwner::FORMS)))?;
+
     let secret = TotpSecret::generate().map_err(Problem::internal)?;
     let codes = RecoveryCodes::generate().map_err(Problem::internal)?;
     let kind = Kind::Totp;
     let text = secret.to_base32();
     let sealed = api.node.seal(&Secret::context(kind, &name), text.as_bytes());
+
     let spec = Totp {
         secret: Secret::new(sealed.map_err(Problem::internal)?),
         id: secret.id(),
@@ -37,6 +39,7 @@ async fn enroll(Call { api, caller, .. }: Call, EnrollTotp { name }: EnrollTotp)
         expected: vec![(ObjectKey { kind, name }, Precondition::Absent)],
         ..Transaction::default()
     };
+
     let revision = propose::commit(&api, &caller, transaction)
         .await
         .map_err(|mut problem| {

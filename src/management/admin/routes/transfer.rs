@@ -56,16 +56,19 @@ fn describe(
         .iter()
         .find(|node| Some(node.id) == lease.and_then(|lease| lease.node));
     let mut report = holder.and_then(|node| node.result.as_ref().ok()?.get(&transfer.name).cloned());
+
     let error = match &mut report {
         Some(report) => report.error.take(),
         None => lease.and_then(|lease| lease.error.clone()),
     };
+
     // Like the audit log, the names of files require the role `auditor`.
     if let Some(report) = report.as_mut()
         && role < AdminRole::Auditor
     {
         (report.active, report.waiting_files, report.ignored_files) = Default::default();
     }
+
     let pausing = view.partner_pausing(&transfer.spec);
     if let Some(report) = report.as_mut()
         && let Some((partner, effect)) = crate::changes::disabled_partners::side_effect(view, &transfer.spec)
@@ -74,6 +77,7 @@ fn describe(
             "the files for partner `{partner}` wait, because it is disabled; the transfer {effect}"
         ));
     }
+
     TransferStatus {
         name: transfer.name.clone(),
         state: match (holder, &report) {
@@ -165,6 +169,7 @@ async fn with_files(
         limit: count.min(MAX_EXAMINED_FILES) as usize,
         ..FileSearch::default()
     };
+
     let files = api
         .try_index(|index| index.files(Viewer::Cluster, search).boxed())
         .await
@@ -188,6 +193,7 @@ pub(super) async fn warnings(api: &AdminApi) -> Vec<Finding> {
         let (name, Some(report)) = (status.name, status.report) else {
             continue;
         };
+
         let finding = |message| Finding::about(Kind::Transfer, &name, message);
         let error = if status.state == TransferState::Blocked {
             status.error
@@ -198,6 +204,7 @@ pub(super) async fn warnings(api: &AdminApi) -> Vec<Finding> {
             let blocked = finding(format!("transfer {name} is blocked: {error}"));
             warnings.push(with_files(api, blocked, name.clone(), &[TrackingState::Waiting], u64::MAX).boxed());
         }
+
         if let count @ 1.. = report.failed + report.in_doubt {
             let held = finding(format!(
                 "transfer {name} holds files ({} failed, {} in doubt); run `argosy transfer status {name}`",
@@ -215,6 +222,7 @@ pub(super) async fn warnings(api: &AdminApi) -> Vec<Finding> {
             );
         }
     }
+
     futures_util::future::join_all(warnings).await
 }
 
@@ -248,12 +256,14 @@ pub(super) async fn execute(api: &AdminApi, name: &Name, command: TransferComman
     let is_change = matches!(command, TransferCommand::Change { .. } | TransferCommand::Resend { .. });
     let request = (name.clone(), command);
     let deadline = Instant::now() + limits::TRANSFER_LEASE_DEADLINE;
+
     let result = loop {
         let view = api.node.view();
         if view.operational.pause.is_some() {
             let detail = "all jobs are paused, including this transfer";
             return Err(Problem::new(ProblemCode::PreconditionFailed, detail).with_hint("run `argosy node job resume`"));
         }
+
         let mut result = Err(TransferError::NotRunning);
         if let Some(node) = view
             .operational
@@ -275,11 +285,13 @@ pub(super) async fn execute(api: &AdminApi, name: &Name, command: TransferComman
                 Err(_) => {}
             }
         }
+
         if !matches!(result, Err(TransferError::NotRunning)) || Instant::now() >= deadline {
             break result;
         }
         tokio::time::sleep(limits::RETRY_DELAY).await;
     };
+
     result.map_err(|error| {
         let kind = match error {
             TransferError::NotRunning => ProblemCode::Unavailable,
@@ -305,8 +317,10 @@ async fn execute_and_record(
         }
         _ => vec![None],
     };
+
     let id = call.node.view().transfers.get(name).map(|transfer| transfer.id);
     let result = execute(call, name, command).await;
+
     for path in paths {
         call.node.journal.record_for(
             id,
@@ -322,6 +336,7 @@ async fn execute_and_record(
             },
         );
     }
+
     result
 }
 

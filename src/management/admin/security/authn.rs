@@ -242,6 +242,7 @@ pub async fn guard(State(api): State<Arc<AdminApi>>, request: Request, next: Nex
                 .unwrap_or_else(problem::to_response),
         }
     };
+
     let headers = response.headers_mut();
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     headers
@@ -259,12 +260,14 @@ async fn run_within_budget(
     next: Next,
 ) -> Result<Response, Problem> {
     let limiter = request.extensions().get::<Arc<RequestLimiter>>().cloned();
+
     let Some(party) = caller.party() else {
         if let Some(limiter) = limiter {
             limiter.set_authenticated(&caller);
         }
         return Ok(run_as(&api, caller, requirement, request, next).await);
     };
+
     let holder = party.for_role(caller.rights.role);
     // A connection that is refused remains unauthenticated, so it can be evicted.
     if let Some(place) = request.extensions().get::<ConnectionPlace>() {
@@ -273,7 +276,9 @@ async fn run_within_budget(
     if let Some(limiter) = limiter {
         limiter.set_authenticated(&party);
     }
+
     let permit = api.budgets.admit_request(&holder).await?;
+
     // Work that has been started may not be cancellable, so a client that disconnects does not get its place back.
     let work = party::scope(Some(party), async move {
         if !api.access_log.has_recent_login(&caller, api.node.clock.now()) {
@@ -287,6 +292,7 @@ async fn run_within_budget(
         };
         Ok::<_, Problem>(response.map(|body| Body::new(body.map_err(hold_place))))
     });
+
     run_to_completion(work).await
 }
 
@@ -302,6 +308,7 @@ async fn run_as(
         .record_use(&api.node.journal, &caller, api.node.clock.now());
     let method = request.method().clone();
     let uri = request.uri().clone();
+
     let response = match authorize(api, &caller, &request, requirement) {
         Err(problem) => problem::to_response(problem),
         Ok(()) => {
@@ -309,6 +316,7 @@ async fn run_as(
             run_with_deadline(request, next).await
         }
     };
+
     let problem = response.extensions().get::<Problem>();
     if let Some(problem) =
         problem.filter(|problem| matches!(problem.code, ProblemCode::Forbidden | ProblemCode::EnrollmentRequired))
@@ -321,6 +329,7 @@ async fn run_as(
         api.access_log
             .record_denial(&api.node.journal, &caller, request, problem.to_string());
     }
+
     response
 }
 
@@ -370,8 +379,10 @@ pub(crate) async fn authenticate(
     let Some(origin) = origin else {
         return Err(unauthorized());
     };
+
     let is_session = matches!(credential, Credential::Session(_));
     reject_banned(api, origin, if is_session { "session" } else { "token" }).await?;
+
     if let (Origin::Local { uid }, Credential::Missing) = (origin, &credential) {
         return Ok(Caller::new(
             local_user::socket_actor(&api.node.name, uid),
@@ -379,12 +390,14 @@ pub(crate) async fn authenticate(
             origin,
         ));
     }
+
     let verified = match &credential {
         Credential::Missing => return Err(unauthorized()),
         Credential::Malformed => Err(LoginFailure::invalid_token()),
         Credential::Token(token) => verify_token(api, token),
         Credential::Session(token) => session::verify(api, token).await,
     };
+
     match verified {
         Ok((actor, rights)) => Ok(Caller::new(actor, rights, origin)),
         Err(failure) => {
@@ -513,6 +526,7 @@ pub type TokenIndex = Memo<ObjectMap<ApiToken>, HashMap<[u8; 32], Name>>;
 fn verify_token(api: &AdminApi, token: &str) -> Result<(Actor, Rights), LoginFailure> {
     let view = api.node.view();
     let now = api.node.clock.now();
+
     let names = api.tokens.get_or_compute(
         |tokens| tokens.ptr_eq(&view.api_tokens),
         || (view.api_tokens.clone(), index_by_hash(&view.api_tokens)),
@@ -521,17 +535,21 @@ fn verify_token(api: &AdminApi, token: &str) -> Result<(Actor, Rights), LoginFai
         .get(&sha256(token.as_bytes()))
         .and_then(|name| view.api_tokens.get(name));
     let stored = stored.ok_or_else(LoginFailure::invalid_token)?;
+
     let failure = |code, reason| LoginFailure {
         token: Some(stored.name.clone()),
         ..LoginFailure::new("token", code, reason).by(stored.spec.administrator.name().as_str())
     };
+
     if stored.spec.expires_at.is_some_and(|expires_at| expires_at <= now) {
         return Err(failure(ReasonCode::CredentialExpired, "the API token has expired"));
     }
+
     let administrator = view.administrators.get(stored.spec.administrator.name());
     let Some(administrator) = administrator.filter(|administrator| administrator.spec.enabled) else {
         return Err(failure(ReasonCode::AccountDisabled, "the administrator is disabled"));
     };
+
     let actor = Actor::Administrator {
         name: administrator.name.clone(),
         token: stored.name.clone(),

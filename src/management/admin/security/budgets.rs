@@ -161,6 +161,7 @@ pub(crate) fn allowance(operation: &'static Declaration, requirement: Requiremen
         Export::declaration(),
         RejectChangeRequest::declaration(),
     ];
+
     let is_operation = |other: &'static Declaration| std::ptr::eq(other, operation);
     if may_revoke.into_iter().any(is_operation) {
         return None;
@@ -168,6 +169,7 @@ pub(crate) fn allowance(operation: &'static Declaration, requirement: Requiremen
     if may_use_reserve.into_iter().any(is_operation) {
         return Some(Allowance::Reserve);
     }
+
     match (operation.method, requirement) {
         // What a viewer can read is not recorded.
         ("GET", Requirement::Role(role)) => (role != AdminRole::Viewer).then_some(Allowance::Ordinary),
@@ -206,11 +208,13 @@ pub(crate) fn is_exempt(api: &AdminApi, caller: &Caller, transaction: &Transacti
             .dry_run(&view)
             == Outcome::Applied
     };
+
     let parts = transaction.puts.len() + transaction.deletes.len() + transaction.operational.len();
     if parts == 1 && matches!(transaction.puts.first(), Some((_, Spec::Administrator(_)))) {
         // A new password ends the caller's other sessions, but can be set again and again.
         return succeeds() && admit_sign_in(api, caller, "new password").is_ok();
     }
+
     let puts_revoke = transaction.puts.iter().all(|(name, spec)| match spec {
         Spec::Account(_) | Spec::Partner(_) | Spec::EventHandler(_) => revokes(&view, name, spec),
         // The number of bans is limited, so these are bounded unless they end or are deleted at once.
@@ -221,6 +225,7 @@ pub(crate) fn is_exempt(api: &AdminApi, caller: &Caller, transaction: &Transacti
         Spec::Transfer(_) => revokes(&view, name, spec) && view.transfers.get(name).is_some_and(|old| !old.spec.paused),
         _ => false,
     });
+
     let deletes_exist = transaction
         .deletes
         .iter()
@@ -229,6 +234,7 @@ pub(crate) fn is_exempt(api: &AdminApi, caller: &Caller, transaction: &Transacti
         OperationalOp::Share(ShareOp::Revoke(id)) => view.operational.shares.all().contains_key(id),
         _ => false,
     });
+
     parts > 0 && puts_revoke && deletes_exist && operations_revoke && succeeds()
 }
 

@@ -23,6 +23,7 @@ pub fn visible(view: &View, status: Status, sessions: &BTreeMap<String, usize>) 
             .into_iter()
             .filter_map(|finding| visible_finding(view, finding)),
     );
+
     Status {
         version: status.version,
         cluster: status.cluster,
@@ -84,6 +85,7 @@ fn visible_finding(view: &View, finding: Finding) -> Option<Finding> {
 
 fn visible_node(view: &View, node: NodeStatus, sessions: &BTreeMap<String, usize>) -> NodeStatus {
     let sessions = sessions.get(node.member.name.as_str()).copied().unwrap_or_default();
+
     let services = node
         .services
         .into_iter()
@@ -96,6 +98,7 @@ fn visible_node(view: &View, node: NodeStatus, sessions: &BTreeMap<String, usize
         };
         (name, visible)
     });
+
     let storages = node
         .storages
         .into_iter()
@@ -110,6 +113,7 @@ fn visible_node(view: &View, node: NodeStatus, sessions: &BTreeMap<String, usize
         };
         (name, visible)
     });
+
     NodeStatus {
         member: Member {
             id: node.member.id,

@@ -40,12 +40,14 @@ pub async fn check_subject(
     let (Some(_), Some(kind), Some(Ok(name))) = (caller.tenants(), kind, name.map(Name::parse)) else {
         return Ok(());
     };
+
     let key = ObjectKey { kind, name };
     let is_read = operation.method == "GET";
     if !api.node.view().contains(kind, &key.name) {
         // The handler may find an object that this node does not know yet.
         let _ = api.node.linearize(limits::READ_DEADLINE).await;
     }
+
     let view = api.node.view();
     if !view.contains(kind, &key.name) || caller.rights.covers(view.tenant_of(&key).as_ref()) {
         Ok(())

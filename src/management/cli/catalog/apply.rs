@@ -117,10 +117,12 @@ impl Run for ApplyArgs {
             text = argosy_crypto::passphrase::decrypt(&text, &passphrase)
                 .ok_or_else(|| CliError::failed("the passphrase is incorrect, or the export is damaged"))?;
         }
+
         let mut manifest = Manifest::parse(&text).map_err(|error| CliError {
             message: format!("{}: {}", self.file.display(), error.message),
             ..error
         })?;
+
         let merging = self.merging(&manifest);
         let mut body = merging.clone();
         body[field!(ApplyDocument, objects)] = json!(manifest.objects);
@@ -129,14 +131,17 @@ impl Run for ApplyArgs {
         if !manifest.requires.is_empty() {
             body[field!(ApplyDocument, requires)] = json!(manifest.requires);
         }
+
         if self.change.dry_run {
             return edit::print_plan(context, &send(context, &body, None).await?);
         }
+
         if !manifest.deletes.is_empty() {
             let count = manifest.deletes.len();
             self.confirm
                 .confirm(&format!("The file deletes {count} object(s). Apply it?"))?;
         }
+
         let steps = manifest.objects.len() + manifest.deletes.len();
         let folders = std::mem::take(&mut manifest.folders);
         let applied = if self.batched && (manifest.objects.len() > BATCH_SIZE || steps > MAX_TRANSACTION_STEPS) {
@@ -151,6 +156,7 @@ impl Run for ApplyArgs {
             })?;
             edit::print_result(context, &manifest.summary(), &changed)
         };
+
         if applied.as_ref().err().is_none_or(|error| error.exit == Exit::Partial) {
             create_folders(context, &folders, &body).await?;
         }
@@ -234,16 +240,19 @@ async fn apply_in_batches(
             "with --batched, `expected` can only require that objects of the file are absent",
         ));
     }
+
     if !manifest.requires.is_empty() {
         return Err(CliError::usage("`requires` cannot be checked with --batched")
             .with_hint("apply the file as one change, or supply what `requires` lists and remove it"));
     }
+
     let preconditions: BTreeMap<_, _> = manifest
         .expected
         .iter()
         .map(|expected| (key_of(expected), expected))
         .collect();
     let empty: &[Value] = &[];
+
     // Administrators and API tokens come last, in their own batches, because they may replace the secret that this
     // command authenticates with. Their second factors follow them.
     let is_credential = |object: &Value| {
@@ -253,14 +262,17 @@ async fn apply_in_batches(
     let (credentials, others): (Vec<_>, Vec<_>) = manifest.objects.into_iter().partition(is_credential);
     let mut batches = split(others, BATCH_SIZE);
     batches.extend(credentials.chunks(BATCH_SIZE).map(<[Value]>::to_vec));
+
     // Checked first, so that an existing object does not leave the file partly applied.
     for expected in manifest.expected.chunks(PRECONDITION_BATCH_SIZE) {
         let body = json!({ "objects": batches.first(), "expected": expected });
         send(context, &body, None).await?;
     }
+
     let puts = batches.iter().map(|batch| (batch.as_slice(), empty));
     let deletes = delete_batches(context, manifest.deletes).await?;
     let deletes = deletes.iter().map(|batch| (empty, batch.as_slice()));
+
     let mut unenforced = None;
     for (objects, deletes) in puts.chain(deletes) {
         let expected: Vec<_> = objects
@@ -272,6 +284,7 @@ async fn apply_in_batches(
         body[field!(ApplyDocument, deletes)] = json!(deletes);
         body[field!(ApplyDocument, expected)] = json!(expected);
         let changed = send(context, &body, Some(change)).await.map_err(batch_error)?;
+
         let summary = match deletes.len() {
             0 => format!("{} objects applied", objects.len()),
             count => format!("{count} objects deleted"),
@@ -283,6 +296,7 @@ async fn apply_in_batches(
             result => result?,
         }
     }
+
     unenforced.map_or(Ok(()), Err)
 }
 
@@ -350,6 +364,7 @@ impl Manifest {
                 }
             }
         }
+
         if manifest.objects.is_empty() && manifest.deletes.is_empty() {
             return Err(CliError::failed("no objects found"));
         }
@@ -370,16 +385,19 @@ impl Manifest {
                 Some(_) => return Err(CliError::failed(format!("`{name}` must be a list"))),
             }
         }
+
         if let Some(folders) = map.remove("folders") {
             let invalid = CliError::failed("`folders` must map account names to lists of paths");
             for (account, paths) in Folders::deserialize(folders).map_err(|error| invalid.with_source(error))? {
                 self.folders.entry(account).or_default().extend(paths);
             }
         }
+
         // Ignore export and pagination metadata.
         for ignored in ["revision", "origin", "omitted", "next"] {
             map.remove(ignored);
         }
+
         match map.keys().next() {
             Some(name) => Err(CliError::failed(format!(
                 "unknown field `{name}`; expected `kind`, `name` and `spec`, or the lists `objects` and `deletes`"

@@ -45,6 +45,7 @@ pub(super) fn split(mut objects: Vec<Value>, size: usize) -> Vec<Vec<Value>> {
     objects.sort_by_key(|object| object[field!(DesiredObject, kind)] == Kind::Totp.as_str());
     let positions: BTreeMap<Key, usize> = objects.iter().map(key_of).zip(0..).collect();
     let mut remaining: Vec<_> = objects.into_iter().map(Some).collect();
+
     let mut batches = Vec::new();
     let mut batch = Vec::new();
     for first in 0..remaining.len() {
@@ -60,10 +61,12 @@ pub(super) fn split(mut objects: Vec<Value>, size: usize) -> Vec<Vec<Value>> {
             );
             batch.push(object);
         }
+
         if batch.len() >= size {
             batches.push(std::mem::take(&mut batch));
         }
     }
+
     if !batch.is_empty() {
         batches.push(batch);
     }

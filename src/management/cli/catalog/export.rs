@@ -51,6 +51,7 @@ impl Run for ExportArgs {
             return Err(CliError::usage("cannot write credentials to a terminal")
                 .with_hint("use --file or redirect the output"));
         }
+
         let with_credentials = self.with_credentials;
         let read = || input::read_passphrase(self.passphrase_file.as_deref(), "--passphrase-file", "the export", true);
         let passphrase = (with_credentials && !self.unencrypted).then(read).transpose()?;
@@ -62,6 +63,7 @@ impl Run for ExportArgs {
                 "the passphrase must have at least {MIN_BACKUP_PASSPHRASE_CHARS} characters"
             )));
         }
+
         let export = |page| Export {
             read: self.read.options(),
             page,
@@ -74,6 +76,7 @@ impl Run for ExportArgs {
         };
         // Pages are read sequentially, so every object is at least as recent as the first page's revision.
         let export = context.client.list(export).await?;
+
         let format = context.format.or(Format::Yaml);
         let mut text = output::render(format, &export.document())?;
         if let Some(partner) = &self.partner
@@ -85,10 +88,12 @@ impl Run for ExportArgs {
             text = argosy_crypto::passphrase::encrypt(&text, &passphrase)
                 .ok_or_else(|| CliError::failed("failed to encrypt the export"))?;
         }
+
         match &self.file {
             Some(path) => sys::write_file(path, text.as_bytes(), 0o600)?,
             None => output::emit(&text)?,
         }
+
         for item in &export.requires {
             eprintln!("required: {}", one_line(&item.to_string()));
         }
@@ -100,6 +105,7 @@ impl Run for ExportArgs {
                 one_line(&item.description)
             );
         }
+
         eprintln!(
             "exported {} at revision {}",
             plural(export.objects.len() as u64, "object"),

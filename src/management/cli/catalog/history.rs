@@ -93,9 +93,11 @@ impl Run for HistoryArgs {
                 HistoryCommand::Rollback(args) => args.run(context).await,
             };
         }
+
         if let Some(revision) = self.revision {
             return show_revision(context, revision).await;
         }
+
         let Self { kind, actor, name, .. } = self;
         let filter = HistoryFilter { kind, actor };
         let pattern = NamePattern { name };
@@ -104,9 +106,11 @@ impl Run for HistoryArgs {
             pattern: pattern.clone(),
             page,
         };
+
         let limit = usize::try_from(self.limit).unwrap_or(usize::MAX);
         let mut entries = context.client.list_first(limit, list).await?.entries;
         entries.truncate(limit);
+
         let is_used = |(title, cell): &&ColumnOf<HistoryEntry>| {
             *title != "APPROVED BY" || entries.iter().any(|row| !cell(row).is_null())
         };
@@ -121,12 +125,14 @@ async fn show_revision(context: &Context, revision: u64) -> Result<(), CliError>
     if context.format != Format::Table {
         return output::print_value(context.format, &json!(page));
     }
+
     let from = page
         .from
         .map_or("on the node itself".to_owned(), |from| format!("from {from}"));
     let at = format_time(page.at);
     let actor = one_line(&page.actor);
     let mut text = format!("Revision {revision}, {at}, by {actor} {from}\n");
+
     let Justification {
         reason,
         change_request,
@@ -141,6 +147,7 @@ async fn show_revision(context: &Context, revision: u64) -> Result<(), CliError>
     );
     text.extend(emergency_override.then_some("Made with an emergency override, without approval\n"));
     text.extend(reason.iter().map(|reason| format!("Reason: {}\n", one_line(reason))));
+
     text.push('\n');
     for change in &page.objects {
         text += &diff::render_change(&change.diff);

@@ -51,9 +51,11 @@ impl Run for RollbackArgs {
                 with_credentials: self.with_credentials,
             },
         };
+
         if self.change.dry_run {
             return edit::print_plan(context, &context.call(rollback).await?);
         }
+
         if !self.yes {
             if !confirm::is_interactive() {
                 let message = "cannot prompt for confirmation without a terminal";
@@ -64,10 +66,12 @@ impl Run for RollbackArgs {
             let question = format!("{}Proceed?", diff::render_plan(&planned.details));
             confirm::prompt_for_plan(context, &question, planned.details.plan.as_ref()).await?;
         }
+
         rollback.dry_run = DryRun::default();
         rollback.write = self.change.options();
         rollback.idempotency = self.change.idempotency()?;
         let response = context.call(rollback).await?;
+
         if context.format == Format::Table {
             output::emit(&diff::render_plan(&response.details))?;
             print_skipped(&response.details, self.with_credentials)?;

@@ -178,6 +178,7 @@ impl Endpoint {
             Self::Socket(_) => "localhost",
             Self::Server { authority, .. } => authority,
         };
+
         let mut http_request = http::Request::builder()
             .method(request.method)
             .uri(&request.target)
@@ -185,6 +186,7 @@ impl Endpoint {
         for (name, value) in &request.headers {
             http_request = http_request.header(name, value);
         }
+
         if let (Self::Server { .. }, Some(remote)) = (self, remote)
             && !remote.token.is_empty()
         {
@@ -194,10 +196,12 @@ impl Endpoint {
             value.set_sensitive(true);
             http_request = http_request.header(AUTHORIZATION, value);
         }
+
         let body = request.body.as_ref().map(|body| Bytes::from(body.to_string()));
         if body.is_some() {
             http_request = http_request.header(CONTENT_TYPE, "application/json");
         }
+
         http_request
             .body(Full::new(body.unwrap_or_default()))
             .map_err(|error| CliError::failed("failed to build the request").with_source(error))

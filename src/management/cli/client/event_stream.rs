@@ -36,11 +36,13 @@ impl EventParser {
     /// Consumes `bytes` and returns the events that they complete. Fails if an event exceeds the size limit.
     fn feed(&mut self, bytes: &[u8]) -> Result<Vec<Event>, CliError> {
         self.pending.extend_from_slice(bytes);
+
         let mut events = Vec::new();
         while let Some(end) = self.pending.iter().position(|byte| *byte == b'\n') {
             let line: Vec<u8> = self.pending.drain(..=end).collect();
             let line = String::from_utf8_lossy(&line);
             let line = line.trim_end_matches(['\n', '\r']);
+
             if line.is_empty() {
                 let event = std::mem::take(&mut self.event);
                 if !event.data.is_empty() || !event.name.is_empty() {
@@ -48,6 +50,7 @@ impl EventParser {
                 }
                 continue;
             }
+
             let (field, value) = line.split_once(':').unwrap_or((line, ""));
             let value = value.strip_prefix(' ').unwrap_or(value);
             match field {
@@ -61,9 +64,11 @@ impl EventParser {
                 _ => {}
             }
         }
+
         if self.pending.len() + self.event.data.len() > limits::MAX_STREAM_EVENT_BYTES {
             return Err(CliError::failed("the node sent an event that exceeds the size limit"));
         }
+
         Ok(events)
     }
 }
@@ -151,6 +156,7 @@ pub async fn read(
             Err(error) if interrupted_at.is_none_or(|at| at.elapsed() > limits::RETRY_TIMEOUT) => return Err(error),
             Err(_) => {}
         }
+
         tokio::time::sleep(limits::RETRY_INTERVAL).await;
     }
 }

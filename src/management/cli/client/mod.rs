@@ -147,6 +147,7 @@ impl Client {
             1 => limits::CONNECT_TIMEOUT,
             _ => limits::FAILOVER_CONNECT_TIMEOUT,
         };
+
         attempts.errors.clear();
         for (index, endpoint) in self.endpoints.iter().enumerate() {
             self.answered.store(index, Ordering::Relaxed);
@@ -154,6 +155,7 @@ impl Client {
                 Ok(response) => return Some(Ok(response)),
                 Err(failure) => failure,
             };
+
             let (error, try_next) = match failure {
                 RequestError::NotSent(error) => (error, true),
                 RequestError::NoResponse(error) => {
@@ -172,11 +174,13 @@ impl Client {
                     _ => (error, true),
                 },
             };
+
             attempts.errors.push((endpoint.to_string(), error));
             if !try_next {
                 break;
             }
         }
+
         None
     }
 
@@ -220,12 +224,14 @@ impl Attempts {
         let Some((endpoint, last)) = last else {
             return CliError::unavailable("no server is configured");
         };
+
         if !self.maybe_applied {
             return CliError {
                 message: format!("{}{earlier}", last.message),
                 ..last
             };
         }
+
         let hint = match id {
             Some(id) => format!(
                 "run the same command with --request-id {id} to learn the outcome; the change is applied at \

@@ -112,10 +112,12 @@ pub async fn run(global: &GlobalArgs, command: ProfileCommand) -> Result<(), Cli
             if let Some(name) = &name {
                 store.get(name)?;
             }
+
             let message = match &name {
                 Some(name) => format!("switched to profile `{name}`"),
                 None => "default profile cleared; commands use the local node".to_owned(),
             };
+
             profiles.current = name;
             store.save(&profiles)?;
             output::print_message(global.output, &message, &json!({ "current": profiles.current }))
@@ -157,11 +159,13 @@ async fn add(global: &GlobalArgs, store: &ProfileStore, args: AddArgs) -> Result
         let message = format!("profile `{name}` already exists");
         return Err(CliError::new(Exit::Precondition, message).with_hint("use --replace to overwrite it"));
     }
+
     if global.server.is_empty() || global.data.is_some() || global.profile.is_some() {
         return Err(CliError::usage(
             "a profile requires at least one --server https://HOST:PORT",
         ));
     }
+
     let mut profile = Profile {
         servers: global.server.clone(),
         token_env: args.token_env.clone(),
@@ -172,8 +176,10 @@ async fn add(global: &GlobalArgs, store: &ProfileStore, args: AddArgs) -> Result
         let argv: Vec<_> = command.split_whitespace().map(str::to_owned).collect();
         profile.token_command = Some(argv).filter(|argv| !argv.is_empty());
     }
+
     let anchor = choose_trust_source(global, &args, &profile.servers).await?.read()?;
     let stored_token = token_to_store(global, &args)?;
+
     if !args.no_check {
         let token = match &stored_token {
             Some(token) => Some(token.clone()),
@@ -193,6 +199,7 @@ async fn add(global: &GlobalArgs, store: &ProfileStore, args: AddArgs) -> Result
                 ..error
             })?;
     }
+
     match anchor {
         TrustAnchor::System => profile.ca_system = true,
         TrustAnchor::Pin(pin) => profile.ca_fingerprint = Some(pin.to_string()),
@@ -202,16 +209,19 @@ async fn add(global: &GlobalArgs, store: &ProfileStore, args: AddArgs) -> Result
             profile.ca_file = Some(file);
         }
     }
+
     if let Some(token) = stored_token {
         let file = PathBuf::from(format!("{name}.token"));
         store.write(&file, Zeroizing::new(format!("{}\n", *token)).as_bytes())?;
         profile.token_file = Some(file);
     }
+
     let previous = profiles.profiles.insert(name.clone(), profile.clone());
     if args.use_it {
         profiles.current = Some(name.clone());
     }
     store.save(&profiles)?;
+
     // Delete the replaced profile's files that are no longer used, so that no token is left behind.
     if let Some(previous) = previous {
         store.remove_files(&Profile {
@@ -223,6 +233,7 @@ async fn add(global: &GlobalArgs, store: &ProfileStore, args: AddArgs) -> Result
             ..Profile::default()
         })?;
     }
+
     let hint = if args.use_it {
         "it is now the default"
     } else {
@@ -315,6 +326,7 @@ async fn fetch_ca_fingerprint(servers: &[String]) -> Result<Fingerprint, CliErro
         {
             return Err(error);
         }
+
         let presented = *recorded
             .get()
             .ok_or_else(|| CliError::failed(format!("{endpoint} did not present a certificate")))?;
@@ -326,5 +338,6 @@ async fn fetch_ca_fingerprint(servers: &[String]) -> Result<Fingerprint, CliErro
         }
         found = Some(presented);
     }
+
     found.ok_or_else(|| CliError::usage("no server is configured"))
 }

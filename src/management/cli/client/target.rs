@@ -76,6 +76,7 @@ impl GlobalArgs {
                 let message = "only one of --server, --data and --profile can be used";
                 return Err(CliError::usage(message));
             }
+
             let trust = self.ca.as_ref().ok_or_else(|| {
                 CliError::usage("--server requires --ca").with_hint(
                     "pass the cluster's CA certificate (DATA/cluster/ca.crt on any node) or the fingerprint \
@@ -87,6 +88,7 @@ impl GlobalArgs {
                 .map_or_else(|| prompt_required_token(&self.server.join(", ")), Ok)?;
             return remote_client(&self.server, trust, token);
         }
+
         match self.selected_profile()? {
             Some((store, name)) => {
                 let profile = store.get(&name)?;

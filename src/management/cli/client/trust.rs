@@ -200,16 +200,19 @@ impl ServerCertVerifier for PinnedVerifier {
                 return Ok(ServerCertVerified::assertion());
             }
         };
+
         if Fingerprint::of(end_entity) == pin {
             // The server's own certificate is pinned, so its name and issuer need no checks.
             return Ok(ServerCertVerified::assertion());
         }
+
         let unknown_issuer = rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer);
         let pinned = intermediates
             .iter()
             .find(|certificate| Fingerprint::of(certificate) == pin);
         let mut roots = RootCertStore::empty();
         roots.add(pinned.ok_or(unknown_issuer)?.clone().into_owned())?;
+
         WebPkiServerVerifier::builder_with_provider(Arc::new(roots), self.provider.clone())
             .build()
             .map_err(|error| rustls::Error::General(error.to_string()))?

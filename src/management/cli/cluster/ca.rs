@@ -55,6 +55,7 @@ impl Run for ClusterCaCommand {
                 context.call(RetireClusterCa {}).await?
             }
         };
+
         for node in ca.pending_nodes.iter().flatten().map(|node| one_line(node)) {
             eprintln!("warning: node {node} has not confirmed the change; it makes it when it catches up");
         }
@@ -64,6 +65,7 @@ impl Run for ClusterCaCommand {
                  admin clients, Prometheus and load balancers."
             );
         }
+
         print_ca(context.format, ca.json)
     }
 }

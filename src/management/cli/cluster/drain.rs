@@ -32,21 +32,26 @@ pub async fn drain(context: &Context, args: DrainArgs) -> Result<(), CliError> {
             options: DrainOptions { force },
         })
     };
+
     let mut state = start(false).await?;
     state.warnings.iter().for_each(output::warn);
     wait(context, &id, &mut state, args.timeout.0).await?;
+
     if args.force && state.drained && state.connections != Some(0) {
         state = start(true).await?;
         wait(context, &id, &mut state, limits::DRAIN_FORCE_TIMEOUT).await?;
     }
+
     let name = &state.name;
     if state.complete {
         return context.print(&format!("node {name} is drained"), &state.json);
     }
+
     if !state.drained {
         let message = format!("node {name} was undrained by another request");
         return Err(CliError::new(Exit::Precondition, message));
     }
+
     context.print(&format!("node {name} is still draining"), &state.json)?;
     let message = format!("timed out waiting for {}", state.waiting_for.join(", "));
     Err(CliError::new(Exit::Partial, message)
@@ -66,6 +71,7 @@ async fn wait(context: &Context, id: &str, state: &mut Reply<DrainStatus>, timeo
     let mut shown = String::new();
     let mut shown_at = started;
     let mut responded_at = started;
+
     while state.drained && !state.complete && started.elapsed() < timeout {
         let progress = state.waiting_for.join(", ");
         if progress != shown || shown_at.elapsed() >= limits::DRAIN_REPORT_INTERVAL {
@@ -76,6 +82,7 @@ async fn wait(context: &Context, id: &str, state: &mut Reply<DrainStatus>, timeo
             shown = progress;
             shown_at = Instant::now();
         }
+
         tokio::time::sleep(limits::DRAIN_POLL_INTERVAL).await;
         match context.call(GetDrain { id: id.to_owned() }).await {
             Ok(response) => {
@@ -86,6 +93,7 @@ async fn wait(context: &Context, id: &str, state: &mut Reply<DrainStatus>, timeo
             Err(error) => return Err(error),
         }
     }
+
     Ok(())
 }
 

@@ -106,12 +106,14 @@ impl Run for SessionCommand {
                     protocol,
                     node,
                 };
+
                 let list = |page| ListSessions {
                     filter: filter.clone(),
                     page,
                 };
                 let list = context.client.list(list).await?;
                 output::print_table(context.format, COLUMNS, &list.sessions, &json!(list))?;
+
                 let describe = |node: &UnreachableNode| format!("{} ({})", node.node, node.reason);
                 let unreachable: Vec<_> = list.unreachable.iter().map(describe).collect();
                 if unreachable.is_empty() {

@@ -24,6 +24,7 @@ pub(super) struct BundleArgs {
 /// Writes the bundle, if `args` name a file. The findings are in the bundle, and neither they nor missing nodes are an error.
 pub(super) async fn write(context: &Context, args: &BundleArgs) -> Result<(), CliError> {
     let Some(path) = &args.bundle else { return Ok(()) };
+
     let mut file = sys::AtomicFile::create(path, 0o600)?;
     let options = BundleOptions {
         anonymize: args.anonymize,
@@ -31,6 +32,7 @@ pub(super) async fn write(context: &Context, args: &BundleArgs) -> Result<(), Cl
     let mut download = Download::start(&context.client, &CreateSupportBundle { options }.to_request()).await?;
     download.copy_to(&mut file).await?;
     file.commit()?;
+
     let headers = download.headers.get_all(MISSING_NODE_HEADER);
     let missing: Vec<_> = headers
         .iter()
@@ -41,6 +43,7 @@ pub(super) async fn write(context: &Context, args: &BundleArgs) -> Result<(), Cl
             "node {node} is missing from the bundle; manifest.json has the reason"
         ));
     }
+
     let name = path.display().to_string();
     let message = format!("Wrote {name}. Review it before you send it.");
     output::print_message(

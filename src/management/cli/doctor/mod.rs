@@ -66,6 +66,7 @@ fn describe(report: &DoctorReport) -> String {
         )));
         lines.push(format!("  fix: {}\n", one_line(&finding.fix)));
     }
+
     for state in [
         CheckState::Passed,
         CheckState::Skipped,
@@ -79,6 +80,7 @@ fn describe(report: &DoctorReport) -> String {
             lines.push(format!("{}: {}", capitalize(state), names.join(", ")));
         }
     }
+
     lines.join("\n")
 }
 

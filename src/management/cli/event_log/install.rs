@@ -105,10 +105,12 @@ pub fn install(global: &GlobalArgs, filter: EventFilter) -> Result<(), CliError>
     let (servers, trust, token) = global.service_target()?;
     let client = remote_client(&servers, &trust, token.clone())?;
     crate::block_on(check_token(&client))?;
+
     let manager = connect()?;
     let dir = state_dir()?;
     let program = program_path()?;
     sys::create_private_dir(&dir)?;
+
     // The service must also get the events between now and its first connection.
     let mut cursor = Cursor::open(Some(dir.join(CURSOR_FILE)))?;
     let has_position = cursor.is_set();
@@ -124,7 +126,9 @@ pub fn install(global: &GlobalArgs, filter: EventFilter) -> Result<(), CliError>
             |text| output::warn(text),
         ))?;
     }
+
     let existing = stop(&manager)?;
+
     let ca = match trust.read()? {
         TrustAnchor::System => "system".to_owned(),
         TrustAnchor::Pin(pin) => pin.to_string(),
@@ -133,6 +137,7 @@ pub fn install(global: &GlobalArgs, filter: EventFilter) -> Result<(), CliError>
             dir.join("ca.crt").display().to_string()
         }
     };
+
     let settings = Settings {
         servers,
         ca,
@@ -141,10 +146,12 @@ pub fn install(global: &GlobalArgs, filter: EventFilter) -> Result<(), CliError>
     };
     let text = Zeroizing::new(serde_json::to_vec_pretty(&settings).map_err(CliError::other)?);
     sys::write_file(&dir.join(SETTINGS_FILE), &text, 0o600)?;
+
     copy_program(&program)?;
     register_source()?;
     let service = configure(&manager, existing, program).map_err(failed("configure the service"))?;
     service.start::<&str>(&[]).map_err(failed("start the service"))?;
+
     let position = if has_position {
         " It continues where it had stopped."
     } else {
@@ -196,11 +203,13 @@ fn configure(
         account_name: Some(r"NT AUTHORITY\LocalService".into()),
         account_password: None,
     };
+
     let service = match existing {
         Some(service) => service.change_config(&info).map(|()| service)?,
         None => manager.create_service(&info, ServiceAccess::ALL_ACCESS)?,
     };
     service.set_description("Writes the events of an Argosy cluster to the Event Log.")?;
+
     // Windows repeats the last action for all further failures.
     let restart = ServiceAction {
         action_type: ServiceActionType::Restart,
@@ -212,6 +221,7 @@ fn configure(
         command: None,
         actions: Some(vec![restart]),
     })?;
+
     Ok(service)
 }
 

@@ -87,6 +87,7 @@ fn serve() -> Result<(), CliError> {
         ServiceControl::Interrogate => ServiceControlHandlerResult::NoError,
         _ => ServiceControlHandlerResult::NotImplemented,
     };
+
     let handle = service_control_handler::register(SERVICE_NAME, on_control).map_err(CliError::other)?;
     let set_state = |current_state, controls_accepted| {
         let status = ServiceStatus {
@@ -100,10 +101,12 @@ fn serve() -> Result<(), CliError> {
         };
         handle.set_service_status(status).map_err(CliError::other)
     };
+
     set_state(
         ServiceState::Running,
         ServiceControlAccept::STOP | ServiceControlAccept::SHUTDOWN,
     )?;
+
     let dir = state_dir()?;
     crate::block_on(async {
         tokio::select! {
@@ -111,6 +114,7 @@ fn serve() -> Result<(), CliError> {
             () = stop.notified() => Ok(()),
         }
     })?;
+
     set_state(ServiceState::Stopped, ServiceControlAccept::empty())
 }
 
@@ -120,12 +124,14 @@ async fn forward(dir: &Path) -> Result<(), CliError> {
     let settings: Settings = serde_json::from_str(&text).map_err(CliError::other)?;
     let client = settings.client()?;
     let mut cursor = Cursor::open(Some(dir.join(CURSOR_FILE)))?;
+
     let last_state = RefCell::new(None);
     let announce = |state: (u16, String), level, text: &str| {
         if last_state.replace(Some(state.clone())).as_ref() != Some(&state) {
             let _ = report(&Entry::of_service(state.0, level, text));
         }
     };
+
     loop {
         let write = |event: Option<&serde_json::Value>| {
             announce(
@@ -138,6 +144,7 @@ async fn forward(dir: &Path) -> Result<(), CliError> {
                 .map(|()| true)
         };
         let warn = |text: &str| drop(report(&Entry::of_service(WARNING, Level::Warning, text)));
+
         if let Err(error) = follow(&client, settings.filter.clone(), &mut cursor, write, warn).await {
             let text = format!(
                 "No events are forwarded. The service keeps trying, and will catch up.\n\n{}",
@@ -145,6 +152,7 @@ async fn forward(dir: &Path) -> Result<(), CliError> {
             );
             announce((FAILED, format!("{:?}", error.exit)), Level::Error, &text);
         }
+
         tokio::time::sleep(RETRY_DELAY).await;
     }
 }

@@ -26,6 +26,7 @@ pub async fn follow(
     if cursor.is_set() {
         filter.since = None;
     }
+
     let request = |resume| {
         FollowEvents {
             filter: filter.clone(),
@@ -33,6 +34,7 @@ pub async fn follow(
         }
         .to_request()
     };
+
     let mut warned = Vec::new();
     let mut attempts = 1;
     loop {
@@ -42,6 +44,7 @@ pub async fn follow(
             if name == "record" {
                 return write(Some(data));
             }
+
             let status = FollowStatus::deserialize(data).map_err(unexpected_response)?;
             warn_about_missing(&status.missing, &mut warned, &warn);
             if status.expired > 0 {
@@ -50,6 +53,7 @@ pub async fn follow(
                     status.expired
                 ));
             }
+
             if status.missing.is_empty() {
                 complete_at = Instant::now();
                 attempts = 1;
@@ -59,6 +63,7 @@ pub async fn follow(
             switches = client.has_fallback() && complete_at.elapsed() >= delay;
             Ok(write(None)? && !switches)
         };
+
         let on_interrupt = |reason: &str, _: &str| warn(&format!("stream interrupted ({reason}); resuming"));
         event_stream::read(client, request, cursor, on_event, on_interrupt).await?;
         if !switches {

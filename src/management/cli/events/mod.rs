@@ -168,6 +168,7 @@ impl FilterArgs {
             tracking_id: self.tracking_id,
             id,
         };
+
         let parsed = filter
             .parse(
                 Clock::system().now(),
@@ -188,6 +189,7 @@ impl FilterArgs {
                 *text = time.map(|time| time.to_rfc3339());
             }
         }
+
         Ok(filter)
     }
 }
@@ -218,6 +220,7 @@ impl Run for QueryCommand {
                 let mut printer = Printer::new(context.format, csv)?;
                 // The output may be appended to that of the last run.
                 printer.has_header = csv && cursor.is_set();
+
                 let print = |event: Option<&Value>| printer.print(event.map(std::slice::from_ref).unwrap_or_default());
                 follow::follow(&context.client, filter, &mut cursor, print, |text| output::warn(text)).await
             }
@@ -243,15 +246,18 @@ async fn search(
     let mut printer = Printer::new(context.format, csv)?;
     let default_limit = (context.format == Format::Table && !csv).then_some(limits::DEFAULT_TABLE_EVENTS);
     let mut remaining = limit.or(default_limit).filter(|limit| *limit > 0).unwrap_or(usize::MAX);
+
     let mut after = None;
     let mut warned = Vec::new();
     let mut has_expired = false;
     let mut has_damaged = false;
+
     while remaining > 0 {
         let limit = Some(remaining.min(limits::PAGE_SIZE));
         let page = fetch(context, &filter, order, Paging { limit, after }).await?;
         let events: Vec<_> = page.events.iter().map(|event| json!(event)).collect();
         let is_open = printer.print(&events)?;
+
         warn_about_missing(&page.missing, &mut warned, |text| output::warn(text));
         if let Some(time) = page.expired_until.map(format_time)
             && !std::mem::replace(&mut has_expired, true)
@@ -266,18 +272,21 @@ async fn search(
                  run `argosy events verify`"
             );
         }
+
         remaining = remaining.saturating_sub(events.len());
         after = page.next;
         if after.is_none() || !is_open {
             return Ok(());
         }
     }
+
     if limit.is_none() {
         eprintln!(
             "note: stopped after {} events; use --limit 0 for all",
             limits::DEFAULT_TABLE_EVENTS
         );
     }
+
     Ok(())
 }
 

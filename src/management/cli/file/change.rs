@@ -121,6 +121,7 @@ fn deliveries<'a>(
 ) -> Result<Vec<&'a Delivery>, CliError> {
     let mut found = Vec::from_iter(&file.deliveries);
     found.retain(|delivery| transfer.is_none_or(|name| *name == delivery.transfer));
+
     let is_held = |delivery: &&Delivery| delivery.state.is_held();
     // A file that is between two attempts is waiting.
     let is_waiting = |delivery: &&Delivery| delivery.state == TrackingState::Waiting;
@@ -129,6 +130,7 @@ fn deliveries<'a>(
         FileAction::Retry | FileAction::Skip => found.retain(is_waiting),
         FileAction::Forget => found.retain(|delivery| !is_held(delivery) && !is_waiting(delivery)),
     }
+
     let id = one_line(&file.id);
     let transfers = BTreeSet::from_iter(found.iter().map(|delivery| delivery.transfer.as_str()));
     match transfers.len() {
@@ -159,6 +161,7 @@ impl Run for ChangeCommand {
                 (FileAction::Forget, selection, "forgotten")
             }
         };
+
         let mut count = 0;
         let mut in_doubt = 0;
         for (name, selection) in selection.resolve(context, action).await? {
@@ -172,6 +175,7 @@ impl Run for ChangeCommand {
             };
             count += changed.count;
         }
+
         if in_doubt > 0 {
             output::warn(format!(
                 "--all leaves out {} in doubt; ask the partner about each one that `argosy transfer status` lists, then \
@@ -179,6 +183,7 @@ impl Run for ChangeCommand {
                 plural(in_doubt, "file")
             ));
         }
+
         let document = json!({ "count": count, "left_in_doubt": in_doubt });
         context.print(&format!("{} {outcome}", plural(count, "file")), &document)
     }

@@ -168,6 +168,7 @@ async fn print_receipt(context: &Context, id: String, partner: Option<String>) -
         ])],
         ..EventFilter::default()
     };
+
     let order = EventOrder { order: Order::Newest };
     let found = context
         .call(SearchEvents {
@@ -182,6 +183,7 @@ async fn print_receipt(context: &Context, id: String, partner: Option<String>) -
             .as_ref()
             .is_none_or(|partner| record[field!(As2Subject, partner)] == **partner)
     });
+
     let receipt = records.find_map(argosy_api::audit::as2_receipt);
     let receipt = receipt.ok_or_else(|| CliError::other("the audit log has no AS2 receipt for this file"))?;
     std::io::Write::write_all(&mut std::io::stdout(), &receipt).map_err(CliError::other)
@@ -207,6 +209,7 @@ impl Run for FileCommand {
                     state,
                     name,
                 };
+
                 let period = Period::from(period);
                 let mut list = context
                     .client
@@ -217,6 +220,7 @@ impl Run for FileCommand {
                     })
                     .await?;
                 list.gaps.iter().for_each(output::warn);
+
                 if list.next.take().is_some() || list.files.len() > limit.get() {
                     output::warn("more files may match; raise --limit");
                 }
@@ -261,6 +265,7 @@ impl Run for FileCommand {
                     Format::Table => output::emit(&String::from_iter(lines))?,
                     format => output::print_value(format, &reply.json)?,
                 }
+
                 let mut errors = Vec::from_iter(reply.files.iter().filter_map(|file| {
                     let detail = format!("cannot send {} again: {}", file.name, file.error.as_ref()?);
                     Some(Message {
@@ -306,6 +311,7 @@ fn render(file: &TrackedFile) -> String {
         ("SHA-256", optional(&file.sha256)),
         ("State", file.state.to_string()),
     ];
+
     lines.extend(file.partners.iter().map(|partner| ("Partner", partner.to_string())));
     lines.extend(file.reason.iter().map(|reason| ("Reason", one_line(reason))));
     lines.extend(file.copies.iter().map(|copy| {
@@ -328,6 +334,7 @@ fn render(file: &TrackedFile) -> String {
         "Events",
         format!("argosy events search --tracking-id {}", one_line(&file.id)),
     ));
+
     let delivery = |to: &Delivery| json!({ "transfer": to.transfer, "destination": to.destination, "state": to.state, "time": to.changed_at, "resent": to.resent_at, "reason": to.reason });
     describe::align(&lines, "")
         + &describe::render(&json!({ "deliveries": Value::from_iter(file.deliveries.iter().map(delivery)) }))

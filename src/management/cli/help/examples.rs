@@ -35,6 +35,7 @@ fn derive(command: &Command) -> Option<Vec<String>> {
     let full_name = full_name(command);
     let (place, verb) = Place::of_verb(full_name)?;
     let metadata = place.kind.metadata();
+
     let created = metadata
         .example
         .split_once(&format!("argosy {} create ", metadata.command));
@@ -44,6 +45,7 @@ fn derive(command: &Command) -> Option<Vec<String>> {
         Some(_) => full_name.to_owned(),
         None => format!("{full_name} {name}"),
     };
+
     let mut fields = command
         .get_arguments()
         .filter(|arg| arg.get_id().as_str().starts_with("spec."));

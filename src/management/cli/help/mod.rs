@@ -175,6 +175,7 @@ fn sections(command: &Command) -> Vec<(&str, Vec<(String, String)>)> {
             rows.push((heading, subcommand.get_name().to_owned(), about));
         }
     }
+
     let is_shown = |arg: &&Arg| !arg.is_hide_set() && arg.get_id() != "help" && (is_root || !arg.is_global_set());
     let mut args: Vec<_> = command.get_arguments().filter(is_shown).collect();
     args.sort_by_key(|arg| {
@@ -184,6 +185,7 @@ fn sections(command: &Command) -> Vec<(&str, Vec<(String, String)>)> {
             (1 + u8::from(arg.get_help_heading().is_some()), arg.get_display_order())
         }
     });
+
     for arg in args {
         let heading = match arg.get_help_heading() {
             Some(heading) => heading,
@@ -194,6 +196,7 @@ fn sections(command: &Command) -> Vec<(&str, Vec<(String, String)>)> {
         let short = arg.get_short().map(|short| format!("-{short}, ")).unwrap_or_default();
         rows.push((heading, format!("{short}{arg}"), describe(arg)));
     }
+
     let mut sections: Vec<(&str, Vec<_>)> = Vec::new();
     for (heading, name, text) in rows {
         match sections.iter_mut().find(|(other, _)| *other == heading) {
@@ -201,6 +204,7 @@ fn sections(command: &Command) -> Vec<(&str, Vec<(String, String)>)> {
             None => sections.push((heading, vec![(name, text)])),
         }
     }
+
     sections
 }
 

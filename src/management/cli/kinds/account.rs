@@ -107,6 +107,7 @@ impl Run for InviteArgs {
             let changed = context.call(RevokeInvitation { name, write }).await?;
             return edit::print_result(context, "invitation revoked", &changed);
         }
+
         let options = InvitationOptions {
             lifetime: Some(self.lifetime),
             send: Some(!self.print),
@@ -115,6 +116,7 @@ impl Run for InviteArgs {
         };
         let changed = context.call(CreateInvitation { name, write, options }).await;
         let changed = changed.map_err(|error| error.with_flag("lifetime", "--lifetime"))?;
+
         let invitation = &changed.details;
         let expires_at = format_time(changed.details.expires_at);
         let url = match invitation.url.as_ref() {
@@ -125,6 +127,7 @@ impl Run for InviteArgs {
                 return edit::print_result(context, &message, &changed);
             }
         };
+
         invitation.mail_error.iter().for_each(output::warn);
         eprintln!("Give this link to the partner. It works once, until {expires_at}, and will not be shown again.");
         output::emit(&format!("{url}\n"))

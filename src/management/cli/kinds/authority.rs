@@ -162,6 +162,7 @@ impl Run for AuthorityCommand {
                 return crls.edit(&target, "CRL uploaded", &|crls| upsert_crl(crls, &new)).await;
             }
         };
+
         let change = &mut |spec: &mut Value| {
             set_items(
                 &mut spec[field!(Authority, revoked_serials)],
@@ -180,6 +181,7 @@ impl Run for AuthorityCommand {
             );
             Ok(())
         };
+
         target
             .modify(context, Kind::Authority, "updated: revocations changed", change)
             .await

@@ -88,6 +88,7 @@ impl ToPatch for SourceArgs {
     fn to_patch(self, _label: &str) -> Result<Fields, CliError> {
         let mut fields = Fields::new();
         put(&mut fields, "algorithm", self.params.algorithm);
+
         if self.self_signed {
             put(&mut fields, "self_signed.names", Some(self.names));
             put(&mut fields, "self_signed.common_name", self.params.common_name);
@@ -102,6 +103,7 @@ impl ToPatch for SourceArgs {
             put(&mut fields, "acme.names", Some(self.names));
             put(&mut fields, "self_signed", Some(Value::Null));
         }
+
         put(&mut fields, "acme.agree_to_terms", self.agree_to_terms.then_some(true));
         if let Some(file) = &self.ca_certificates {
             put(
@@ -110,6 +112,7 @@ impl ToPatch for SourceArgs {
                 Some(input::read_certificates(file)?),
             );
         }
+
         Ok(fields)
     }
 }
@@ -267,6 +270,7 @@ impl Run for CertificateCommand {
                     Err(error) if error.code == Some(ProblemCode::NotFound) => {}
                     Err(error) => return Err(error),
                 }
+
                 let changed = target.replace(context, kind, fields).await?;
                 edit::print_result(context, &format!("{label} imported"), &changed)
             }
@@ -280,10 +284,12 @@ impl Run for CertificateCommand {
                     preconditions: change.preconditions,
                     options: params.into_options(names),
                 };
+
                 let changed = context.call(operation).await?;
                 if changed.details.dry_run {
                     return edit::print_plan(context, &changed);
                 }
+
                 let object = read::get(context, kind, &target.name).await;
                 let object = object.map_err(|error| csr_fetch_error(&target.name, error))?;
                 match (context.format, object.spec[field!(Output, csr)].as_str()) {
@@ -294,6 +300,7 @@ impl Run for CertificateCommand {
                     }
                     (format, _) => output::print_value(format, &object.json)?,
                 }
+
                 edit::check_enforced(&changed.enforced)
             }
             Self::Renew { target, new_key } => {

@@ -121,6 +121,7 @@ fn account_rows(mut row: Value) -> Vec<Value> {
 fn describe_account(fields: &mut Value) {
     fields["state"] = account_state(fields, &fields[field!(Object, status)]).into();
     fields["last_login"] = last_login(&fields[field!(Object, status)]);
+
     let mut password = match (
         fields[field!(account::Output, password_set)] == true,
         &fields[field!(account::Output, password_changed_at)],
@@ -136,11 +137,13 @@ fn describe_account(fields: &mut Value) {
         password += "; must be changed at the next login";
     }
     fields["password"] = password.into();
+
     if fields[field!(Account, principals)] == json!([USERNAME_PLACEHOLDER]) {
         remove(fields, &[field!(Account, principals)]);
     } else if fields[field!(Account, principals)] == json!([]) {
         fields[field!(Account, principals)] = crate::parse::NONE.into();
     }
+
     for key in fields[field!(Account, keys)].as_array_mut().into_iter().flatten() {
         key["algorithm"] = json!(
             key[field!(AuthorizedKey, key)]
@@ -149,6 +152,7 @@ fn describe_account(fields: &mut Value) {
         );
         remove(key, &[field!(AuthorizedKey, key)]);
     }
+
     describe_mounts(fields);
     remove(
         fields,
@@ -220,6 +224,7 @@ fn describe_as2(fields: &mut Value) {
         switch_certificate_at: decode_field!(fields, As2Settings, switch_certificate_at).flatten(),
         ..As2Settings::default()
     };
+
     let recipient = partner.recipient(Clock::system().now());
     for (field, certificates) in [
         (
@@ -249,6 +254,7 @@ fn describe_as2(fields: &mut Value) {
 fn describe_certificate(fields: &mut Value) {
     let days_left = days_until_expiry(fields);
     fields["days_left"] = days_left.clone();
+
     let is_requested = fields[field!(certificate::Output, csr)].is_string()
         || fields[field!(certificate::Output, renewal_pending)] == true;
     let is_placeholder = fields[field!(Certificate, acme)].is_object()
@@ -260,11 +266,13 @@ fn describe_certificate(fields: &mut Value) {
         (Some(_), true) => "issued; a renewal has been requested",
         (Some(_), false) => "issued",
     });
+
     if let Ok(CertificateStatus { renewal_error }) =
         CertificateStatus::deserialize(&fields[field!(Object, status)].take())
     {
         fields["renewal_error"] = renewal_error.into();
     }
+
     fields[field!(Certificate, self_signed)] = fields[field!(Certificate, self_signed)]
         .is_object()
         .then_some(true)
@@ -325,6 +333,7 @@ async fn add_node_states(context: &Context, kind: Kind, objects: &mut [Value]) -
         });
         object[field!(Object, status)] = json!(NodeStates { nodes: nodes.collect() });
     }
+
     Ok(())
 }
 
@@ -341,6 +350,7 @@ fn storage_rows(mut row: Value) -> Vec<Value> {
         field!(S3Storage, prefix),
     ]
     .map(|field| spec[field].as_str());
+
     let port = spec[field!(SftpStorage, port)].as_u64().map(|port| port.to_string());
     let mut parts: Vec<_> = parts.into_iter().flatten().filter(|part| !part.is_empty()).collect();
     if let Some(port) = port.as_deref()
@@ -349,6 +359,7 @@ fn storage_rows(mut row: Value) -> Vec<Value> {
         parts.insert(1, port);
     }
     row["location"] = parts.join(if has_host { ":" } else { "/" }).into();
+
     let nodes = items(&row[field!(Object, status)][field!(NodeStates, nodes)]).iter();
     let states: Vec<_> = nodes
         .map(|node| [field!(StorageStatus, state), field!(NodeState, name)].map(|field| format_scalar(&node[field])))
@@ -360,6 +371,7 @@ fn storage_rows(mut row: Value) -> Vec<Value> {
     } else {
         states.join(", ").into()
     };
+
     vec![row]
 }
 

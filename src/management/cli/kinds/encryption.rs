@@ -88,6 +88,7 @@ fn describe(status: &EncryptionStatus) -> String {
             }
         ),
     ];
+
     lines.extend(
         status
             .error
@@ -104,6 +105,7 @@ fn describe(status: &EncryptionStatus) -> String {
         .into_iter()
         .flat_map(|migration| &migration.progress.unsearched);
     lines.extend(unsearched.map(|reason| format!("Incomplete:         {}", one_line(reason))));
+
     lines.join("\n")
 }
 
@@ -129,6 +131,7 @@ impl Run for EncryptionCommand {
             Self::Encrypt(args) => (args, Some(MigrationMode::Encrypt)),
             Self::Check(args) => (args, Some(MigrationMode::Check)),
         };
+
         let read = || context.call(GetEncryption { name: name.clone() });
         let mut status = match mode {
             Some(mode) => {
@@ -141,6 +144,7 @@ impl Run for EncryptionCommand {
             }
             None => read().await?,
         };
+
         let mut shown = String::new();
         while let Some(migration) =
             known_migration(&status).filter(|migration| wait && migration.progress.phase != MigrationPhase::Finished)
@@ -152,7 +156,9 @@ impl Run for EncryptionCommand {
             tokio::time::sleep(POLL_INTERVAL).await;
             status = read().await?;
         }
+
         context.print(&describe(&status), &status.json)?;
+
         if wait && matches!(status.migration, Some(Open::Unknown(_))) {
             return Err(CliError::failed("cannot tell whether the migration has finished")
                 .with_hint("use the same version of `argosy` as the node"));
@@ -167,6 +173,7 @@ impl Run for EncryptionCommand {
                     .with_hint("remove the cause and start it again; see docs/concepts/encryption.md"),
             );
         }
+
         Ok(())
     }
 }

@@ -145,6 +145,7 @@ impl Run for EventHandlerCommand {
                 (context.call(DiscardDeadLetters { name, selection }).await?, "discarded")
             }
         };
+
         let letters = plural(changed.count, "dead letter");
         context.print(&format!("{letters} {outcome}"), &changed.json)
     }

@@ -106,9 +106,11 @@ impl GrantCommand {
                 if allow.is_empty() && deny.is_empty() {
                     return Err(CliError::usage("at least one of --allow and --deny is required"));
                 }
+
                 let mut grant = scope.to_json();
                 grant[field!(GrantFields, allow)] = json!(allow);
                 grant[field!(GrantFields, deny)] = json!(deny);
+
                 // The grants of the account's own mounts do not reach into a group's mount, and a denial alone must not
                 // replace the home's default. Both kinds of grant are stored on the account itself.
                 let mut own_path = if kind == Kind::Account && !allow.is_empty() {
@@ -121,6 +123,7 @@ impl GrantCommand {
                 {
                     own_path = None;
                 }
+
                 let mut replaced_default = false;
                 let mut stays_open = false;
                 let change = &mut |spec: &mut Value| {
@@ -133,12 +136,14 @@ impl GrantCommand {
                         .iter()
                         .any(|grant| allows_everything(grant) && !scope.matches(grant));
                     let default_grants = if had_default { grants } else { Vec::new() };
+
                     if kind == Kind::Account {
                         remove_grant(spec, &scope);
                     }
                     if had_default {
                         spec[field!(Account, home)][field!(MountFields, grants)] = json!(default_grants);
                     }
+
                     let owner = grant_owner(spec, own_path);
                     let mut grants = grants_of(owner);
                     grants.retain(|grant| {
@@ -149,7 +154,9 @@ impl GrantCommand {
                     replaced_default = had_default && !has_default_home(spec);
                     Ok(())
                 };
+
                 target.modify(context, kind, "updated: grant added", change).await?;
+
                 if stays_open && own_path.is_some() {
                     eprintln!("note: the grant for / still allows everything elsewhere in the home");
                 }
@@ -163,6 +170,7 @@ impl GrantCommand {
                         target.name
                     );
                 }
+
                 Ok(())
             }
             Self::Remove { target, scope } => {

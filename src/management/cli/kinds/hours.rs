@@ -38,6 +38,7 @@ fn parse_hours(text: &str) -> Result<Value, ValueError> {
     if text == ANY || text == NONE {
         return Ok(text.into());
     }
+
     let mut hours = Fields::new();
     for token in text.split_whitespace() {
         let (field, value) = if token.starts_with(|first: char| first.is_ascii_digit()) {
@@ -57,11 +58,13 @@ fn parse_hours(text: &str) -> Result<Value, ValueError> {
             ));
         }
     }
+
     if hours.is_empty() {
         return Err(ValueError::Expected(
             "hours such as 'mon-fri 08:00-18:00 Europe/Berlin'",
         ));
     }
+
     Ok(hours.into())
 }
 

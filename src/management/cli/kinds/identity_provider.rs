@@ -47,10 +47,12 @@ impl Run for IdentityProviderCommand {
             password_stdin,
             key_file,
         } = self;
+
         let read_password = || input::read_existing_password(password_stdin, user.as_deref().unwrap_or_default());
         let password = (password || password_stdin).then(read_password).transpose()?;
         let key = key_file.as_deref().map(input::read_text).transpose()?;
         let password = password.as_deref().cloned();
+
         let name = target.name;
         let login = TestLogin {
             spec: None,
@@ -59,6 +61,7 @@ impl Run for IdentityProviderCommand {
             key,
         };
         let Reply { value: mut test, json } = context.call(TestProvider { name, login }).await?;
+
         for (step, number) in test.report.steps.iter_mut().zip(1..) {
             *step = format!("{number}. {step}");
         }

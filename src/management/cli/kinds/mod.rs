@@ -139,12 +139,14 @@ pub fn extension(kind: Kind) -> Extension {
         Kind::Transfer => transfer::customize(&mut extension),
         _ => {}
     }
+
     if matches!(kind, Kind::Account | Kind::IdentityProvider) {
         extension.complete = |_, spec| {
             grant::add_default(spec);
             Box::pin(async { Ok(()) })
         };
     }
+
     display::customize(kind, &mut extension);
     extension
 }

@@ -105,6 +105,7 @@ impl MountCommand {
     /// Runs the command on an object of `kind`.
     pub async fn run(self, context: &Context, kind: Kind) -> Result<(), CliError> {
         let mounts = NestedList::new(context, kind, "mount");
+
         match self {
             Self::List(target) => mounts.list_rows(&target, COLUMNS, &mount_rows).await,
             Self::Add {
@@ -119,6 +120,7 @@ impl MountCommand {
                 quota,
             } => {
                 let mut mount = json!({ "path": path.to_string(), "storage": storage, "folder": folder });
+
                 if let Some(scanner) = scanner {
                     mount[field!(MountFields, scanner)] = scanner.into();
                 }
@@ -131,6 +133,7 @@ impl MountCommand {
                     mount[field!(MountFields, grants)] =
                         json!([{ "path": path.to_string(), "allow": allow, "deny": [] }]);
                 }
+
                 let message = format!("{} already has a mount at {path}", resource::label(kind, &target.name));
                 let exists = || CliError::new(Exit::Precondition, &message).with_hint("remove it first");
                 let conflict = |other: &Value| is_mounted_at(other, &path).then(exists);

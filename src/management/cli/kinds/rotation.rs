@@ -116,12 +116,14 @@ impl RotateArgs {
     pub async fn run(self, context: &Context, kind: Kind) -> Result<(), CliError> {
         let target = self.target;
         let key = self.key.read(kind)?;
+
         let query = GetRotation {
             kind,
             name: target.name.clone(),
             read: ReadOptions::default(),
         };
         let status = context.call(query.clone()).await?;
+
         let continues = (status.next.is_some() || status.previous.is_some()) && key == NewKey::default();
         let (step, outcome) = if self.retire {
             (RotationStep::Retire, "updated: the old key is retired")
@@ -136,6 +138,7 @@ impl RotateArgs {
         } else {
             (RotationStep::Prepare, "updated: a new key is prepared")
         };
+
         let change = target.options()?;
         let operation = RotateKey {
             kind,
@@ -152,9 +155,11 @@ impl RotateArgs {
         };
         let changed = context.call(operation).await?;
         target.print(context, kind, outcome, &changed)?;
+
         if changed.details.dry_run || !matches!(context.format, Format::Table) {
             return Ok(());
         }
+
         let status = context.call(query).await?;
         if status.announcement.is_some() {
             context.print(&format!("\n{}", render(kind, &target.name, &status)), &status.json)?;
@@ -180,6 +185,7 @@ fn render(kind: Kind, name: &Name, status: &RotationStatus) -> String {
         lines.extend(key.map(|key| (label, format!("{} ({})", key.fingerprint, one_line(&key.description)))));
     }
     lines.extend(status.switch_at.map(|time| ("Switch", format_time(time))));
+
     let users = &status.users;
     for (label, names) in [("Services", &users.services), ("Transfers", &users.transfers)] {
         lines.push((label, Vec::from_iter(names.iter().map(Name::as_str)).join(", ")));
@@ -190,12 +196,14 @@ fn render(kind: Kind, name: &Name, status: &RotationStatus) -> String {
         lines.push(("Not listed", users.omitted.to_string()));
     }
     lines.extend(status.warnings.iter().map(|warning| ("Warning", one_line(warning))));
+
     let command = format!("argosy {} rotate {name}", kind.command());
     if status.previous.is_some() {
         lines.push(("Next step", format!("{command} --retire")));
     } else if status.switch_at.is_none() {
         lines.push(("Next step", format!("{command} --switch-at DATE")));
     }
+
     lines.retain(|(_, value)| !value.is_empty());
     let facts = describe::align(&lines, "");
     match &status.announcement {

@@ -115,6 +115,7 @@ impl Run for StorageCommand {
                 .await;
             }
         };
+
         let name = target.name.clone();
         let options = StorageTestOptions {
             write,
@@ -122,6 +123,7 @@ impl Run for StorageCommand {
             spec: None,
         };
         let test = context.call(TestStorage { name, options }).await?;
+
         let mut notes = String::new();
         if let Some(fingerprint) = &test.unpinned_host_key {
             notes += "\n\nConfirm the fingerprint with the server's operator. Then make it the pinned host key:";
@@ -130,6 +132,7 @@ impl Run for StorageCommand {
         if let Some(key) = &test.refused_public_key {
             notes += &format!("\n\nAsk the server's operator to authorize this public key:\n  {key}");
         }
+
         super::print_test(context, &test.report, &notes, &test.json)
     }
 }

@@ -110,6 +110,7 @@ async fn create(context: &Context, args: CreateArgs) -> Result<(), CliError> {
     if keys.len() > 1 {
         return Err(CliError::usage("--key-file must contain exactly one public key"));
     }
+
     let options = CredentialOptions {
         name: args.credential,
         expires_at: args.expires_at,
@@ -118,6 +119,7 @@ async fn create(context: &Context, args: CreateArgs) -> Result<(), CliError> {
         scope: Some(args.scope),
         folder: args.folder,
     };
+
     let name = args.target.name;
     let write = write_options(args.wait);
     let sent = context.call(CreateTemporaryCredential { name, write, options }).await;
@@ -126,14 +128,17 @@ async fn create(context: &Context, args: CreateArgs) -> Result<(), CliError> {
             .with_flag("expires_at", "--expires-at")
             .with_flag("public_key", "--key-file")
     })?;
+
     if context.format != Format::Table {
         return edit::print_result(context, "", &response);
     }
+
     // Only the secrets go to standard output, so that they can be redirected to a file.
     let new = &response.details;
     for secret in new.password.iter().chain(&new.private_key) {
         output::emit(&format!("{}\n", secret.trim_end()))?;
     }
+
     let name = &new.credential.name;
     let expires_at = format_time(new.credential.expires_at);
     eprintln!("Created the temporary credential `{name}`, valid until {expires_at}. No secret will be shown again.");

@@ -32,6 +32,7 @@ fn render_section(object: &Value, indent: &str) -> String {
     let inner = format!("{indent}{INDENT}");
     let mut lines = Vec::new();
     let mut sections = String::new();
+
     for name in field_names(std::slice::from_ref(object)) {
         let label = label(name);
         let value = &object[name];
@@ -52,9 +53,11 @@ fn render_section(object: &Value, indent: &str) -> String {
                 continue;
             }
         };
+
         let gap = if indent.is_empty() { "\n" } else { "" };
         sections += &format!("{gap}{indent}{label}:\n{body}");
     }
+
     align(&lines, indent) + &sections
 }
 

@@ -21,6 +21,7 @@ pub fn render_change(change: &ObjectDiff) -> String {
             rows.push((path.to_owned(), format!("{before} -> {after}")));
         }
     }
+
     let state = match change.action {
         Action::Create => "(set)",
         Action::Delete => "(removed)",
@@ -29,6 +30,7 @@ pub fn render_change(change: &ObjectDiff) -> String {
     for secret in &change.secrets_changed {
         rows.push((secret.clone(), state.to_owned()));
     }
+
     let width = rows.iter().map(|(field, _)| field.chars().count()).max().unwrap_or(0);
     let verb = match change.action {
         Action::Create => "created",
@@ -37,6 +39,7 @@ pub fn render_change(change: &ObjectDiff) -> String {
         Action::Unchanged => "unchanged",
         Action::Unknown => "changed",
     };
+
     let mut text = format!("{} `{}` {verb}\n", change.kind, change.name);
     let mut previous_field = "";
     for (field, description) in &rows {
@@ -45,9 +48,11 @@ pub fn render_change(change: &ObjectDiff) -> String {
         text.push('\n');
         previous_field = field;
     }
+
     for warning in &change.warnings {
         text += &format!("    warning: {}\n", output::one_line(warning));
     }
+
     output::sanitize(&text)
 }
 
@@ -92,6 +97,7 @@ pub fn render_access(review: &AccessReview) -> String {
     if review.changes.is_empty() {
         return String::new();
     }
+
     let mut lines = vec![String::new(), review.headline()];
     for change in &review.changes {
         lines.push(format!("  {}", change.subject()));
@@ -112,6 +118,7 @@ pub fn render_access(review: &AccessReview) -> String {
             lines.push(format!("    the others: {}", change.further_users().join(", ")));
         }
     }
+
     lines.iter().map(|line| visible(line) + "\n").collect()
 }
 

@@ -136,8 +136,10 @@ fn render_table(columns: &[(&str, &str)], rows: &[Value], max_width: Option<usiz
         let longest = cells.iter().map(|row| row[index].chars().count()).max().unwrap_or(0);
         longest.max(columns[index].0.len())
     };
+
     let mut widths: Vec<_> = (0..columns.len()).map(width).collect();
     shrink_columns(&mut widths, max_width);
+
     let line = |cells: &[String]| {
         let padded = cells
             .iter()
@@ -146,6 +148,7 @@ fn render_table(columns: &[(&str, &str)], rows: &[Value], max_width: Option<usiz
         let line = padded.collect::<Vec<_>>().join("  ");
         format!("{}\n", line.trim_end())
     };
+
     let titles: Vec<_> = columns.iter().map(|column| column.0.to_owned()).collect();
     cells.iter().fold(line(&titles), |text, row| text + &line(row))
 }

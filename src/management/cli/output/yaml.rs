@@ -75,6 +75,7 @@ fn inline(text: &str) -> String {
         };
         return format!("\"{}\"", text.chars().map(escape).collect::<String>());
     }
+
     let lower = text.to_ascii_lowercase();
     // A superset of the integers, floats, sexagesimal numbers and timestamps that start with a digit.
     let is_numeric = lower.starts_with(|first: char| first.is_ascii_digit())

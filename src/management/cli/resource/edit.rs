@@ -302,6 +302,7 @@ pub async fn modify(
                 return Err(CliError::new(Exit::Precondition, message));
             }
         }
+
         match write_back(context, kind, &write.change, objects).await {
             Err(error)
                 if error.code == Some(ProblemCode::PreconditionFailed)
@@ -371,9 +372,11 @@ async fn read_base_versions(
     for name in names {
         current.push(read::get(context, kind, name).await?.value);
     }
+
     let Some(revision) = write.change.base_revision() else {
         return Ok(current);
     };
+
     let mut earlier = Vec::with_capacity(names.len());
     for (name, object) in names.iter().zip(&current) {
         earlier.push(if object.revision > revision {
@@ -382,6 +385,7 @@ async fn read_base_versions(
             Some(object.clone())
         });
     }
+
     // The ID ends with the newest revision of the objects that were read. If no object has that revision, the ID
     // belongs to a different request.
     let earlier: Option<Vec<Object>> = earlier.into_iter().collect();
@@ -406,11 +410,13 @@ async fn object_at_revision(
         },
         page,
     };
+
     let changes = context.client.list(list).await?.entries.into_iter();
     let later = changes.filter(|change| change.name == *name && change.revision > revision);
     let Some(next) = later.map(|change| change.revision).min() else {
         return Ok(None);
     };
+
     let mut changes = read::revision(context, next).await?.objects.into_iter();
     let change = changes.find(|change| change.diff.kind == kind && change.diff.name == *name);
     let before = change.and_then(|change| change.before?.known().cloned());
@@ -430,6 +436,7 @@ pub fn print_result<T>(context: &Context, message: &str, changed: &Reply<Changed
             },
         );
     }
+
     let is_table = context.format == Format::Table;
     // Print secrets first, before anything else can fail.
     if is_table {
@@ -447,6 +454,7 @@ pub fn print_result<T>(context: &Context, message: &str, changed: &Reply<Changed
             }
         }
     }
+
     changed.warnings.iter().for_each(output::warn);
     let summary = format!("{message} (revision {})", changed.revision);
     if is_table && !changed.secrets.is_empty() {
@@ -454,6 +462,7 @@ pub fn print_result<T>(context: &Context, message: &str, changed: &Reply<Changed
         eprintln!("{}", output::sanitize(&summary));
         return check_enforced(&changed.enforced);
     }
+
     context.print(&summary, &changed.json)?;
     if is_table && !changed.enforced.is_empty() {
         print_enforced(&changed.enforced)?;

@@ -12,6 +12,7 @@ pub fn rewrite(error: &mut CliError, command: &Command, matches: &ArgMatches) {
     let Some(subject) = field.path.strip_prefix("spec.") else {
         return;
     };
+
     let flags = || command.get_arguments().filter(|arg| arg.get_long().is_some());
     let name = |arg: &Arg| format!("--{}", arg.get_long().unwrap_or_default());
     // Several types can have a field with the same path, each with its own flag.
@@ -20,6 +21,7 @@ pub fn rewrite(error: &mut CliError, command: &Command, matches: &ArgMatches) {
         let found = flags().filter(|arg| sets_path(arg.get_id().as_str()));
         found.min_by_key(|arg| matches.value_source(arg.get_id().as_str()).is_none())
     };
+
     let segments: Vec<_> = subject.split('.').filter_map(|part| part.split('[').next()).collect();
     // The innermost field that has a flag. A hand-written flag is named after its field, and must have been given.
     let flag = (0..segments.len()).rev().find_map(|last| {
@@ -35,9 +37,11 @@ pub fn rewrite(error: &mut CliError, command: &Command, matches: &ArgMatches) {
         };
         derived(&segments[..=last].join(".")).or_else(|| flags().find(is_hand_written))
     });
+
     // Otherwise the value came from the command's input file, if it has one.
     let flag = flag.or_else(|| flags().find(|arg| arg.get_id() == "file"));
     let flag = flag.map_or_else(|| format!("`{subject}`"), name);
+
     // The reason can quote other fields, by their full path or as siblings of the subject.
     let parent = subject.rfind('.').map_or("", |dot| &subject[..=dot]);
     let render = |text: &str| {
@@ -46,6 +50,7 @@ pub fn rewrite(error: &mut CliError, command: &Command, matches: &ArgMatches) {
             other.map_or_else(|| format!("`{code}`"), name)
         })
     };
+
     error.message = format!("{flag} {}", render(&field.reason.detail));
     error.hint = error.hint.as_deref().map(render);
 }

@@ -121,6 +121,7 @@ fn collect_union(union: &'static Value, id: &str, required: bool, flags: &mut Ve
     let Some(((tag_field, _), first)) = variants.first() else {
         return;
     };
+
     // A union that is flattened into the spec has the spec's title, and repeats the fields that already have flags.
     let is_flattened = id == ID_PREFIX;
     let heading = if is_flattened {
@@ -129,6 +130,7 @@ fn collect_union(union: &'static Value, id: &str, required: bool, flags: &mut Ve
         union["title"].as_str()
     };
     let is_common = |flag: &Flag| properties(union).any(|(name, _)| flag.is_within(name));
+
     let tags: Vec<_> = variants.iter().map(|((_, tag), _)| *tag).collect();
     let described = variants
         .iter()
@@ -146,6 +148,7 @@ fn collect_union(union: &'static Value, id: &str, required: bool, flags: &mut Ve
         "enum": tags,
         "x-enum-descriptions": Value::Object(described.collect()),
     }));
+
     let tag_id = format!("{id}{tag_field}");
     flags.push(Flag {
         id: tag_id.clone(),
@@ -158,6 +161,7 @@ fn collect_union(union: &'static Value, id: &str, required: bool, flags: &mut Ve
         types: Vec::new(),
         required_in: Vec::new(),
     });
+
     for ((_, tag), variant) in variants {
         let mut own = Vec::new();
         collect(variant, id, "", None, &mut own);
@@ -169,12 +173,14 @@ fn collect_union(union: &'static Value, id: &str, required: bool, flags: &mut Ve
                 shared.share_with(tag, &flag);
                 continue;
             }
+
             if GLOBAL_FLAGS.contains(&flag.long()) || flags.iter().any(|other| other.long == flag.long) {
                 flag.long = format!("{tag}-{}", flag.long);
             }
             if flags.iter().any(|other| other.id == flag.id) {
                 flag.id = format!("{}#{tag}", flag.id);
             }
+
             flag.heading = heading;
             flag.required = false;
             flag.alternatives = vec![(tag, flag.field)];
@@ -193,6 +199,7 @@ fn collect(object: &'static Value, id: &str, prefix: &str, heading: Option<&'sta
         if field["readOnly"] == true || field["x-flag"] == false {
             continue;
         }
+
         if field["properties"].is_object() {
             let own_prefix = field["x-flag-prefix"].as_str();
             let prefix = own_prefix.map_or_else(|| prefix.to_owned(), |own_prefix| format!("{prefix}{own_prefix}-"));
@@ -200,10 +207,12 @@ fn collect(object: &'static Value, id: &str, prefix: &str, heading: Option<&'sta
             collect(field, &format!("{id}{name}."), &prefix, heading, flags);
             continue;
         }
+
         let is_list = field["type"] == "array";
         let Some(scalar) = scalar(if is_list { &field["items"] } else { field }) else {
             continue;
         };
+
         let long = match field["x-flag"].as_str() {
             Some(long) => long.to_owned(),
             None => {
@@ -212,6 +221,7 @@ fn collect(object: &'static Value, id: &str, prefix: &str, heading: Option<&'sta
                 format!("{prefix}{}{suffix}", stem.replace('_', "-"))
             }
         };
+
         flags.push(Flag {
             id: format!("{id}{name}"),
             long,
@@ -397,11 +407,13 @@ impl Flag {
                 "give each glob or /^REGEX$/ its own flag, because commas do not separate them",
             ),
         ];
+
         let mut help = summary(&field["description"]);
         for (_, note) in notes.iter().filter(|(applies, _)| *applies) {
             help += if help.is_empty() { "" } else { "; " };
             help += note;
         }
+
         // `set` leaves an omitted field unchanged, so a default would mislead there.
         match &field["default"] {
             Value::String(text) if create && !text.is_empty() => {
@@ -417,6 +429,7 @@ impl Flag {
         if is_read_from_file(self.field) {
             return ("FILE", ValueParser::path_buf());
         }
+
         let schema = self.scalar;
         // The value that `none` parses into. For a list, `parse::list` interprets it later.
         let none = if self.is_list() {
@@ -424,6 +437,7 @@ impl Flag {
         } else {
             (self.field["x-optional"] == true).then_some(Value::Null)
         };
+
         let is_boolean = schema["type"] == "boolean";
         if is_boolean || schema["enum"].is_array() {
             let mut names: Vec<&'static str> = strings(&schema["enum"]).collect();
@@ -431,6 +445,7 @@ impl Flag {
                 names = vec!["true", "false"];
             }
             let none = if names.contains(&NONE) { None } else { none };
+
             let choices = names
                 .into_iter()
                 .map(|name| match &schema["x-enum-descriptions"][name] {
@@ -445,6 +460,7 @@ impl Flag {
             });
             return (if is_boolean { "true|false" } else { "VALUE" }, parser.into());
         }
+
         let (value_name, parse) = scalar_parser(schema);
         // `create` has nothing to clear, and an object can be named `none`.
         let none = none.filter(|none| !(create && none.is_null() && value_name == "NAME"));
@@ -473,6 +489,7 @@ impl Flag {
             let values = matches.get_many::<Value>(&self.id).into_iter().flatten();
             values.cloned().collect()
         };
+
         Ok(if is_allow_list(self.field) {
             parse::allow_list(values)
         } else if self.is_list() {

@@ -144,15 +144,18 @@ fn add_verbs(group: Command, place: Place) -> Command {
     let kind = place.kind;
     let metadata = kind.metadata();
     let extension = kinds::extension(kind);
+
     let singular = display_name(metadata.name);
     let plural = display_name(metadata.plural);
     let starts_with_vowel = singular.to_lowercase().starts_with(['a', 'e', 'i', 'o', 'u']);
     let with_article = format!("{} {singular}", if starts_with_vowel { "an" } else { "a" });
+
     let named = |verb: &'static str| match metadata.singleton {
         Some(_) => Command::new(verb),
         None => NameArg::augment_args(Command::new(verb)),
     };
     let show = ReadArgs::augment_args(named("show"));
+
     let set = WriteArgs::augment_args(extension.set.add_to(named("set"), kind, false));
     let updated = if metadata.singleton.is_some() {
         format!("the {plural}")
@@ -165,6 +168,7 @@ fn add_verbs(group: Command, place: Place) -> Command {
     let list = ListArgs::augment_args(Command::new("list")).about(format!("List {plural}"));
     let list = list.mut_arg("tenant", |arg| arg.hide(!metadata.allows_tenant || kind == Kind::Totp));
     let list = list.mut_arg("partner", |arg| arg.hide(!metadata.allows_partner));
+
     let mut verbs = Vec::new();
     if metadata.singleton.is_some() {
         verbs.extend([show.about(format!("Show the {plural}")), set]);
@@ -184,22 +188,26 @@ fn add_verbs(group: Command, place: Place) -> Command {
             create.about(format!("Create {with_article}")),
             set,
         ]);
+
         if input_schema(kind)["properties"]["enabled"]["type"] == "boolean" {
             for (verb, about) in [("enable", "Enable"), ("disable", "Disable")] {
                 let command = WriteArgs::augment_args(NamesArg::augment_args(Command::new(verb)));
                 verbs.push(command.about(format!("{about} one or more {plural}")));
             }
         }
+
         if !has_own_delete(kind) {
             let delete = WriteArgs::augment_args(named("delete")).alias("remove");
             verbs.push(delete.about(format!("Delete {with_article}")));
         }
     }
+
     let group = (extension.verbs.add_to)(group.subcommands(verbs));
     let mut group = describe_names(group, &singular);
     if kind == Kind::Totp {
         group = totp::name_by_user(group, place);
     }
+
     add_confirmation(group)
         .about(metadata.summary)
         .long_about(None)
@@ -272,6 +280,7 @@ impl Run for ResourceCommand {
             verbs.push(verb);
             matches = inner;
         }
+
         let is_dry_run = matches!(matches.try_get_one("dry_run"), Ok(Some(true)));
         if let Some(action) = verbs.last().and_then(|verb| destructive_action(verb))
             && !is_dry_run
@@ -283,6 +292,7 @@ impl Run for ResourceCommand {
                 _ => format!("{action} {label}?"),
             })?;
         }
+
         self.run_verb(context).await.map_err(|mut error| {
             let group = add_verbs(Command::new(self.place.command), self.place);
             if let Some(command) = verbs
@@ -313,9 +323,11 @@ impl ResourceCommand {
         let kind = self.place.kind;
         let metadata = kind.metadata();
         let extension = kinds::extension(kind);
+
         let Some((verb, matches)) = self.matches.subcommand() else {
             return Err(CliError::usage("a subcommand is required"));
         };
+
         let name = || match metadata.singleton {
             Some(name) => Name::parse(name).map_err(CliError::other),
             None => extract_args(matches).map(|NameArg { name }| name),
@@ -325,6 +337,7 @@ impl ResourceCommand {
             let write = extract_args(matches)?;
             Ok::<_, CliError>(Target { name, write })
         };
+
         match verb {
             "list" => list(context, kind, &extract_args(matches)?).await,
             "show" => read::show(context, kind, name()?, extract_args(matches)?).await,
@@ -334,6 +347,7 @@ impl ResourceCommand {
                 types::check_create(kind, matches)?;
                 let mut spec = extension.create.read(matches, kind, &label)?;
                 (extension.complete)(context, &mut spec).await?;
+
                 if let Some(create) = extension.run_create {
                     return create(context, matches, spec).await;
                 }
@@ -344,6 +358,7 @@ impl ResourceCommand {
                 let target = target()?;
                 types::check_set(context, kind, &target.name, matches).await?;
                 let fields = extension.set.read(matches, kind, &label(kind, &target.name))?;
+
                 let Some(update) = extension.update else {
                     return target.patch(context, kind, fields.into(), "updated").await;
                 };

@@ -129,6 +129,7 @@ pub fn narrow_help(command: Command, arguments: &[OsString]) -> Command {
     let Some((Place { kind, .. }, verb @ ("create" | "set"))) = Place::of_verb(&name) else {
         return command;
     };
+
     let typed = typed_flags(kind);
     let Some(selector) = selector(kind) else {
         return command;
@@ -136,9 +137,11 @@ pub fn narrow_help(command: Command, arguments: &[OsString]) -> Command {
     if typed.is_empty() {
         return command;
     }
+
     let is_create = verb == "create";
     let default = if is_create { selector.default_text() } else { None };
     let chosen = selector.choices().find(|name| names_type(arguments, name)).or(default);
+
     let narrow = |mut arg: Arg| {
         let typed = typed.iter().find(|flag| arg.get_id() == flag.id.as_str());
         if typed.is_some_and(|flag| chosen.is_none_or(|chosen| !flag.types.contains(&chosen))) {
@@ -147,6 +150,7 @@ pub fn narrow_help(command: Command, arguments: &[OsString]) -> Command {
         if arg.is_positional() {
             return arg;
         }
+
         let derived = flags::for_kind(kind).iter().find(|flag| arg.get_id() == flag.id());
         let long = format!("--{}", arg.get_long().unwrap_or_default());
         let rank = if arg.get_id() == selector.id() {
@@ -162,6 +166,7 @@ pub fn narrow_help(command: Command, arguments: &[OsString]) -> Command {
         } else {
             Rank::OfAllTypes
         };
+
         if let Some(help) = derived.and_then(|flag| flag.help_for(chosen?, is_create)) {
             arg = arg.help(help);
         }
@@ -171,9 +176,11 @@ pub fn narrow_help(command: Command, arguments: &[OsString]) -> Command {
             Rank::OfAllTypes if is_ungrouped => arg.help_heading("Options of all types"),
             _ => arg,
         };
+
         let order = rank as usize * ORDER_STEP + arg.get_display_order();
         arg.display_order(order)
     };
+
     let note = match chosen {
         Some(chosen) => format!("These are the flags of the type {chosen}. For another type"),
         None => "These are the flags that all types have. For those of one type".to_owned(),

@@ -166,12 +166,14 @@ impl Submission {
                 value = json!([]);
             }
         }
+
         if has_switch(schema) {
             let is_on = self.get(&format!("{path}.$on")).map(|on| on == "true");
             if !is_on.unwrap_or_else(|| !value.is_null() || self.contains(path)) {
                 return Value::Null;
             }
         }
+
         match Control::of(schema) {
             Control::Secret => match self.get(path).filter(|text| with_secrets && !text.is_empty()) {
                 Some(text) => text.into(),
@@ -218,6 +220,7 @@ impl Submission {
                     && self.get("add") != Some("spec.home.grants");
                 let mut fields = into_fields(value);
                 fields.extend(is_bare_home.then(|| ("grants".to_owned(), json!([Grant::full_access()]))));
+
                 let is_editable = |field: &Value| field["x-hidden"] != true && field["const"].is_null();
                 for (name, field) in properties(schema).filter(|(_, field)| is_editable(field)) {
                     let path = format!("{path}.{name}");

@@ -85,6 +85,7 @@ pub fn summarize(text: &str) -> Vec<KeySummary> {
     if let Ok(certificates) = pem::parse_certificates(text) {
         return certificates.iter().filter_map(KeySummary::of_certificate).collect();
     }
+
     if let Ok((key, _)) = parse_user_key(text, true) {
         return vec![KeySummary {
             subject: line_algorithm(&key),
@@ -92,6 +93,7 @@ pub fn summarize(text: &str) -> Vec<KeySummary> {
             expires_at: None,
         }];
     }
+
     if let Ok(list) = pem::parse_crl(text)
         && let Some(metadata) = list.metadata()
     {
@@ -101,6 +103,7 @@ pub fn summarize(text: &str) -> Vec<KeySummary> {
             expires_at: metadata.next_update,
         }];
     }
+
     let algorithm = text.split(' ').next().unwrap_or_default();
     Vec::from_iter(algorithm.strip_suffix("-cert-v01@openssh.com").map(|name| KeySummary {
         subject: format!("Certificate for {name}"),

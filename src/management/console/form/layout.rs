@@ -218,6 +218,7 @@ pub fn schema(kind: Kind, input: &Value, spec: &Value) -> Value {
         .chain(SHARED_FIELDS.split_whitespace())
         .collect();
     annotate(kind, &mut schema, "", &main, &kind.dependent_defaults(spec));
+
     if kind == Kind::Storage && spec["type"] != "sftp" {
         argosy_model::schema::for_each_node(&mut schema, &mut |node| {
             if let Some(field) = node.pointer_mut("/properties/generate_key") {
@@ -225,9 +226,11 @@ pub fn schema(kind: Kind, input: &Value, spec: &Value) -> Value {
             }
         });
     }
+
     for path in folded_fields(kind, spec).split_whitespace() {
         mark(&mut schema, path, "x-folded");
     }
+
     if kind == Kind::Authority {
         let unused = if spec["type"] == "tls-client" {
             ["keys", "revoked_serials", "revoked_ids", "revoked_keys"]
@@ -238,12 +241,14 @@ pub fn schema(kind: Kind, input: &Value, spec: &Value) -> Value {
             mark(&mut schema, name, "x-unused");
         }
     }
+
     if kind == Kind::Service {
         for name in argosy_model::schema::fields_of_other_types(kind.schema(), spec["type"].as_str().unwrap_or("sftp"))
         {
             schema["properties"][name]["x-unused"] = true.into();
         }
     }
+
     schema
 }
 
@@ -261,6 +266,7 @@ fn annotate(kind: Kind, schema: &mut Value, path: &str, main: &[&str], defaults:
             _ => {}
         }
     }
+
     let required = json!({ "required": schema["required"] });
     let can_encrypt = schema["properties"]["encrypt"].is_object();
     let fields = schema.get_mut("properties").and_then(Value::as_object_mut);
@@ -273,6 +279,7 @@ fn annotate(kind: Kind, schema: &mut Value, path: &str, main: &[&str], defaults:
         if let Some(rank) = main.iter().position(is_listed) {
             field["x-rank"] = rank.into();
         }
+
         field["x-required"] = is_required(&required, name).into();
         field["x-hidden"] = (field["readOnly"] == true || field["x-hidden"] == true).into();
         if let Some(hint) = field.get("x-hint").cloned() {
@@ -281,11 +288,13 @@ fn annotate(kind: Kind, schema: &mut Value, path: &str, main: &[&str], defaults:
         if let Some(named_kind) = field.get("x-names").cloned() {
             field["items"]["x-ref"] = named_kind;
         }
+
         match dropped_files(kind, name, field) {
             Some(accepts) if field["type"] == "array" => field["items"]["x-drop"] = accepts.into(),
             Some(accepts) => field["x-drop"] = accepts.into(),
             None => {}
         }
+
         match (kind, name.as_str()) {
             (Kind::Transfer, "encrypt" | "zip_encrypt") => field["x-redraws"] = true.into(),
             (Kind::Transfer, "password") if can_encrypt => {
@@ -312,6 +321,7 @@ fn annotate(kind: Kind, schema: &mut Value, path: &str, main: &[&str], defaults:
             }
             _ => {}
         }
+
         annotate(kind, field, &path, main, &defaults[name]);
     }
 }

@@ -94,24 +94,29 @@ fn filled_fields(kind: Kind) -> &'static [&'static str] {
 pub fn adapt(kind: Kind, schema: &mut Value, spec: &Value) {
     let Some(source) = chosen(kind, spec) else { return };
     let fields = &mut schema["properties"];
+
     let names = Vec::from_iter(offered(kind, spec).iter().map(|source| source.name()));
     fields["type"] = json!({ "type": "string", "enum": names, "default": source.name(), "x-rank": 0 });
     for choice in offered(kind, spec) {
         fields["type"]["x-enum-labels"][choice.name()] = choice.label().into();
     }
+
     for name in source.fields_of_others(kind).iter().chain(filled_fields(kind)) {
         fields[*name]["x-omitted"] = true.into();
     }
+
     fields["algorithm"]["x-label"] = "Key type".into();
     if kind == Kind::Certificate {
         fields["algorithm"]["enum"] = json!(algorithms(kind));
         fields["algorithm"]["default"] = spec["algorithm"].clone();
         fields["algorithm"]["description"] = "".into();
     }
+
     if matches!(source, Source::SelfSigned | Source::Acme) {
         fields[source.name()]["x-optional"] = false.into();
         fields[source.name()]["x-label"] = "Certificate".into();
     }
+
     let [accepts, label, hint] = match kind {
         Kind::Certificate => [
             "identity",
@@ -138,6 +143,7 @@ pub fn resolve(kind: Kind, mut spec: Value) -> Result<Value> {
     let Some(source) = chosen(kind, &spec) else {
         return Ok(spec);
     };
+
     if source == Source::Files
         && let Some(&zone) = source.fields(kind).first()
     {
@@ -146,6 +152,7 @@ pub fn resolve(kind: Kind, mut spec: Value) -> Result<Value> {
             let reason = Message::hinted("is missing", "choose a file, or paste its text");
             return Err(Problem::invalid(&format!("spec.{zone}"), reason).into());
         }
+
         if kind == Kind::Certificate {
             let files = CertificateFiles::split(&text);
             spec["chain"] = files.chain.into();
@@ -155,12 +162,14 @@ pub fn resolve(kind: Kind, mut spec: Value) -> Result<Value> {
             spec["public_key"] = spec[zone].take();
         }
     }
+
     let others = source.fields_of_others(kind);
     let imported = [filled_fields(kind), Source::Files.fields(kind)].concat();
     if let Some(fields) = spec.as_object_mut() {
         fields.retain(|name, _| name != "type" && !others.contains(&name.as_str()));
         fields.retain(|name, value| !value.is_null() || !imported.contains(&name.as_str()));
     }
+
     Ok(spec)
 }
 

@@ -160,6 +160,7 @@ impl<'a> Builder<'a> {
         let mut root = self.widget(schema, spec, "spec", String::new());
         let mut tabs = Vec::new();
         root.help.clear();
+
         let mut add = |label, children: Vec<_>| {
             tabs.extend((!children.is_empty()).then(|| Tab {
                 label,
@@ -169,12 +170,14 @@ impl<'a> Builder<'a> {
                 },
             }))
         };
+
         let Some(((label, _), others)) = layout::tabs(self.kind).split_first() else {
             return vec![Tab {
                 label: "",
                 content: root,
             }];
         };
+
         // A nested field with a tab of its own leaves its group.
         let mut nested = Vec::new();
         for group in &mut root.children {
@@ -182,6 +185,7 @@ impl<'a> Builder<'a> {
             nested.extend(group.children.extract_if(.., has_tab));
         }
         root.children.append(&mut nested);
+
         for (label, fields) in others {
             add(
                 label,
@@ -195,6 +199,7 @@ impl<'a> Builder<'a> {
                 .chain(root.sections.drain(..))
                 .collect(),
         );
+
         tabs.insert(0, Tab { label, content: root });
         tabs
     }
@@ -270,6 +275,7 @@ impl<'a> Builder<'a> {
         let rank = |field: &Value| field["x-rank"].as_u64();
         let has_main_fields = fields.iter().any(|(_, field)| rank(field).is_some());
         fields.sort_by_key(|(_, field)| rank(field).map_or((!field.flag("x-required"), 0), |rank| (false, rank + 1)));
+
         group.is_set = false;
         for (name, field) in fields {
             // The title of a struct is a heading that was written for it.
@@ -278,12 +284,14 @@ impl<'a> Builder<'a> {
                 .or(field["title"].as_str())
                 .map_or_else(|| default_label(name), str::to_owned);
             let mut widget = self.widget(field, &value[name], &format!("{}.{name}", group.path), label);
+
             let is_folder = matches!(name.as_str(), "folder" | "path")
                 && (name == "folder" || schema["properties"]["folder"].is_null());
             widget.storage_input =
                 (is_folder && schema["properties"]["storage"].is_object()).then(|| format!("{}.storage", group.path));
             widget.redraws = widget.path == "spec.type" || field.flag("x-redraws");
             widget.is_multiline |= name == "key" && widget.picker.is_none();
+
             if widget.control == Control::Secret && !field.flag("x-import") {
                 let is_stored = value[format!("{name}_set")] == true || (self.exists && widget.is_required);
                 widget.is_set |= is_stored;
@@ -294,11 +302,13 @@ impl<'a> Builder<'a> {
                 }
                 .to_owned();
             }
+
             let is_about_tenants = matches!(name.as_str(), "tenant" | "tenants");
             widget
                 .choices
                 .retain(|choice| choice.value != "tenant" || self.ctx.has_tenants);
             let is_off = field["x-needs"].as_str().is_some_and(|switch| !value.flag(switch));
+
             let place = match widget.control {
                 _ if is_about_tenants && !self.ctx.chooses_tenant() && widget.error.is_empty() => continue,
                 _ if !self.ctx.has_tenants && widget.help.contains("tenant") && !widget.is_set => continue,
@@ -318,6 +328,7 @@ impl<'a> Builder<'a> {
         let chosen = variant(schema, value);
         let alternatives = alternatives(schema);
         group.control = Control::Group;
+
         if alternatives.len() > 1 {
             let mut select = self.empty(
                 Control::Select,
@@ -331,6 +342,7 @@ impl<'a> Builder<'a> {
             select.redraws = true;
             group.children.push(select);
         }
+
         match Control::of(chosen) {
             Control::Group => self.add_fields(group, chosen, value),
             Control::Union => {}
@@ -382,6 +394,7 @@ fn describe_input(widget: &mut Widget<'_>, schema: &Value, value: &Value) {
     widget.text = shown_text(schema, value);
     widget.picker = schema["x-ref"].as_str().and_then(Kind::parse);
     widget.is_multiline = schema.flag("x-multiline") || schema.flag("x-verbatim") || widget.text.contains('\n');
+
     let example = match schema["format"].as_str() {
         _ if schema["items"]["format"] == "name-pattern" => "One per line, such as *.csv or /^REGEX$/",
         _ if widget.control == Control::Lines => "One per line",
@@ -397,12 +410,14 @@ fn describe_input(widget: &mut Widget<'_>, schema: &Value, value: &Value) {
     let default =
         Some(plain_text(&schema["default"])).filter(|text| widget.control == Control::Text && !text.is_empty());
     widget.placeholder = default.unwrap_or_else(|| example.to_owned());
+
     let constants = match widget.control {
         Control::Lines => return widget.is_multiline = true,
         Control::Checkboxes => &schema["items"],
         Control::Select => schema,
         _ => return,
     };
+
     let mut names = draft::choices(constants);
     let selected: Vec<_> = widget.text.lines().collect();
     // A stored value can have a spelling that is not offered, such as `ssh-ed25519`.
@@ -412,6 +427,7 @@ fn describe_input(widget: &mut Widget<'_>, schema: &Value, value: &Value) {
     if is_select && schema["default"].is_null() {
         names.insert(0, "");
     }
+
     let describe = |name: &str| {
         if is_select {
             &constants["x-enum-descriptions"][name]
@@ -423,11 +439,13 @@ fn describe_input(widget: &mut Widget<'_>, schema: &Value, value: &Value) {
         .iter()
         .map(|name| choice(name, describe(name), selected.contains(name)));
     widget.choices = choices.collect();
+
     for choice in &mut widget.choices {
         if let Some(label) = constants["x-enum-labels"][&choice.value].as_str() {
             choice.label = label.to_owned();
         }
     }
+
     if schema.flag("x-bitmask") {
         widget
             .choices

@@ -89,6 +89,7 @@ async fn check(ctx: Context) -> Result {
         address: ctx.query.trimmed("address"),
         service: None,
     };
+
     let mut report = None;
     let mut error = String::new();
     if let Some(account) = ctx.query.trimmed("account") {
@@ -97,11 +98,13 @@ async fn check(ctx: Context) -> Result {
             Err(failure) => error = input_error(failure)?,
         }
     }
+
     let option = |operation: Operation| {
         let name = operation.as_str();
         (name, operation_label(operation), name == ctx.query.get("operation"))
     };
     let operations = Operation::ALL.map(option).into();
+
     render(&CheckPage {
         ctx: &ctx,
         operations,
@@ -134,6 +137,7 @@ async fn logins(ctx: Context) -> Result {
         is_search.then(|| (LOGIN_EVENTS, account.clone())),
         address.is_some().then_some((CONNECTION_EVENTS, None)),
     ];
+
     let mut records = Vec::new();
     let mut is_incomplete = false;
     let mut error = String::new();
@@ -152,9 +156,11 @@ async fn logins(ctx: Context) -> Result {
             Err(failure) => error = input_error(failure)?,
         }
     }
+
     let mut attempts: Vec<_> = records.iter().map(EventRow::new).collect();
     attempts.sort_by_key(|row| std::cmp::Reverse(row.event.time.parse::<Timestamp>().ok()));
     attempts.truncate(MAX_ATTEMPTS);
+
     let failure = attempts.iter().find(|row| !row.is_success());
     let mut now = None;
     if let Some(failure) = failure
@@ -168,6 +174,7 @@ async fn logins(ctx: Context) -> Result {
         // Unknown and external users cannot be checked.
         now = check_access(&ctx, name, query).await.ok();
     }
+
     render(&LoginsPage {
         ctx: &ctx,
         attempts: &attempts,

@@ -285,11 +285,13 @@ async fn change_one(ctx: Context, Path(name): Path<String>) -> Result {
         "generate-password" => Action::SetPassword(Some(partners::generate_password(&ctx).await?)),
         _ => Action::parse(&ctx.form)?,
     };
+
     let done = match action {
         Action::Delete => "/console/accounts".to_owned(),
         Action::Enable(_) | Action::JoinGroup(_) => account_url(&name),
         Action::AddKey(_) | Action::RemoveKey(_) | Action::SetPassword(_) => credentials_url,
     };
+
     let mut change = Change::new(action.title(&name), done);
     let revision = ctx
         .form
@@ -297,10 +299,12 @@ async fn change_one(ctx: Context, Path(name): Path<String>) -> Result {
         .parse()
         .map_err(|_| Error::invalid("reload the page and try again"))?;
     action.add_to(&mut change, &ctx.read(&name).await?, revision);
+
     let Action::SetPassword(password @ Some(_)) = action else {
         let response = review::respond(&ctx, &change).await;
         return response.or_else(|error| review::reject(error, &[("spec.keys", "key")]));
     };
+
     match review::submit(&ctx, &change)
         .await
         .map_err(|error| error.with_password(&name, password.as_deref()))?

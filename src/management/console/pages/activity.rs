@@ -251,6 +251,7 @@ impl<'a> EventRow<'a> {
                 format!("{word} {text}")
             }
         };
+
         let target = Some(field("target_storage"))
             .filter(|storage| !storage.is_empty())
             .map(|storage| format!("{storage}:{}", field("target")));
@@ -263,6 +264,7 @@ impl<'a> EventRow<'a> {
         } else {
             String::new()
         };
+
         let mut parts = vec![
             field("path"),
             after("to", target.unwrap_or_default()),
@@ -274,6 +276,7 @@ impl<'a> EventRow<'a> {
             after("attempt", field("attempts")),
             sentence(cause(field("reason"))),
         ];
+
         parts.retain(|part| !part.is_empty());
         parts.join(" · ")
     }
@@ -341,6 +344,7 @@ pub fn views(ctx: &Context) -> Vec<Chip> {
             page(label, "/console/activity", query)
         }
     };
+
     let mut chips = Vec::new();
     if ctx.is_auditor() {
         for (label, types, outcomes) in QUICK_FILTERS {
@@ -352,13 +356,16 @@ pub fn views(ctx: &Context) -> Vec<Chip> {
         }
         chips.push(events("Everything", &[("type", ""), ("outcome", ""), ("routine", "1")]));
     }
+
     let kind = ctx.query.get("of");
     let name = ctx.subject_name();
     chips.push(page("Changes", "/console/changes", &[("kind", kind), ("name", name)]));
+
     // Outside the history of an object, the sessions have a tab.
     if matches!(ctx.subject_kind(), Some(Kind::Account | Kind::Partner)) {
         chips.push(page("Sessions", "/console/sessions", &[(kind, name)]));
     }
+
     chips
 }
 
@@ -404,6 +411,7 @@ fn event_filter(query: &Fields) -> EventFilter {
         let is_part = NAME_PART_BYTES.contains(&path.len()) && !path.contains(['/', '*', '?', '[', '{', '}']);
         if is_part { format!("*{path}*") } else { path }
     });
+
     EventFilter {
         since: query.optional("since"),
         until: query.optional("until"),
@@ -534,12 +542,14 @@ async fn search(ctx: Context) -> Result {
     if !ctx.is_auditor() {
         return Ok(ctx.redirect("/console/changes", ""));
     }
+
     let started = Timestamp::now();
     let (mut found, error) = match find(&ctx, list_filter(&ctx.query), Order::Newest, ctx.paging(PAGE_SIZE)).await {
         Ok(found) => (found, None),
         Err(error) if error.code == Some(ProblemCode::Malformed) => (EventPage::default(), Some(error)),
         Err(error) => return Err(error),
     };
+
     let mut all = records(&found)?;
     for _ in 1..MAX_SEARCHES {
         // A short page means that the search has ended or has reached its own limit.
@@ -550,6 +560,7 @@ async fn search(ctx: Context) -> Result {
             limit: Some(PAGE_SIZE),
             after: found.next.take(),
         };
+
         let older = find(&ctx, list_filter(&ctx.query), Order::Newest, page).await?;
         all.extend(records(&older)?);
         found.events = older.events;
@@ -557,6 +568,7 @@ async fn search(ctx: Context) -> Result {
         found.damaged.extend(older.damaged);
         found.expired_until = found.expired_until.or(older.expired_until);
     }
+
     render(&SearchPage {
         ctx: &ctx,
         records: all,

@@ -97,6 +97,7 @@ async fn show(ctx: Context, Path(id): Path<u64>) -> Result {
         })
         .await?;
     let safeguard = safeguard_of(&ctx, &review).await?;
+
     let shown = review.plan.as_ref().map(Review::of_stored);
     let Review {
         diffs,
@@ -106,6 +107,7 @@ async fn show(ctx: Context, Path(id): Path<u64>) -> Result {
         is_edit,
         ..
     } = shown.unwrap_or_default();
+
     render(&RequestView {
         ctx: &ctx,
         review: &review,
@@ -124,6 +126,7 @@ async fn decide(ctx: Context, Path(id): Path<u64>) -> Result {
         let request = ctx.call(RejectChangeRequest { id }).await?;
         return Ok(ctx.redirect(&page, &format!("The request is {}", request.state)));
     }
+
     let read = Default::default();
     let request = ctx.call(GetChangeRequest { id, read }).await?;
     if safeguard_of(&ctx, &request).await?.is_some_and(|guard| !guard.is_met()) {
@@ -131,6 +134,7 @@ async fn decide(ctx: Context, Path(id): Path<u64>) -> Result {
             "this cannot be undone; type the name, and make a backup if the page asks for one",
         ));
     }
+
     let approval = Approval {
         digest: Some(ctx.form.get("digest").to_owned()),
     };

@@ -180,6 +180,7 @@ async fn undo(ctx: Context, Path(revision): Path<u64>) -> Result {
     } else {
         objects_of(&ctx, revision).await?
     };
+
     let rollback = |revision, dry_run| {
         let target = RollbackTarget {
             revision,
@@ -188,14 +189,17 @@ async fn undo(ctx: Context, Path(revision): Path<u64>) -> Result {
         };
         request(target, dry_run)
     };
+
     let previous = revision.saturating_sub(1);
     let planned = ctx.call(rollback(previous, true)).await?;
     let not_restored = review::not_restored(&planned.details);
     let plan = planned.details.plan.unwrap_or_default();
     let safeguard = Safeguard::of_plan(&ctx, &plan).await?;
+
     let changes = &plan.changes;
     let confirmation = review::confirmation(&json!(plan));
     let title = format!("Undo change {revision}");
+
     if !changes.is_empty()
         && ctx.form.get("confirm") == confirmation
         && safeguard.as_ref().is_none_or(Safeguard::is_met)
@@ -210,6 +214,7 @@ async fn undo(ctx: Context, Path(revision): Path<u64>) -> Result {
         };
         return review::applied(&Change::new(title, done), &reply);
     }
+
     let later = ctx.call(rollback(revision, true)).await;
     let mut review = Review::of_stored(&plan);
     review.needs_approval = planned.details.needs_approval;
@@ -224,6 +229,7 @@ async fn undo(ctx: Context, Path(revision): Path<u64>) -> Result {
             .warnings
             .insert("earlier passwords, keys or other secrets become valid again".to_owned());
     }
+
     review.safeguard = safeguard;
     review.notice = if changes.is_empty() {
         if with_credentials {
@@ -236,6 +242,7 @@ async fn undo(ctx: Context, Path(revision): Path<u64>) -> Result {
     } else {
         "This also undoes later changes. They are included below."
     };
+
     review.title = title;
     review.verb = "Undo";
     review.confirmation = confirmation;

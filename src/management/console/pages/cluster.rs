@@ -45,12 +45,14 @@ impl Health {
             1 => "can lose 1 node".to_owned(),
             count => format!("can lose {count} nodes"),
         };
+
         let (tone, headline) = match status.state {
             ClusterState::Healthy => ("ok", format!("Healthy, {tolerance}")),
             ClusterState::Degraded => ("warning", format!("Degraded, {tolerance}")),
             ClusterState::NoQuorum => ("danger", "No quorum".to_owned()),
             ClusterState::Unknown => ("warning", "Unknown state".to_owned()),
         };
+
         let counts = format!("{reachable} of {} nodes reachable.", nodes.len());
         let detail = match &status.leader {
             _ if !status.quorum => {
@@ -64,6 +66,7 @@ impl Health {
             Some(leader) => format!("{counts} The leader is {leader}."),
             None => format!("{counts} Changes need {} voters.", status.voters / 2 + 1),
         };
+
         Self { tone, headline, detail }
     }
 }
@@ -153,6 +156,7 @@ impl<'a> Card<'a> {
         let name = &self.node.member.name;
         let voters = status.voters;
         let is_reachable = node.state != NodeState::Unreachable;
+
         let mut add = |name, label, is_dangerous, question| {
             self.actions.push(Action {
                 name,
@@ -161,6 +165,7 @@ impl<'a> Card<'a> {
                 question,
             })
         };
+
         if node.drained == Some(true) {
             let question = format!("Return {name} to service? It opens its ports and accepts clients again.");
             add("undrain", "Undrain", false, question);
@@ -182,6 +187,7 @@ impl<'a> Card<'a> {
             );
             add("drain", "Drain", false, question);
         }
+
         let quorum = |voters: usize| format!("Changes will then need {} of {voters} voters.", voters / 2 + 1);
         if node.member.voter && voters > 1 {
             let question = format!("Make {name} a learner? A learner can serve clients, but does not vote.");
@@ -195,6 +201,7 @@ impl<'a> Card<'a> {
                 format!("{question} {}", quorum(voters + 1)),
             );
         }
+
         if !self.is_local {
             // It has a page of its own for the confirmation.
             add("remove", "Remove", true, String::new());
@@ -228,6 +235,7 @@ impl<'a> Card<'a> {
                 tooltip: detail.map_or(state, String::as_str).to_owned(),
             })
         };
+
         if kind == Kind::Service {
             for (name, service) in &self.node.services {
                 let detail = service.reason.as_ref().or(service.address.as_ref());
@@ -238,6 +246,7 @@ impl<'a> Card<'a> {
                 add(name, &storage.state, storage.reason.as_ref());
             }
         }
+
         badges.sort_by_key(|badge| (badge.tone != "danger", badge.tone != "warning"));
         let omitted = badges.len().saturating_sub(MAX_BADGES);
         badges.truncate(MAX_BADGES);
@@ -275,6 +284,7 @@ async fn remove(ctx: &Context, id: String) -> Result {
     let node = status.nodes.iter().find(|node| id.eq(&node.member.id.to_string()));
     let member = &node.ok_or_else(Error::not_found)?.member;
     let name = &member.name;
+
     let safeguard = Safeguard::check(ctx, Irreversible::new(name)).await?;
     if safeguard.is_met() {
         ctx.call(RemoveNode { id }).await?;
@@ -283,12 +293,14 @@ async fn remove(ctx: &Context, id: String) -> Result {
             &format!("{name} was removed. Stop it and delete its data directory."),
         ));
     }
+
     let voters = status.voters.saturating_sub(member.voter.into());
     let consequence = format!(
         "{name} stops serving clients, and can return only as a new node. Changes will then need {} of {voters} \
          voters. All administrators, including you, and all users of the web client are signed out.",
         voters / 2 + 1
     );
+
     render(&ConfirmationPage {
         ctx,
         verb: "Remove",

@@ -110,6 +110,7 @@ async fn request(ctx: Context) -> Result {
     let dry_run = is_dry_run(&ctx);
     let form = &ctx.form;
     let name = form.get("name").trim();
+
     let names = form.get("names").split([',', ' ']).filter(|name| !name.is_empty());
     let subject = CertificateSubject {
         names: names.map(str::to_owned).collect(),
@@ -120,6 +121,7 @@ async fn request(ctx: Context) -> Result {
         state: form.trimmed("state"),
         country: form.trimmed("country"),
     };
+
     let operation = RequestCertificate {
         name: name.parse()?,
         write: write_options(dry_run),
@@ -131,11 +133,13 @@ async fn request(ctx: Context) -> Result {
             algorithm: form.trimmed("algorithm"),
         },
     };
+
     let mut change = Change::new(
         format!("Generate a signing request for {name}"),
         object_url(Kind::Certificate, name),
     );
     change.verb = "Generate";
+
     match ctx.call(operation).await {
         Ok(reply) => respond(&change, reply),
         Err(error) => review::reject(error, &[("subject.names", "names"), ("subject.country", "country")]),

@@ -67,6 +67,7 @@ fn to_html(path: &str, text: &str) -> String {
     let mut events = Vec::new();
     let mut keeps_image = false;
     let mut keeps_link = false;
+
     for (mut event, range) in Parser::new_ext(text, Options::ENABLE_TABLES).into_offset_iter() {
         match &mut event {
             Event::Start(Tag::Heading { id, .. }) => *id = Some(anchor(&text[range]).into()),
@@ -78,12 +79,14 @@ fn to_html(path: &str, text: &str) -> String {
             Event::Start(Tag::Image { dest_url, .. }) => keeps_image = is_embedded(path, dest_url),
             _ => {}
         }
+
         match event {
             Event::Start(Tag::Image { .. }) | Event::End(TagEnd::Image) if !keeps_image => {}
             Event::Start(Tag::Link { .. }) | Event::End(TagEnd::Link) if !keeps_link => {}
             event => events.push(event),
         }
     }
+
     let mut html = String::new();
     pulldown_cmark::html::push_html(&mut html, events.into_iter());
     html.replace("<table>", r#"<div class="table" tabindex="0"><table>"#)

@@ -58,6 +58,7 @@ pub async fn show(ctx: &Context) -> Result {
     let base = format!("/console/transfers/{}", encode(&name));
     let transfer = ctx.read::<Transfer>(name.as_str()).await?;
     let status = ctx.call(GetTransferStatus { name: name.clone() }).await?;
+
     let mut files = None;
     // The API would wait for a node to take the transfer over.
     if ctx.quorum && status.report.is_some() {
@@ -71,6 +72,7 @@ pub async fn show(ctx: &Context) -> Result {
         let listed = ctx.call(ListTransferFiles { name, filter, page }).await;
         files = Some(super::files::keep_form(listed)?);
     }
+
     render(&QueuePage {
         ctx,
         base,

@@ -257,6 +257,7 @@ async fn list(ctx: Context) -> Result {
     if ctx.query.has("queue") {
         return file_queue::show(&ctx).await;
     }
+
     let query = &ctx.query;
     let states = ctx.query.get("state").split_terminator(',');
     let filter = TrackingFilter {
@@ -266,6 +267,7 @@ async fn list(ctx: Context) -> Result {
         name: query.trimmed("name"),
         state: serde_json::from_value(states.collect()).map_err(|_| Error::invalid_filter("state"))?,
     };
+
     let page = keep_form(
         ctx.call(ListFiles {
             filter,
@@ -274,14 +276,17 @@ async fn list(ctx: Context) -> Result {
         })
         .await,
     )?;
+
     let files = page.as_ref().map(|page| page.files.as_slice()).unwrap_or_default();
     let places = Places::load(&ctx).await;
     let resending = Resending::load(&ctx, files, places.clone()).await;
+
     let status = transfer_status(&ctx).await;
     let queue_url = status
         .as_ref()
         .map(|status| file_queue::href(status.name.as_str(), file_queue::UNFINISHED));
     let report = status.and_then(|status| status.report).unwrap_or_default();
+
     render(&ListPage {
         ctx: &ctx,
         page,
@@ -335,6 +340,7 @@ async fn show(ctx: Context, Path(id): Path<String>) -> Result {
         ..EventFilter::default()
     };
     let events = find(&ctx, filter, Order::Oldest, first(MAX_ROWS)).await?;
+
     let file = match ctx.call(GetFile { id: id.clone() }).await {
         // It has never had more than a temporary name.
         Err(error) if error.status == StatusCode::NOT_FOUND && !events.events.is_empty() => {
@@ -342,10 +348,12 @@ async fn show(ctx: Context, Path(id): Path<String>) -> Result {
         }
         file => file?,
     };
+
     let places = Places::load(&ctx).await;
     let resending = Resending::load(&ctx, std::slice::from_ref(&file), places.clone()).await;
     let records = records(&events)?;
     let rows = records.iter().map(EventRow::new).collect();
+
     render(&FilePage {
         ctx: &ctx,
         file,
@@ -374,11 +382,13 @@ async fn resend(ctx: Context) -> Result {
     if ids.is_empty() {
         return Err(Error::invalid("select the files first"));
     }
+
     let selection = ResendSelection {
         ids,
         transfer: ctx.form.choice("transfer")?,
         destination: ctx.form.optional("destination"),
     };
+
     let reply = ctx.call(ResendFiles { selection }).await?;
     match &reply.files[..] {
         [file] if file.error.is_none() => Ok(ctx.redirect(
@@ -413,6 +423,7 @@ async fn expected(ctx: Context) -> Result {
         })
         .await,
     )?;
+
     if let Ok(DueTimes { deadlines, gaps }) = &mut found {
         deadlines.retain(|due| {
             !ctx.query.has("state")
@@ -428,6 +439,7 @@ async fn expected(ctx: Context) -> Result {
         );
         deadlines.truncate(MAX_ROWS);
     }
+
     render(&ExpectedPage {
         ctx: &ctx,
         found,

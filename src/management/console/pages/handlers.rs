@@ -130,5 +130,6 @@ async fn act(ctx: Context, Path((name, action)): Path<(String, String)>) -> Resu
         }
         _ => return Err(Error::not_found()),
     };
+
     Ok(ctx.redirect(&object_url(Kind::EventHandler, &name), &toast))
 }

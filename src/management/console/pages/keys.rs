@@ -254,6 +254,7 @@ async fn list(ctx: Context) -> Result {
             users.read(&ctx, kind).await?;
         }
     }
+
     let mut page = KeysPage {
         ctx: &ctx,
         chips: Vec::new(),
@@ -263,12 +264,14 @@ async fn list(ctx: Context) -> Result {
         is_partial: users.is_partial,
         advice: super::resources::first_step(chosen.unwrap_or(Kind::PgpKey)),
     };
+
     for kind in KINDS {
         let is_current = chosen == Some(kind);
         // A tenant can see the certificates that are shared with it.
         if !ctx.can_list(kind) && !is_current {
             continue;
         }
+
         let mut has_more = false;
         if is_current || chosen.is_none() {
             let query = objects::list(kind, ctx.paging(PAGE_SIZE));
@@ -281,6 +284,7 @@ async fn list(ctx: Context) -> Result {
                 has_more = found.next.is_some();
             }
         }
+
         let can_add = ctx.can_write(kind) && kind.metadata().is_declarative;
         page.can_add |= can_add;
         page.chips.push(Chip {
@@ -292,6 +296,7 @@ async fn list(ctx: Context) -> Result {
             add_url: can_add.then(|| ctx.creation_url(kind)),
         });
     }
+
     page.rows.sort_by_key(|row| row.states.is_empty());
     render(&page)
 }

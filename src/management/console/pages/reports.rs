@@ -135,6 +135,7 @@ async fn periods(ctx: &Context, name: ReportName) -> Result<Vec<Chip>> {
     let zone = TimeZone::get(zone.unwrap_or("UTC")).unwrap_or(TimeZone::UTC);
     let now = jiff::Timestamp::now().to_zoned_datetime(zone);
     let today = UnixMillis::from_rfc3339(&now.strftime("%FT00:00:00Z").to_string()).map_err(Error::internal)?;
+
     // Presets are dates, so that the date pickers keep them.
     let ago = |days| {
         (today - TimeSpan::days(days).0)
@@ -142,6 +143,7 @@ async fn periods(ctx: &Context, name: ReportName) -> Result<Vec<Chip>> {
             .strftime("%F")
             .to_string()
     };
+
     if name == ReportName::DormantAccounts {
         return Ok(ctx.chips(
             "since",
@@ -152,11 +154,13 @@ async fn periods(ctx: &Context, name: ReportName) -> Result<Vec<Chip>> {
             ],
         ));
     }
+
     let this_month = now.strftime("%Y-%m-01").to_string();
     let first_day = UnixMillis::from_rfc3339(&format!("{this_month}T00:00:00Z")).map_err(Error::internal)?;
     let day_before = (first_day - TimeSpan::days(1).0).to_timestamp();
     let last_month = day_before.strftime("%Y-%m-01").to_string();
     let last_day = day_before.strftime("%F").to_string();
+
     let chip = |label: &str, since: &str, until: &str| ctx.chip(label, &[("since", since), ("until", until)]);
     Ok(vec![
         chip("30 days", "", ""),
@@ -203,6 +207,7 @@ async fn mail(ctx: Context) -> Result {
         filter,
         at,
     } = selected(&ctx)?;
+
     let to: Vec<String> = ctx
         .form
         .get("to")
@@ -231,16 +236,19 @@ async fn mail(ctx: Context) -> Result {
             number += 1;
             name = format!("monthly-{report}-{number}");
         }
+
         let mut spec = json!({ "report": report, "cron": "0 0 1 * *", "to": to });
         spec["partner"] = json!(filter.partner);
         spec["account"] = json!(filter.account);
         if report == ReportName::DormantAccounts {
             spec["period"] = json!("90d");
         }
+
         let mut change = Change::new("Send this report every month", ctx.here());
         change.put(Kind::ReportSchedule, &name, spec, 0);
         review::respond(&ctx, &change).await
     };
+
     result.or_else(|error| review::reject(error, &[("to", "to"), ("spec.to", "to")]))
 }
 
@@ -269,6 +277,7 @@ async fn show(ctx: Context) -> Result {
     let name = request.report;
     let format = ctx.query.get("format");
     let report = ctx.call(request).await;
+
     let (media_type, text) = match format {
         "csv" => ("text/csv; charset=utf-8", report?.to_csv()),
         "html" => ("application/octet-stream", report?.to_html()),
@@ -285,6 +294,7 @@ async fn show(ctx: Context) -> Result {
             });
         }
     };
+
     let disposition = format!("attachment; filename=\"argosy-{name}.{format}\"");
     Ok((
         [

@@ -52,19 +52,23 @@ struct RotationPage<'a> {
 async fn show(ctx: Context, Path((plural, name)): Path<(String, String)>) -> Result {
     let kind = rotatable_kind(&plural)?;
     let object = ctx.object(kind, &name).await?;
+
     let query = GetRotation {
         kind,
         name: name.parse()?,
         read: Default::default(),
     };
     let status = ctx.call(query).await?;
+
     let mut keys = vec![("In use", &status.current)];
     keys.extend(status.next.as_ref().map(|key| ("Prepared", key)));
     keys.extend(status.previous.as_ref().map(|key| ("Old", key)));
+
     let users = status.users.partners.iter().chain(&status.users.accounts);
     let mut recipients = Vec::from_iter(users.flat_map(|user| &user.contacts).map(String::as_str));
     recipients.sort_unstable();
     recipients.dedup();
+
     let switch_at = status
         .switch_at
         .map(|time| time.to_timestamp().strftime("%Y-%m-%dT%H:%M").to_string());
@@ -107,6 +111,7 @@ fn new_key(kind: Kind, form: &Fields) -> Result<NewKey> {
         }
         key.password = form.optional("password");
     }
+
     Ok(key)
 }
 
@@ -119,6 +124,7 @@ async fn take_step(ctx: Context, Path((plural, name)): Path<(String, String)>) -
         .trimmed("switch_at")
         .map(|time| UnixMillis::from_rfc3339(&format!("{time}Z")));
     let switch_at = switch_at.transpose().map_err(Error::invalid)?;
+
     let (title, verb, notice) = match step {
         RotationStep::Prepare => ("Prepare a new key for", "Prepare", ""),
         RotationStep::Switch if switch_at.is_some() => ("Schedule the switch of", "Schedule", ""),
@@ -139,9 +145,11 @@ async fn take_step(ctx: Context, Path((plural, name)): Path<(String, String)>) -
             "Files and messages that are encrypted to the old key can no longer be read.",
         ),
     };
+
     let mut change = Change::new(format!("{title} {name}"), page_url(kind, &name));
     change.verb = verb;
     change.notice = notice;
+
     let operation = RotateKey {
         kind,
         name: name.parse()?,
@@ -159,6 +167,7 @@ async fn take_step(ctx: Context, Path((plural, name)): Path<(String, String)>) -
             key: new_key(kind, &ctx.form)?,
         },
     };
+
     match ctx.call(operation).await {
         Ok(reply) => respond(&change, reply),
         Err(error) => review::reject(

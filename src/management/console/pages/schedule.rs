@@ -37,10 +37,12 @@ async fn preview(ctx: Context) -> Result {
     let Some(cron) = ctx.query.trimmed("cron") else {
         return render(&Preview(String::new()));
     };
+
     let zone = match ctx.query.trimmed("zone") {
         Some(zone) => zone,
         None => super::partners::settings(&ctx).await?.spec.time_zone.clone(),
     };
+
     let mut schedule = match CronSchedule::parse(&cron, &zone) {
         Ok(schedule) => schedule,
         Err(error) => return render(&Preview(crate::html::sentence(format!("this {error}")))),
@@ -48,6 +50,7 @@ async fn preview(ctx: Context) -> Result {
     if let Ok(holidays) = ctx.object(Kind::Calendar, ctx.query.get("holidays")).await {
         schedule = schedule.except(&serde_json::from_value::<Calendar>(holidays.spec).map_err(Error::internal)?);
     }
+
     let local = TimeZone::get(&zone).map_err(Error::invalid)?;
     let runs = std::iter::successors(Some(Clock::system().now()), |time| schedule.after(*time))
         .skip(1)
@@ -58,5 +61,6 @@ async fn preview(ctx: Context) -> Result {
             .strftime("%a %-d %b %Y, %H:%M")
             .to_string()
     }));
+
     render(&Preview(format!("Next: {} ({zone})", runs.join(" · "))))
 }

@@ -104,6 +104,7 @@ fn destinations(ctx: &Context, text: &str) -> Vec<Match> {
         let href = format!("/console{}", page.path);
         candidates.push(Candidate::new("Page", page.label, &href, page.keywords));
     }
+
     candidates.push(Candidate::new(
         "Page",
         "Your profile",
@@ -116,9 +117,11 @@ fn destinations(ctx: &Context, text: &str) -> Vec<Match> {
         "/console/docs/SUMMARY.md",
         "help guides",
     ));
+
     if text.is_empty() {
         return candidates.into_iter().map(|candidate| candidate.result).collect();
     }
+
     for section in settings::sections(ctx) {
         candidates.push(Candidate::new(
             "Setting",
@@ -128,12 +131,14 @@ fn destinations(ctx: &Context, text: &str) -> Vec<Match> {
         ));
     }
     candidates.extend(actions(ctx));
+
     let mut matches = best(candidates, text);
     for field in best(fields(ctx, Kind::Settings), text) {
         if !matches.iter().any(|found| found.name == field.name) {
             matches.push(field);
         }
     }
+
     matches
 }
 
@@ -178,6 +183,7 @@ fn fields(ctx: &Context, kind: Kind) -> Vec<Candidate> {
     if !ctx.can_list(kind) || !kind.metadata().is_declarative {
         return found;
     }
+
     for (path, field) in nested_fields(input_schema(kind)) {
         if field["readOnly"] == true || field["x-hidden"] == true {
             continue;
@@ -186,6 +192,7 @@ fn fields(ctx: &Context, kind: Kind) -> Vec<Candidate> {
             Some(name) => name.to_owned(),
             None => default_label(path.rsplit('.').next().unwrap_or_default()),
         };
+
         if kind == Kind::Settings {
             let tab = settings::tab_of(&path);
             let keywords = format!("{path} {tab}");
@@ -200,6 +207,7 @@ fn fields(ctx: &Context, kind: Kind) -> Vec<Candidate> {
             found.push(Candidate::new(&category, &name, &list_url(kind), &path));
         }
     }
+
     found
 }
 
@@ -212,6 +220,7 @@ fn guides() -> Vec<Candidate> {
 async fn search(ctx: Context) -> Result {
     let text: String = ctx.query.get("q").trim().chars().take(MAX_TEXT_CHARS).collect();
     let mut matches = destinations(&ctx, &text);
+
     for kind in Kind::ALL
         .into_iter()
         .filter(|kind| !text.is_empty() && kind.metadata().singleton.is_none())
@@ -224,17 +233,21 @@ async fn search(ctx: Context) -> Result {
             href: object_url(kind, object.name.as_str()),
         }));
     }
+
     if ctx.is_auditor() && text.len() >= MIN_AUDIT_TEXT_BYTES {
         let _ = tokio::time::timeout(AUDIT_DEADLINE, add_from_audit_log(&ctx, &text, &mut matches)).await;
     }
+
     // A partner comes before its objects of the same name.
     let partner = object_url(Kind::Partner, &text);
     matches.sort_by_key(|found| (!found.name.eq_ignore_ascii_case(&text), found.href != partner));
+
     if !text.is_empty() {
         matches.extend(best(guides(), &text));
         let kinds = Kind::ALL.into_iter().filter(|kind| *kind != Kind::Settings);
         matches.extend(best(kinds.flat_map(|kind| fields(&ctx, kind)).collect(), &text));
     }
+
     render(&Results {
         text: ctx.query.get("q"),
         matches,
@@ -252,6 +265,7 @@ async fn add_from_audit_log(ctx: &Context, text: &str, matches: &mut Vec<Match>)
         category: format!("User of {}", user.provider.unwrap_or_default()),
         name: user.name,
     }));
+
     let filter = TrackingFilter {
         name: Some(text.to_owned()),
         ..TrackingFilter::default()
@@ -269,6 +283,7 @@ async fn add_from_audit_log(ctx: &Context, text: &str, matches: &mut Vec<Match>)
         href: super::files::href(&file.id),
         name: file.name,
     }));
+
     Ok(())
 }
 

@@ -50,11 +50,13 @@ async fn show(ctx: Context) -> Result {
         ctx.call(GetStatus {}),
         settings(&ctx)
     )?;
+
     let services = Typed::<Service>::all(services)?;
     let host = settings.spec.public_host.clone().unwrap_or_else(|| browser_host(&ctx));
     let mut protocols = Vec::from(PROTOCOLS);
     protocols.retain(|(kind, ..)| services.iter().all(|service| text(service.spec.kind) != *kind));
     let has_mail_server = !ctx.objects(Kind::SmtpServer, 1).await?.is_empty();
+
     render(&SetupPage {
         has_mail_server,
         operators: settings.spec.mail.operators.join(", "),
@@ -103,6 +105,7 @@ async fn set_operators(ctx: Context) -> Result {
 async fn create_services(ctx: Context) -> Result {
     let host = ctx.form.get("host").trim();
     let mut change = Change::new("Set up protocols", HERE);
+
     let settings = settings(&ctx).await?;
     if settings.spec.public_host.as_deref().unwrap_or_default() != host {
         let mut spec = settings.object.spec;
@@ -110,11 +113,13 @@ async fn create_services(ctx: Context) -> Result {
         let revision = ctx.form.get("revision").parse().unwrap_or_default();
         change.put(Kind::Settings, SETTINGS_NAME, spec, revision);
     }
+
     let kinds = PROTOCOLS.map(|(kind, ..)| kind);
     let chosen: Vec<_> = kinds.into_iter().filter(|kind| ctx.form.has(kind)).collect();
     for kind in chosen {
         let port = ctx.form.get(&format!("{kind}-port")).parse::<u16>();
         let port = port.map_err(|_| Error::invalid("a port must be a number from 1 to 65535"))?;
+
         change.put(
             Kind::Certificate,
             kind,
@@ -124,6 +129,7 @@ async fn create_services(ctx: Context) -> Result {
         let spec = json!({ "type": kind, "port": port, "tls": { "certificates": [kind] } });
         change.put(Kind::Service, kind, spec, 0);
     }
+
     let response = review::respond(&ctx, &change).await;
     response.or_else(|error| review::reject(error, &[("spec.public_host", "host"), ("spec.self_signed", "host")]))
 }

@@ -78,6 +78,7 @@ async fn log_in(ctx: &Context, mut credentials: LoginCredentials, step: Step, ne
         }
         Err(error) => error,
     };
+
     let message = match (error.code, &step) {
         (Some(ProblemCode::CodeRequired), _) => {
             let mut options = ctx.call(ListLoginProviders {}).await?;
@@ -98,6 +99,7 @@ async fn log_in(ctx: &Context, mut credentials: LoginCredentials, step: Step, ne
         }
         _ => crate::html::capitalize(&error),
     };
+
     Ok((error.status, form(ctx, step, &message).await).into_response())
 }
 

@@ -41,10 +41,12 @@ async fn show(ctx: Context) -> Result {
     if !ctx.can_own() {
         return Ok(ctx.redirect("/console/resources/tenants", ""));
     }
+
     let tenant = ctx.query.get("tenant");
     if !tenant.is_empty() {
         ctx.object(Kind::Tenant, tenant).await?;
     }
+
     let storages = super::storages::own(&ctx).await?;
     let all = ctx.objects(Kind::Administrator, MAX_ADMINISTRATORS).await?;
     let issued = ctx
@@ -60,6 +62,7 @@ async fn show(ctx: Context) -> Result {
         owners: Vec::new(),
         issued: issued.administrators,
     };
+
     for person in all
         .iter()
         .filter(|person| person.spec.flag(field!(Administrator, enabled)))
@@ -74,6 +77,7 @@ async fn show(ctx: Context) -> Result {
             page.owners.push(person.name.to_string());
         }
     }
+
     page.issued.retain(|name| page.administrators.contains(name));
     render(&page)
 }

@@ -63,6 +63,7 @@ pub fn parse(
             path.display()
         )));
     }
+
     let mut criteria = outer.to_vec();
     for line in read_source(path)?
         .lines()
@@ -71,6 +72,7 @@ pub fn parse(
     {
         let (keyword, rest) = line.split_once([' ', '\t', '=']).unwrap_or((line, ""));
         let arguments = split_words(rest.trim_start().trim_start_matches('='));
+
         if keyword.eq_ignore_ascii_case("Match") {
             let words = arguments.iter().flat_map(|word| word.splitn(2, '=')).map(str::to_owned);
             criteria = outer.iter().cloned().chain(words).collect();
@@ -86,11 +88,13 @@ pub fn parse(
                     return Err(CliError::failed(format!("cannot follow `Include {pattern}`"))
                         .with_hint("use `*` only in the file name"));
                 }
+
                 let entries = match under(root, directory).read_dir() {
                     Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
                     entries => entries
                         .map_err(|error| CliError::failed(format!("cannot read {directory}")).with_source(error))?,
                 };
+
                 let matching = entries
                     .flatten()
                     .filter(|entry| matches(name, &entry.file_name().to_string_lossy()));
@@ -108,6 +112,7 @@ pub fn parse(
             });
         }
     }
+
     Ok(())
 }
 

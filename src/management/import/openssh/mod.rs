@@ -306,6 +306,7 @@ fn check_lists(account: &mut Account, user: &User<'_>) -> Result<(), &'static st
                 .map(String::as_str)
                 .collect()
         };
+
         for (keyword, allow) in [("DenyGroups", false), ("AllowGroups", true)] {
             let patterns = list(keyword);
             let is_member = patterns
@@ -315,6 +316,7 @@ fn check_lists(account: &mut Account, user: &User<'_>) -> Result<(), &'static st
                 return Err(keyword);
             }
         }
+
         for (keyword, allow) in [("DenyUsers", false), ("AllowUsers", true)] {
             let patterns = list(keyword);
             let entries = patterns
@@ -336,6 +338,7 @@ fn check_lists(account: &mut Account, user: &User<'_>) -> Result<(), &'static st
             }
         }
     }
+
     if user.flag("RefuseConnection", false) || user.value("MaxSessions") == Some("0") {
         Err("RefuseConnection or MaxSessions")
     } else {
@@ -379,14 +382,17 @@ fn add_password(account: &mut Account, user: &User<'_>, fields: &[&str]) {
             "the line has an unknown field or value; correct it",
         );
     }
+
     let days = |index: usize| fields.get(index)?.parse::<i64>().ok().filter(|days| *days >= 0);
     account.expires_at = days(7).map(|days| UnixMillis(days.saturating_mul(MILLIS_PER_DAY)));
+
     let hash = fields.get(1).copied().unwrap_or_default();
     // Without PAM, a locked password also prevents logins with a key.
     account.disabled = hash.starts_with('!') && !user.flag("UsePAM", false);
     if hash.is_empty() || hash == "x" || hash.starts_with(['!', '*']) {
         return;
     }
+
     account.set_hash(hash);
     if days(2) == Some(0) {
         account.set("password_must_change", true);
@@ -409,6 +415,7 @@ fn add_methods(account: &mut Account, user: &User<'_>) {
         };
         lists.is_none_or(|lists| lists.iter().any(is_same))
     };
+
     let both = password && key && allows(&["password", "publickey"]);
     account.set_methods(
         "AuthenticationMethods",
@@ -416,6 +423,7 @@ fn add_methods(account: &mut Account, user: &User<'_>) {
         key && allows(&["publickey"]),
         both,
     );
+
     for keyword in ["RevokedKeys", "PubkeyAuthOptions"]
         .into_iter()
         .filter(|keyword| key && user.value(keyword).is_some())
@@ -434,6 +442,7 @@ fn add_keys(account: &mut Account, user: &User<'_>, root: &Path) {
     const SETTING: &str = "authorized_keys";
     let defaults = [".ssh/authorized_keys".to_owned(), ".ssh/authorized_keys2".to_owned()];
     let home = under(root, user.home);
+
     let mut restricted = Vec::new();
     for file in user
         .arguments("AuthorizedKeysFile")
@@ -447,12 +456,14 @@ fn add_keys(account: &mut Account, user: &User<'_>, root: &Path) {
         } else {
             home.join(&file)
         };
+
         if path
             .symlink_metadata()
             .is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound)
         {
             continue;
         }
+
         let top = if path.starts_with(&home) { &home } else { root };
         let is_protected = |path: &Path| {
             path.metadata()
@@ -474,6 +485,7 @@ fn add_keys(account: &mut Account, user: &User<'_>, root: &Path) {
             );
             continue;
         };
+
         for line in items(&text, &['\n']).filter(|line| !line.starts_with('#')) {
             match take_options(&line.replace('\t', " ")) {
                 (key, None, expires_at) => account.add_keys(SETTING, &key, expires_at),
@@ -481,6 +493,7 @@ fn add_keys(account: &mut Account, user: &User<'_>, root: &Path) {
             }
         }
     }
+
     let password_suffices =
         account.password.is_some() && [RequiredAuth::Any, RequiredAuth::Password].contains(&account.required_auth);
     let common = if account.keys.is_empty() && !password_suffices {
@@ -492,6 +505,7 @@ fn add_keys(account: &mut Account, user: &User<'_>, root: &Path) {
         let filter = host_filter(account, "from", from, true);
         account.restrict_networks(&filter);
     }
+
     for (key, from, expires_at) in &restricted {
         if Some(from) == common {
             account.add_keys(SETTING, key, *expires_at);
@@ -548,6 +562,7 @@ struct ServerOptions {
 fn server_options(account: &mut Account, user: &User<'_>) -> ServerOptions {
     let mut operations = Operations::FULL_ACCESS;
     let mut start = None;
+
     let mut subsystems = user.directives.iter().filter(|directive| directive.is("Subsystem"));
     let subsystem =
         subsystems.find_map(|directive| directive.arguments.split_first().filter(|(name, _)| *name == "sftp"));
@@ -555,12 +570,14 @@ fn server_options(account: &mut Account, user: &User<'_>) -> ServerOptions {
         Some(_) => ("ForceCommand", user.arguments("ForceCommand").unwrap_or_default()),
         None => ("Subsystem", subsystem.map_or(&[][..], |(_, command)| command)),
     };
+
     let mut words = command.iter().flat_map(|word| word.split_whitespace());
     let program = words.next();
     let has_shell = matches_list(SHELLS.into_iter(), &[user.shell.rsplit('/').next().unwrap_or_default()]);
     if program != Some("internal-sftp") && !has_shell {
         account.report(Effect::Disabled, "shell", "the shell may not allow file access");
     }
+
     if program.is_some_and(|program| !is_sftp_server(program)) {
         account.report(
             Effect::Disabled,
@@ -569,6 +586,7 @@ fn server_options(account: &mut Account, user: &User<'_>) -> ServerOptions {
         );
         return ServerOptions { operations, start };
     }
+
     while let Some(word) = words.next() {
         match word.get(..2) {
             _ if word == "-R" => operations = [Operation::Read, Operation::List].into_iter().collect(),
@@ -586,6 +604,7 @@ fn server_options(account: &mut Account, user: &User<'_>) -> ServerOptions {
             ),
         }
     }
+
     ServerOptions { operations, start }
 }
 
@@ -597,6 +616,7 @@ fn add_start_folder(account: &mut Account, user: &User<'_>, top: &Path, start: O
     } else {
         user.home
     };
+
     let find = |base: &str, directory: &str| {
         let path = VirtualPath::resolve(&VirtualPath::parse(base.as_bytes()).ok()?, directory.as_bytes()).ok()?;
         let inner = Path::new(std::str::from_utf8(path.as_bytes()).ok()?)
@@ -608,6 +628,7 @@ fn add_start_folder(account: &mut Account, user: &User<'_>, top: &Path, start: O
             None
         }
     };
+
     let home = find("/", user.home);
     let base = if home.is_some() { user.home } else { "/" };
     let found = start.and_then(|start| find(base, start));
@@ -615,6 +636,7 @@ fn add_start_folder(account: &mut Account, user: &User<'_>, top: &Path, start: O
         let advice = format!("`{start}` is not a folder of the account; set --start-folder");
         account.report(Effect::Skipped, "sftp-server -d", advice);
     }
+
     if let Some(path) = found.or(home) {
         account.set_start_folder(&path);
     }
@@ -628,9 +650,11 @@ fn add_folder(account: &mut Account, user: &User<'_>, root: &Path, shared: &mut 
         let advice = "is not set; the account sees only its home directory, as `/`, so absolute paths change";
         account.report(Effect::Narrowed, "ChrootDirectory", advice);
     }
+
     let is_shared = chroot.is_some_and(|chroot| !["%u", "%U", "%h"].iter().any(|token| chroot.contains(token)));
     let server = server_options(account, user);
     add_start_folder(account, user, &under(root, &directory), server.start.as_deref());
+
     let ceiling = server.operations;
     let scan = Scan {
         uid: user.uid,
@@ -639,6 +663,7 @@ fn add_folder(account: &mut Account, user: &User<'_>, root: &Path, shared: &mut 
         shared,
         scanned: 0,
     };
+
     // `/` cannot be a storage, so it is not scanned.
     let rules = match directory.trim_matches('/') {
         "" => Ok(Vec::new()),
@@ -652,5 +677,6 @@ fn add_folder(account: &mut Account, user: &User<'_>, root: &Path, shared: &mut 
         );
         Rule::folder("/", if is_shared { Operations::NONE } else { ceiling })
     });
+
     account.folders.insert("/".to_owned(), Some(directory));
 }

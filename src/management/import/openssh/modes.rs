@@ -97,17 +97,20 @@ impl Scan<'_> {
         let operations = self.operations(folder);
         let label = if path.is_empty() { "/" } else { path };
         let mut default = operations;
+
         if self.bits(folder) & SEARCH != 0 {
             let entries = self.list(directory)?;
             if self.scanned > MAX_SCANNED_ENTRIES || path.matches('/').count() > MAX_SCANNED_DEPTH {
                 return Err(io::Error::other("the folder is too large to be checked"));
             }
+
             // In a directory with the private folders of other users, only the entries that exist now are allowed.
             let is_private = |entry: &Entry| entry.metadata.is_dir() && self.bits(entry) & SEARCH == 0;
             if self.bits(folder) & WRITE == 0 && (is_shared || entries.iter().any(is_private)) {
                 default = Operations::NONE;
                 self.shared.insert(directory.to_owned(), entries.clone());
             }
+
             for entry in entries.iter().filter(|entry| !entry.metadata.is_symlink()) {
                 let is_readable = self.bits(entry) & READ != 0 && operations.contains(Operation::Read);
                 let child = || format!("{path}/{}", entry.name);
@@ -127,6 +130,7 @@ impl Scan<'_> {
                 }
             }
         }
+
         if default != operations {
             let rule = Rule::only(
                 label,
@@ -135,6 +139,7 @@ impl Scan<'_> {
             );
             rules.push(rule.deciding(|operation| operation == Operation::List));
         }
+
         if default != inherited {
             rules.extend(if path.contains(char::REPLACEMENT_CHARACTER) {
                 vec![Rule::only(label, None, default)]
@@ -142,6 +147,7 @@ impl Scan<'_> {
                 Rule::folder(label, default)
             });
         }
+
         Ok(())
     }
 

@@ -16,12 +16,14 @@ pub fn restrictions(root: &Path, service: &str) -> Vec<(String, String)> {
     let mut found = Vec::new();
     let mut seen = BTreeSet::new();
     let mut pending = vec![service.to_owned()];
+
     while let Some(name) = pending.pop() {
         let file = Path::new("/etc/pam.d").join(&name).display().to_string();
         let path = under(root, &file);
         if !seen.insert(file.clone()) || name == service && !path.exists() {
             continue;
         }
+
         let text = match read_source(&path) {
             Ok(text) => text.replace("\\\n", " "),
             Err(error) => {
@@ -29,6 +31,7 @@ pub fn restrictions(root: &Path, service: &str) -> Vec<(String, String)> {
                 continue;
             }
         };
+
         for line in text.lines() {
             let words: Vec<_> = line.split('#').next().unwrap_or_default().split_whitespace().collect();
             match words[..] {
@@ -41,6 +44,7 @@ pub fn restrictions(root: &Path, service: &str) -> Vec<(String, String)> {
             }
         }
     }
+
     found
 }
 

@@ -32,18 +32,22 @@ pub fn decompress(input: &Blob, spool: &Spool) -> Result<Blob, Error> {
     let head = input.read(0, MAX_STRUCTURE_BYTES)?;
     let mut fields = Cursor(&head);
     enter_container(&mut fields)?;
+
     let (ZLIB, parameters) = fields.algorithm()? else {
         return Err(unsupported("compression", "zlib"));
     };
     parameters.expect_no_parameters()?;
+
     if fields.enter(SEQUENCE)?.take(OID)?.contents != DATA {
         return Err(malformed());
     }
     fields.enter(FIRST)?;
+
     let mut inflater = Decompress::new(true);
     let mut output = spool.writer();
     let mut buffer = vec![0; CHUNK_BYTES];
     let mut has_ended = false;
+
     let rest = ber::copy_string(&input.tail((head.len() - fields.0.len()) as u64), &mut |mut piece| {
         while !has_ended {
             let read_before = inflater.total_in();
@@ -52,20 +56,24 @@ pub fn decompress(input: &Blob, spool: &Spool) -> Result<Blob, Error> {
             has_ended = status.map_err(|_| Refusal::DamagedCompression)? == Status::StreamEnd;
             let read = (inflater.total_in() - read_before) as usize;
             let written = (inflater.total_out() - written_before) as usize;
+
             output.write_all(&buffer[..written])?;
             piece = &piece[read..];
             if read + written == 0 {
                 break;
             }
         }
+
         if !piece.is_empty() {
             return Err(Refusal::DamagedCompression.into());
         }
         Ok(())
     })?;
+
     let trailer = rest.read(0, MAX_TRAILER_BYTES + 1)?;
     if !has_ended || trailer.len() > MAX_TRAILER_BYTES || !trailer.iter().all(|byte| b"\0\r\n".contains(byte)) {
         return Err(Refusal::DamagedCompression.into());
     }
+
     Ok(output.finish())
 }

@@ -59,6 +59,7 @@ pub fn encrypt(
     spool: &Spool,
 ) -> Result<(&'static str, Blob), Error> {
     let recipient = metadata(recipient)?;
+
     let mut key = random(cipher.key_bytes)?;
     if cipher.is_weak() {
         // The bytes of a DES key have odd parity, which some receivers check.
@@ -66,12 +67,14 @@ pub fn encrypt(
             *byte ^= 1;
         }
     }
+
     let wrapped = wrap_key(&key, recipient).ok_or_else(|| Error::failed_to("encrypt to the partner's certificate"))?;
     let wrapped = encode(OCTETS, &[&wrapped]);
     let recipient = encode(
         SEQUENCE,
         &[VERSION_0, &issuer_and_serial(recipient), &rsa_identifier(), &wrapped],
     );
+
     let envelope = |parameters: Vec<u8>, ciphertext: Blob, trailer: Vec<u8>| {
         let algorithm = encode(SEQUENCE, &[&oid(cipher.oid), &parameters]);
         let encrypted = wrap(
@@ -82,14 +85,17 @@ pub fn encrypt(
         let rest = Blob::concat([encrypted, trailer.into()]);
         wrap(SEQUENCE, &[VERSION_0, &encode(SET, &[&recipient])], rest)
     };
+
     match cipher.mode {
         Mode::Cbc => {
             let iv = random(cipher.block_bytes())?.to_vec();
             let parameters = encode(OCTETS, &[&iv]);
+
             let padding = cipher.block_bytes() - (content.len() % cipher.block_bytes() as u64) as usize;
             let padded = Blob::concat([content.clone(), vec![padding as u8; padding].into()]);
             let mut cbc = Cbc { cipher, key: &key, iv };
             let ciphertext = transform(&padded, spool, &mut |chunk| cbc.encrypt(chunk))?;
+
             let envelope = envelope(parameters, ciphertext, Vec::new());
             Ok(("enveloped-data", content_of_type(ENVELOPED_DATA, envelope)))
         }
@@ -99,9 +105,11 @@ pub fn encrypt(
                 SEQUENCE,
                 &[&encode(OCTETS, &[&nonce]), &[INTEGER, 1, AES_BLOCK_BYTES as u8]],
             );
+
             let mut gcm = Gcm::new(cipher, &key, &nonce, &[]).ok_or_else(cipher_failure)?;
             let ciphertext = transform(content, spool, &mut |chunk| gcm.encrypt(chunk))?;
             let tag = gcm.tag().ok_or_else(cipher_failure)?;
+
             let envelope = envelope(parameters, ciphertext, encode(OCTETS, &[&tag]));
             Ok(("authEnveloped-data", content_of_type(AUTH_ENVELOPED_DATA, envelope)))
         }
@@ -157,28 +165,33 @@ pub fn decrypt(
     let content_type = enter_container(&mut fields)?;
     fields.optional(FIRST)?;
     let recipient = Recipient::choose(fields.take(SET)?, identities)?;
+
     fields.enter(SEQUENCE)?.take(OID)?;
     let (algorithm, parameters) = fields.algorithm()?;
     let cipher = Cipher::from_oid(algorithm).ok_or_else(|| unsupported("cipher", "AES in CBC or GCM mode"))?;
     if cipher.is_weak() && !trust.allows_weak {
         return Err(Refusal::Weak("3DES").into());
     }
+
     let (ciphertext, rest) = ber::split_string(&input.tail((head.len() - fields.0.len()) as u64), spool)?;
     let hashed = Digest::of(As2Digest::Sha256).hash(&ciphertext)?;
     let id = EnvelopeId {
         key: short_hash(&[recipient.wrapped_key]),
         content: short_hash(&[algorithm, parameters.0, hashed.as_ref()]),
     };
+
     if cipher.mode == Mode::Cbc && is_spliced(&ciphertext, cipher.block_bytes())? {
         return Err(Refusal::DamagedCiphertext.concealed().into());
     }
     check(&id)?;
+
     let sealed = Sealed {
         cipher,
         parameters,
         ciphertext,
         trailer: (content_type == AUTH_ENVELOPED_DATA).then_some(rest),
     };
+
     // RFC 3218, section 2.3.2.
     let random_key = random(cipher.key_bytes)?;
     let unwrapped = recipient
@@ -186,6 +199,7 @@ pub fn decrypt(
         .unwrap_key(&recipient.transport, recipient.wrapped_key);
     let unwrapped = unwrapped.filter(|key| key.len() == cipher.key_bytes);
     let key = unwrapped.as_ref().unwrap_or(&random_key);
+
     let unsealed = match cipher.mode {
         Mode::Cbc => sealed.decrypt_cbc(key, spool)?,
         Mode::Gcm => sealed.decrypt_gcm(key, spool)?,
@@ -195,6 +209,7 @@ pub fn decrypt(
     } else {
         (!unsealed.is_intact).then_some(Refusal::DamagedCiphertext)
     };
+
     Ok(Decrypted {
         content: unsealed.content,
         id,
@@ -215,18 +230,21 @@ impl Sealed<'_> {
         {
             return Err(malformed());
         }
+
         let mut cbc = Cbc {
             cipher: self.cipher,
             key,
             iv,
         };
         let padded = transform(&self.ciphertext, spool, &mut |chunk| cbc.decrypt(chunk))?;
+
         let last_block = padded.read(length - block_bytes as u64, block_bytes)?;
         let count = last_block[block_bytes - 1];
         let mut is_intact = (1..=block_bytes).contains(&count.into());
         for (index, byte) in (0..).zip(last_block.iter().rev()) {
             is_intact &= (index >= count) | (*byte == count);
         }
+
         let content = padded.slice(0..length - u64::from(count) * u64::from(is_intact));
         Ok(Unsealed { content, is_intact })
     }
@@ -238,6 +256,7 @@ impl Sealed<'_> {
             Some(length) => length.to_u16()?.into(),
             None => MIN_TAG_BYTES,
         };
+
         let mut associated = Vec::new();
         let tag = if let Some(trailer) = &self.trailer {
             let trailer = trailer.read(0, MAX_STRUCTURE_BYTES)?;
@@ -253,16 +272,19 @@ impl Sealed<'_> {
             self.ciphertext = self.ciphertext.slice(0..end);
             tag
         };
+
         if nonce.len() != GCM_NONCE_BYTES || !(MIN_TAG_BYTES..=AES_BLOCK_BYTES).contains(&tag.len()) {
             return Err(unsupported(
                 "length of the nonce or tag",
                 "a nonce of 12 bytes and a tag of 12 to 16",
             ));
         }
+
         let mut gcm = Gcm::new(self.cipher, key, nonce, &associated).ok_or_else(cipher_failure)?;
         let content = transform(&self.ciphertext, spool, &mut |chunk| gcm.decrypt(chunk))?;
         let expected = gcm.tag().ok_or_else(cipher_failure)?;
         let is_intact = verify_slices_are_equal(&expected[..tag.len()], &tag).is_ok();
+
         // No parser may see altered content.
         let content = if is_intact { content } else { Blob::default() };
         Ok(Unsealed { content, is_intact })
@@ -289,25 +311,30 @@ impl<'a> Recipient<'a> {
             let mut fields = recipient.children();
             fields.take(INTEGER)?;
             let id = fields.any()?;
+
             // The identifier of the key, or the serial number after another encoding of the issuer.
             let mut distinctive = id;
             if id.tag == SEQUENCE {
                 distinctive = id.children().rest()?.pop().ok_or_else(malformed)?;
             }
+
             for identity in identities {
                 let is_named = id.raw == issuer_and_serial(metadata(&identity.certificate)?);
                 let is_likely = memchr::memmem::find(identity.certificate.der(), distinctive.contents).is_some();
                 candidates.push(([!is_named, !is_likely], identity, fields.0));
             }
         }
+
         let best = candidates.into_iter().min_by_key(|(rank, ..)| *rank);
         let (_, identity, rest) = best.ok_or_else(|| Refusal::WrongRecipient.concealed())?;
+
         let mut fields = Cursor(rest);
         let transport = match fields.algorithm()? {
             (RSA, _) => KeyTransport::Pkcs1,
             (RSA_OAEP, parameters) => KeyTransport::Oaep(parse_oaep(parameters)?),
             _ => return Err(unsupported("key transport", "RSA with PKCS #1 v1.5 or OAEP")),
         };
+
         Ok(Self {
             identity,
             transport,

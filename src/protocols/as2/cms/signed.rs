@@ -36,6 +36,7 @@ const MAX_CERTIFICATES: usize = 8;
 pub fn sign(signer: &Identity, digest: Digest, hashed: &[u8], at: UnixMillis) -> Result<Vec<u8>, Error> {
     let time = at.to_rfc3339();
     let time = String::from_iter(time.chars().filter(char::is_ascii_digit).skip(2).take(12));
+
     let attribute = |name, value: Vec<u8>| encode(SEQUENCE, &[&oid(name), &encode(SET, &[&value])]);
     let mut attributes = [
         attribute(CONTENT_TYPE, oid(DATA)),
@@ -44,8 +45,10 @@ pub fn sign(signer: &Identity, digest: Digest, hashed: &[u8], at: UnixMillis) ->
     ];
     attributes.sort();
     let attributes = attributes.concat();
+
     let value = signer.sign(digest, &encode(SET, &[&attributes]));
     let value = value.ok_or_else(|| Error::failed_to("sign"))?;
+
     let signer_fields = [
         issuer_and_serial(metadata(&signer.certificate)?),
         digest.identifier(),
@@ -53,6 +56,7 @@ pub fn sign(signer: &Identity, digest: Digest, hashed: &[u8], at: UnixMillis) ->
         rsa_identifier(),
         encode(OCTETS, &[&value]),
     ];
+
     let fields = [
         encode(SET, &[&digest.identifier()]),
         encode(SEQUENCE, &[&oid(DATA)]),
@@ -60,6 +64,7 @@ pub fn sign(signer: &Identity, digest: Digest, hashed: &[u8], at: UnixMillis) ->
         encode(SET, &[&encode(SEQUENCE, &[VERSION_1, &signer_fields.concat()])]),
     ];
     let signed_data = encode(SEQUENCE, &[VERSION_1, &fields.concat()]);
+
     Ok(content_of_type(SIGNED_DATA, signed_data.into())
         .read(0, usize::MAX)?
         .into())
@@ -140,13 +145,16 @@ impl<'a> SignedData<'a> {
         let [signer] = self.signers[..] else {
             return Err(Refusal::UncheckedData.into());
         };
+
         let signer = Signer::parse(signer)?;
         if self.has_extras || signer.has_unsigned_attributes || self.certificates.len() > MAX_CERTIFICATES {
             return Err(Refusal::UncheckedData.into());
         }
+
         for digest in &self.digests {
             parse_digest(Cursor(digest.raw))?;
         }
+
         let included = self.certificates.iter().map(|element| Certificate::parse(element.raw));
         let included: Vec<_> = included.collect::<Result<_, _>>().map_err(|_| Refusal::UncheckedData)?;
         for certificate in included.iter().filter(|certificate| !trust.known.contains(certificate)) {
@@ -155,10 +163,12 @@ impl<'a> SignedData<'a> {
                 return Err(Refusal::UncheckedCertificate.into());
             }
         }
+
         let mut candidates = included.iter().chain([&signature.signer]);
         if !candidates.any(|certificate| signer.is_named_by(certificate)) {
             return Err(Refusal::UncheckedData.into());
         }
+
         Ok(())
     }
 }
@@ -224,6 +234,7 @@ impl<'a> Signer<'a> {
         if self.digest.is_weak() && !trust.allows_weak {
             return Err(Refusal::Weak("SHA-1").into());
         }
+
         let Some(attributes) = self.attributes else {
             let hashed = self.digest.hash(content)?;
             return Ok(Signature {
@@ -234,6 +245,7 @@ impl<'a> Signer<'a> {
                 signed_at: None,
             });
         };
+
         let mut attributes = attributes.children().rest()?;
         let find = |attributes: &[Element<'_>]| {
             let encoded = encode(SET, &Vec::from_iter(attributes.iter().map(|attribute| attribute.raw)));
@@ -247,6 +259,7 @@ impl<'a> Signer<'a> {
             }
             found => found?,
         };
+
         let mut hashed = None;
         let mut signed_at = None;
         for attribute in attributes {
@@ -260,6 +273,7 @@ impl<'a> Signer<'a> {
                 _ => {}
             }
         }
+
         Ok(Signature {
             signer,
             digest: self.digest,
@@ -291,6 +305,7 @@ fn parse_pss(mut parameters: Cursor<'_>, digest: Digest) -> Result<SignatureSche
         return Ok(SignatureScheme::Pss { salt_bytes: None });
     };
     parameters.expect_end()?;
+
     let mut fields = stated.children();
     let stated = PaddingDigests::parse(&mut fields)?;
     if stated.digest != digest.id || stated.mask_digest != digest.id {
@@ -299,6 +314,7 @@ fn parse_pss(mut parameters: Cursor<'_>, digest: Digest) -> Result<SignatureSche
             "the same one for the content, the signature and its mask",
         ));
     }
+
     let mut number = |tag, default| match fields.optional(tag)? {
         Some(stated) => stated.children().take_last(INTEGER)?.to_u16(),
         None => Ok(default),
@@ -308,6 +324,7 @@ fn parse_pss(mut parameters: Cursor<'_>, digest: Digest) -> Result<SignatureSche
         return Err(malformed());
     }
     fields.expect_end()?;
+
     Ok(SignatureScheme::Pss { salt_bytes })
 }
 

@@ -65,6 +65,7 @@ pub fn decode_base64(input: &Blob, spool: &Spool) -> Result<Blob, Error> {
 
 pub fn decode_quoted_printable(input: &Blob, spool: &Spool) -> Result<Blob, Error> {
     let invalid = || Refusal::Malformed("quoted-printable encoding");
+
     let mut output = spool.writer();
     let mut offset = 0;
     while offset < input.len() {
@@ -74,6 +75,7 @@ pub fn decode_quoted_printable(input: &Blob, spool: &Spool) -> Result<Blob, Erro
         } else {
             memchr::memrchr(b'\n', &chunk).ok_or_else(invalid)? + 1
         };
+
         for line in chunk[..length].split_inclusive(|byte| *byte == b'\n') {
             let padding = line.iter().rev().take_while(|byte| b" \t\r\n".contains(byte)).count();
             let text = &line[..line.len() - padding];
@@ -90,11 +92,14 @@ pub fn decode_quoted_printable(input: &Blob, spool: &Spool) -> Result<Blob, Erro
                     _ => escaped.extend(format!("={}", hex::encode_upper([*byte])).bytes()),
                 }
             }
+
             let decoded = quoted_printable::decode(escaped, quoted_printable::ParseMode::Robust);
             output.write_all(&decoded.map_err(|_| invalid())?)?;
             output.write_all(if line_break { b"\r\n" } else { b"" })?;
         }
+
         offset += length as u64;
     }
+
     Ok(output.finish())
 }

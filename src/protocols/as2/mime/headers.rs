@@ -128,6 +128,7 @@ impl Headers {
                 .find(|(key, _)| key.strip_prefix(name) == Some(suffix));
             found.map(|(_, value)| value.as_str())
         };
+
         let mut charset = "";
         let mut bytes = Vec::new();
         for index in 0..parameters.len() {
@@ -139,12 +140,14 @@ impl Headers {
                     encoded = Some(value);
                 }
             }
+
             match (encoded, get(&format!("*{index}"))) {
                 (Some(encoded), _) => bytes.extend_from_slice(&percent::decode(encoded.as_bytes())),
                 (None, Some(literal)) => bytes.extend_from_slice(literal.as_bytes()),
                 (None, None) => break,
             }
         }
+
         if bytes.is_empty() {
             return get("").map(str::to_owned);
         }

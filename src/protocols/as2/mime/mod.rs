@@ -96,11 +96,13 @@ impl Entity {
     /// Returns where in the body each part is.
     pub fn part_ranges(&self) -> Result<Vec<Range<u64>>, Error> {
         let malformed = || Error::from(Refusal::Malformed("multipart body"));
+
         let boundary = self.headers.parameter("content-type", "boundary");
         let boundary = boundary.filter(|text| (1..=200).contains(&text.len()));
         let delimiter = format!("\n--{}", boundary.ok_or_else(malformed)?);
         let finder = memchr::memmem::Finder::new(&delimiter);
         let body = Blob::concat(["\n".into(), self.body.clone()]);
+
         let mut parts = Vec::new();
         let mut open = None;
         let mut count = 0;
@@ -110,6 +112,7 @@ impl Entity {
                 if count > MAX_BOUNDARIES || parts.len() == MAX_PARTS {
                     return Err(Refusal::FileCount.into());
                 }
+
                 let at = offset + found as u64;
                 let after = at + delimiter.len() as u64;
                 let following = body.read(after, 256)?;
@@ -120,6 +123,7 @@ impl Entity {
                 if !matches!(line.trim_ascii_end(), b"" | b"--") {
                     continue;
                 }
+
                 // The line break before a boundary belongs to it. Content can end with a CR if that break is a bare LF.
                 if let Some((start, has_crlf)) = open.replace((after + line.len() as u64, line.ends_with(b"\r\n"))) {
                     let ends_with_cr = has_crlf && body.read(at - 1, 1)? == b"\r"[..];
@@ -130,6 +134,7 @@ impl Entity {
                 }
             }
         }
+
         Err(malformed())
     }
 

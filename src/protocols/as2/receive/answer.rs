@@ -213,6 +213,7 @@ impl As2 {
                 .await?;
             return self.confirm(message, known).await;
         }
+
         let request = &message.request;
         let mut answer = Answer::accepted();
         if request.wants_receipt() {
@@ -220,6 +221,7 @@ impl As2 {
             let receipt = self.build_receipt(&request.partner.spec, statement).await?;
             answer = self.send_once(request, receipt).await?;
         }
+
         for event in received_events(message, &known.inbound, None) {
             self.budget_of(request).events.record_for(
                 &self.node.journal,
@@ -228,6 +230,7 @@ impl As2 {
                 |_| event,
             );
         }
+
         answer.is_failure = true;
         Ok(answer)
     }
@@ -237,6 +240,7 @@ impl As2 {
         let request = &message.request;
         let mut inbound = known.inbound.clone();
         let statement = request.statement(Ok(message.payload.mic.clone()), inbound.received_at);
+
         if let Some(url) = request.receipt_url() {
             // A replay must not take the place of a receipt that is still owed.
             inbound.owed.get_or_insert_with(|| {
@@ -249,18 +253,22 @@ impl As2 {
                 })
             });
         }
+
         let mut receipt = None;
         if request.wants_receipt() {
             receipt = Some(self.build_receipt(&request.partner.spec, statement).await?);
         }
+
         let evidence = receipt.as_ref().map(|receipt| evidence(&receipt.entity)).transpose()?;
         self.record_durably(request.partner.id, received_events(message, &inbound, evidence))
             .await?;
         inbound.mark_stored();
+
         if inbound != known.inbound {
             self.commit_inbound(message, Some(known.version), &inbound, Vec::new())
                 .await?;
         }
+
         match receipt {
             Some(receipt) if request.receipt_url().is_none() => Answer::with_receipt(&receipt).await,
             _ => Ok(Answer::accepted()),

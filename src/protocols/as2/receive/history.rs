@@ -53,6 +53,7 @@ impl History {
             new_bindings: Vec::new(),
             is_replay: false,
         };
+
         // This comes first, because no other answer may depend on what altered ciphertext has decrypted to.
         if let Some(envelope) = &payload.envelope {
             check_envelope(view, &key.0, envelope)?;
@@ -64,6 +65,7 @@ impl History {
             };
             history.bind(view, key_of_envelope(&key.0, envelope), binding)?;
         }
+
         // Without a time, only the encryption tells a file that is sent again from a replay, if no copy was ever sent in clear.
         let is_always_encrypted = view
             .as2_settings(&key.0)
@@ -82,6 +84,7 @@ impl History {
             };
             history.bind(view, (key.0.clone(), id), binding)?;
         }
+
         if let Some(row) = messages.get(key)
             && let As2State::Inbound(inbound) = &row.state
         {
@@ -93,6 +96,7 @@ impl History {
                     Refusal::ReusedId
                 });
             }
+
             history.known = Some(Known {
                 version: row.version,
                 inbound: inbound.clone(),
@@ -102,6 +106,7 @@ impl History {
         {
             return Err(Refusal::TooOld(signed_at));
         }
+
         Ok(history)
     }
 

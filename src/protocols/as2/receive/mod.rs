@@ -86,9 +86,11 @@ impl As2 {
         let message_id = request::message_id(fields);
         // In a receipt, pyas2lib quotes a name twice.
         let [from, to] = ["as2-from", "as2-to"].map(|name| unquote(&unquote(headers.get(name).unwrap_or_default())));
+
         let text = "No partner has these AS2-From and AS2-To names. Their case matters.";
         let view = self.node.view();
         self.budgets[ingress].forget_deleted(&view);
+
         let found = view
             .partners_with_as2()
             .find(|(_, as2)| as2.partner_name == from && as2.local_name == to);
@@ -101,6 +103,7 @@ impl As2 {
             self.record_anonymous_rejection(ingress, peer, &message_id, reason);
             return Err(Answer::plain(StatusCode::FORBIDDEN, text));
         };
+
         let request = Incoming {
             is_known_sender: view
                 .operational
@@ -113,10 +116,12 @@ impl As2 {
             message_id,
             forbidden: None,
         };
+
         if !request.partner.enabled {
             self.record_rejection(&request, "the partner is disabled");
             return Err(Answer::plain(StatusCode::FORBIDDEN, text));
         }
+
         Ok(request)
     }
 
@@ -147,10 +152,12 @@ impl As2 {
         } else {
             self.budgets[request.ingress].share_of_stranger(request.peer.ip(), &partner.spec, &self.node.view())
         };
+
         let mut limit = MAX_RECOGNIZED_RECEIPT_BYTES;
         if request.forbidden.is_none() {
             limit = limit.max(partner.spec.receive.max_size.0);
         }
+
         let mut writer = self.spool(limit).writer();
         while let Some(data) = body.next().await {
             let data = data.map_err(|error| {
@@ -162,6 +169,7 @@ impl As2 {
             share.grow(data.len() as u64)?;
             writer = writer.push(&data).await?;
         }
+
         let entity = Entity::from_http(&request.headers, writer.finish());
         Ok(Spooled { entity, share })
     }
@@ -173,9 +181,11 @@ impl As2 {
                 let _permits = body.share.start_verification().await;
                 return Opened::Answered(self.answer_receipt(&request, body.entity).await);
             }
+
             if let Some(reason) = &request.forbidden {
                 return Opened::Answered(self.forbid(&request, reason));
             }
+
             let payload = match self.verify(&request, body.entity, &body.share).await {
                 Ok(payload) => payload,
                 Err(error) => return Opened::Answered(self.fail(&request, error).await),
@@ -185,6 +195,7 @@ impl As2 {
                 payload,
                 _share: body.share,
             };
+
             match retry_conflicts(|| self.answer_if_stored(&message)).await {
                 Ok(Some(answer)) => Opened::Answered(answer),
                 Ok(None) => Opened::Message(Box::new(message)),
@@ -220,6 +231,7 @@ impl As2 {
 
     async fn verify(&self, request: &Incoming, entity: Entity, share: &Share) -> Result<Payload, Error> {
         let partner = &request.partner.spec;
+
         // These do not depend on the content, so they must not show whether it is valid.
         if request.message_id.is_empty() {
             return Err(Refusal::NoMessageId.into());
@@ -227,9 +239,11 @@ impl As2 {
         if let Some(url) = request.receipt_url().filter(|url| !allows_receipts_at(partner, url)) {
             return Err(Refusal::ReceiptUrl { url: excerpt(url, 200) }.into());
         }
+
         self.catch_up().await?;
         // This is held to the end, because a request that waits for it would otherwise see the true time.
         let _permits = share.start_verification().await;
+
         let mut identities = Vec::new();
         for name in &partner.certificates {
             identities.extend(self.identities(name).await?);
@@ -240,6 +254,7 @@ impl As2 {
             self.node.clock.now(),
             self.spool(partner.receive.max_size.0),
         );
+
         let requested = request.requested_digests().unwrap_or_default();
         let view = self.node.view();
         let attempts = self.attempts.clone();
@@ -253,6 +268,7 @@ impl As2 {
             History::of(&view, &key, &payload)?;
             Ok(payload)
         };
+
         let started_at = Instant::now();
         let result = blocking(verify).await?;
         if let Err(Error::Refused(Refusal::Concealed(_))) = result {
@@ -262,6 +278,7 @@ impl As2 {
             }
             tokio::time::sleep_until(started_at + duration).await;
         }
+
         result
     }
 

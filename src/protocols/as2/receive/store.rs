@@ -61,6 +61,7 @@ impl As2 {
                 vfs,
                 session,
             };
+
             match retry_conflicts(|| store.attempt()).await {
                 Ok(answer) => answer,
                 Err(error) if is_replay => self.fail(&message.request, error).await,
@@ -111,6 +112,7 @@ impl Store<'_> {
                 known
             }
         };
+
         for index in 0..known.inbound.files.len() {
             match self.publish(&mut known, index).await {
                 Err(Error::Refused(refusal)) if index == 0 => {
@@ -127,6 +129,7 @@ impl Store<'_> {
                 result => result?,
             }
         }
+
         let last_upload = known.inbound.files.last().and_then(|file| file.upload);
         let answer = self.as2.confirm(self.message, known).await?;
         self.remove_mark(last_upload).await;
@@ -156,14 +159,17 @@ impl Store<'_> {
             receipt_url_hash: request.receipt_url().map(|url| short_hash(&[url.as_bytes()])),
             owed: None,
         };
+
         if let Err(error) = self.stage_all(&mut inbound.files).await {
             self.discard_all(&inbound.files).await;
             return Err(error);
         }
+
         let committed = self.as2.commit_inbound(self.message, None, &inbound, bindings).await;
         if let Err(Error::Conflict) = committed {
             self.discard_all(&inbound.files).await;
         }
+
         Ok(Known {
             version: committed?,
             inbound,
@@ -246,11 +252,13 @@ impl Store<'_> {
         let file = &known.inbound.files[index];
         let attachment = &self.message.payload.files[index];
         let Some(upload) = file.upload else { return Ok(true) };
+
         let tracking = Tracking {
             id: file.tracking_id.clone(),
             sender: Some(self.session.account_id().to_string()),
             sender_id: self.session.object_id(&self.as2.node.view()),
         };
+
         match self.find(upload, attachment).await? {
             Found::Complete(locked) => {
                 locked.set_tracking(tracking);

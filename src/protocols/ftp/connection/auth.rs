@@ -29,11 +29,13 @@ impl Connection {
         // A slow handshake must not extend the login deadline.
         let grace = self.login_deadline.saturating_duration_since(Instant::now());
         let deadline = grace.min(CONTROL_HANDSHAKE_TIMEOUT);
+
         let source = self.service.tls.clone().ok_or(TlsConfigError::NoCertificate)?;
         let mut config = source()?;
         if self.settings.spec.ftp.data_peer == DataPeer::Resumed {
             config = self.session_tags.restrict_resumption(&config)?;
         }
+
         self.control
             .upgrade_to_tls(config, deadline, self.session_tags.control_tag())
             .await?;
@@ -43,11 +45,13 @@ impl Connection {
             .map(|stream| stream.client_chain())
             .unwrap_or_default();
         let authenticator = &self.service.node.authenticator;
+
         let validated = authenticator.verify_client_chain(chain, &self.service.name);
         self.certificate = validated?;
         if self.certificate.is_some() {
             self.state.on_client_certificate();
         }
+
         Ok(())
     }
 
@@ -99,6 +103,7 @@ impl Connection {
         let Some(certificate) = &self.certificate else {
             return self.send_reply(&Reply::new(331, "Please specify the password.")).await;
         };
+
         self.partial_auth = None;
         let client = self.login_client();
         match login::authenticate_certificate(&self.service, &user, certificate, client).await {
@@ -151,8 +156,10 @@ impl Connection {
             Some(certificate) => principal.with_client_certificate(certificate),
             None => principal,
         });
+
         let success_code = if method == "password" { 230 } else { 232 };
         let protocol = self.protocol();
+
         let started = match auth_result {
             Ok(principal) => {
                 let request = LoginRequest {
@@ -168,6 +175,7 @@ impl Connection {
             }
             Err(reason) => Err(SessionStartError::Rejected(reason)),
         };
+
         match started {
             Ok(registered) => {
                 let session = registered.session();
@@ -179,6 +187,7 @@ impl Connection {
                     .permissions(session)
                     .is_ok_and(|allowed| allowed.keeps_times());
                 self.registered = Some(registered);
+
                 self.permit = None;
                 self.state.on_login_succeeded();
                 self.last_activity = Instant::now();
@@ -196,6 +205,7 @@ impl Connection {
             }
             Err(SessionStartError::Rejected(reason)) => {
                 self.record_failed_login(&self.failed_login(user, method), Reason::from(&reason));
+
                 self.state.on_login_failed();
                 self.failed_logins += 1;
                 if self.failed_logins >= MAX_LOGIN_ATTEMPTS {
@@ -203,6 +213,7 @@ impl Connection {
                         .disconnect(ReasonCode::Limit, "too many failed login attempts")
                         .await);
                 }
+
                 let text = match &reason {
                     AuthError::MustChangePassword(_) => "Your password must be changed; use the web client.",
                     reason if reason.is_expired_in_directory() => "Your password has expired.",

@@ -126,6 +126,7 @@ impl ControlStream {
         session_tag: &[u8],
     ) -> Result<(), ControlError> {
         self.framer.clear();
+
         let stream = self.stream.take().ok_or(ControlError::Closed)?;
         match stream
             .accept_tls_with_resumption_data(config, deadline, session_tag)

@@ -45,6 +45,7 @@ impl Connection {
                     // on it.
                     self.data_endpoint = None;
                 }
+
                 self.bad_lines += u32::from(contains_nul || reply.code == 500);
                 self.send_reply(&reply).await?;
                 if self.bad_lines > MAX_BAD_LINES {
@@ -87,6 +88,7 @@ impl Connection {
             Err(error) if self.job.is_none() => return Err(ControlError::Io(error).into()),
             Err(_) => self.peer_closed = true,
         }
+
         loop {
             match self.control.framer.next_line() {
                 Ok(Some(line)) => self.on_line(line).await?,
@@ -98,11 +100,13 @@ impl Connection {
                 }
             }
         }
+
         let is_transfer = self.job.as_ref().is_some_and(Job::is_transfer);
         if self.peer_closed && is_transfer && !self.quit_received {
             // The client has disconnected without QUIT, so abandon the transfer.
             return Err(ConnectionEndError::DisconnectedInTransfer);
         }
+
         Ok(())
     }
 
@@ -113,11 +117,13 @@ impl Connection {
             Line::Valid(line) => command::parse(line).ok(),
             _ => None,
         };
+
         let Some(job) = &self.job else {
             self.quit_received |= command == Some(Command::Quit);
             self.queued_lines.push_back(line);
             return Ok(());
         };
+
         let queue_empty = self.queued_lines.is_empty();
         match command {
             Some(Command::Abor) if job.is_abortable() => {
@@ -186,6 +192,7 @@ impl Connection {
             .route()
             .ok_or_else(|| Reply::new(425, "Control connection closed."))?;
         let ftp = &self.settings.spec.ftp;
+
         let expected = ExpectedPeer {
             client: self.peer.ip(),
             policy: if self.state.is_private() {
@@ -195,6 +202,7 @@ impl Connection {
             },
             balancers: self.balancers.clone(),
         };
+
         let passive_ports = &self.service.shared.passive_ports;
         let range = self.settings.spec.passive_ports_on(&self.service.node.name);
         let leased = match &route.gateway {
@@ -207,6 +215,7 @@ impl Connection {
             }
             Reply::new(425, "No passive port available; try again later.")
         })?;
+
         Ok(match self.data_tls() {
             Some(data_tls) if self.state.is_private() => {
                 DataEndpoint::PassiveTls(Box::new(TlsCandidates::new(lease, data_tls)))
@@ -221,6 +230,7 @@ impl Connection {
             Ok(endpoint) => self.data_endpoint = Some(endpoint),
             Err(reply) => return self.send_reply(&reply).await,
         }
+
         if format == PassiveReplyFormat::Extended {
             let port = self
                 .data_endpoint
@@ -232,6 +242,7 @@ impl Connection {
                 .send_reply(&Reply::new(229, format!("Entering Extended Passive Mode (|||{port}|)")))
                 .await;
         }
+
         let node = &self.service.node;
         let gateway = node.gateway.as_ref();
         let address = match gateway.and_then(|name| (node.views)().gateways.get(name).cloned()) {
@@ -242,6 +253,7 @@ impl Connection {
                 .passive_address_for(&node.name, self.peer.ip())
                 .clone(),
         };
+
         match address {
             PassiveAddress::Connection => self.send_pasv_reply(require_ipv4(self.local)).await,
             PassiveAddress::Address(address) => self.send_pasv_reply(Ok(address)).await,
@@ -298,20 +310,24 @@ impl Connection {
                     .await;
             }
         };
+
         let Some(context) = self.context() else {
             return self
                 .send_reply(&Reply::new(530, "Please log in with USER and PASS."))
                 .await;
         };
+
         if self.drain_deadline.is_some() {
             return self.close_if_draining().await;
         }
+
         let data_tls = if transfer.private { self.data_tls() } else { None };
         if transfer.private && data_tls.is_none() {
             return self
                 .send_reply(&Reply::new(425, "TLS is not available for the data connection."))
                 .await;
         }
+
         let progress = match &endpoint {
             DataEndpoint::PassiveTls(candidates) => candidates.progress.clone(),
             _ => Arc::default(),
@@ -328,6 +344,7 @@ impl Connection {
             allow_missing_close_notify: self.settings.spec.ftp.allow_missing_close_notify,
             reply_tx,
         };
+
         let job = Job::new(JobKind::Transfer, async move {
             JobOutcome::Transfer(transfer::run(transfer_context, endpoint).await)
         });
@@ -373,6 +390,7 @@ impl Connection {
                 .uploads
                 .next_wait(received.file.bytes_transferred().1, received.duration);
         }
+
         while !self.peer_closed && self.queued_lines.len() < MAX_QUEUED_LINES {
             let is_pending = self.control.has_pending_input();
             let wait = if is_pending {
@@ -383,6 +401,7 @@ impl Connection {
             if wait.is_zero() {
                 break;
             }
+
             let Ok(read) = timeout(wait, self.control.read()).await else {
                 if is_pending {
                     break;
@@ -393,16 +412,19 @@ impl Connection {
             // Treat a read error as EOF. A confirmed upload is still published.
             self.on_read(read.or(Ok(0))).await?;
         }
+
         let is_abor = |line: &Line| matches!(line, Line::Valid(line) if command::parse(line) == Ok(Command::Abor));
         if self.queued_lines.iter().any(is_abor) {
             drop(received);
             self.send_reply(&Reply::new(426, "Transfer aborted.")).await?;
             return self.close_if_draining().await;
         }
+
         if !is_confirmed && self.peer_closed {
             drop(received);
             return Err(ConnectionEndError::DisconnectedBeforePublish);
         }
+
         // A full queue hides whether the client is still connected.
         if !is_confirmed && self.queued_lines.len() >= MAX_QUEUED_LINES {
             drop(received);
@@ -413,14 +435,17 @@ impl Connection {
             self.send_reply(&reply).await?;
             return self.close_if_draining().await;
         }
+
         let Some(context) = self.context() else { return Ok(()) };
         self.job = Some(Job::new(JobKind::Publish, async move {
             JobOutcome::Published(transfer::publish(received, &context.session).await)
         }));
+
         // Lines that arrived between the two jobs may be eligible for an immediate reply during this one.
         for line in std::mem::take(&mut self.queued_lines) {
             self.on_line(line).await?;
         }
+
         Ok(())
     }
 }

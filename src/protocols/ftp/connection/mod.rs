@@ -147,13 +147,16 @@ pub(super) async fn serve(service: Arc<FtpService>, settings: Arc<Object<Service
             .node
             .record_rejected_connection(&service.rejection_log, &service.name, peer, reason);
     };
+
     let Some(mut connection) = Connection::new(&service, settings, accepted) else {
         return record_rejection(Reason::new(ReasonCode::Internal, "the random number generator failed"));
     };
+
     let reason = match connection.greet().await {
         Ok(()) => connection.run().await,
         Err(reason) => reason,
     };
+
     // Cancel the job before its session ends.
     connection.job = None;
     match connection.registered.take() {
@@ -161,6 +164,7 @@ pub(super) async fn serve(service: Arc<FtpService>, settings: Arc<Object<Service
         None if connection.control.rejection_recorded || connection.admission.is_recorded_by_listener() => {}
         None => record_rejection(reason.to_reason()),
     }
+
     // Release the connection slot now; it need not be held while the client reads the TLS alert.
     connection.permit = None;
     connection.control.close_after_failed_handshake().await;
@@ -173,6 +177,7 @@ impl Connection {
         let socket_peer = accepted.balancer.unwrap_or(accepted.peer);
         let is_direct = service.node.gateway.is_none();
         let balancers = (is_direct && contains(&networks, socket_peer.ip())).then(|| networks.into());
+
         let policy = SessionPolicy {
             tls: match (spec.kind, &service.tls) {
                 (ServiceKind::FtpsImplicit, _) => TlsMode::Implicit,
@@ -186,6 +191,7 @@ impl Connection {
             allow_epsv: spec.ftp.epsv || accepted.peer.ip().to_canonical().is_ipv6(),
             peer: accepted.peer.ip(),
         };
+
         Some(Self {
             service: service.clone(),
             peer: accepted.peer,
@@ -285,20 +291,24 @@ impl Connection {
                 None => std::future::pending().await,
             }
         };
+
         let can_read = !self.peer_closed && self.queued_lines.len() < MAX_QUEUED_LINES;
         let is_draining = self.drain_deadline.is_some();
         let idle_expired = self.drain.idle_expired(self.last_activity);
         let is_idle = self.job.is_none();
+
         let job = &mut self.job;
         let control = &mut self.control;
         let drain = &mut self.drain;
         let data_endpoint = &mut self.data_endpoint;
+
         let job_event = async {
             match job {
                 Some(job) => job.next_event().await,
                 None => std::future::pending().await,
             }
         };
+
         // Some clients wait for the data connection's TLS handshake before they send the transfer command.
         let data_handshake = async {
             match data_endpoint {
@@ -306,6 +316,7 @@ impl Connection {
                 _ => std::future::pending().await,
             }
         };
+
         tokio::select! {
             biased;
             reason = closed => ConnectionEvent::SessionClosed(reason),

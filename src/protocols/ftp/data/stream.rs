@@ -130,15 +130,18 @@ impl AsyncRead for BufferedSocket {
                 ready!(this.poll_unsent(context))?;
                 ready!(Pin::new(&mut this.socket).poll_flush(context))?;
             }
+
             if !this.buffer_reads || buffer.remaining() >= TRANSFER_CHUNK_BYTES {
                 return Self::poll_socket(&mut this.socket, &this.progress, context, buffer);
             }
+
             // Start small, which is enough for a handshake or a small file, and grow once a read fills the buffer.
             if this.read_buffer.len() < INITIAL_READ_BUFFER_BYTES {
                 this.read_buffer.resize(INITIAL_READ_BUFFER_BYTES, 0);
             } else if this.filled == this.read_buffer.len() && this.read_buffer.len() < TRANSFER_CHUNK_BYTES {
                 this.read_buffer.resize(TRANSFER_CHUNK_BYTES, 0);
             }
+
             let mut read_buf = ReadBuf::new(&mut this.read_buffer);
             ready!(Self::poll_socket(
                 &mut this.socket,
@@ -149,6 +152,7 @@ impl AsyncRead for BufferedSocket {
             this.filled = read_buf.filled().len();
             this.consumed = 0;
         }
+
         let length = (this.filled - this.consumed).min(buffer.remaining());
         buffer.put_slice(&this.read_buffer[this.consumed..this.consumed + length]);
         this.consumed += length;

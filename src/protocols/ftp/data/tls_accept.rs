@@ -149,6 +149,7 @@ pub(super) async fn accept_and_verify(
         Reply::new(425, format!("TLS negotiation failed on the data connection: {reason}."))
     };
     let tag = tls_resumption::generate_tag().ok_or_else(|| failed(&"random number generator failure"))?;
+
     // Resumption is not required if the certificate alone suffices to log in: a peer that holds its key gains nothing
     // that it could not get by logging in.
     let is_certificate_login = data_tls
@@ -158,6 +159,7 @@ pub(super) async fn accept_and_verify(
         transfer_waiting.await;
         sleep(DATA_HANDSHAKE_TIMEOUT).await;
     };
+
     let stream = tokio::select! {
         biased;
         result = accept_tls(buffered_socket(data_socket, progress, true), &data_tls, &tag) => {
@@ -166,11 +168,13 @@ pub(super) async fn accept_and_verify(
         () = timed_out => return Err(failed(&"handshake timed out")),
     };
     let stream = DataStream::secured(stream, data_tls.config.clone());
+
     let fingerprint = stream.client_chain().first().map(|certificate| sha256(certificate));
     if data_tls.client_fingerprint.is_some() && data_tls.client_fingerprint != fingerprint {
         let text = "The data connection must use the same client certificate as the control connection.";
         return Err(Reply::new(522, text));
     }
+
     if data_tls.peer_policy == DataPeer::Resumed {
         // The TLS configuration resumes only this control connection's sessions, so any resumed session is the
         // client's.
@@ -180,6 +184,7 @@ pub(super) async fn accept_and_verify(
         }
         data_tls.session_tags.trust(tag);
     }
+
     Ok(stream)
 }
 
@@ -197,6 +202,7 @@ async fn accept_tls(
         connection.set_resumption_data(tag);
         connection.set_buffer_limit(Some(MAX_TLS_BUFFER_BYTES));
     });
+
     let mut stream = match accepting.into_fallible().await {
         Ok(stream) => stream,
         Err((error, mut socket)) => {
@@ -205,12 +211,14 @@ async fn accept_tls(
             return Err(error);
         }
     };
+
     let (socket, tls) = stream.get_mut();
     socket.send_policy = match tls.protocol_version() {
         Some(ProtocolVersion::TLSv1_3) => SendPolicy::OnShutdown,
         // Before TLS 1.3 the server sends the final handshake message, and the client waits for it.
         _ => SendPolicy::Immediate,
     };
+
     socket.flush().await?;
     Ok(stream)
 }

@@ -245,9 +245,11 @@ impl SessionState {
         if let Err(reply) = self.check_allowed(&command) {
             return Action::Reply(reply);
         }
+
         if matches!(command, Command::Rnfr(_)) {
             self.rename_from = None;
         }
+
         match command {
             Command::User(name) => self.user(name),
             Command::Pass(password) => self.pass(password),

@@ -100,6 +100,7 @@ impl SessionState {
         if self.policy.tls != TlsMode::Disabled {
             features.extend(["AUTH TLS", "PBSZ", "PROT"].map(str::to_owned));
         }
+
         features.push("CLNT".to_owned());
         if self.policy.allow_active {
             features.push("EPRT".to_owned());
@@ -107,13 +108,16 @@ impl SessionState {
         if self.policy.allow_epsv {
             features.push("EPSV".to_owned());
         }
+
         let format_hash =
             |(name, hash): &(&str, HashAlgorithm)| format!("{name}{}", if *hash == self.hash { "*" } else { "" });
         let hashes: Vec<String> = HASHES.iter().map(format_hash).collect();
         features.push(format!("HASH {}", hashes.join(";")));
+
         features.extend(["LANG EN*", "MDTM"].map(str::to_owned));
         features.extend(self.keeps_times.then(|| "MFMT".to_owned()));
         features.push(format!("MLST {}", self.facts.format_for_feat()));
+
         let site = if self.keeps_times {
             "SITE CHMOD;UTIME"
         } else {
@@ -122,6 +126,7 @@ impl SessionState {
         let rest = ["REST STREAM", site, "SIZE", "TVFS", "UTF8"];
         features.extend(rest.map(str::to_owned));
         features.extend(["XMD5", "XSHA1", "XSHA256", "XSHA512"].map(str::to_owned));
+
         Reply::multiline(211, "Features:", features.into_iter().map(String::into_bytes), "End")
     }
 

@@ -16,6 +16,7 @@ use crate::wire::{Reply, time};
 pub(super) async fn run_task(context: &CommandContext, task: VfsTask) -> TaskResult {
     let vfs = &context.vfs;
     let session = &context.session;
+
     match task {
         VfsTask::Size(path) => {
             let attributes = reported_attributes(context, &path).await?;

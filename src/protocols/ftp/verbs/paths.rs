@@ -34,6 +34,7 @@ impl SessionState {
     pub(crate) fn build_task(&mut self, command: Command) -> Action {
         let facts = self.facts;
         let hash = self.hash;
+
         let (argument, to_task): (Vec<u8>, Box<dyn FnOnce(VirtualPath) -> VfsTask>) = match command {
             Command::Cwd(path) => (path, Box::new(VfsTask::ChangeFolder)),
             Command::Cdup => (b"..".to_vec(), Box::new(VfsTask::ChangeFolder)),
@@ -58,6 +59,7 @@ impl SessionState {
             Command::Stat(Some((options, path))) => (path, Box::new(move |path| VfsTask::List(path, options))),
             _ => return Action::Reply(Reply::new(500, "Unknown command.")),
         };
+
         match self.resolve_path(&argument) {
             Ok(path) => Action::Task(to_task(path)),
             Err(reply) => Action::Reply(reply),
@@ -73,6 +75,7 @@ fn ok_reply(code: u16, text: &str) -> TaskResult {
 pub(super) async fn run_task(context: &CommandContext, task: VfsTask) -> TaskResult {
     let vfs = &context.vfs;
     let session = &context.session;
+
     match task {
         VfsTask::ChangeFolder(path) => {
             if vfs.attributes(session, &path, true).await?.file_type != FileType::Folder {

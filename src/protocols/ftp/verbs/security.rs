@@ -40,6 +40,7 @@ impl SessionState {
         if !self.pbsz_received && self.policy.tls == TlsMode::Explicit {
             return Reply::new(503, "Use PBSZ first.");
         }
+
         match level {
             ProtectionLevel::Private => {
                 self.private = true;

@@ -11,12 +11,14 @@ impl SessionState {
     pub(crate) fn build_transfer(&mut self, command: Command) -> Action {
         let offset = std::mem::take(&mut self.offset);
         let announced_size = self.announced_size.take();
+
         if self.policy.require_tls_data && !self.private {
             return Action::Reply(Reply::new(521, "Data connections must use TLS; use PROT P first."));
         }
         if self.data_mode == DataChannelMode::None {
             return Action::Reply(Reply::new(425, "Use PASV, EPSV, PORT or EPRT first."));
         }
+
         let kind = match self.transfer_kind(command) {
             Ok(kind) => kind,
             Err(reply) => return Action::Reply(reply),
@@ -25,6 +27,7 @@ impl SessionState {
         if offset > 0 && self.ascii && is_file_transfer {
             return Action::Reply(Reply::new(550, "REST is not supported in ASCII mode."));
         }
+
         let ignores_offset = matches!(
             kind,
             TransferKind::Store { append: true, .. } | TransferKind::StoreUnique { .. }
@@ -50,6 +53,7 @@ impl SessionState {
                 append,
             })
         };
+
         let list = |path: &[u8], format, options| {
             Ok(TransferKind::List {
                 path: self.resolve_path(path)?,
@@ -57,6 +61,7 @@ impl SessionState {
                 options,
             })
         };
+
         match command {
             Command::Retr(path) => Ok(TransferKind::Retrieve(self.resolve_path(&path)?)),
             Command::Stor(path) => store(&path, false),

@@ -14,12 +14,14 @@ pub fn parse(text: &str) -> Option<UnixMillis> {
     if !digits(integer_part) || !digits(fraction) || !matches!(integer_part.len(), 12 | 14) || fraction.len() > 9 {
         return None;
     }
+
     let field = |from: usize, to: usize| {
         integer_part
             .get(from..to)
             .map_or(Some(0), |field| field.parse::<i16>().ok())
     };
     let field_i8 = |from: usize, to: usize| field(from, to).and_then(|number| i8::try_from(number).ok());
+
     // Map a leap second to the preceding second.
     let second = field_i8(12, 14)?.min(59);
     let date = DateTime::new(
@@ -31,6 +33,7 @@ pub fn parse(text: &str) -> Option<UnixMillis> {
         second,
         0,
     );
+
     let epoch_millis = date
         .ok()?
         .to_zoned_datetime(TimeZone::UTC)

@@ -122,6 +122,7 @@ fn parse_scp(args: impl Iterator<Item = ShellWord>) -> Result<Program, CommandEr
     let mut recursive = false;
     let mut preserve = false;
     let mut require_folder = false;
+
     let mut paths = parse_options(args, |letters| {
         for letter in letters {
             match letter {
@@ -142,6 +143,7 @@ fn parse_scp(args: impl Iterator<Item = ShellWord>) -> Result<Program, CommandEr
         }
         Ok(())
     })?;
+
     match (is_sink, is_source) {
         (true, false) => match (paths.pop(), paths.is_empty()) {
             (Some(target), true) => Ok(Program::Sink {
@@ -195,6 +197,7 @@ fn parse_hash_command(
         }
         Ok(())
     })?;
+
     Ok(Program::Hash {
         name,
         hash,

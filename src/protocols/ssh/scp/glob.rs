@@ -70,6 +70,7 @@ fn tokenize(bytes: &[u8], quoted: &[bool]) -> Vec<Token> {
     let mut index = 0;
     // If one `[` is unclosed, all later ones are too. Remembering this avoids rescanning the rest for each bracket.
     let mut may_close = true;
+
     while index < bytes.len() {
         let token = match bytes[index] {
             byte if quoted[index] => Token::Byte(byte),
@@ -87,12 +88,14 @@ fn tokenize(bytes: &[u8], quoted: &[bool]) -> Vec<Token> {
             },
             byte => Token::Byte(byte),
         };
+
         // Consecutive stars are equivalent to one.
         if token != Token::Star || tokens.last() != Some(&Token::Star) {
             tokens.push(token);
         }
         index += 1;
     }
+
     tokens
 }
 
@@ -125,10 +128,12 @@ fn matches(pattern: &[Token], name: &[u8]) -> bool {
     if name.first() == Some(&b'.') && pattern.first() != Some(&Token::Byte(b'.')) {
         return false;
     }
+
     let mut token = 0;
     let mut byte = 0;
     // Positions of the last `*` in the pattern and of the end of its current match in the name.
     let mut backtrack = None;
+
     while byte < name.len() {
         let matched = match pattern.get(token) {
             Some(Token::Star) => {
@@ -141,6 +146,7 @@ fn matches(pattern: &[Token], name: &[u8]) -> bool {
             Some(Token::Set(set)) => set.contains(name[byte]),
             None => false,
         };
+
         if matched {
             token += 1;
             byte += 1;
@@ -152,6 +158,7 @@ fn matches(pattern: &[Token], name: &[u8]) -> bool {
             return false;
         }
     }
+
     pattern[token..].iter().all(|token| *token == Token::Star)
 }
 
@@ -223,11 +230,13 @@ pub(super) async fn expand(
         context.session.account().as_str(),
         &context.session.start_folder(),
     );
+
     let components = split_components(&word);
     if components.iter().all(|component| component.pattern.is_none()) {
         budget.consume(1, 0)?;
         return Ok(vec![word.bytes]);
     }
+
     let root: &[u8] = if word.bytes.first() == Some(&b'/') { b"/" } else { b"" };
     let mut paths = vec![root.to_vec()];
     let mut in_literal_prefix = true;
@@ -245,10 +254,12 @@ pub(super) async fn expand(
                 }
             }
         }
+
         in_literal_prefix &= component.pattern.is_none();
         budget.release(&paths);
         paths = next;
     }
+
     if word.bytes.last() == Some(&b'/') {
         let mut folders = Vec::new();
         for path in paths {
@@ -258,10 +269,12 @@ pub(super) async fn expand(
         }
         paths = folders;
     }
+
     paths.sort();
     if paths.is_empty() {
         paths.push(word.bytes);
     }
+
     Ok(paths)
 }
 
@@ -333,6 +346,7 @@ async fn list_matches(
     let Ok(path) = context.resolve(folder) else {
         return Ok(paths);
     };
+
     let mut listing = match context.vfs.list(&context.session, &path).await {
         Ok(listing) => listing,
         Err(error @ (VfsError::Revoked(_) | VfsError::Io(_) | VfsError::Busy(_) | VfsError::Unaudited(_))) => {
@@ -340,15 +354,18 @@ async fn list_matches(
         }
         Err(_) => return Ok(paths),
     };
+
     loop {
         let entries = listing.next(argosy_vfs::limits::MAX_BATCH_ENTRIES).await?;
         if entries.is_empty() {
             return Ok(paths);
         }
+
         let before = paths.len();
         let names = entries.iter().map(|entry| &entry.name);
         let matching = names.filter(|name| matches(pattern, name));
         paths.extend(matching.map(|name| join_path(folder, name)));
+
         budget.consume(paths.len() - before, entries.len())?;
         budget.reserve(paths[before..].iter().map(Vec::len).sum())?;
     }

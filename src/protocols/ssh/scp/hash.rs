@@ -32,6 +32,7 @@ pub(super) async fn run<C: Channel>(
     let channel = input.channel();
     let mut status = 0;
     let mut budget = GlobBudget::default();
+
     let standard_input = ShellWord {
         bytes: b"-".to_vec(),
         quoted: vec![true],
@@ -41,6 +42,7 @@ pub(super) async fn run<C: Channel>(
     } else {
         args
     };
+
     for arg in args {
         let expanded = {
             let _busy = channel.mark_busy(0);
@@ -54,6 +56,7 @@ pub(super) async fn run<C: Channel>(
                 continue;
             }
         };
+
         for name in names {
             match hash_path(context, channel, command, &name).await {
                 Ok(hash) => {
@@ -67,6 +70,7 @@ pub(super) async fn run<C: Channel>(
             }
         }
     }
+
     Ok(status)
 }
 

@@ -136,6 +136,7 @@ pub async fn run<C: Channel>(program: Program, context: ScpContext, channel: &C)
         ..context
     };
     let input = &mut InputReader::new(channel);
+
     match program {
         Program::Sink {
             recursive,

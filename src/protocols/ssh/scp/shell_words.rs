@@ -90,6 +90,7 @@ pub fn split(command: &[u8]) -> Result<Vec<ShellWord>, SplitError> {
     if command.contains(&0) {
         return Err(SplitError::Nul);
     }
+
     let mut args = Vec::new();
     let mut word: Option<ShellWord> = None;
     let mut rest = command.iter().copied();
@@ -108,14 +109,17 @@ pub fn split(command: &[u8]) -> Result<Vec<ShellWord>, SplitError> {
             byte if METACHARACTERS.contains(&byte) => return Err(SplitError::Metacharacter(byte)),
             byte => word.get_or_insert_default().push(byte, false),
         }
+
         if args.len() > MAX_ARGS {
             return Err(SplitError::TooManyArgs);
         }
     }
+
     args.extend(word);
     if args.len() > MAX_ARGS {
         return Err(SplitError::TooManyArgs);
     }
+
     Ok(args)
 }
 

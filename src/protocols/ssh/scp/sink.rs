@@ -57,6 +57,7 @@ impl<C: Channel> Receiver<'_, '_, C> {
         let target = self.resolve_target(options, target).await?;
         let mut state = SinkState::new(target, options.recursive, options.preserve);
         self.send_ok().await?;
+
         while let Some(line) = self.input.read_line().await? {
             let record = wire::parse(&line)
                 .map_err(|error| ScpError::Fatal(Message::new(format!("protocol error: {error}"))))?;
@@ -83,6 +84,7 @@ impl<C: Channel> Receiver<'_, '_, C> {
                 }
             }
         }
+
         // EOF inside a folder means that the transfer is incomplete.
         self.errors += u64::from(state.is_inside_folder());
         Ok(())
@@ -96,6 +98,7 @@ impl<C: Channel> Receiver<'_, '_, C> {
                 String::from_utf8_lossy(&line[5..line.len() - 1]).into_owned(),
             ))
         };
+
         let _busy = self.channel.mark_busy(0);
         let mut budget = GlobBudget::default();
         let paths = glob::expand(self.context, word, &mut budget).await;
@@ -103,6 +106,7 @@ impl<C: Channel> Receiver<'_, '_, C> {
         let [raw_path] = paths.as_slice() else {
             return Err(reject(&word.bytes, "ambiguous target: more than one path matches"));
         };
+
         let path = self
             .context
             .resolve(raw_path)
@@ -111,6 +115,7 @@ impl<C: Channel> Receiver<'_, '_, C> {
         if options.require_folder && !is_folder {
             return Err(reject(raw_path, &status::error_message(&VfsError::NotFolder)));
         }
+
         Ok(SinkTarget {
             path,
             is_folder,
@@ -220,10 +225,12 @@ impl<C: Channel> Receiver<'_, '_, C> {
         let mut disconnected = false;
         let mut first_error: Option<VfsError> = None;
         let mut pending_writes = FuturesUnordered::new();
+
         while offset < size {
             if first_error.is_some() && size - offset > MAX_SKIPPED_BYTES {
                 break;
             }
+
             let received = tokio::select! {
                 Some(result) = pending_writes.next(), if !pending_writes.is_empty() => {
                     first_error = first_error.or(Result::err(result));
@@ -235,19 +242,23 @@ impl<C: Channel> Receiver<'_, '_, C> {
                 disconnected = true;
                 break;
             };
+
             let length = chunk.len() as u64;
             if first_error.is_none() {
                 pending_writes.push(write(self.channel, handle, offset, chunk));
             }
             offset += length;
         }
+
         while let Some(result) = pending_writes.next().await {
             first_error = first_error.or(result.err());
         }
+
         if disconnected {
             // Pending writes were completed first, so a partial upload that is kept can be resumed.
             return Err(ScpError::Disconnected);
         }
+
         match first_error {
             Some(error) if offset < size => {
                 self.context.log_error(&error);

@@ -128,15 +128,18 @@ impl<C: Channel> Sender<'_, '_, C> {
             Ok(path) => path,
             Err(error) => return self.send_error(raw_path, &error.to_string()).await,
         };
+
         let mut stack = Vec::new();
         if let Some(folder) = self.send_entry(path, false, 0).await? {
             stack.push(folder);
         }
+
         while let Some(folder) = stack.last_mut() {
             let next = match folder.batch.pop() {
                 Some(name) => Ok(Some(name)),
                 None => self.next_batch(folder).await,
             };
+
             match next {
                 Ok(Some(name)) => {
                     let path = folder.path.join(&name);
@@ -157,6 +160,7 @@ impl<C: Channel> Sender<'_, '_, C> {
                 }
             }
         }
+
         Ok(())
     }
 
@@ -182,6 +186,7 @@ impl<C: Channel> Sender<'_, '_, C> {
                 return Ok(None);
             }
         };
+
         match attributes.file_type {
             FileType::File => {
                 self.send_file(&path).await?;
@@ -208,17 +213,20 @@ impl<C: Channel> Sender<'_, '_, C> {
             self.send_error(b"/", text).await?;
             return Ok(None);
         };
+
         if depth >= MAX_DEPTH {
             let text = format!("folders are nested more than {MAX_DEPTH} levels deep");
             self.send_error(path.as_bytes(), &text).await?;
             return Ok(None);
         }
+
         // Follow at most one folder link per path, because a link to an ancestor would be copied endlessly.
         if is_link && via_link {
             let text = "not following a folder link below another folder link";
             self.send_error(path.as_bytes(), text).await?;
             return Ok(None);
         }
+
         let opened = {
             let _busy = self.channel.mark_busy(0);
             self.context.vfs.list(&self.context.session, &path).await
@@ -230,6 +238,7 @@ impl<C: Channel> Sender<'_, '_, C> {
                 return Ok(None);
             }
         };
+
         let record = Record::Folder {
             mode: attributes.mode,
             name,
@@ -255,6 +264,7 @@ impl<C: Channel> Sender<'_, '_, C> {
             Ok(opened) => opened,
             Err(error) => return self.send_vfs_error(path.as_bytes(), &error).await,
         };
+
         let record = Record::File {
             mode: attributes.mode,
             size: attributes.size,
@@ -263,21 +273,25 @@ impl<C: Channel> Sender<'_, '_, C> {
         if !(self.send_times(&attributes).await? && self.send_record(&record).await?) {
             return Ok(());
         }
+
         let sent = self.send_data(&handle, attributes.size).await?;
         let pending_download = handle.pending_download();
         let result = match sent {
             Ok(()) => handle.commit().await,
             Err(error) => Err(error),
         };
+
         match result {
             Ok(()) => self.send(vec![wire::OK]).await?,
             Err(error) => self.send_vfs_error(path.as_bytes(), &error).await?,
         }
+
         if self.await_ack().await?
             && let Some(pending_download) = pending_download
         {
             pending_download.confirm();
         }
+
         Ok(())
     }
 

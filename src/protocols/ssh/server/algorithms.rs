@@ -31,8 +31,10 @@ impl OfferedAlgorithms {
             let names = enabled_algorithms(settings, list);
             names.into_iter().filter_map(|name| Algorithm::new(name).ok()).collect()
         };
+
         let signatures = enabled(AlgorithmList::Signatures);
         let mut keys = enabled(AlgorithmList::HostKeys);
+
         // russh uses one list for both the host key algorithms and the signature algorithms advertised for user keys.
         // Add each user algorithm to it, unless that would let a host key sign with an algorithm that the settings
         // forbid.
@@ -42,9 +44,11 @@ impl OfferedAlgorithms {
                 keys.push(signature.clone());
             }
         }
+
         let kex = enabled_algorithms(settings, AlgorithmList::KeyExchanges).into_iter();
         let cipher = enabled_algorithms(settings, AlgorithmList::Ciphers).into_iter();
         let mac = enabled_algorithms(settings, AlgorithmList::Macs).into_iter();
+
         Self {
             preferred: Preferred {
                 kex: kex

@@ -154,11 +154,13 @@ impl ConnectionHandler {
         if !self.start_attempt(user) {
             return self.reject();
         }
+
         if let Some(challenge) = self.challenge_after_key() {
             return self
                 .answer_challenge(user, challenge, Zeroizing::new(password.to_owned()), "password")
                 .await;
         }
+
         if self.login.awaiting_code().is_some() {
             // Apps show a code in two groups.
             let password = Zeroizing::new(password.replace(' ', ""));
@@ -166,6 +168,7 @@ impl ConnectionHandler {
             let code = split_suffix(&password).map_or("", |(_, code)| code);
             return self.handle_code(user, Zeroizing::new(code.to_owned())).await;
         }
+
         let authenticator = self.service.node.authenticator.clone();
         let (password, mut code) = authenticator.split_code(user, password, &self.service.name, self.peer);
         match self.verify_password(user, password).await {
@@ -207,6 +210,7 @@ impl ConnectionHandler {
         if !self.start_attempt(user) {
             return self.reject();
         }
+
         let Some(responses) = responses else {
             if let Some(challenge) = self.login.challenge.take() {
                 return self.prompt_challenge(challenge, KEYBOARD_INTERACTIVE);
@@ -214,9 +218,11 @@ impl ConnectionHandler {
             if self.login.awaiting_code().is_some() {
                 return self.prompt_code(PendingPrompt::Code);
             }
+
             self.login.expect_password();
             return hidden_prompts(String::new(), &["Password: "]);
         };
+
         match self.login.take_pending_prompt() {
             PendingPrompt::None => self.reject(),
             PendingPrompt::Password => self.handle_password_response(user, responses).await,
@@ -371,6 +377,7 @@ impl ConnectionHandler {
     async fn handle_password_response(&mut self, user: &str, responses: Vec<Zeroizing<String>>) -> Auth {
         // Clients cancel the prompt with an empty response or with none. An empty password is not counted as a guess.
         let [password] = <[_; 1]>::try_from(responses).unwrap_or_default();
+
         match self.verify_password(user, password.clone()).await {
             Some(Ok(PasswordOutcome::MustChange { principal, reason })) => {
                 let instructions = format!("A new password is needed: {reason}.");
@@ -415,11 +422,13 @@ impl ConnectionHandler {
         if new != confirmation {
             return self.prompt_new_password(user, old, "The passwords do not match. Nothing was changed.".to_owned());
         }
+
         let authenticator = self.service.node.authenticator.clone();
         let changed = tokio::select! {
             changed = authenticator.change_password(user, old.clone(), new, self.password_change_context()) => changed,
             () = self.socket_control.aborted() => return self.reject(),
         };
+
         match changed {
             Ok(principal) => self.finish_attempt(user, Ok(principal), KEYBOARD_INTERACTIVE).await,
             Err(PasswordChangeError::Policy(violations)) => {
@@ -530,12 +539,14 @@ impl ConnectionHandler {
         method: &'static str,
     ) -> Auth {
         self.declined_offer = None;
+
         let authenticator = self.service.node.authenticator.clone();
         let service_name = self.service.name.clone();
         let peer_ip = self.peer.ip();
         let progress = verified.and_then(|new| {
             authenticator.combine_credentials(self.login.partial_principal(), new, &service_name, peer_ip)
         });
+
         let (principal, methods) = match progress {
             Err(AuthError::Challenge(login)) => {
                 return self.prompt_challenge(PendingChallenge { login, then: None }, method);
@@ -547,6 +558,7 @@ impl ConnectionHandler {
             }
             Ok(AuthProgress::Complete(principal)) => (principal, self.login.combined_method_name(method)),
         };
+
         match authenticator.check_second_factor(&principal, &service_name, self.peer) {
             Err(AuthError::SecondFactor(TotpError::CodeRequired)) => {
                 self.login.await_code(principal, method);

@@ -122,9 +122,11 @@ impl Subsystem {
         publish_on_logout: Option<watch::Receiver<bool>>,
     ) -> Self {
         session.set_protocol(PROTOCOL);
+
         let handle = outlet.handle.clone();
         let channel = outlet.channel;
         let inbox = Inbox::new(flow.clone());
+
         let serving = sftp::serve(sftp::SftpChannel {
             vfs: node.vfs.for_client(),
             session: session.clone(),
@@ -136,6 +138,7 @@ impl Subsystem {
             link_first: sftp::sends_link_first(version),
             publish_on_logout,
         });
+
         let worker_inbox = inbox.clone();
         let worker = spawn(async move {
             let outcome = AssertUnwindSafe(serving).catch_unwind().await.unwrap_or_else(|_| {
@@ -146,6 +149,7 @@ impl Subsystem {
             worker_inbox.close(None);
             exec::finish_sftp(&handle, channel, outcome).await;
         });
+
         Self::Sftp { inbox, worker }
     }
 }

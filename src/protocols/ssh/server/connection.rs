@@ -64,10 +64,12 @@ impl Termination {
 pub(super) async fn serve(service: Arc<SshService>, prepared: Arc<PreparedConfig>, accepted: AcceptedConnection) {
     let settings = prepared.service();
     let login_deadline = accepted.accepted_at + service.node.timeouts.login;
+
     let (notifications, receiver) = mpsc::channel(MAX_QUEUED_NOTIFICATIONS);
     let control = SocketControl::new();
     let flow = FlowControl::new(service.flow.clone());
     let _abort_guard = AbortOnDrop(control.clone());
+
     let mut handler = ConnectionHandler::new(
         service.clone(),
         prepared.clone(),
@@ -76,6 +78,7 @@ pub(super) async fn serve(service: Arc<SshService>, prepared: Arc<PreparedConfig
         flow.clone(),
         notifications,
     );
+
     let sent_disconnect = watch::Sender::new(false);
     handler.publish_on_logout = settings
         .ssh
@@ -89,11 +92,13 @@ pub(super) async fn serve(service: Arc<SshService>, prepared: Arc<PreparedConfig
         mut drain,
         ..
     } = accepted;
+
     let socket = Socket::new(stream, control.clone(), flow.clone());
     let started = tokio::select! {
         started = timeout_at(login_deadline, russh::server::start_stream(prepared.config.clone(), socket, handler)) => started,
         _ = drain.started() => return record_rejection(&service, &state, peer, Reason::new(ReasonCode::Shutdown, "the service is shutting down")),
     };
+
     let (handle, mut running) = match started {
         Ok(Ok((handle, session))) => (handle, spawn(session)),
         // The listener has already reported this connection.
@@ -107,6 +112,7 @@ pub(super) async fn serve(service: Arc<SshService>, prepared: Arc<PreparedConfig
             return;
         }
     };
+
     let mut supervisor = Supervisor {
         control: control.clone(),
         flow,
@@ -119,6 +125,7 @@ pub(super) async fn serve(service: Arc<SshService>, prepared: Arc<PreparedConfig
         registered: None,
         notifications: receiver,
     };
+
     let termination = tokio::select! {
         result = &mut running => Termination {
             disconnect: None,
@@ -145,6 +152,7 @@ pub(super) async fn serve(service: Arc<SshService>, prepared: Arc<PreparedConfig
         },
         termination = supervisor.watch() => termination,
     };
+
     if let Some((code, text)) = termination.disconnect {
         let disconnected = timeout(DISCONNECT_TIMEOUT, async {
             send_disconnect(&handle, code, text).await;
@@ -156,8 +164,10 @@ pub(super) async fn serve(service: Arc<SshService>, prepared: Arc<PreparedConfig
             let _ = timeout(ABORT_TIMEOUT, &mut running).await;
         }
     }
+
     drop(sent_disconnect);
     let _ = timeout(COMPLETION_TIMEOUT, supervisor.wait_for_channels()).await;
+
     match &supervisor.registered {
         Some(registered) => service.node.record_session_end(registered, termination.reason),
         None => record_rejection(&service, &state, peer, termination.reason),
@@ -190,6 +200,7 @@ impl Supervisor {
         // When a drained node last found the connection silent but in an upload or download. This does not reset the
         // idle timeout.
         let mut last_busy = None;
+
         loop {
             let session = self.registered.as_ref().map(|registered| registered.session().clone());
             let logged_in = session.is_some();
@@ -199,6 +210,7 @@ impl Supervisor {
                     None => std::future::pending().await,
                 }
             };
+
             let idle_at = self.control.last_active() + self.idle_timeout;
             // While the service drains, close the connection as soon as it is quiet, and a busy session at the drain
             // deadline.
@@ -206,6 +218,7 @@ impl Supervisor {
             let quiet_at =
                 drain_deadline.map(|deadline: Instant| if logged_in { deadline.min(quiet_at) } else { quiet_at });
             let last_active = self.control.last_active();
+
             let idle_expired = self
                 .drain
                 .idle_expired(last_active.max(last_busy.unwrap_or(last_active)));

@@ -75,6 +75,7 @@ impl Channel for ProgramChannel {
 pub(super) async fn run(program: Program, context: ScpContext, channel: ProgramChannel) {
     let vfs = context.vfs.clone();
     let session = context.session.clone();
+
     let running = AssertUnwindSafe(scp::run(program, context, &channel)).catch_unwind();
     let mut running = std::pin::pin!(running);
     let outcome = tokio::select! {
@@ -85,21 +86,25 @@ pub(super) async fn run(program: Program, context: ScpContext, channel: ProgramC
         }
         outcome = running.as_mut() => outcome,
     };
+
     let status = outcome.unwrap_or_else(|_| {
         tracing::error!(session = %session.id, "program on an SSH channel panicked; other channels are not affected");
         1
     });
+
     channel.input.close();
     let ProgramChannel {
         outlet, flow, is_last, ..
     } = &channel;
     let _ = outlet.handle.exit_status_request(outlet.channel, status).await;
+
     if is_last.load(Ordering::Relaxed) {
         tokio::time::sleep(EXIT_STATUS_DELAY).await;
         if is_last.load(Ordering::Relaxed) && !flow.is_busy() && !vfs.has_open_handles(&session) {
             outlet.request_reconnect();
         }
     }
+
     close(&outlet.handle, outlet.channel).await;
 }
 

@@ -156,8 +156,10 @@ impl ConnectionHandler {
         let (Some(writer), Some(session)) = (self.writer_if_unused(channel), self.session.clone()) else {
             return russh.channel_failure(channel);
         };
+
         self.record_round_trip(writer.opened_at);
         writer.backlog.enable_limit(russh.remote_sshid(), self.round_trip);
+
         let outlet = ChannelOutput::new(
             russh.handle(),
             writer.clone(),
@@ -165,6 +167,7 @@ impl ConnectionHandler {
             self.flow.clone(),
             self.notifications.clone(),
         );
+
         let node = &self.service.node;
         let flow = self.flow.clone();
         let subsystem = Some(match program {
@@ -178,6 +181,7 @@ impl ConnectionHandler {
                 self.publish_on_logout.clone(),
             ),
         });
+
         self.channels.insert(channel, OpenChannel { writer, subsystem });
         russh.channel_success(channel)
     }

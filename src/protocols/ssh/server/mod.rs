@@ -86,8 +86,10 @@ impl PreparedConfig {
         let is_allowed =
             |identity: &&Arc<HostIdentity>| allows_host_key(&settings.spec.ssh, identity.algorithm().as_str());
         let allowed_keys: Vec<_> = host_keys.presented.iter().filter(is_allowed).cloned().collect();
+
         let algorithms: Vec<_> = allowed_keys.iter().map(|identity| identity.algorithm()).collect();
         let offer = OfferedAlgorithms::new(&settings.spec.ssh, &algorithms);
+
         let is_unexpired =
             |identity: &&Arc<HostIdentity>| identity.certificate_expires_at().is_none_or(|expiry| now < expiry);
         for expired in allowed_keys.iter().filter(|identity| !is_unexpired(identity)) {
@@ -96,6 +98,7 @@ impl PreparedConfig {
             tracing::warn!(%service, %algorithm, "host certificate has expired and is not presented; renew it");
         }
         let certificates = allowed_keys.iter().filter(is_unexpired);
+
         let mut config = base_config(&settings.spec);
         config.limits = rekey;
         config.keys = allowed_keys.iter().map(|identity| identity.key.clone()).collect();
@@ -103,6 +106,7 @@ impl PreparedConfig {
             .filter_map(|identity| identity.certificate.clone())
             .collect();
         config.preferred = offer.preferred.clone();
+
         if hides_ed25519(&config) {
             tracing::warn!(
                 service = %settings.name,
@@ -110,6 +114,7 @@ impl PreparedConfig {
                 the Ed25519 key cannot connect; get a certificate for it too"
             );
         }
+
         let expiries = allowed_keys
             .iter()
             .filter_map(|identity| identity.certificate_expires_at());
@@ -125,6 +130,7 @@ impl PreparedConfig {
             let error = argosy_model::ssh_algorithms::check(&settings.spec.ssh, &names).err();
             error.map(|error| format!("the service's `ssh.{}` {}", error.field, error.reason))
         };
+
         Self {
             config_error,
             valid_until: expiries.filter(|expiry| now < *expiry).min(),
@@ -199,6 +205,7 @@ impl Serve for SshService {
             &[0; 4],
         ]
         .concat();
+
         // At least 4 bytes, so that the packet with its 5 bytes of lengths is a multiple of 8.
         let padding = 4 + (8 - (payload.len() + 9) % 8) % 8;
         let mut message = format!("{SERVER_ID}\r\n").into_bytes();
@@ -206,6 +213,7 @@ impl Serve for SshService {
         message.push(padding as u8);
         message.extend(payload);
         message.resize(message.len() + padding, 0);
+
         Some(BusyReply {
             security: Security::Plain,
             message,
@@ -267,17 +275,22 @@ fn base_config(settings: &Service) -> Config {
     let idle = settings.idle_timeout.non_zero();
     let keepalive = settings.keepalive.non_zero();
     let keepalive_precedes_idle = keepalive.is_some_and(|keepalive| idle.is_some_and(|idle| keepalive < idle));
+
     let mut config = Config::default();
     config.server_id = SshId::Standard(SERVER_ID.into());
     config.methods = auth_methods(None);
+
     // Argosy applies its own delay after failed attempts, per address and account.
     config.auth_rejection_time = Duration::ZERO;
     config.auth_rejection_time_initial = Some(Duration::ZERO);
+
     config.window_size = INITIAL_WINDOW;
     config.maximum_packet_size = limits::MAX_PACKET_BYTES;
     config.event_buffer_size = limits::MAX_QUEUED_MESSAGES;
+
     // russh also counts the initial `none` request and offered keys. The handler limits the real attempts.
     config.max_auth_attempts = MAX_LOGIN_ATTEMPTS as usize + 1 + limits::MAX_KEY_OFFERS;
+
     // `connection` enforces the exact idle timeout. This timeout also ends a write that the peer never reads. It is set
     // only if keepalives are sent in time, because without their replies it would also end a long-running request.
     config.inactivity_timeout = if keepalive_precedes_idle {
@@ -285,11 +298,13 @@ fn base_config(settings: &Service) -> Config {
     } else {
         None
     };
+
     config.keepalive_interval = keepalive;
     // Missing replies never close the connection, because a single-threaded client reads nothing while it is idle. The
     // idle timeout and TCP detect a peer that is gone.
     config.keepalive_max = 0;
     config.nodelay = true;
+
     config
 }
 

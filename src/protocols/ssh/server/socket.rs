@@ -158,10 +158,12 @@ impl<S: ReadWithOverflow> Socket<S> {
                 self.unread = 0..std::task::ready!(self.stream.poll_read_with_overflow(context, buffer, overflow))?;
                 return Poll::Ready(Ok(()));
             }
+
             let mut read_ahead = ReadBuf::new(&mut self.read_ahead);
             std::task::ready!(Pin::new(&mut self.stream).poll_read(context, &mut read_ahead))?;
             self.unread = 0..read_ahead.filled().len();
         }
+
         let count = self.unread.len().min(buffer.remaining());
         let start = self.unread.start;
         buffer.put_slice(&self.read_ahead[start..start + count]);
@@ -198,6 +200,7 @@ impl<S: ReadWithOverflow> AsyncRead for Socket<S> {
         let this = &mut *self;
         this.control.read_waker.register(context.waker());
         this.check_aborted()?;
+
         match this.flow.read_mode(context.waker()) {
             ReadMode::Unlimited => this.throttle_pause = None,
             ReadMode::Paused => return Poll::Pending,
@@ -208,6 +211,7 @@ impl<S: ReadWithOverflow> AsyncRead for Socket<S> {
                     std::task::ready!(throttle_pause.as_mut().poll(context));
                     this.throttle_pause = None;
                 }
+
                 std::task::ready!(this.poll_read_buffered(context, buffer, false))?;
                 let interval = if mode == ReadMode::Deferred {
                     DEFERRED_READ_INTERVAL

@@ -192,11 +192,13 @@ async fn md5_hash(
     (start, length, quick_check): (u64, u64, Bytes),
 ) -> RequestResult {
     let full_range = build_hash_request(HashAlgorithm::Md5, start, length, 0)?;
+
     let reply = |hash: &[u8]| {
         let mut bytes = (hash.len() as u32).to_be_bytes().to_vec();
         bytes.extend_from_slice(hash);
         Ok(RequestOutcome::Reply(wire::strings(id, &[b"md5-hash"], &bytes)))
     };
+
     if !quick_check.is_empty() {
         let prefix_range = HashRequest {
             length: Some(
@@ -212,6 +214,7 @@ async fn md5_hash(
             Some(_) => {}
         }
     }
+
     match hash_file(context, file, open, full_range).await? {
         None => Ok(RequestOutcome::Reply(no_such_handle(id))),
         Some(digest) => reply(&digest),

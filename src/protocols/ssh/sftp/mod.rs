@@ -141,6 +141,7 @@ pub async fn serve<O: ReplySink>(channel: SftpChannel<O>) -> SftpExit {
         link_first: channel.link_first,
         latest_listing: Arc::default(),
     };
+
     let inbox = channel.inbox.clone();
     let mut worker = Worker {
         channel,
@@ -158,11 +159,13 @@ pub async fn serve<O: ReplySink>(channel: SftpChannel<O>) -> SftpExit {
         replies: Vec::new(),
         reply_bytes: 0,
     };
+
     let exit = tokio::select! {
         biased;
         () = inbox.disconnected() => SftpExit::Disconnected,
         exit = worker.run() => exit,
     };
+
     let _ = tokio::time::timeout(limits::COMPLETION_TIMEOUT, worker.complete_uploads(&exit)).await;
     exit
 }
@@ -186,6 +189,7 @@ impl<O: ReplySink> Worker<O> {
             if self.send_replies().await.is_err() {
                 return SftpExit::Disconnected;
             }
+
             match pause {
                 PauseReason::Closing(exit) if self.in_flight.count() == 0 => return exit,
                 PauseReason::Empty => {
@@ -201,6 +205,7 @@ impl<O: ReplySink> Worker<O> {
                     }
                 }
             }
+
             // Batch the replies that are ready, but only up to a limit, because a buffer that is sent promptly can be
             // reused promptly.
             while self.reply_bytes < limits::REPLY_BATCH_BYTES
@@ -221,6 +226,7 @@ impl<O: ReplySink> Worker<O> {
             SftpExit::Disconnected => inbox.disconnected().await,
             SftpExit::ProtocolError(_) => return,
         }
+
         let mut publish = false;
         if let Some(sent_disconnect) = &mut self.channel.publish_on_logout {
             if !inbox.ended_cleanly() && *exit != SftpExit::Eof && sent_disconnect.wait_for(|sent| *sent).await.is_ok()
@@ -229,12 +235,14 @@ impl<O: ReplySink> Worker<O> {
             }
             publish = inbox.ended_cleanly();
         }
+
         let is_close = |pending: &PendingRequest| matches!(pending.request, Request::Close { .. });
         let close_received =
             self.in_flight.contains_change() || self.pending.as_ref().is_some_and(is_close) || inbox.contains_close();
         if publish || close_received {
             self.run_without_replies().await;
         }
+
         if publish {
             for open in self.handles.take_all() {
                 operations::publish_unclosed(&self.context, open).await;
@@ -268,6 +276,7 @@ impl<O: ReplySink> Worker<O> {
             if self.reply_bytes >= initial_reply_bytes + limits::REPLY_BATCH_BYTES {
                 return PauseReason::Full;
             }
+
             let pending = match self.pending.take() {
                 Some(pending) => pending,
                 None => match self.channel.inbox.pop() {
@@ -286,6 +295,7 @@ impl<O: ReplySink> Worker<O> {
                     InboxItem::ProtocolError(reason) => return PauseReason::Closing(SftpExit::ProtocolError(reason)),
                 },
             };
+
             let handles = &self.handles;
             let footprint = Footprint::from_request(&pending.request, |id| {
                 matches!(handles.get(id), Some(OpenHandle::File { appends: true, .. }))
@@ -294,6 +304,7 @@ impl<O: ReplySink> Worker<O> {
                 self.pending = Some(pending);
                 return PauseReason::Busy;
             }
+
             self.start(pending, footprint);
         }
     }
@@ -348,12 +359,14 @@ impl<O: ReplySink> Worker<O> {
             request,
             buffer_guard,
         } = pending;
+
         let opens_handle = matches!(request, Request::Open { .. } | Request::Opendir { .. });
         if opens_handle && self.handles.count() + self.pending_opens >= limits::MAX_HANDLES {
             self.queue_reply(seq, operations::too_many_handles(id));
             return;
         }
         self.pending_opens += usize::from(opens_handle);
+
         let handles = self.resolve_handles(&request);
         let mut read_guard = None;
         if let Request::Read { length, .. } = &request {
@@ -362,6 +375,7 @@ impl<O: ReplySink> Worker<O> {
             self.read_lengths.insert(seq, bytes);
             read_guard = Some(self.channel.flow.track_read(bytes));
         }
+
         let future = operations::execute(self.context.clone(), id, request, handles, read_guard);
         let completed = future.map(move |outcome| CompletedRequest {
             opens_handle,
@@ -380,6 +394,7 @@ impl<O: ReplySink> Worker<O> {
                 destination: None,
             };
         }
+
         let get = |handle: &Bytes| self.handles.get(HandleId::from_bytes(handle)?).cloned();
         let handle = match request {
             Request::Read { handle, .. }
@@ -402,10 +417,12 @@ impl<O: ReplySink> Worker<O> {
             ) => handle,
             _ => return RequestHandles::default(),
         };
+
         let to = match request {
             Request::Extended(Extended::CopyData { to, .. }) => get(to),
             _ => None,
         };
+
         RequestHandles {
             primary: get(handle),
             destination: to,
@@ -445,6 +462,7 @@ impl<O: ReplySink> Worker<O> {
         let SftpChannel {
             sink, max_packet_bytes, ..
         } = &self.channel;
+
         let mut replies = self.replies.drain(..).peekable();
         while let Some(reply) = replies.next() {
             let is_only_reply = batch.is_empty() && replies.peek().is_none();
@@ -462,13 +480,16 @@ impl<O: ReplySink> Worker<O> {
                     sink.send(data).await?;
                 }
             }
+
             if batch.len() >= limits::REPLY_BATCH_BYTES {
                 sink.send(std::mem::take(&mut batch).freeze()).await?;
             }
         }
+
         if !batch.is_empty() {
             sink.send(batch.freeze()).await?;
         }
+
         Ok(())
     }
 }

@@ -72,6 +72,7 @@ pub(super) async fn execute(
         Request::Close { .. } => matches!(handles.primary, Some(OpenHandle::Folder(_))),
         _ => false,
     };
+
     let result = if let Err(reason) = context.session.check() {
         Err(VfsError::Revoked(reason))
     } else {
@@ -88,10 +89,12 @@ pub(super) async fn execute(
             other => execute_path_request(&context, id, other).boxed().await,
         }
     };
+
     drop(read_guard);
     if !keeps_listing {
         context.latest_listing.forget();
     }
+
     result.unwrap_or_else(|error| RequestOutcome::Reply(error_reply(id, &error, &context)))
 }
 
@@ -227,6 +230,7 @@ pub(super) fn parse_path(context: &SftpContext, raw_path: &Bytes) -> Result<Virt
 async fn execute_path_request(context: &SftpContext, id: u32, request: Request) -> RequestResult {
     let vfs = &context.vfs;
     let session = &context.session;
+
     match request {
         Request::Stat { path } => stat(context, id, &path, true).await,
         Request::Lstat { path } => stat(context, id, &path, false).await,
@@ -262,6 +266,7 @@ async fn execute_path_request(context: &SftpContext, id: u32, request: Request) 
             if options.create && path.ends_with(b"/") {
                 return Err(VfsError::IsFolder);
             }
+
             let path = parse_path(context, &path)?;
             let handle = OpenHandle::File {
                 file: Arc::new(open_file(context, &path, &options).await?),
@@ -283,6 +288,7 @@ async fn execute_path_request(context: &SftpContext, id: u32, request: Request) 
 async fn execute_path_change(context: &SftpContext, request: Request) -> Result<(), VfsError> {
     let vfs = &context.vfs;
     let session = &context.session;
+
     match request {
         Request::Setstat { path, attributes } => {
             let change = listing::to_change(&attributes);

@@ -33,10 +33,12 @@ pub fn from_error(error: &VfsError) -> (Status, String) {
         | VfsError::Undecryptable(_)
         | VfsError::Io(_) => Status::Failure,
     };
+
     let text = match error {
         VfsError::Io(_) => "storage failure; see the server log for details".to_owned(),
         other => other.to_string(),
     };
+
     (status, text)
 }
 

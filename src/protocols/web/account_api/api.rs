@@ -117,6 +117,7 @@ fn split_path(path: &str) -> (&str, Option<&str>) {
 async fn route(connection: &Connection, head: &Parts, body: &mut Incoming) -> Result<Response, ErrorResponse> {
     let (resource, item) = split_path(head.uri.path().strip_prefix(PREFIX).unwrap_or_default());
     let operation = find_operation(head.method.as_str(), resource, item)?;
+
     let changes_password = resource == "password";
     // This needs no session, because the current password may be one that must be changed before signing in.
     let guard = if changes_password && auth::basic_credentials(&head.headers).is_some() {
@@ -127,9 +128,11 @@ async fn route(connection: &Connection, head: &Parts, body: &mut Incoming) -> Re
     } else {
         Some(authenticate(connection, head).await?)
     };
+
     // The body of a password change may come from a client that has not been authenticated yet.
     let _buffer_limit = changes_password.then(|| connection.limit_buffering());
     let _busy = (!changes_password).then(|| connection.mark_busy());
+
     let item = decode(item.unwrap_or_default()).map_err(|error| bad_request(error.to_string()))?;
     let call = Call {
         connection,
@@ -313,6 +316,7 @@ async fn change_password(call: &Call<'_>, request: ChangePassword) -> Result<(),
     let Call { connection, head, .. } = *call;
     let _busy = connection.mark_busy();
     let new = Zeroizing::new(request.new);
+
     let (changed, name) = match (auth::basic_credentials(&head.headers), call.session, request.password) {
         (Some((name, old)), ..) => (auth::change_basic_password(connection, &name, &old, new).await, name),
         (None, Some(session), Some(old)) => {
@@ -327,6 +331,7 @@ async fn change_password(call: &Call<'_>, request: ChangePassword) -> Result<(),
             ));
         }
     };
+
     match changed {
         Ok(_) => Ok(()),
         Err(PasswordChangeError::Auth(error)) => {

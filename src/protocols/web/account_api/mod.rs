@@ -67,6 +67,7 @@ pub fn parse_new_token(
     expires_at: Option<UnixMillis>,
 ) -> Result<NewToken, SelfServiceError> {
     let name = Name::parse(name.trim()).map_err(|error| SelfServiceError::Invalid(Message::new(capitalize(error))))?;
+
     let folder = match folder {
         "" => "/",
         folder => folder,
@@ -83,6 +84,7 @@ pub fn parse_new_token(
             "The folder must be a path that starts with /, such as /in, and must not use `.` or `..` as a folder name";
         SelfServiceError::Invalid(text.into())
     })?;
+
     Ok(NewToken {
         name,
         scope: TokenScope { access, folder: path },

@@ -96,8 +96,10 @@ async fn receive(connection: &Arc<Connection>, as2: &Arc<As2>, head: &Parts, bod
         Ok(request) => request,
         Err(answer) => return answer.response.map(response::full_body),
     };
+
     let challenge = log_in(connection, head, &mut request).await;
     admit(connection, &mut request);
+
     // The sender is known only at the end of its message, which can take longer than a login may.
     let credit = |data: &bytes::Bytes| {
         connection.postpone_login(
@@ -111,8 +113,10 @@ async fn receive(connection: &Arc<Connection>, as2: &Arc<As2>, head: &Parts, bod
         .map_err(io::Error::other)
         .boxed();
     let spooled = as2.read_body(&request, chunks).await;
+
     connection.postpone_login(TIME_TO_VERIFY, TIME_TO_VERIFY);
     let _busy = connection.mark_busy();
+
     // The client's disconnecting must neither interrupt the storing nor keep a failure from being counted.
     let task = spawn(process(
         connection.clone(),
@@ -125,9 +129,11 @@ async fn receive(connection: &Arc<Connection>, as2: &Arc<As2>, head: &Parts, bod
         let detail = Message::hinted("the message cannot be processed now", "send it again later");
         return response::problem(StatusCode::SERVICE_UNAVAILABLE, "unavailable", detail);
     };
+
     if !delay.is_zero() {
         tokio::time::sleep(delay).await;
     }
+
     match challenge {
         Some(challenge) if answer.response.status() == StatusCode::FORBIDDEN => challenge,
         _ => answer.response.map(response::full_body),
@@ -183,12 +189,14 @@ async fn open_and_store(connection: &Arc<Connection>, as2: &Arc<As2>, request: R
         Opened::Answered(answer) => return answer,
         Opened::Message(message) => message,
     };
+
     let Some(account) = &partner.spec.receive.account else {
         return as2.forbid_message(&message, NO_ACCOUNT);
     };
     let Ok(slot) = argosy_util::crypto::random().map(u128::from_le_bytes) else {
         return as2.postpone_message(&message, "failed to generate the ID of a session");
     };
+
     connection.set_authenticated_as(&format_args!("as2/{}", partner.name), partner.tenant.as_ref());
     let principal = Principal::local(account.name().clone(), Credential::As2(partner.name.clone()));
     let principal = connection
@@ -213,6 +221,7 @@ fn admit(connection: &Connection, request: &mut Request) {
     {
         return request.forbid_files(error);
     }
+
     let view = (node.views)();
     let account = request
         .partner()
@@ -229,6 +238,7 @@ fn admit(connection: &Connection, request: &mut Request) {
             .map(|error| error.to_string()),
         None => Some(NO_ACCOUNT.to_owned()),
     };
+
     if let Some(reason) = refusal {
         request.forbid_files(reason);
     }

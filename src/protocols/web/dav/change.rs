@@ -41,6 +41,7 @@ pub async fn put(ctx: &RequestContext<'_>, body: &mut Incoming) -> Result<Respon
             "send the entire file",
         )));
     }
+
     let path = ctx.path();
     let existing = ctx.lookup_complete(path).await?;
     if ctx.target.trailing_slash
@@ -51,6 +52,7 @@ pub async fn put(ctx: &RequestContext<'_>, body: &mut Incoming) -> Result<Respon
         return Err(method_not_allowed());
     }
     ctx.require_parent(path).await?;
+
     let existed = existing.is_some();
     let change = Change {
         path,
@@ -58,6 +60,7 @@ pub async fn put(ctx: &RequestContext<'_>, body: &mut Incoming) -> Result<Respon
         modifies_parent: !existed,
     };
     preconditions::check(ctx, &[change]).await?;
+
     let create_only = headers.get(header::IF_NONE_MATCH).is_some_and(|tag| tag == "*");
     let options = OpenOptions {
         write: true,
@@ -66,6 +69,7 @@ pub async fn put(ctx: &RequestContext<'_>, body: &mut Incoming) -> Result<Respon
         exclusive: create_only,
         ..OpenOptions::default()
     };
+
     let reject = |error| match error {
         VfsError::Exists if create_only => response::error(
             StatusCode::PRECONDITION_FAILED,
@@ -82,19 +86,24 @@ pub async fn put(ctx: &RequestContext<'_>, body: &mut Incoming) -> Result<Respon
         ),
         error => ctx.error_response(&error),
     };
+
     let placeholder_vfs = is_placeholder(headers, body).then(|| ctx.vfs.without_arrivals());
     let vfs = placeholder_vfs.as_ref().unwrap_or(&ctx.vfs);
     let file = vfs.open(ctx.session(), path, &options).await.map_err(reject)?;
     recheck_preconditions_on_publish(&file, ctx.head).map_err(reject)?;
+
     let started = Instant::now();
     let received = receive_body(&file, ctx.connection, ctx.head, body, ctx.session()).await;
     received.map_err(|error| Box::new(error.to_response(ctx.session())))?;
+
     let _busy = ctx.connection.mark_busy();
     if started.elapsed() > LOCK_RECHECK_THRESHOLD {
         preconditions::recheck_locks(ctx, &change).await?;
     }
+
     let mtime_set = apply_mtime_header(ctx, &file).await;
     let published = file.publish().await.map_err(reject)?;
+
     let status = if existed {
         StatusCode::NO_CONTENT
     } else {
@@ -230,6 +239,7 @@ pub async fn delete(ctx: &RequestContext<'_>) -> Result<Response, ErrorResponse>
         );
         return Err(response::error(StatusCode::FORBIDDEN, "denied", detail));
     }
+
     let attributes = ctx.vfs.attributes(ctx.session(), path, false).await;
     let attributes = attributes.map_err(|error| ctx.error_response(&error))?;
     let is_folder = attributes.file_type == FileType::Folder;
@@ -239,12 +249,14 @@ pub async fn delete(ctx: &RequestContext<'_>) -> Result<Response, ErrorResponse>
     if is_folder && parse_depth(&ctx.head.headers)?.is_some_and(|depth| depth != Depth::Infinity) {
         return Err(bad_request("`Depth` must be infinity when deleting a folder"));
     }
+
     let change = Change {
         path,
         recursive: true,
         modifies_parent: true,
     };
     preconditions::check(ctx, &[change]).await?;
+
     let _busy = ctx.connection.mark_busy();
     remove(ctx, path).await?;
     Ok(response::empty(StatusCode::NO_CONTENT))
@@ -272,6 +284,7 @@ fn destination(ctx: &RequestContext<'_>) -> Result<VirtualPath, ErrorResponse> {
 pub async fn copy_or_move(ctx: &RequestContext<'_>, is_move: bool) -> Result<Response, ErrorResponse> {
     let from = ctx.path();
     let to = destination(ctx)?;
+
     let headers = &ctx.head.headers;
     let overwrite = match headers.get("overwrite").map(http::HeaderValue::as_bytes) {
         None | Some(b"T" | b"t") => true,
@@ -283,6 +296,7 @@ pub async fn copy_or_move(ctx: &RequestContext<'_>, is_move: bool) -> Result<Res
         (Some(Depth::Zero), false) => false,
         _ => return Err(bad_request("`Depth` must be infinity, or 0 for COPY")),
     };
+
     let source = ctx.vfs.attributes(ctx.session(), from, !is_move).await;
     let source = source.map_err(|error| ctx.error_response(&error))?;
     if from.is_root() && is_move || to.is_root() || *from == to {
@@ -292,6 +306,7 @@ pub async fn copy_or_move(ctx: &RequestContext<'_>, is_move: bool) -> Result<Res
             "the source and destination must differ, and the root folder cannot be moved or replaced",
         ));
     }
+
     let is_folder = source.file_type == FileType::Folder;
     let check_disjoint = |from: &VirtualPath, to: &VirtualPath| {
         if from.is_within(to) || is_folder && (is_move || recursive) && to.is_within(from) {
@@ -302,6 +317,7 @@ pub async fn copy_or_move(ctx: &RequestContext<'_>, is_move: bool) -> Result<Res
     };
     check_disjoint(from, &to)?;
     ctx.require_parent(&to).await?;
+
     // Symlinks or overlapping mounts can give one location two paths, so the destination could be the source itself.
     let locations = (
         preconditions::locate(ctx, from).await?,
@@ -312,6 +328,7 @@ pub async fn copy_or_move(ctx: &RequestContext<'_>, is_move: bool) -> Result<Res
     {
         check_disjoint(&from.path, &to.path)?;
     }
+
     let existing = ctx.lookup_complete(&to).await?;
     let mut changes = vec![Change {
         path: &to,
@@ -326,10 +343,12 @@ pub async fn copy_or_move(ctx: &RequestContext<'_>, is_move: bool) -> Result<Res
         });
     }
     preconditions::check(ctx, &changes).await?;
+
     if existing.is_some() && !overwrite {
         let detail = "the destination already exists and `Overwrite` is F";
         return Err(response::error(StatusCode::PRECONDITION_FAILED, "exists", detail));
     }
+
     let _busy = ctx.connection.mark_busy();
     execute_copy_or_move(
         ctx,
@@ -338,6 +357,7 @@ pub async fn copy_or_move(ctx: &RequestContext<'_>, is_move: bool) -> Result<Res
         (is_move, recursive, overwrite),
     )
     .await?;
+
     Ok(response::empty(match existing {
         Some(_) => StatusCode::NO_CONTENT,
         None => StatusCode::CREATED,
@@ -357,24 +377,28 @@ async fn execute_copy_or_move(
     let needs_swap = !atomic && existing.is_some();
     // If something has appeared at the destination in the meantime, replace it only if the client allowed that.
     let may_replace = atomic && overwrite;
+
     if !is_move {
         if needs_swap {
             return copy_over(ctx, from, to, (is_file(source), recursive)).await;
         }
         return copy(ctx, from, to, is_file(source), (may_replace, recursive)).await;
     }
+
     let location = preconditions::locate(ctx, from).await?;
     let moved = if needs_swap {
         move_over(ctx, (from, source), to, location.as_ref()).await
     } else {
         move_path(ctx, (from, source), to, may_replace).await
     };
+
     if moved.is_ok() {
         preconditions::release_all(ctx.locks(), source, location.as_ref()).await;
     } else if !is_file(source) {
         // Part of the folder may have been moved.
         preconditions::release_missing(ctx, from, location.as_ref()).await;
     }
+
     moved
 }
 
@@ -414,6 +438,7 @@ async fn move_over(
     let reject = |error| ctx.error_response(&error);
     let backup = temp_sibling(to, "replaced")?;
     tree_ops(ctx).check_removable(to, &backup).await.map_err(reject)?;
+
     let replaced_attributes = ctx.vfs.attributes(ctx.session(), to, false).await;
     let replaced_attributes = replaced_attributes.map_err(reject)?;
     // If the move fails, the old destination must be able to get its name back.
@@ -421,6 +446,7 @@ async fn move_over(
     if !permissions.can_rename(replaced_attributes.file_type, &backup, to) {
         return Err(reject(VfsError::Denied(Operation::Rename)));
     }
+
     let destination_location = preconditions::locate(ctx, to).await?;
     let same_storage = location
         .zip(destination_location.as_ref())
@@ -434,6 +460,7 @@ async fn move_over(
         let backup_path = backup.clone();
         let source = source.clone();
         let location = location.cloned();
+
         let replacing = spawn(async move {
             let vfs = &vfs;
             let session = guard.session();
@@ -446,9 +473,11 @@ async fn move_over(
             }
             replaced
         });
+
         let failures = join_task(replacing).await.map_err(reject)?;
         return check_failures(ctx, &backup, &failures);
     }
+
     let plan = CopyOver {
         from: from.clone(),
         is_file: source.file_type != FileType::Folder,
@@ -463,6 +492,7 @@ async fn move_over(
         let locks = ctx.node().locks.clone();
         let source = source.clone();
         let (cancel_guard, cancelled) = oneshot::channel();
+
         let moving = spawn(async move {
             let vfs = &vfs;
             let session = guard.session();
@@ -472,20 +502,24 @@ async fn move_over(
             }
             moved
         });
+
         let (_, failures) = join_task(moving).await.map_err(reject)?;
         drop(cancel_guard);
         return check_failures(ctx, to, &failures);
     }
+
     // Fallback for an account that may not write under a temporary name in the destination folder.
     let backup_vfs = ctx.vfs.without_arrivals();
     let renamed = backup_vfs.rename(ctx.session(), to, &backup, false).await;
     renamed.map_err(reject)?;
+
     if let Err(error) = move_path(ctx, (from, source), to, false).await {
         // Restore the backup. If a partial result occupies the destination, this fails and both remain, so nothing is
         // lost.
         drop(backup_vfs.rename(ctx.session(), &backup, to, false).await);
         return Err(error);
     }
+
     preconditions::release_all(ctx.locks(), &replaced_attributes, destination_location.as_ref()).await;
     remove(ctx, &backup).await
 }
@@ -519,14 +553,17 @@ async fn copy_over(
         temp_path: temp_sibling(to, "copying")?,
         backup_path: temp_sibling(to, "replaced")?,
     };
+
     if !tree_ops(ctx).can_copy_over(&plan).await.map_err(reject)? {
         tree_ops(ctx).check_removable(to, to).await.map_err(reject)?;
         remove(ctx, to).await?;
         return copy(ctx, from, to, is_file, (false, recursive)).await;
     }
+
     let replaced_attributes = ctx.vfs.attributes(ctx.session(), to, false).await;
     let replaced_attributes = replaced_attributes.map_err(reject)?;
     let destination_location = preconditions::locate(ctx, to).await?;
+
     let vfs = ctx.vfs.clone();
     let guard = ctx.guard.clone();
     let locks = ctx.node().locks.clone();
@@ -541,6 +578,7 @@ async fn copy_over(
         }
         copied
     });
+
     let failures = join_task(copying).await.map_err(reject)?;
     drop(cancel_guard);
     check_failures(ctx, to, &failures)

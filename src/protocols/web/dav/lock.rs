@@ -128,10 +128,12 @@ pub async fn lock(ctx: &RequestContext<'_>, body: &mut Incoming) -> Result<Respo
         Some(Depth::Zero) => false,
         Some(Depth::One) => return Err(bad_request("`Depth` must be 0 or infinity for LOCK")),
     };
+
     let Some(body) = read_xml(body, MAX_XML_BYTES).await? else {
         return renew(ctx).await;
     };
     let request = parse_lock_request(&body)?;
+
     let existed = ctx.lookup(ctx.path()).await?.is_some();
     if !existed {
         ctx.require_parent(ctx.path()).await?;
@@ -147,11 +149,13 @@ pub async fn lock(ctx: &RequestContext<'_>, body: &mut Incoming) -> Result<Respo
     } else {
         preconditions::check(ctx, &[]).await?;
     }
+
     let location = ctx.vfs.storage_path(ctx.session(), ctx.path(), true).await;
     let Some(location) = location.map_err(|error| ctx.error_response(&error))? else {
         let detail = "a virtual folder that only contains mounts cannot be locked";
         return Err(response::error(StatusCode::FORBIDDEN, "denied", detail));
     };
+
     let Ok(token) = random_uuid() else {
         let detail = "the random number generator failed";
         return Err(response::error(StatusCode::INTERNAL_SERVER_ERROR, "internal", detail));
@@ -169,15 +173,18 @@ pub async fn lock(ctx: &RequestContext<'_>, body: &mut Incoming) -> Result<Respo
                 .saturating_add(i64::from(timeout_seconds(&ctx.head.headers)) * 1000),
         ),
     };
+
     let locks = &ctx.node().locks;
     let _busy = ctx.connection.mark_busy();
     if let Err(error) = locks.acquire(lock.clone()).await {
         return Err(lock_error_response(ctx, &location, error).await);
     }
+
     if !existed && let Err(error) = create_empty_file(ctx).await {
         let _ = locks.release(token, lock.account.clone()).await;
         return Err(ctx.error_response(&error));
     }
+
     let status = if existed { StatusCode::OK } else { StatusCode::CREATED };
     let mut response = lock_discovery_response(ctx, &location, &lock, status);
     let token = format!("<{}>", format_token(token));
@@ -220,9 +227,11 @@ async fn renew(ctx: &RequestContext<'_>) -> Result<Response, ErrorResponse> {
             "LOCK requires a body to create a lock, or a lock token in the `If` header to refresh one",
         ));
     }
+
     preconditions::check(ctx, &[]).await?;
     let location = ctx.vfs.storage_path(ctx.session(), ctx.path(), false).await;
     let location = location.map_err(|error| ctx.error_response(&error))?;
+
     let locks = &ctx.node().locks;
     let active = location
         .as_ref()
@@ -238,11 +247,13 @@ async fn renew(ctx: &RequestContext<'_>) -> Result<Response, ErrorResponse> {
             "<D:lock-token-matches-request-uri/>",
         ));
     };
+
     let now = ctx.node().clock.now();
     let until = UnixMillis(
         now.0
             .saturating_add(i64::from(timeout_seconds(&ctx.head.headers)) * 1000),
     );
+
     let _busy = ctx.connection.mark_busy();
     match locks.renew(existing.token, existing.account.clone(), until).await {
         Ok(()) => {}
@@ -252,6 +263,7 @@ async fn renew(ctx: &RequestContext<'_>) -> Result<Response, ErrorResponse> {
         }
         Err(other) => return Err(lock_error_response(ctx, &location, other).await),
     }
+
     let lock = Lock {
         until,
         ..Lock::clone(&existing)
@@ -264,8 +276,10 @@ pub async fn unlock(ctx: &RequestContext<'_>) -> Result<Response, ErrorResponse>
     let value = ctx.head.headers.get("lock-token").and_then(|token| token.to_str().ok());
     let token = value.and_then(|token| token.trim().strip_prefix('<')?.strip_suffix('>'));
     let token = token.ok_or_else(|| bad_request("`Lock-Token` must be a token in angle brackets"))?;
+
     let location = ctx.vfs.storage_path(ctx.session(), ctx.path(), false).await;
     let location = location.map_err(|error| ctx.error_response(&error))?;
+
     let locks = &ctx.node().locks;
     locks.catch_up().await;
     let active = location
@@ -278,10 +292,12 @@ pub async fn unlock(ctx: &RequestContext<'_>) -> Result<Response, ErrorResponse>
             "<D:lock-token-matches-request-uri/>",
         ));
     };
+
     if lock.account != *ctx.session().account_id() {
         let detail = "the lock belongs to another account";
         return Err(response::error(StatusCode::FORBIDDEN, "denied", detail));
     }
+
     let _busy = ctx.connection.mark_busy();
     if let Err(error) = locks.release(lock.token, lock.account.clone()).await {
         return Err(lock_error_response(ctx, &lock.location, error).await);

@@ -166,15 +166,18 @@ pub async fn handle(connection: &Arc<Connection>, head: &Parts, body: &mut Incom
     if head.method == Method::OPTIONS {
         return options();
     }
+
     let guard = match auth::authenticate(connection, &head.headers).await {
         Ok(guard) => guard,
         Err(error) => return error.to_response(),
     };
+
     let rest = head.uri.path().strip_prefix(PREFIX).unwrap_or_default();
     let target = match Target::parse(rest) {
         Ok(target) => target,
         Err(error) => return *bad_request(error.to_string()),
     };
+
     let ctx = RequestContext {
         connection,
         guard,
@@ -182,6 +185,7 @@ pub async fn handle(connection: &Arc<Connection>, head: &Parts, body: &mut Incom
         target,
         head,
     };
+
     let result = match head.method.as_str() {
         "GET" | "HEAD" => get(&ctx).boxed().await,
         "PUT" => change::put(&ctx, body).boxed().await,
@@ -290,6 +294,7 @@ fn parse_resource_url(head: &Parts, url: &str) -> Result<Target, ResourceUrlErro
         if !scheme.eq_ignore_ascii_case("http") && !scheme.eq_ignore_ascii_case("https") {
             return Err(ResourceUrlError::External);
         }
+
         let path_start = rest.find('/').unwrap_or(rest.len());
         let (host, path) = rest.split_at(path_start);
         let request_host = head.headers.get(header::HOST).and_then(|host| host.to_str().ok());
@@ -299,11 +304,13 @@ fn parse_resource_url(head: &Parts, url: &str) -> Result<Target, ResourceUrlErro
         }
         path
     };
+
     if path.contains(['?', '#']) || path.bytes().any(|byte| byte.is_ascii_control() || byte == b' ') {
         return Err(ResourceUrlError::Malformed(
             "the URL must not contain a query, a fragment, spaces or control characters".into(),
         ));
     }
+
     let rest = path
         .strip_prefix(PREFIX)
         .filter(|rest| rest.is_empty() || rest.starts_with('/'));

@@ -59,6 +59,7 @@ impl IfHeader {
         let mut resource = None;
         let mut rest = text.trim();
         let mut count = 0;
+
         while !rest.is_empty() {
             if let Some(tag) = rest.strip_prefix('<') {
                 let (url, after) = tag.split_once('>')?;
@@ -68,6 +69,7 @@ impl IfHeader {
                     return None;
                 }
             }
+
             rest = rest.strip_prefix('(')?.trim_start();
             let mut conditions = Vec::new();
             while !rest.starts_with(')') {
@@ -75,6 +77,7 @@ impl IfHeader {
                 if negated {
                     rest = rest[3..].trim_start();
                 }
+
                 let (condition, after) = if let Some(token) = rest.strip_prefix('<') {
                     let (token, after) = token.split_once('>')?;
                     (parse_token(token).map_or(Condition::Never, Condition::Locked), after)
@@ -82,6 +85,7 @@ impl IfHeader {
                     let (tag, after) = rest.strip_prefix('[')?.split_once(']')?;
                     (Condition::Etag(tag.trim().to_owned()), after)
                 };
+
                 conditions.push((negated, condition));
                 count += 1;
                 if count > MAX_IF_CONDITIONS {
@@ -89,6 +93,7 @@ impl IfHeader {
                 }
                 rest = after.trim_start();
             }
+
             rest = rest[1..].trim_start();
             if conditions.is_empty() {
                 return None;
@@ -98,6 +103,7 @@ impl IfHeader {
                 conditions,
             });
         }
+
         (!lists.is_empty()).then_some(Self(lists))
     }
 
@@ -257,11 +263,13 @@ async fn check_locks(ctx: &RequestContext<'_>, change: &Change<'_>, if_header: &
         None
     };
     let affected = [(Some(change.path), change.recursive), (parent.as_ref(), false)];
+
     for (path, recursive) in affected {
         let Some(path) = path else { continue };
         let Some(location) = locate(ctx, path).await? else {
             continue;
         };
+
         let mut groups: BTreeMap<VirtualPath, Vec<Arc<Lock>>> = BTreeMap::new();
         for lock in ctx.node().locks.locks_on(&location, recursive) {
             let is_inherited = location.path.is_within(&lock.location.path);
@@ -272,6 +280,7 @@ async fn check_locks(ctx: &RequestContext<'_>, change: &Change<'_>, if_header: &
             };
             groups.entry(covered.clone()).or_default().push(lock);
         }
+
         let mut group_iter = groups.values();
         let blocking = group_iter.find(|group| !group.iter().any(|lock| if_header.submits_token_for(lock, ctx)));
         if let Some(first) = blocking.and_then(|group| group.first()) {
@@ -280,6 +289,7 @@ async fn check_locks(ctx: &RequestContext<'_>, change: &Change<'_>, if_header: &
             return Err(precondition_error(StatusCode::LOCKED, &inner));
         }
     }
+
     Ok(())
 }
 

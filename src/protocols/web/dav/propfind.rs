@@ -50,11 +50,13 @@ impl PropertySelection {
         if !body.name.is_dav("propfind") {
             return Err(bad_request("the body must be `DAV:propfind`"));
         }
+
         let parse_names = |element: &Element| {
             if element.elements().count() > MAX_PROPERTIES {
                 let detail = format!("a request must not name more than {MAX_PROPERTIES} properties");
                 return Err(bad_request(&detail));
             }
+
             let mut names: Vec<QName> = Vec::new();
             for child in element.elements() {
                 if !names.contains(&child.name) {
@@ -63,6 +65,7 @@ impl PropertySelection {
             }
             Ok(names)
         };
+
         match (
             body.dav_child("prop"),
             body.dav_child("allprop"),
@@ -172,6 +175,7 @@ pub async fn handle(ctx: &RequestContext<'_>, body: &mut Incoming) -> Result<Res
     let depth = parse_depth(&ctx.head.headers)?.unwrap_or(Depth::Infinity);
     let body = read_xml(body, MAX_XML_BYTES).await?;
     let selection = PropertySelection::parse(body.as_ref())?;
+
     let reject = |error| ctx.error_response(&error);
     let attributes = ctx.attributes(ctx.path()).await.map_err(reject)?;
     let is_folder = attributes.file_type == FileType::Folder;
@@ -181,10 +185,12 @@ pub async fn handle(ctx: &RequestContext<'_>, body: &mut Incoming) -> Result<Res
     if depth == Depth::Infinity && is_folder {
         return Err(precondition_error(StatusCode::FORBIDDEN, "<D:propfind-finite-depth/>"));
     }
+
     let listing = match depth {
         Depth::One if is_folder => Some(ctx.vfs.list(ctx.session(), ctx.path()).await.map_err(reject)?),
         _ => None,
     };
+
     let mut locks = None;
     if selection.needs_locks()
         && let Some(location) = preconditions::locate(ctx, ctx.path()).await?
@@ -195,15 +201,18 @@ pub async fn handle(ctx: &RequestContext<'_>, body: &mut Incoming) -> Result<Res
         let mut active = ctx.node().locks.locks_on(&location, listing.is_some());
         // Put the account's own locks first, so that they are reported even if the list is truncated.
         active.sort_by_key(|lock| lock.account != *ctx.session().account_id());
+
         let view = (ctx.node().views)();
         let storage = view.storages.get(&location.storage);
         let case_insensitive = storage.is_some_and(|storage| storage.spec.ignores_case());
         locks = Some(FolderLocks::new(location, active, case_insensitive));
     }
+
     let mut space = None;
     if is_folder && selection.lists_any(&QUOTA_PROPERTIES) {
         space = Space::at(&ctx.vfs, ctx.session(), ctx.path()).await.ok();
     }
+
     let writer = ResponseWriter {
         vfs: ctx.vfs.clone(),
         guard: ctx.guard.clone(),
@@ -213,6 +222,7 @@ pub async fn handle(ctx: &RequestContext<'_>, body: &mut Incoming) -> Result<Res
         locks,
         space,
     };
+
     let mut text = format!("{XML_DECLARATION}<D:multistatus xmlns:D=\"DAV:\">\n");
     writer.write_target(&attributes, &mut text).await.map_err(reject)?;
     Ok(response::uncached(
@@ -232,6 +242,7 @@ pub async fn handle_server_root(head: &Parts, body: &mut Incoming, now: UnixMill
     let depth = parse_depth(&head.headers)?.unwrap_or(Depth::Infinity);
     let body = read_xml(body, MAX_XML_BYTES).await?;
     let selection = PropertySelection::parse(body.as_ref())?;
+
     let attributes = Attributes {
         file_type: FileType::Folder,
         size: 0,
@@ -245,11 +256,13 @@ pub async fn handle_server_root(head: &Parts, body: &mut Incoming, now: UnixMill
         version_tag: 0,
         partial: false,
     };
+
     let dav_root = format!("{}/", super::PREFIX);
     let resources = [
         ("/", &b""[..]),
         (&*dav_root, super::PREFIX.trim_start_matches('/').as_bytes()),
     ];
+
     let mut text = format!("{XML_DECLARATION}<D:multistatus xmlns:D=\"DAV:\">\n");
     for (url, name) in &resources[..if depth == Depth::Zero { 1 } else { 2 }] {
         let resource = Resource {
@@ -262,6 +275,7 @@ pub async fn handle_server_root(head: &Parts, body: &mut Incoming, now: UnixMill
         };
         selection.write_response(url, &resource, &mut text);
     }
+
     text.push_str(MULTISTATUS_END);
     Ok(xml_response(StatusCode::MULTI_STATUS, text))
 }
@@ -329,16 +343,19 @@ impl ResponseWriter {
                 return Ok(None);
             }
         }
+
         let mut text = String::new();
         while text.len() < TRANSFER_CHUNK_BYTES {
             if pending.xattrs.is_empty() {
                 pending.xattrs = self.read_xattrs(&pending.entries).await?;
             }
+
             let next = pending.entries.pop_front().zip(pending.xattrs.pop_front());
             let Some((Entry { name, mut attributes }, mut xattr)) = next else {
                 break;
             };
             let Ok(path) = self.folder.join(&name) else { continue };
+
             if attributes.file_type == FileType::Link {
                 // Report the target of a symlink. Skip the entry if the account cannot access the target.
                 let Ok(target_attributes) = self.vfs.attributes(session, &path, true).await else {
@@ -349,10 +366,12 @@ impl ResponseWriter {
                     xattr = self.vfs.xattr(session, &path).await.unwrap_or_default();
                 }
             }
+
             if matches!(attributes.file_type, FileType::File | FileType::Folder) {
                 self.write_entry(&path, &attributes, &xattr, &mut text);
             }
         }
+
         Ok(Some(text))
     }
 
@@ -396,6 +415,7 @@ impl PropertySelection {
     /// Writes the selected properties of one resource as a `DAV:response` element.
     fn write_response(&self, url: &str, resource: &Resource<'_>, out: &mut String) {
         out.push_str(&format!("<D:response><D:href>{url}</D:href><D:propstat><D:prop>"));
+
         let mut missing = Vec::new();
         match self {
             Self::Names => {
@@ -413,7 +433,9 @@ impl PropertySelection {
             }
             Self::Listed(names) => missing.extend(names.iter().filter(|name| !resource.write_property(name, out))),
         }
+
         out.push_str("</D:prop><D:status>HTTP/1.1 200 OK</D:status></D:propstat>");
+
         if !missing.is_empty() {
             out.push_str("<D:propstat><D:prop>");
             for name in missing {
@@ -421,6 +443,7 @@ impl PropertySelection {
             }
             out.push_str("</D:prop><D:status>HTTP/1.1 404 Not Found</D:status></D:propstat>");
         }
+
         out.push_str("</D:response>\n");
     }
 }

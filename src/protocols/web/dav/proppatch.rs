@@ -36,12 +36,14 @@ fn parse_instructions(body: &Element) -> Result<Vec<Instruction>, ErrorResponse>
     if !body.name.is_dav("propertyupdate") {
         return Err(bad_request("the body must be `DAV:propertyupdate`"));
     }
+
     let mut instructions = Vec::new();
     for change in body.elements() {
         let is_set = change.name.is_dav("set");
         if !is_set && !change.name.is_dav("remove") {
             continue;
         }
+
         for prop in change.elements().filter(|element| element.name.is_dav("prop")) {
             let language = [prop, change, body].into_iter().find_map(Element::language);
             for element in prop.elements() {
@@ -53,11 +55,13 @@ fn parse_instructions(body: &Element) -> Result<Vec<Instruction>, ErrorResponse>
             }
         }
     }
+
     if instructions.is_empty() || instructions.len() > MAX_PROPERTIES {
         return Err(bad_request(format!(
             "the body must set or remove between 1 and {MAX_PROPERTIES} properties"
         )));
     }
+
     Ok(instructions)
 }
 
@@ -82,6 +86,7 @@ fn build_plan(instructions: &[Instruction]) -> PatchPlan {
         modified: None,
         failures: Vec::new(),
     };
+
     for instruction in instructions {
         let name = instruction.name();
         let is_time = name.is_dav("getlastmodified")
@@ -99,9 +104,11 @@ fn build_plan(instructions: &[Instruction]) -> PatchPlan {
             }
             _ => {}
         }
+
         plan.updates_dead_properties |= is_stored(name);
         plan.failures.push(failure);
     }
+
     plan
 }
 
@@ -121,14 +128,17 @@ pub async fn handle(ctx: &RequestContext<'_>, body: &mut Incoming) -> Result<Res
     let body = read_xml(body, MAX_PROPPATCH_BYTES).await?;
     let body = body.ok_or_else(|| bad_request("the body must be `DAV:propertyupdate`"))?;
     let instructions: Arc<[Instruction]> = parse_instructions(&body)?.into();
+
     let reject = |error| ctx.error_response(&error);
     let attributes = ctx.attributes(ctx.path()).await.map_err(reject)?;
+
     let change = Change {
         path: ctx.path(),
         recursive: false,
         modifies_parent: false,
     };
     preconditions::check(ctx, &[change]).await?;
+
     let plan = build_plan(&instructions);
     let mut request_failure = None;
     if plan.failures.iter().all(Option::is_none)
@@ -140,6 +150,7 @@ pub async fn handle(ctx: &RequestContext<'_>, body: &mut Incoming) -> Result<Res
         ) {
             return Err(ctx.error_response(&error));
         }
+
         let status = match &error {
             VfsError::Limit(_) | VfsError::Full => StatusCode::INSUFFICIENT_STORAGE,
             VfsError::Unsupported(_) => StatusCode::FORBIDDEN,
@@ -147,6 +158,7 @@ pub async fn handle(ctx: &RequestContext<'_>, body: &mut Incoming) -> Result<Res
         };
         request_failure = Some((status, error.to_string()));
     }
+
     let is_folder = attributes.file_type == FileType::Folder;
     Ok(multistatus_response(
         &href(ctx.path(), is_folder),
@@ -162,11 +174,13 @@ async fn execute(
     instructions: &Arc<[Instruction]>,
 ) -> Result<(), VfsError> {
     let times = plan.modified.map(|modified| (modified, modified));
+
     if plan.updates_dead_properties {
         let owned = instructions.clone();
         let change =
             move |xattr: &[u8]| properties::to_xattr(&apply_instructions(properties::from_xattr(xattr), &owned));
         let update = ctx.vfs.update_xattr(ctx.session(), ctx.path(), change, times);
+
         // Windows sets timestamp properties on every file and treats an error as a failed copy.
         let only_windows_properties = || {
             instructions
@@ -178,9 +192,11 @@ async fn execute(
             other => return other,
         }
     }
+
     if times.is_none() {
         return Ok(());
     }
+
     let change = AttributeChange {
         times,
         ..AttributeChange::default()
@@ -197,6 +213,7 @@ fn multistatus_response(
 ) -> Response {
     let any_failed = failures.iter().any(Option::is_some);
     let mut text = format!("{XML_DECLARATION}<D:multistatus xmlns:D=\"DAV:\"><D:response><D:href>{url}</D:href>");
+
     let effective_status = |failure: &Option<StatusCode>| match (failure, any_failed) {
         (Some(status), _) => *status,
         (None, true) => StatusCode::FAILED_DEPENDENCY,
@@ -210,16 +227,19 @@ fn multistatus_response(
         .collect();
     statuses.sort_unstable();
     statuses.dedup();
+
     for status in statuses {
         text.push_str("<D:propstat><D:prop>");
         for (_, name) in results.iter().filter(|(other, _)| *other == status) {
             xml::write_empty(name, &mut text);
         }
+
         let reason = status.canonical_reason().unwrap_or_default();
         text.push_str(&format!(
             "</D:prop><D:status>HTTP/1.1 {} {reason}</D:status>",
             status.as_u16()
         ));
+
         if status == StatusCode::FORBIDDEN && request_failure.is_none() {
             text.push_str("<D:error><D:cannot-modify-protected-property/></D:error>");
         }
@@ -228,8 +248,10 @@ fn multistatus_response(
             xml::escape(description, &mut text);
             text.push_str("</D:responsedescription>");
         }
+
         text.push_str("</D:propstat>");
     }
+
     text.push_str("</D:response></D:multistatus>\n");
     xml_response(StatusCode::MULTI_STATUS, text)
 }

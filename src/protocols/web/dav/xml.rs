@@ -119,6 +119,7 @@ impl Element {
     /// Serializes the element with its own namespace declarations, so that it can be embedded in any document.
     pub fn write(&self, out: &mut String) {
         write_start(&self.name, out);
+
         let mut prefixes = 0;
         for (name, value) in &self.attributes {
             match &*name.namespace {
@@ -131,13 +132,16 @@ impl Element {
                     out.push_str(&format!("\" a{prefixes}:{}", name.local));
                 }
             }
+
             out.push_str("=\"");
             escape(value, out);
             out.push('"');
         }
+
         if self.children.is_empty() {
             return out.push_str("/>");
         }
+
         out.push('>');
         for child in &self.children {
             match child {
@@ -219,13 +223,16 @@ pub fn parse(bytes: &[u8]) -> Result<Element, XmlError> {
 pub fn parse_lenient(bytes: &[u8]) -> Result<Element, XmlError> {
     let text = std::str::from_utf8(bytes).map_err(|_| xml_error("the XML is not valid UTF-8"))?;
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+
     let mut reader = NsReader::from_str(text);
     let config = reader.config_mut();
     config.expand_empty_elements = true;
     config.enable_all_checks(true);
+
     let mut stack: Vec<Element> = Vec::new();
     let mut remaining_nodes = MAX_XML_NODES;
     let mut root = None;
+
     loop {
         let event = reader
             .read_event()
@@ -277,6 +284,7 @@ pub fn parse_lenient(bytes: &[u8]) -> Result<Element, XmlError> {
             Event::Eof => break,
         }
     }
+
     if !stack.is_empty() {
         return Err(xml_error("the XML ends unexpectedly"));
     }
@@ -352,9 +360,11 @@ fn parse_start_tag(
     remaining_nodes: &mut usize,
 ) -> Result<Element, XmlError> {
     count_node(remaining_nodes)?;
+
     let resolver = reader.resolver();
     let (namespace, local) = resolver.resolve_element(start.name());
     let name = to_qname((namespace, local.into_inner()))?;
+
     let mut attributes = Vec::new();
     for attribute in start.attributes() {
         count_node(remaining_nodes)?;
@@ -369,9 +379,11 @@ fn parse_start_tag(
             Some(_) => continue,
             None => {}
         }
+
         if !value.chars().all(is_xml_char) {
             return Err(xml_error("the XML contains an invalid character"));
         }
+
         let (namespace, local) = resolver.resolve_attribute(attribute.key);
         let name = to_qname((namespace, local.into_inner()))?;
         if name.namespace == XML_NAMESPACE && value.len() > MAX_XML_INHERITED_BYTES {
@@ -379,6 +391,7 @@ fn parse_start_tag(
         }
         attributes.push((name, value.into_owned()));
     }
+
     Ok(Element {
         name,
         attributes,

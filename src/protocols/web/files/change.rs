@@ -118,15 +118,18 @@ async fn move_or_copy(
         return Err(bad_request("the destination path must start with `/`"));
     }
     let to = VirtualPath::parse(to).map_err(|error| invalid_target(&UriError::Path(error)))?;
+
     let is_move = query.move_to.is_some();
     let overwrite = query.overwrite;
     let to_response = |error| context.error_response(&error);
+
     let attributes = context
         .vfs()
         .attributes(context.session(), context.path(), !is_move)
         .await;
     let attributes = attributes.map_err(to_response)?;
     let is_folder = attributes.file_type == FileType::Folder;
+
     let _busy = context.connection.mark_busy();
     let tree_ops = context.tree_ops();
     let from = context.path();
@@ -135,6 +138,7 @@ async fn move_or_copy(
         (false, true) => tree_ops.copy(from, &to).await.map(|()| Vec::new()),
         (false, false) => tree_ops.copy_file(from, &to, overwrite).await.map(|()| Vec::new()),
     };
+
     if let Some(EntryFailure { path, error }) = result.map_err(to_response)?.first() {
         return Err(Box::new(status::error_response_for_path(
             path,
@@ -142,6 +146,7 @@ async fn move_or_copy(
             context.session(),
         )));
     }
+
     Ok(created(&to, is_folder))
 }
 

@@ -30,17 +30,20 @@ pub(super) async fn get_folder(
 ) -> Result<Response, ErrorResponse> {
     let accept = head.headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
     let wants_ndjson = accept.is_some_and(|accept| accept.contains(NDJSON));
+
     if head.method == Method::HEAD {
         // HEAD only tests for existence. The folder is not read, so this works without the list permission.
         page_limit(query)?;
         let media_type = if wants_ndjson { NDJSON } else { "application/json" };
         return Ok(response::uncached(StatusCode::OK, media_type, response::empty_body()));
     }
+
     let listing = context.vfs().list(context.session(), context.path()).await;
     let listing = listing.map_err(|error| context.error_response(&error))?;
     if wants_ndjson {
         return Ok(ndjson_response(listing, context.guard.clone(), context.path().clone()));
     }
+
     let limit = page_limit(query)?;
     let _busy = context.connection.mark_busy();
     let _permit = context.guard.acquire_sort_permit().await;
@@ -67,11 +70,13 @@ struct Page {
 async fn read_page(mut listing: Listing, after: Option<&[u8]>, max_entries: usize) -> Result<Page, VfsError> {
     let mut heap: BinaryHeap<ByName> = BinaryHeap::new();
     let mut has_more = false;
+
     loop {
         let entries = listing.next(LISTING_BATCH_ENTRIES).await?;
         if entries.is_empty() {
             break;
         }
+
         for entry in entries {
             if after.is_some_and(|after| &*entry.name <= after) {
                 continue;
@@ -87,6 +92,7 @@ async fn read_page(mut listing: Listing, after: Option<&[u8]>, max_entries: usiz
             }
         }
     }
+
     let entries = heap.into_sorted_vec().into_iter();
     let entries = entries.map(|ByName(name, attributes)| Entry { name, attributes });
     Ok(Page {
@@ -121,6 +127,7 @@ fn page_response(context: &RequestContext<'_>, page: Page, limit: usize) -> Resp
     let path = href(context.path(), true);
     let last = if page.has_more { page.entries.last() } else { None };
     let next = last.map(|last| format!("{path}?limit={limit}&after={}", percent::encode_bytes(&last.name)));
+
     // The entries are streamed into the empty list. URLs are percent-encoded, so there is no other bracket.
     let mut prefix = response::to_json(&Folder {
         entries: Vec::new(),
@@ -128,12 +135,14 @@ fn page_response(context: &RequestContext<'_>, page: Page, limit: usize) -> Resp
         path,
     });
     let suffix = prefix.split_off(prefix.find(']').unwrap_or_default());
+
     let mut encoder = PageEncoder {
         prefix,
         entries: page.entries.into_iter(),
         folder: context.path().clone(),
         suffix: Some(suffix),
     };
+
     let first = encoder.next().unwrap_or_default();
     let body = if encoder.suffix.is_none() {
         response::full_body(first)
@@ -141,6 +150,7 @@ fn page_response(context: &RequestContext<'_>, page: Page, limit: usize) -> Resp
         let chunks = std::iter::once(first).chain(encoder);
         StreamBody::new(stream::iter(chunks.map(|chunk| Ok::<_, io::Error>(Frame::data(chunk))))).boxed_unsync()
     };
+
     let mut response = response::uncached(StatusCode::OK, "application/json", body);
     if let Some(next) = next {
         response::set_header(&mut response, header::LINK, &format!("<{next}>; rel=\"next\""));

@@ -159,18 +159,22 @@ pub async fn handle(connection: &Arc<Connection>, head: &http::request::Parts, b
             Message::hinted("no such endpoint", "files are under /api/files/v1/tree"),
         );
     };
+
     if endpoint == Endpoint::Uploads {
         return tus::handle(connection, head, body, rest).boxed().await;
     }
+
     if head.method == Method::OPTIONS {
         let mut response = response::empty(StatusCode::NO_CONTENT);
         response::set_header(&mut response, http::header::ALLOW, endpoint.allowed_methods(rest));
         return response;
     }
+
     let guard = match web_session::authenticate(connection, head).await {
         Ok(guard) => guard,
         Err(error) => return error.to_response_for(head),
     };
+
     match endpoint {
         Endpoint::Archive => {
             let result = archive::handle(connection, guard, head, body).boxed().await;
@@ -185,16 +189,19 @@ pub async fn handle(connection: &Arc<Connection>, head: &http::request::Parts, b
         Endpoint::OpenApi => return openapi::handle(&head.method),
         Endpoint::Tree | Endpoint::Uploads => {}
     }
+
     let (target, query) = match (Target::parse(rest), Query::parse(head.uri.query())) {
         (Ok(target), Ok(query)) => (target, query),
         (Err(error), _) | (_, Err(error)) => return *invalid_target(&error),
     };
+
     let context = RequestContext {
         connection,
         guard,
         target,
         query,
     };
+
     let result = match head.method {
         Method::GET | Method::HEAD => read::get(&context, head).await,
         Method::PUT => write::put(&context, head, body).boxed().await,

@@ -58,6 +58,7 @@ async fn stat(
     checksum: Option<ChecksumAlgorithm>,
 ) -> Result<Response, ErrorResponse> {
     let mut entry = Entry::new(context.path(), attributes);
+
     if attributes.file_type == FileType::Folder
         && let Some(quota) = context.vfs().quota(context.session(), context.path())
     {
@@ -68,6 +69,7 @@ async fn stat(
             max_files: quota.max_files,
         });
     }
+
     if let Some(algorithm) = checksum {
         let hash = match algorithm {
             ChecksumAlgorithm::Sha256 => HashAlgorithm::Sha256,
@@ -75,6 +77,7 @@ async fn stat(
             ChecksumAlgorithm::Sha1 => HashAlgorithm::Sha1,
             ChecksumAlgorithm::Md5 => HashAlgorithm::Md5,
         };
+
         let _busy = context.connection.mark_busy();
         let request = HashRequest {
             hash,
@@ -85,11 +88,13 @@ async fn stat(
         };
         let digest = context.vfs().hashes(context.session(), context.path(), request).await;
         let digest = digest.map_err(|error| context.error_response(&error))?;
+
         entry.checksum = Some(Checksum {
             algorithm,
             value: hex::encode(&digest),
         });
     }
+
     Ok(response::json(StatusCode::OK, &entry))
 }
 
@@ -129,10 +134,12 @@ pub fn file_response(
         etag: &etag,
         modified: attributes.modified,
     };
+
     let verdict = conditions::evaluate(&head.method, &head.headers, Some(current));
     if verdict != PreconditionOutcome::Proceed || head.method == Method::HEAD {
         file.suppress_event();
     }
+
     let mut response = match verdict {
         PreconditionOutcome::NotModified => response::empty(StatusCode::NOT_MODIFIED),
         PreconditionOutcome::Failed => {
@@ -150,6 +157,7 @@ pub fn file_response(
             content_response(file, guard, attributes.size, ranges, head)
         }
     };
+
     response::set_header(&mut response, header::ETAG, &etag);
     response::set_header(
         &mut response,
@@ -164,6 +172,7 @@ pub fn file_response(
         "sandbox; default-src 'none'",
     );
     response::set_header(&mut response, header::CONTENT_DISPOSITION, &content_disposition(name));
+
     response
 }
 
@@ -194,6 +203,7 @@ fn content_response(
     let set_length = |response: &mut Response, length: u64| {
         response.headers_mut().insert(header::CONTENT_LENGTH, length.into());
     };
+
     match ranges {
         Ranges::Unsatisfiable => {
             file.suppress_event();
@@ -208,6 +218,7 @@ fn content_response(
             } else {
                 full_body(file, guard, size, head.version)
             };
+
             let mut response = response::with_body(StatusCode::OK, body);
             response::set_static_header(&mut response, header::CONTENT_TYPE, OCTET_STREAM);
             set_length(&mut response, size);
@@ -217,6 +228,7 @@ fn content_response(
             [(first, last)] => {
                 file.set_expected_bytes(last - first + 1);
                 let body = range_body(Arc::new(file), guard, first, last - first + 1);
+
                 let mut response = response::with_body(StatusCode::PARTIAL_CONTENT, body);
                 response::set_static_header(&mut response, header::CONTENT_TYPE, OCTET_STREAM);
                 response::set_header(
@@ -242,12 +254,14 @@ fn multipart_response(file: Arc<OpenFile>, guard: &Arc<SessionGuard>, size: u64,
         );
     };
     let boundary = format!("argosy-{}", hex::encode(random));
+
     let mut parts: Vec<Body> = Vec::new();
     let mut total = 0;
     let mut text = |text: String, parts: &mut Vec<Body>| {
         total += text.len() as u64;
         parts.push(response::full_body(text));
     };
+
     for (first, last) in ranges {
         let head = format!(
             "\r\n--{boundary}\r\nContent-Type: {OCTET_STREAM}\r\nContent-Range: bytes {first}-{last}/{size}\r\n\r\n"
@@ -256,11 +270,14 @@ fn multipart_response(file: Arc<OpenFile>, guard: &Arc<SessionGuard>, size: u64,
         parts.push(range_body(file.clone(), guard.clone(), *first, last - first + 1));
     }
     text(format!("\r\n--{boundary}--\r\n"), &mut parts);
+
     let range_bytes: u64 = ranges.iter().map(|(first, last)| last - first + 1).sum();
     file.set_expected_bytes(range_bytes);
     total += range_bytes;
+
     let frames = futures_util::stream::iter(parts).flat_map(BodyExt::into_data_stream);
     let body = StreamBody::new(frames.map(|data| data.map(Frame::data))).boxed_unsync();
+
     let mut response = response::with_body(StatusCode::PARTIAL_CONTENT, body);
     let content_type = format!("multipart/byteranges; boundary={boundary}");
     response::set_header(&mut response, header::CONTENT_TYPE, &content_type);
@@ -374,6 +391,7 @@ pub(super) fn read_chunks(
         offset: first,
         end: first + length,
     };
+
     futures_util::stream::unfold(Some(read_ahead), async |state| {
         let mut read_ahead = state?;
         read_ahead.start_reads();
@@ -384,6 +402,7 @@ pub(super) fn read_chunks(
                 read_ahead.reads.next().await
             }
         };
+
         match read? {
             Err(error) => Some((Err(io::Error::other(error.to_string())), None)),
             Ok((bytes, _)) => Some((Ok(bytes), Some(read_ahead))),

@@ -142,6 +142,7 @@ async fn inspect(
     let path = &request.path;
     let failed = |error: VfsError| Box::new(status::error_response(&error, session));
     let attributes = vfs.attributes(session, path, false).await.map_err(failed)?;
+
     match (&request.kind, attributes.file_type) {
         (ShareKind::Download, FileType::File) => {
             let file = vfs.open_unless_folder(session, path).await.map_err(failed)?;

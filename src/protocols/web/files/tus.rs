@@ -90,6 +90,7 @@ pub(super) async fn handle(
         Some(method) if head.method == Method::POST => method,
         _ => head.method.clone(),
     };
+
     let mut response = if method == Method::OPTIONS {
         options(connection, subpath)
     } else if head
@@ -115,6 +116,7 @@ pub(super) async fn handle(
             }
         }
     };
+
     set_header(&mut response, "tus-resumable", "1.0.0");
     response
 }
@@ -180,6 +182,7 @@ fn parse_metadata(headers: &HeaderMap) -> Result<UploadMetadata, ErrorResponse> 
     if raw.len() > MAX_UPLOAD_METADATA_BYTES {
         return Err(bad_request("`Upload-Metadata` is too long"));
     }
+
     let mut path = None;
     let mut overwrite = false;
     for pair in raw.split(',') {
@@ -203,6 +206,7 @@ fn parse_metadata(headers: &HeaderMap) -> Result<UploadMetadata, ErrorResponse> 
             _ => {}
         }
     }
+
     Ok(UploadMetadata {
         path: path.ok_or_else(|| bad_request("`Upload-Metadata` must contain `path`"))?,
         overwrite,
@@ -227,6 +231,7 @@ async fn create(context: &RequestContext<'_>, body: &mut Incoming) -> Result<Res
         }
         _ => {}
     }
+
     let UploadMetadata { path, overwrite, raw } = parse_metadata(&context.head.headers)?;
     let has_data = context
         .head
@@ -241,9 +246,11 @@ async fn create(context: &RequestContext<'_>, body: &mut Incoming) -> Result<Res
         metadata: raw,
         ttl: RESUMABLE_UPLOAD_TTL,
     };
+
     let id = context.vfs().create_resumable(context.session(), &new).await;
     let id = id.map_err(|error| context.error_response(&error))?;
     let location = format!("{PREFIX}{PATH}/{id:032x}");
+
     let mut response = if has_data || length == Some(0) {
         let mut response = match append(context, id, None, body).await {
             Ok(response) => response,
@@ -266,6 +273,7 @@ async fn create(context: &RequestContext<'_>, body: &mut Incoming) -> Result<Res
         );
         response
     };
+
     response::set_header(&mut response, header::LOCATION, &location);
     Ok(response)
 }
@@ -388,14 +396,17 @@ async fn append(
     body: &mut Incoming,
 ) -> Result<Response, ErrorResponse> {
     let to_response = |error: VfsError| context.error_response(&error);
+
     let checksum = parse_checksum(&context.head.headers)?;
     let declared_length = if offset.is_some() {
         context.numeric_header("upload-length")?
     } else {
         None
     };
+
     let upload = context.vfs().lock_resumable(context.session(), id).await;
     let mut upload = upload.map_err(to_response)?.ok_or_else(locked)?;
+
     let start = upload.state().offset;
     if offset.is_some_and(|offset| offset != start) {
         let detail = Message::hinted(
@@ -407,6 +418,7 @@ async fn append(
         upload.release().await.map_err(to_response)?;
         return Err(Box::new(response));
     }
+
     if declared_length.is_some_and(|declared_length| {
         declared_length < start || upload.state().length.is_some_and(|length| length != declared_length)
     }) {
@@ -415,6 +427,7 @@ async fn append(
             "`Upload-Length` differs from the earlier value or is less than the number of bytes received",
         ));
     }
+
     let max_bytes = declared_length
         .or(upload.state().length)
         .map(|limit| limit.saturating_sub(start));
@@ -426,12 +439,14 @@ async fn append(
             "the request body has {body_size} bytes, but the upload accepts only {max_bytes} more"
         )));
     }
+
     let unverified_from = checksum.is_some().then_some(start);
     upload
         .update_record(declared_length, unverified_from)
         .await
         .map_err(to_response)?;
     let outcome = receive(context, &upload, checksum, max_bytes, body).await;
+
     let _busy = context.connection.mark_busy();
     match outcome {
         BodyOutcome::Complete if unverified_from.is_some() => {
@@ -449,6 +464,7 @@ async fn append(
             return Err(Box::new(checksum_mismatch()));
         }
     }
+
     finish(context, upload).await
 }
 
@@ -489,6 +505,7 @@ async fn receive(
     body: &mut Incoming,
 ) -> BodyOutcome {
     let aborted = |error: VfsError| BodyOutcome::Aborted(context.error_response(&error));
+
     let mut writer = UploadWriter::new(
         upload.file(),
         context.connection,
@@ -496,6 +513,7 @@ async fn receive(
         body,
         upload.state().offset,
     );
+
     let mut remaining = max_bytes.unwrap_or(u64::MAX);
     let failure = loop {
         let frame = tokio::select! {
@@ -510,10 +528,12 @@ async fn receive(
             },
             Some(Err(error)) => break Some(bad_request(format!("the request body was interrupted: {error}"))),
         };
+
         if data.len() as u64 > remaining {
             break Some(too_large("the request body exceeds the remaining size of the upload"));
         }
         remaining -= data.len() as u64;
+
         if let Some((hash, _)) = &mut checksum {
             hash.update(&data);
         }
@@ -521,15 +541,18 @@ async fn receive(
             return aborted(error);
         }
     };
+
     if let Err(error) = writer.finish().await {
         return aborted(error);
     }
     if let Some(error) = failure {
         return BodyOutcome::Aborted(error);
     }
+
     let Some((hash, expected)) = checksum else {
         return BodyOutcome::Complete;
     };
+
     let mut actual = Vec::new();
     hash.finish(&mut actual);
     match verify_slices_are_equal(&actual, &expected) {

@@ -56,6 +56,7 @@ pub(super) async fn put(
     body: &mut Incoming,
 ) -> Result<Response, ErrorResponse> {
     parameters::<EmptyQuery>(&context.query)?;
+
     if context.target.trailing_slash {
         return Err(bad_request(Message::hinted(
             "the path refers to a folder",
@@ -70,9 +71,11 @@ pub(super) async fn put(
             "send the entire file or use a resumable upload",
         )));
     }
+
     context.check_preconditions(head, true).await?;
     let existed = context.attributes().await.is_ok_and(|attributes| !attributes.partial);
     let create_only = head.headers.get(header::IF_NONE_MATCH).is_some_and(|tag| tag == "*");
+
     let options = OpenOptions {
         write: true,
         create: true,
@@ -80,6 +83,7 @@ pub(super) async fn put(
         exclusive: create_only,
         ..OpenOptions::default()
     };
+
     let to_response = |error| match error {
         VfsError::Exists if create_only => response::error(
             StatusCode::PRECONDITION_FAILED,
@@ -89,16 +93,20 @@ pub(super) async fn put(
         VfsError::Exists if conditions::is_conditional(&head.headers) => Box::new(precondition_failed(true)),
         error => context.error_response(&error),
     };
+
     let file = context
         .vfs()
         .open(context.session(), context.path(), &options)
         .await
         .map_err(to_response)?;
     recheck_preconditions_on_publish(&file, head).map_err(to_response)?;
+
     let result = receive_body(&file, context.connection, head, body, context.session()).await;
     result.map_err(|error| Box::new(error.to_response(context.session())))?;
+
     let _busy = context.connection.mark_busy();
     let published = file.publish().await.map_err(to_response)?;
+
     let status = if existed {
         StatusCode::NO_CONTENT
     } else {
@@ -160,10 +168,12 @@ pub async fn receive_body(
     if let Some(length) = body.size_hint().exact() {
         file.check_announced_size(length).await?;
     }
+
     let interrupted = |reason: &str| {
         let detail = format!("the request body was interrupted: {reason}");
         UploadError::Body(StatusCode::BAD_REQUEST, "incomplete-body", detail)
     };
+
     let mut writer = UploadWriter::new(file, connection, head.version, body, 0);
     loop {
         let frame = tokio::select! {
@@ -180,13 +190,16 @@ pub async fn receive_body(
             Some(Ok(frame)) => frame,
             Some(Err(error)) => return Err(interrupted(&error.to_string())),
         };
+
         let Ok(data) = frame.into_data() else { continue };
         if let Some((hash, _)) = &mut digest {
             hash.update(&data);
         }
         writer.push(data).await?;
     }
+
     writer.finish().await?;
+
     if let Some((hash, expected)) = digest {
         let mut actual = Vec::new();
         hash.finish(&mut actual);
@@ -197,6 +210,7 @@ pub async fn receive_body(
                 ..AttributeChange::default()
             };
             let _ = file.set_attributes(&truncate).await;
+
             let detail = "the request body does not match its digest";
             return Err(UploadError::Body(
                 StatusCode::BAD_REQUEST,
@@ -205,6 +219,7 @@ pub async fn receive_body(
             ));
         }
     }
+
     Ok(writer.offset)
 }
 

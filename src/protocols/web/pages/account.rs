@@ -195,6 +195,7 @@ impl<'a> AccountContext<'a> {
         let Ok(account) = self.guard.session().effective_account(&view) else {
             return redirect("/sign-in");
         };
+
         let user = TotpUser::of(&self.guard.session().principal);
         let groups = inherit::group_names(&view, Some(account.clone()));
         let page = AccountPage {
@@ -215,6 +216,7 @@ impl<'a> AccountContext<'a> {
             current: &self.web_session,
             asks_for_password: self.guard.session().principal.credential.has_password(),
         };
+
         render(&page, status)
     }
 
@@ -286,11 +288,13 @@ async fn change_password(context: &AccountContext<'_>, form: &Query) -> Response
     let connection = context.connection;
     let account = context.guard.session().account().clone();
     let empty_form = Query::default();
+
     let new = Zeroizing::new(field(form, "new"));
     if *new != field(form, "confirmation") {
         let message = "The new passwords don’t match. Your password wasn’t changed.";
         return context.render_invalid(message, &empty_form).await;
     }
+
     let old = Zeroizing::new(field(form, "password"));
     let second_factor = context.guard.session().principal.second_factor;
     let principal = match auth::change_password(connection, account.as_str(), old, new, second_factor).await {
@@ -320,6 +324,7 @@ async fn change_password(context: &AccountContext<'_>, form: &Query) -> Response
             );
         }
     };
+
     match sign_in::start_session(connection, &principal, "password", "/account?done=password").await {
         Ok(response) => response,
         Err(LoginError::TooManySessions(_) | LoginError::Rejected(_)) => redirect("/sign-in"),

@@ -105,21 +105,26 @@ pub(super) async fn post(connection: &Connection, body: &mut Incoming) -> Respon
         Ok(fields) => fields,
         Err(response) => return *response,
     };
+
     let _busy = connection.mark_busy();
     let sealed = field(&fields, "ticket");
     let next = field(&fields, "next");
     let next = sign_in::safe_redirect_target(&next);
+
     let start_over = |status, message: &str| {
         let mut form = SignInForm::new(next);
         form.message = message;
         form.to_response(connection, status)
     };
+
     let Some((pending, must_change_password)) = redeem(connection, &sealed) else {
         return start_over(StatusCode::UNAUTHORIZED, sign_in::EXPIRED);
     };
+
     let prompt = pending.prompt.clone();
     let can_retry = pending.can_retry();
     let response = Zeroizing::new(field(&fields, "response"));
+
     let verified = if pending.principal.is_some() {
         let authenticator = &connection.service.node.authenticator;
         authenticator
@@ -132,6 +137,7 @@ pub(super) async fn post(connection: &Connection, body: &mut Incoming) -> Respon
             _ => Err(AuthError::Incomplete),
         })
     };
+
     let sign_in = SignIn {
         method: METHOD,
         must_change_password,
@@ -141,6 +147,7 @@ pub(super) async fn post(connection: &Connection, body: &mut Incoming) -> Respon
         Ok(principal) => sign_in.proceed(connection, principal, None).await,
         Err(error) => ask_or_reject(connection, error, sign_in),
     };
+
     match result {
         Ok(response) => response,
         Err(LoginError::TooManySessions(text)) => start_over(StatusCode::TOO_MANY_REQUESTS, text),
@@ -152,6 +159,7 @@ pub(super) async fn post(connection: &Connection, body: &mut Incoming) -> Respon
                     "Your sign-in wasn’t confirmed. Sign in again.",
                 );
             }
+
             let page = ChallengePage {
                 message: "Your sign-in wasn’t confirmed. Try again.",
                 ..ChallengePage::new(connection, &prompt, &sealed, next)

@@ -67,11 +67,13 @@ pub(super) async fn post(context: &AccountContext<'_>, path: &str, form: &Query)
     let session = context.guard.session();
     let id = field(form, "id");
     let now = node.clock.now();
+
     if !path.ends_with("/delete")
         && let Err(error) = confirm_password(connection, session, Zeroizing::new(field(form, "password"))).await
     {
         return context.render_error(&error, form).await;
     }
+
     let result = match path {
         "/account/tokens" => return create_token(context, form).await,
         "/account/tokens/delete" => {
@@ -95,6 +97,7 @@ pub(super) async fn post(context: &AccountContext<'_>, path: &str, form: &Query)
             Err(error) => Err(error),
         },
     };
+
     match result {
         Ok(location) => redirect(location),
         Err(error) => context.render_error(&error, form).await,
@@ -105,16 +108,19 @@ pub(super) async fn post(context: &AccountContext<'_>, path: &str, form: &Query)
 /// response.
 async fn create_token(context: &AccountContext<'_>, form: &Query) -> Response {
     let node = &context.connection.service.node;
+
     let scope_name = field(form, "scope");
     let scope = TokenAccess::ALL.into_iter().find(|scope| scope.as_str() == scope_name);
     let new = parse_expiry(form, "token-expiry", node.clock.now()).and_then(|expires_at| {
         let scope = scope.ok_or_else(|| SelfServiceError::Invalid("Select the token’s permissions".into()))?;
         parse_new_token(&field(form, "token"), scope, &field(form, "folder"), expires_at)
     });
+
     let new = match new {
         Ok(new) => new,
         Err(error) => return context.render_error(&error, form).await,
     };
+
     let name = new.name.clone();
     match node
         .authenticator

@@ -75,6 +75,7 @@ pub(super) async fn get(connection: &Connection, head: &Parts, rest: &str) -> Re
         Ok(session) => session,
         Err(response) => return *response,
     };
+
     let (target, query) = match (Target::parse(rest), Query::parse(head.uri.query())) {
         (Ok(target), Ok(query)) => (target, query),
         (Err(error), _) | (_, Err(error)) => {
@@ -82,11 +83,14 @@ pub(super) async fn get(connection: &Connection, head: &Parts, rest: &str) -> Re
             return message_page(connection, StatusCode::BAD_REQUEST, "Invalid address", &text);
         }
     };
+
     let vfs = &connection.vfs;
     let session = guard.session();
     let _busy = connection.mark_busy();
+
     let render_folder = async {
         let attributes = vfs.attributes(session, &target.path, true).await?;
+
         if attributes.file_type != FileType::Folder && query.get("start").is_some() {
             return Err(VfsError::NotFolder);
         }
@@ -101,6 +105,7 @@ pub(super) async fn get(connection: &Connection, head: &Parts, rest: &str) -> Re
             // Add the trailing slash, which relative links on the page depend on.
             return Ok(redirect(&folder_url(&target.path)));
         }
+
         let permissions = vfs.permissions(session)?;
         let options = ListOptions::from_query(&query);
         let (listing, upload_only) = match vfs.list(session, &target.path).await {
@@ -120,6 +125,7 @@ pub(super) async fn get(connection: &Connection, head: &Parts, rest: &str) -> Re
             }
             Err(error) => return Err(error),
         };
+
         let folder = FolderPage {
             layout: Layout::new(connection, Some(session.account())),
             account: session.account(),
@@ -134,6 +140,7 @@ pub(super) async fn get(connection: &Connection, head: &Parts, rest: &str) -> Re
         };
         Ok(render(&folder, StatusCode::OK))
     };
+
     render_folder.await.unwrap_or_else(|error| match query.get("start") {
         // The folder that `landing` chose may not exist.
         Some(_) => redirect("/files/"),
@@ -159,6 +166,7 @@ fn error_page(connection: &Connection, error: &VfsError, session: &Session) -> R
         VfsError::Revoked(_) => "Your session has expired. Sign in again to continue.",
         _ => "This folder couldn’t be loaded. Try again in a moment.",
     };
+
     let title = if status == StatusCode::NOT_FOUND {
         "Not found"
     } else {
@@ -348,6 +356,7 @@ impl FolderPage<'_> {
         let attributes = &entry.attributes;
         let permissions = &self.permissions;
         let encoded_path = encode_path(path.as_bytes());
+
         let (kind, href, size) = match attributes.file_type {
             FileType::Folder => ("folder", Some(folder_url(&path)), String::new()),
             FileType::File => {
@@ -360,6 +369,7 @@ impl FolderPage<'_> {
             FileType::Link => ("link", Some(format!("/files{encoded_path}")), String::new()),
             FileType::Other => ("other", None, String::new()),
         };
+
         let remove = match attributes.file_type {
             FileType::Folder => Operation::RemoveFolder,
             _ => Operation::Delete,
@@ -369,6 +379,7 @@ impl FolderPage<'_> {
             FileType::File => permissions.can_read(&path),
             FileType::Link | FileType::Other => permissions.allows(Operation::Read, &path),
         };
+
         // Downloading a folder is pointless if the account can list it but not read anything in it.
         let can_download = can_open && (kind != "folder" || permissions.allows_within(Operation::Read, &path));
         let letters = [
@@ -378,6 +389,7 @@ impl FolderPage<'_> {
             permissions.allows(Operation::Rename, &path).then_some('n'),
             permissions.allows(remove, &path).then_some('d'),
         ];
+
         Some(Row {
             name: &entry.name,
             encoded_path,

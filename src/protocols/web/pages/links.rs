@@ -95,20 +95,24 @@ pub(super) async fn set_credentials(connection: &Connection, head: &Parts, body:
         Ok(fields) => fields,
         Err(response) => return *response,
     };
+
     let _busy = connection.mark_busy();
     let node = &connection.service.node;
     let client = client(connection);
     let token = field(&fields, "token");
+
     // A link must not propose a key, which would be saved together with the password.
     let key = if is_safe_method(&head.method) {
         String::new()
     } else {
         field(&fields, "key")
     };
+
     let Some(link) = node.authenticator.open_link(&token, &client) else {
         let text = "It has expired or has already been used. Ask for a new one.";
         return message_page(connection, StatusCode::NOT_FOUND, "This link no longer works", text);
     };
+
     let form = |status, error| {
         let page = SetCredentialsPage {
             layout: Layout::new(connection, None),
@@ -131,9 +135,11 @@ pub(super) async fn set_credentials(connection: &Connection, head: &Parts, body:
         };
         render(&page, status)
     };
+
     if is_safe_method(&head.method) {
         return form(StatusCode::OK, None);
     }
+
     let input = LinkInput {
         password: Zeroizing::new(field(&fields, "new")),
         key: key.clone(),
@@ -145,9 +151,11 @@ pub(super) async fn set_credentials(connection: &Connection, head: &Parts, body:
     } else {
         Err(SelfServiceError::Invalid("The passwords don’t match".into()))
     };
+
     if let Err(error) = result {
         return form(account_api::error_status(&error).0, Some(format!("{error}.")));
     }
+
     let view = (node.views)();
     let groups = inherit::group_names(&view, Some(link.account.clone()));
     let page = CredentialsSetPage {

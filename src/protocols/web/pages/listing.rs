@@ -182,10 +182,12 @@ impl<'a> PageBuilder<'a> {
                 self.pending_folders.clear();
                 return Ok(());
             }
+
             let chunk = listing.next(LISTING_BATCH_ENTRIES).await?;
             if chunk.is_empty() {
                 return Ok(());
             }
+
             for mut entry in chunk {
                 if !relative_path.is_empty() {
                     entry.name = [relative_path, &entry.name].join(&b'/').into();
@@ -246,6 +248,7 @@ impl<'a> PageBuilder<'a> {
         let max_rows = self.max_rows;
         let searched_subfolders = self.searched_subfolders;
         let incomplete = self.incomplete;
+
         if let Some(by_name) = self.by_name {
             let sorted = by_name.into_iter().map(|(name, attributes)| Entry { name, attributes });
             return ListingPage {
@@ -259,12 +262,14 @@ impl<'a> PageBuilder<'a> {
                 page: 0,
             };
         }
+
         let mut entries: Vec<(String, Entry)> = self
             .entries
             .into_iter()
             .map(|entry| (lowercase(&entry.name), entry))
             .collect();
         entries.sort_by(|a, b| compare_entries(self.options, a, b));
+
         let page = self.options.page.min(matched.saturating_sub(1) / max_rows);
         let rows = entries.into_iter().map(|(_, entry)| entry).skip(page * max_rows);
         ListingPage {
@@ -304,10 +309,12 @@ fn natural_cmp(a: &str, b: &str) -> Ordering {
     let prefix_len = shared_prefix_len(a, b);
     let mut a = &a[prefix_len..];
     let mut b = &b[prefix_len..];
+
     loop {
         let (Some(left), Some(right)) = (a.chars().next(), b.chars().next()) else {
             return a.len().cmp(&b.len());
         };
+
         if left.is_ascii_digit() && right.is_ascii_digit() {
             let (first, rest_a) = split_number(a);
             let (second, rest_b) = split_number(b);

@@ -80,6 +80,7 @@ pub async fn handle(connection: &Arc<Connection>, head: &Parts, body: &mut Incom
     let is_safe_method = web_session::is_safe_method(&head.method);
     let path = head.uri.path();
     let account_form = account::Form::at(path);
+
     let allowed = match path {
         "/sign-in" | "/account" | "/forgot-password" | argosy_auth::links::PATH | shares::PATH => "GET, HEAD, POST",
         "/sign-out" | "/sign-in/code" | "/sign-in/challenge" | "/sign-in/sso" => "POST",
@@ -90,10 +91,12 @@ pub async fn handle(connection: &Arc<Connection>, head: &Parts, body: &mut Incom
     if !allowed.split(", ").any(|method| method == head.method.as_str()) {
         return response::method_not_allowed(allowed);
     }
+
     if !is_safe_method && !web_session::is_same_origin(connection, head) {
         let text = "This request was blocked because it didn’t come from this site.";
         return message_page(connection, StatusCode::FORBIDDEN, "Request blocked", text);
     }
+
     let mut response = match path {
         "/sign-in" if is_safe_method => sign_in::get(connection, head).boxed().await,
         "/sign-in" => sign_in::post(connection, body).boxed().await,
@@ -128,11 +131,13 @@ pub async fn handle(connection: &Arc<Connection>, head: &Parts, body: &mut Incom
             ),
         },
     };
+
     if connection.is_secure() {
         // Browsers log a warning if this header arrives over plain HTTP.
         let opener = http::HeaderName::from_static("cross-origin-opener-policy");
         response::set_header(&mut response, opener, "same-origin");
     }
+
     response
 }
 
@@ -194,6 +199,7 @@ async fn require_session(
         // path.
         return Err(Box::new(redirect(head.uri.path())));
     }
+
     let error = match web_session::authenticate_cookie(connection, &head.headers).await {
         Ok((web_session, _))
             if expected_account
@@ -205,12 +211,14 @@ async fn require_session(
         Ok(session) => return Ok(session),
         Err(error) => error,
     };
+
     // A form is not resubmitted after sign-in, and most form endpoints have no page, so return to the account page.
     let next = if web_session::is_safe_method(&head.method) {
         head.uri.path_and_query().map_or("/files/", |target| target.as_str())
     } else {
         "/account"
     };
+
     let from_other_origin = head
         .headers
         .get("sec-fetch-site")

@@ -244,16 +244,19 @@ pub(super) async fn post_code(connection: &Connection, body: &mut Incoming) -> R
         Ok(fields) => fields,
         Err(response) => return *response,
     };
+
     let _busy = connection.mark_busy();
     let ticket = field(&fields, "ticket");
     let next = field(&fields, "next");
     let next = sign_in::safe_redirect_target(&next);
+
     let start_over = |status, message: &str| {
         let mut form = SignInForm::new(next);
         form.message = message;
         form.to_response(connection, status)
     };
     let expired = || start_over(StatusCode::UNAUTHORIZED, sign_in::EXPIRED);
+
     let Some((
         principal,
         Ticket {
@@ -265,6 +268,7 @@ pub(super) async fn post_code(connection: &Connection, body: &mut Incoming) -> R
     else {
         return expired();
     };
+
     let form = CodeForm {
         principal: &principal,
         secret: secret.as_ref(),
@@ -276,12 +280,14 @@ pub(super) async fn post_code(connection: &Connection, body: &mut Incoming) -> R
         Err(AuthError::SecondFactor(TotpError::AlreadyEnrolled | TotpError::NotEnrolled)) => return expired(),
         Err(error) => return form.reject(connection, &error),
     };
+
     let credential = &verified.credential;
     let by_password = credential.has_password() && credential.temporary().is_none();
     let must_change = match verified.external {
         Some(_) => must_change_password,
         None => by_password && auth::must_change_password(connection, &verified.id()),
     };
+
     let started = match codes {
         Some(codes) => {
             // The codes cannot be shown again, so they are shown even without a session. The user then signs in again.
@@ -294,6 +300,7 @@ pub(super) async fn post_code(connection: &Connection, body: &mut Incoming) -> R
         None if must_change => before_password_change(connection, &verified, next),
         None => sign_in::start_session(connection, &verified, METHOD, next).await,
     };
+
     match started {
         Ok(response) => response,
         Err(LoginError::TooManySessions(text)) => start_over(StatusCode::TOO_MANY_REQUESTS, text),
@@ -323,9 +330,11 @@ async fn verify_or_enroll(
 pub(super) async fn post_account(context: &AccountContext<'_>, path: &str, form: &Query) -> Response {
     let connection = context.connection;
     let session = context.guard.session();
+
     if let Err(error) = confirm_password(connection, session, Zeroizing::new(field(form, "password"))).await {
         return context.render_error(&error, &Query::default()).await;
     }
+
     if path == "/account/totp" {
         let page = ask(
             connection,
@@ -337,6 +346,7 @@ pub(super) async fn post_account(context: &AccountContext<'_>, path: &str, form:
         let text = format!("{UNAVAILABLE}.");
         return page.unwrap_or_else(|_| message_page(connection, StatusCode::SERVICE_UNAVAILABLE, "Try again", &text));
     }
+
     let code = Zeroizing::new(field(form, "code"));
     let removes = path.ends_with("/delete");
     match change(connection, session.principal.clone(), code, removes).await {

@@ -44,8 +44,10 @@ pub(super) async fn get(connection: &Connection, head: &Parts) -> Response {
         Ok(context) => context,
         Err(response) => return *response,
     };
+
     let session = context.guard.session();
     let _busy = connection.mark_busy();
+
     let after = head.uri.query().and_then(|query| query.strip_prefix("after="));
     let Some(page) = connection.vfs.sent_files(session, after).await else {
         let text = "Your files can’t be listed right now. Try again in a moment.";
@@ -56,6 +58,7 @@ pub(super) async fn get(connection: &Connection, head: &Parts) -> Response {
             text,
         );
     };
+
     render(
         &SentPage {
             layout: Layout::new(connection, Some(session.account())),

@@ -51,8 +51,10 @@ pub(super) async fn handle(connection: &Connection, head: &Parts, body: &mut Inc
         Ok(parsed) => parsed,
         Err(response) => return *response,
     };
+
     let session = context.guard.session();
     let _busy = connection.mark_busy();
+
     let mut status = StatusCode::OK;
     let mut error = String::new();
     if head.method == Method::POST {
@@ -65,6 +67,7 @@ pub(super) async fn handle(connection: &Connection, head: &Parts, body: &mut Inc
             }
         }
     }
+
     let page = SharesPage {
         layout: Layout::new(connection, Some(session.account())),
         account: session.account().as_str(),

@@ -134,13 +134,16 @@ pub(super) async fn post(connection: &Connection, body: &mut Incoming) -> Respon
         Ok(fields) => fields,
         Err(response) => return *response,
     };
+
     let _busy = connection.mark_busy();
     let name = field(&fields, "name");
     let next = field(&fields, "next");
     let password = Zeroizing::new(field(&fields, "password"));
     let ticket = field(&fields, "ticket");
+
     let mut form = SignInForm::new(safe_redirect_target(&next));
     form.name = &name;
+
     let mut must_change_password = false;
     let authenticated = if fields.get("new").is_some() {
         form.change_password = true;
@@ -150,6 +153,7 @@ pub(super) async fn post(connection: &Connection, body: &mut Incoming) -> Respon
             form.message = "The new passwords don’t match.";
             return form.to_response(connection, StatusCode::UNPROCESSABLE_ENTITY);
         }
+
         let verified = second_factor::verified_in(connection, &ticket, &name);
         match auth::change_password(connection, &name, password.clone(), new, verified).await {
             Ok(principal) => Ok((principal, "password")),
@@ -185,6 +189,7 @@ pub(super) async fn post(connection: &Connection, body: &mut Incoming) -> Respon
             Err(error) => Err(error),
         }
     };
+
     let sign_in = |method| SignIn {
         method,
         must_change_password,
@@ -195,6 +200,7 @@ pub(super) async fn post(connection: &Connection, body: &mut Incoming) -> Respon
         Ok((principal, method)) => sign_in(method).proceed(connection, principal, Some(password)).await,
         Err(error) => challenge::ask_or_reject(connection, error, sign_in("password")),
     };
+
     match result {
         Ok(response) => response,
         Err(LoginError::TooManySessions(text)) => {

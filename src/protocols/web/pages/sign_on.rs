@@ -114,6 +114,7 @@ async fn send_to_provider(
 pub(super) async fn finish(connection: &Connection, head: &Parts) -> Response {
     let _busy = connection.mark_busy();
     let node = &connection.service.node;
+
     let cookie = cookie(connection);
     let Some(SignOnState {
         provider,
@@ -124,6 +125,7 @@ pub(super) async fn finish(connection: &Connection, head: &Parts) -> Response {
         let text = "the browser has no sign-on in progress: it has ended or expired, or began under another host name";
         return refuse(connection, "", Reason::new(ReasonCode::InvalidToken, text), "/files/");
     };
+
     let query = head.uri.query().unwrap_or_default();
     let identity = match node.authenticator.finish_sign_on(&provider, pending, query).await {
         Ok(identity) => identity,
@@ -140,6 +142,7 @@ pub(super) async fn finish(connection: &Connection, head: &Parts) -> Response {
             return refuse(connection, username, Reason::from(&error), &next);
         }
     };
+
     let username = identity.username.clone();
     let response = match start_session(connection, identity, &next).await {
         Ok(response) => response,
@@ -149,6 +152,7 @@ pub(super) async fn finish(connection: &Connection, head: &Parts) -> Response {
         }
         Err(LoginError::TooManySessions(text)) => failure_page(connection, StatusCode::TOO_MANY_REQUESTS, text, &next),
     };
+
     with_cookie(response, &cookie.clear())
 }
 
@@ -164,6 +168,7 @@ async fn start_session(
     if let Some(certificate) = &connection.certificate {
         principal = principal.with_client_certificate(certificate);
     }
+
     let next = &super::folder::landing(connection, &principal, next);
     let verified = authenticator.verify_second_factor(principal, None, None, &connection.login_client);
     let sign_in = super::sign_in::SignIn {
@@ -175,9 +180,11 @@ async fn start_session(
         Ok(principal) => principal,
         Err(error) => return super::challenge::ask_or_reject(connection, error, sign_in),
     };
+
     if let Some(page) = second_factor::challenge(connection, &principal, next) {
         return page;
     }
+
     let mut response = navigate(connection, next);
     web_session::start(connection, &principal, METHOD, &mut response).await?;
     Ok(response)

@@ -96,13 +96,16 @@ impl TlsConfigCache {
     pub async fn pass(&mut self, view: &View) -> BTreeMap<String, String> {
         let mut failures = self.load_all(view).await;
         failures.extend(self.publish_admin_identity(view));
+
         self.configs
             .retain(|name, _| view.services.get(name).is_some_and(|service| uses_tls(&service.spec)));
         let mut changed = false;
+
         for (name, object) in view.services.iter() {
             if !uses_tls(&object.spec) {
                 continue;
             }
+
             let inputs = self.config_inputs(&object.spec, view);
             if self.configs.get(name).is_none_or(|entry| entry.inputs != inputs) {
                 let result = self.build(name, &object.spec, view);
@@ -112,13 +115,16 @@ impl TlsConfigCache {
                 self.configs.insert(name.clone(), BuiltConfig { inputs, result });
                 changed = true;
             }
+
             if let Some(Err(reason)) = self.configs.get(name).map(|entry| &entry.result) {
                 failures.insert(format!("service/{name}"), reason.to_string());
             }
         }
+
         if changed || self.configs.len() != self.current.load().len() {
             self.publish();
         }
+
         failures
     }
 
@@ -176,14 +182,17 @@ impl TlsConfigCache {
     /// several slow ones delay a pass no longer than one.
     async fn load_all(&mut self, view: &View) -> BTreeMap<String, String> {
         let deadline = Instant::now() + limits::UNSEAL_TIMEOUT;
+
         self.identities.retain(|name, _| view.certificates.contains_key(name));
         self.failed.retain(|name, _| view.certificates.contains_key(name));
+
         let mut failures = BTreeMap::new();
         for (name, object) in view.certificates.iter() {
             let loaded_revision = self.identities.get(name).map(|loaded| loaded.revision);
             if object.spec.issued.is_none() || loaded_revision == Some(object.revision) {
                 continue;
             }
+
             match self.load(name, &object.spec, deadline).await {
                 Ok(identity) => {
                     let loaded = LoadedIdentity {
@@ -200,6 +209,7 @@ impl TlsConfigCache {
                 }
             }
         }
+
         failures
     }
 

@@ -144,6 +144,7 @@ impl WatchedFolder for Arrivals {
         let Some(folder) = &config.folder else {
             return Ok(());
         };
+
         // The listing comes first, because a file that has left before it has an event by then.
         if let Some(selector) = &self.selector {
             let mut count = |file: &SourceFile| {
@@ -158,8 +159,10 @@ impl WatchedFolder for Arrivals {
                 tracing::debug!(%error, "failed to look for the expected files in the source");
             }
         }
+
         tokio::time::sleep(REPLICATION_DELAY).await;
         self.index.catch_up().await;
+
         let path = String::from_utf8_lossy(folder.path.as_bytes());
         let (condition, types) = match &config.spec.transfer {
             Some(transfer) => (("transfer", transfer.as_str()), SOURCE_EVENTS),
@@ -168,18 +171,21 @@ impl WatchedFolder for Arrivals {
         let mut filter = Filter::parse([condition], since, &TimeZone::UTC)?;
         filter.set_types(types);
         filter.since = Some(since);
+
         let mut search = Search {
             filter,
             oldest_first: true,
             after: None,
             limit: PAGE_SIZE,
         };
+
         for _ in 0..MAX_PAGES {
             // A busy index must not make files count as missing.
             let Ok(page) = self.index.search(search.clone()).await else {
                 tokio::time::sleep(POLL_INTERVAL).await;
                 continue;
             };
+
             for record in &page.events {
                 let Some(recorded) = record.decode() else { continue };
                 let file = if config.spec.transfer.is_some() {
@@ -193,11 +199,13 @@ impl WatchedFolder for Arrivals {
                     visit(file);
                 }
             }
+
             search.after = page.next;
             if search.after.is_none() {
                 break;
             }
         }
+
         Ok(())
     }
 }
@@ -217,6 +225,7 @@ impl ExpectedFileJob {
     fn config(&self, name: &Name) -> Option<Config> {
         let view = self.node.view();
         let spec = view.expected_files.get(name)?.spec.clone();
+
         let mut config = Config {
             folder: spec.location(&view),
             transfer: None,
@@ -227,6 +236,7 @@ impl ExpectedFileJob {
             suspension: view.suspension(Kind::ExpectedFile, name),
             spec,
         };
+
         if let Some(object) = config
             .spec
             .transfer
@@ -244,6 +254,7 @@ impl ExpectedFileJob {
             config.transfer = Some(transfer);
             config.transfer_id = Some(object.id);
         }
+
         Some(config)
     }
 
@@ -277,6 +288,7 @@ impl ExpectedFileJob {
                     deadline.recount().await?;
                 }
             }
+
             // A folder with many events is counted less often, so that it leaves time for other searches.
             tokio::time::sleep(
                 POLL_INTERVAL
@@ -318,6 +330,7 @@ impl Job for ExpectedFileJob {
                     tokio::time::sleep(POLL_INTERVAL).await;
                     continue;
                 }
+
                 let journal = job.node.journal.clone();
                 let views = job.node.views();
                 let own_name = name.clone();
@@ -328,22 +341,26 @@ impl Job for ExpectedFileJob {
                         journal.record_for(id, event);
                     }
                 };
+
                 let context = ScheduleContext {
                     state: Arc::new(lease.clone()),
                     record: Arc::new(record),
                     clock: job.node.clock.clone(),
                     holidays: config.holidays.clone(),
                 };
+
                 let selector = config.transfer.as_ref().map(|transfer| job.selector(&name, transfer));
                 let arrivals = Arc::new(Arrivals {
                     config: config.clone(),
                     index: job.index.clone(),
                     selector: selector.transpose()?,
                 });
+
                 let deadline = Deadline::load(&name, &config.spec, &config.time_zone, arrivals, context).await?;
                 if let Some(Suspension::Ended(end)) = config.suspension {
                     deadline.skip_until(end).await?;
                 }
+
                 let edit = async {
                     while job.config(&name).as_ref() == Some(&config) {
                         tokio::time::sleep(POLL_INTERVAL).await;
@@ -351,6 +368,7 @@ impl Job for ExpectedFileJob {
                     // No commit is in flight while this is held.
                     deadline.tracker.lock().await
                 };
+
                 tokio::select! {
                     _ = edit => {}
                     result = deadline.run() => match result? {},

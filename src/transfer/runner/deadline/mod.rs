@@ -116,6 +116,7 @@ impl Deadline {
         let cron = cron.except(&context.holidays);
         let source = (spec.cron.clone(), time_zone.to_owned());
         let now = context.clock.now();
+
         let stored: Option<Saved> = context.load(STATE_KEY).await?;
         let stored = stored.filter(|stored| stored.cron == source);
         let mut state = stored.clone().unwrap_or_else(|| Saved {
@@ -127,11 +128,13 @@ impl Deadline {
             met: None,
             late_until: None,
         });
+
         // The window and the holidays may have been edited.
         let period = period_after(spec, &cron, UnixMillis(state.current.due.0 - 1).min(now));
         state.is_warning_done &= period.due == state.current.due;
         state.current.start = period.start;
         state.current.due = period.due;
+
         let mut tracker = Tracker {
             name: name.clone(),
             spec: spec.clone(),
@@ -140,6 +143,7 @@ impl Deadline {
             stored,
         };
         tracker.commit(&context).await?;
+
         Ok(Self {
             context,
             folder,
@@ -259,12 +263,14 @@ impl Tracker {
             period.arrived_at = period.arrived_at.max(is_added.then_some(file.time));
             is_added
         };
+
         let Saved {
             current,
             missed,
             late_until,
             ..
         } = &mut self.state;
+
         // If a late file also counted for the next due time, nobody would notice that the next file is missing.
         if let Some(missed) = missed
             && add(missed)
@@ -272,6 +278,7 @@ impl Tracker {
         {
             *late_until = Some(file.time).max(*late_until);
         }
+
         current.start = current.start.max(late_until.unwrap_or(current.start));
         if file.time <= current.due {
             add(current);
@@ -287,18 +294,22 @@ impl Tracker {
                 self.state.missed = Some(missed);
             }
         }
+
         let is_met = self.is_met(&self.state.current);
         let due = self.state.current.due;
         if is_met && self.state.met.replace(due) != Some(due) {
             self.state.unrecorded.push(notice(Verdict::Met, &self.state.current));
         }
+
         if self.next_check() > now {
             return;
         }
+
         if !is_met {
             let verdict = if due <= now { Verdict::Missed } else { Verdict::Warning };
             self.state.unrecorded.push(notice(verdict, &self.state.current));
         }
+
         self.state.is_warning_done = due > now;
         if due <= now {
             let next = period_after(&self.spec, &self.cron, if skips_overdue { now } else { due });
@@ -309,6 +320,7 @@ impl Tracker {
 
     async fn commit(&mut self, context: &ScheduleContext) -> Result<(), StateError> {
         self.store(context).await?;
+
         for Notice {
             verdict,
             due,
@@ -332,6 +344,7 @@ impl Tracker {
                 Verdict::Recovered => Event::DeadlineRecovered { progress },
             });
         }
+
         self.store(context).await
     }
 

@@ -398,6 +398,7 @@ impl SourceCopies {
         let Ok(Some(content)) = self.open(path.clone(), is_encrypted).await else {
             return;
         };
+
         let open = move || {
             io::Result::Ok(NamedTempFile::from_parts(
                 File::open(&path)?,
@@ -405,12 +406,14 @@ impl SourceCopies {
             ))
         };
         let Ok(Ok(file)) = blocking(open).await else { return };
+
         let mut download = Download {
             file,
             is_encrypted,
             version: place.version,
             content: content.into_download(),
         };
+
         let state = &mut *self.run.downloads.state.lock();
         let waiting = &mut state.waiting;
         let total: u64 = waiting
@@ -434,15 +437,18 @@ impl SourceCopies {
         if let Some(copy) = self.copy_on_node().await? {
             return Ok(Some(copy));
         }
+
         let Some((place, shared)) = self.used_place().zip(self.shared_place()) else {
             return Ok(None);
         };
+
         let endpoint = &shared.endpoint;
         let version = match endpoint.version(&shared.path).await {
             Ok(Some(version)) => version,
             Ok(None) => return Ok(None),
             Err(error) => return Err(shared.fault(error).await),
         };
+
         let content = Content::stored(StoredFile {
             run: self.run.clone(),
             endpoint: endpoint.clone(),

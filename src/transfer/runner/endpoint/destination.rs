@@ -216,6 +216,7 @@ impl<'a> Destination<'a> {
         if let Some(previous) = previous.filter(|previous| previous.temporary.as_ref().is_some_and(is_resumable)) {
             return Ok(Some(previous.clone()));
         }
+
         let id = self.run.new_id()?;
         let temporary = if self.is_remote() {
             if self.endpoint.capabilities().atomic_rename {
@@ -226,6 +227,7 @@ impl<'a> Destination<'a> {
         } else {
             Some(id)
         };
+
         let owner = temporary.as_deref();
         let path = match self.spec.overwrite {
             OverwriteRule::Skip if self.is_taken(target).await? => return Ok(None),
@@ -239,6 +241,7 @@ impl<'a> Destination<'a> {
             },
             _ => target.clone(),
         };
+
         Ok(Some(Handle {
             storage: self.endpoint.storage().name.clone(),
             location: self.location(),
@@ -287,9 +290,11 @@ impl<'a> Destination<'a> {
         // What the steps yield can differ between attempts.
         let is_stable = content.file().is_some();
         let content = self.checked_content(&handle.path, content).await?;
+
         let folder = (handle.storage.clone(), handle.path.parent().unwrap_or_default());
         self.ensure_folder(&folder).await;
         self.run.note_output(self.endpoint, &handle.path, content.size());
+
         let written = match &handle.temporary {
             Some(name) => {
                 let written = self.write_temporary(&handle.path, name, &content, is_stable, progress);
@@ -310,14 +315,17 @@ impl<'a> Destination<'a> {
                 written
             }
         };
+
         let sha256 = written.inspect_err(|_| {
             self.run.created_folders.lock().remove(&folder);
         })?;
+
         if let Some(name) = handle.temporary.as_ref()
             && self.is_remote()
         {
             self.check_separate(&handle.path, name).await?;
         }
+
         Ok(Handle {
             size: content.size(),
             sha256: Some(sha256),
@@ -374,6 +382,7 @@ impl<'a> Destination<'a> {
         progress: &AtomicU64,
     ) -> Result<String, Fault> {
         let endpoint = self.endpoint;
+
         let is_resumed = self.run.resumable.lock().remove(name);
         let mut writer = if !is_resumed {
             endpoint.begin(path, name, false).or_fault(endpoint).await?
@@ -382,6 +391,7 @@ impl<'a> Destination<'a> {
         } else {
             return Err(restart("the transfer has steps now"));
         };
+
         let start = writer.resumed_size();
         progress.store(start, Ordering::Relaxed);
         let copied = async {
@@ -393,6 +403,7 @@ impl<'a> Destination<'a> {
             {
                 hash = hash_prefix(chunks, start).await.map_err(CopyError::Write)?;
             }
+
             let reader = content.open(hash).await.map_err(CopyError::Read)?;
             tokio::select! {
                 biased;
@@ -400,6 +411,7 @@ impl<'a> Destination<'a> {
                 result = copy(reader, &mut *writer, self.throttle(content), progress) => result,
             }
         };
+
         let sha256 = match copied.await {
             Ok(sha256) => sha256,
             Err(error) => {
@@ -414,10 +426,12 @@ impl<'a> Destination<'a> {
                 return Err(fault);
             }
         };
+
         let verify = self.spec.verify != Verification::None;
         if let Some(time) = self.modified {
             writer.set_modified(time);
         }
+
         let read_back = async {
             writer.finish(verify).await?;
             let chunks = match self.spec.verify {
@@ -430,12 +444,14 @@ impl<'a> Destination<'a> {
             Err(VfsError::NotFound) if self.is_remote() => return Err(vanished()),
             result => std::future::ready(result).or_fault(endpoint).await?,
         };
+
         if let Some(chunks) = chunks
             && !has_content(chunks, content.size(), &sha256).or_fault(endpoint).await?
         {
             let message = "the copy that was read back from the destination has another SHA-256";
             return Err(Fault::new(FaultKind::Failed, message));
         }
+
         Ok(sha256)
     }
 
@@ -456,9 +472,11 @@ impl<'a> Destination<'a> {
         let endpoint = self.endpoint;
         let replace = self.replaces();
         let unknown = |fault: Fault| Fault::new(FaultKind::Unknown, fault);
+
         let replaced = endpoint.replaced_by(path, replace).or_fault(endpoint).await?;
         // An outage must be noticed before the request that may create the file.
         endpoint.check_available().or_fault(endpoint).await?;
+
         let reader = content.open(PrefixHash::default()).await?;
         let mut writer = match endpoint.begin_direct(path, replace).await {
             Ok(writer) => writer,
@@ -468,6 +486,7 @@ impl<'a> Destination<'a> {
                 return Err(if may_exist { unknown(fault) } else { fault });
             }
         };
+
         let sha256 = match copy(reader, &mut *writer, self.throttle(content), progress).await {
             Ok(sha256) => sha256,
             Err(error) => {
@@ -476,6 +495,7 @@ impl<'a> Destination<'a> {
                 return Err(if is_removed { fault } else { unknown(fault) });
             }
         };
+
         if let Some(time) = self.modified {
             writer.set_modified(time);
         }
@@ -489,6 +509,7 @@ impl<'a> Destination<'a> {
             }
             Err(error) => return Err(unknown(fault(endpoint, error).await)),
         }
+
         // The partner may have collected the file already, or may not allow a lookup.
         if self.spec.verify != Verification::None
             && endpoint.capabilities().exact_sizes
@@ -499,6 +520,7 @@ impl<'a> Destination<'a> {
             let message = format!("the destination has stored {} of {} bytes", stored.size, content.size());
             return Err(Fault::new(FaultKind::Unknown, Restriction::WrongSizes.message(message)));
         }
+
         let counted = endpoint.count_file(path, content.size(), replaced);
         counted.map_err(|error| Fault::new(FaultKind::Unknown, error))?;
         Ok(sha256)

@@ -64,10 +64,12 @@ pub fn compare(expected: FileVersion, evidence: Evidence, found: Found, storage:
     if found.version == expected || found.predecessor == Some(expected) {
         return Verdict::Same;
     }
+
     let has_size = found.version.size == expected.size;
     // A migration also replaces a file whose time was set after it had been read.
     let has_identity = found.version.identity == expected.identity || found.predecessor.is_some();
     let differs_only_in_time = has_size && has_identity;
+
     let is_time_set = found.version.modified != found.changed;
     let is_time_explained = match evidence {
         Evidence::ListedCoarsely if has_size || !storage.exact_sizes => return Verdict::Same,
@@ -80,6 +82,7 @@ pub fn compare(expected: FileVersion, evidence: Evidence, found: Found, storage:
             found.version.modified <= expected.modified || is_set_at_once
         }
     };
+
     if !differs_only_in_time || !is_time_explained {
         Verdict::Different
     } else if matches!(evidence, Evidence::Listed { .. }) {
@@ -240,6 +243,7 @@ impl Identity {
         let Some(found) = find(endpoint, path, expected.version).await? else {
             return Ok(Presence::Missing);
         };
+
         let storage = endpoint.capabilities();
         let verdict = compare(expected.version, expected.evidence, found, storage);
         let is_same = match (verdict, &expected.sha256) {
@@ -255,6 +259,7 @@ impl Identity {
             }
             (Verdict::SameIfHashMatches, None) | (Verdict::Different, _) => false,
         };
+
         self.state.lock().confirmed = is_same.then_some(found);
         Ok(if is_same {
             Presence::Same

@@ -106,9 +106,11 @@ impl Destination<'_> {
         if self.unchecked_folders(output).is_none() {
             return Ok(false);
         }
+
         let Some(found) = self.endpoint.version(output).or_fault(self.endpoint).await? else {
             return Ok(false);
         };
+
         // The time in a listing can be in another time zone.
         let Some(version) = source
             .endpoint()
@@ -118,6 +120,7 @@ impl Destination<'_> {
         else {
             return Ok(false);
         };
+
         let is_exact = |endpoint: &Endpoint, version: FileVersion| {
             endpoint.capabilities().listings != Listings::Coarse && version.modified.0 != 0
         };
@@ -125,6 +128,7 @@ impl Destination<'_> {
         if has_other_time && is_exact(source.endpoint(), version) && is_exact(self.endpoint, found) {
             return Ok(false);
         }
+
         self.probe_folder(output).await
     }
 
@@ -223,6 +227,7 @@ impl Destination<'_> {
         };
         let probe = target.parent().unwrap_or_default().join(name.as_bytes());
         let probe = probe.map_err(|error| Fault::new(FaultKind::Permanent, error))?;
+
         // The temporary objects of other storages are not in the folder.
         let create = async {
             if endpoint.is_remote() {
@@ -233,6 +238,7 @@ impl Destination<'_> {
                 .create_file::<VfsError>(&probe, futures_util::stream::empty())
                 .await
         };
+
         let result = match create.or_fault(endpoint).await {
             Ok(()) => self.appears_in_source(target, &name).await,
             Err(Fault { kind, message }) => {
@@ -243,6 +249,7 @@ impl Destination<'_> {
                 Err(Fault::new(kind, problem))
             }
         };
+
         let _ = if endpoint.is_remote() {
             endpoint.discard(target, &name).await
         } else {

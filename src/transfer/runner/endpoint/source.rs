@@ -340,6 +340,7 @@ impl SourcePath {
             is_unused: false,
             version: Some(version),
         };
+
         for target in targets {
             match self
                 .endpoint
@@ -355,6 +356,7 @@ impl SourcePath {
                 }
             }
         }
+
         Err(no_free_name())
     }
 
@@ -364,6 +366,7 @@ impl SourcePath {
             Err(VfsError::NotFound | VfsError::NotFolder) => return Ok(files),
             listing => listing?,
         };
+
         while files.len() <= MAX_ASIDE_FILES {
             let entries = listing.next(LISTING_BATCH).await?;
             if entries.is_empty() {
@@ -380,6 +383,7 @@ impl SourcePath {
                 }
             }
         }
+
         let message = format!("{folder} has more than {MAX_ASIDE_FILES} files named {ASIDE_PREFIX}*");
         Err(VfsError::Io(Message::new(message)))
     }
@@ -390,9 +394,11 @@ impl SourcePath {
             is_unused: false,
             version: Some(version),
         };
+
         for attempt in 0..MAX_NAME_ATTEMPTS {
             let target = numbered(target, attempt)?;
             self.run.note_output(&self.endpoint, &target, version.size);
+
             let mut moved = self.endpoint.rename(path, &target, how).await;
             // WebDAV servers report a missing folder in many ways.
             if matches!(
@@ -402,6 +408,7 @@ impl SourcePath {
                 self.endpoint.create_parent(&target).or_fault(&self.endpoint).await?;
                 moved = self.endpoint.rename(path, &target, how).await;
             }
+
             match moved.inspect(|()| self.note_move(&self.endpoint, &target)) {
                 Ok(()) => return Ok(true),
                 Err(VfsError::Exists) => {}
@@ -410,6 +417,7 @@ impl SourcePath {
                 Err(error) => return Err(self.rename_fault(error, Restriction::NoRename.hint()).await),
             }
         }
+
         Err(no_free_name())
     }
 
@@ -422,12 +430,14 @@ impl SourcePath {
                 target.parent().unwrap_or_default(),
             )
         };
+
         let run = &*self.run;
         let spec = &spec;
         let archive = Destination {
             source: Some(self),
             ..Destination::new(run, endpoint, spec)
         };
+
         let handle = archive.reserve(target, None).await?.ok_or_else(no_free_name)?;
         let copy = async {
             let written = archive.write(&handle, content, &AtomicU64::new(0)).await?;
@@ -437,6 +447,7 @@ impl SourcePath {
             self.note_move(endpoint, &written.path);
             Ok::<_, Fault>(())
         };
+
         let result = copy.await;
         if result.is_err() {
             let _ = run.discard(endpoint, &handle).await;
@@ -452,6 +463,7 @@ impl Source for SourcePath {
         {
             return Ok(Some(encode_version(copy.version)));
         }
+
         let path = self.locate(aside)?;
         let mut version = self
             .identity
@@ -459,6 +471,7 @@ impl Source for SourcePath {
             .or_fault(&self.endpoint)
             .await?;
         let is_gone = version.is_none() || self.identity.confirmed().is_none();
+
         if aside.is_none()
             && is_gone
             && let Some(download) = self.copies.take_download()
@@ -472,11 +485,13 @@ impl Source for SourcePath {
                 }
             }
         }
+
         Ok(version.map(encode_version))
     }
 
     async fn set_aside(&self) -> Result<SetAside, Fault> {
         self.copies.discard_download();
+
         let id = self.run.new_id()?;
         // The tag is followed by random digits and the signature.
         let start = [&self.run.tag, &id[id.len() - (ID_DIGITS - SIGNATURE_DIGITS)..]].concat();
@@ -488,9 +503,11 @@ impl Source for SourcePath {
         let Some(id) = id else {
             return Ok(SetAside::Unsupported);
         };
+
         if self.copies.has_only_copy().await? {
             return Ok(SetAside::Unsupported);
         }
+
         let hidden = self.set_aside_as(format!("{ASIDE_PREFIX}{id}")).await;
         let may_be_name = match &hidden {
             Ok(outcome) => *outcome == SetAside::Unsupported,
@@ -499,6 +516,7 @@ impl Source for SourcePath {
         if !may_be_name || !self.endpoint.is_remote() {
             return hidden;
         }
+
         match self.set_aside_as(format!("{VISIBLE_ASIDE_PREFIX}{id}")).await? {
             // If the first request has failed, it may still have moved the file.
             SetAside::Unsupported => hidden,

@@ -107,10 +107,12 @@ impl StoredFile {
         if self.is_read_once() {
             self.check_version().await?;
         }
+
         let tenant = self.run.tenant.lock().clone();
         if let Some(tenant) = tenant {
             tenant.admit_download(self.version.size).await?;
         }
+
         let (handle, file) = downloads.create().await?;
         let Some(_space) = downloads
             .reserve(&handle, self.version.size, self.run.reserved_disk_bytes())
@@ -118,6 +120,7 @@ impl StoredFile {
         else {
             return self.download_to_shared_storage(content).await;
         };
+
         let cipher = self.run.new_cipher().await?;
         let is_encrypted = cipher.is_some();
         let mut reader = content.open_download().await?;
@@ -131,12 +134,14 @@ impl StoredFile {
                 return Err(fault);
             }
         };
+
         let download = Download {
             file,
             is_encrypted,
             version: self.version,
             content: copy.clone(),
         };
+
         match self.presence_after_read(reader.sha256()).await {
             Ok(Presence::Same) => self.copies.set_download(download),
             Ok(Presence::Missing) => self.copies.keep(download).await,
@@ -150,6 +155,7 @@ impl StoredFile {
                 return Err(fault);
             }
         }
+
         Ok(copy)
     }
 

@@ -141,13 +141,16 @@ impl Batches {
         let Some(open) = open.as_mut() else {
             return BatchStep::Wait;
         };
+
         if load.working != 0 || load.queued != 0 {
             return BatchStep::Wait;
         }
+
         let batch = &open.batch;
         if batch.storage != *config.source_storage() {
             return BatchStep::Close;
         }
+
         let mut members = batch
             .members
             .iter()
@@ -163,12 +166,14 @@ impl Batches {
             Some(_) => return BatchStep::Wait,
             None => {}
         }
+
         if !batch.is_archive {
             if !open.has_queued_members {
                 open.has_queued_members = true;
                 let work = members.map(|(key, member)| (key, Work::Deliver(member.file.clone())));
                 return BatchStep::Start(work.collect());
             }
+
             let is_unfinished = |state| matches!(state, FileState::Retrying | FileState::Failed | FileState::InDoubt);
             if members.any(|(key, _)| queue.state(key).is_some_and(is_unfinished)) {
                 return BatchStep::Wait;
@@ -177,9 +182,11 @@ impl Batches {
                 return BatchStep::CloseIncomplete;
             }
         }
+
         if open.has_queued_batch {
             return BatchStep::Close;
         }
+
         open.has_queued_batch = true;
         BatchStep::Start(vec![(batch.key(), Work::Batch(batch.clone()))])
     }
@@ -237,6 +244,7 @@ impl TransferRun {
         if open.is_none() && !config.spec.has_batches() {
             return Ok(());
         }
+
         let mut files = Vec::new();
         for file in std::mem::take(&mut scan.files) {
             match self.find_own_output(config, &file).await {
@@ -247,9 +255,11 @@ impl TransferRun {
                 None => files.push(file),
             }
         }
+
         scan.pending = 0;
         scan.is_truncated = false;
         scan.needs_follow_up = false;
+
         // An earlier version could keep a file from being recorded as delivered.
         if config.spec.batch.zip.is_some() {
             let queue = &self.queue;
@@ -260,6 +270,7 @@ impl TransferRun {
                 scan.waiting.add(&file.path, "waits for its previous version");
             }
         }
+
         let reason = open.map(|_| "waits for the batch in progress".to_owned());
         let delivered = self.batches.delivered();
         let unmet = unmet_condition(config, files.iter().map(|file| &file.path).chain(&delivered));
@@ -267,10 +278,12 @@ impl TransferRun {
             let reason = format!("has been delivered, but its batch {unmet}");
             delivered.iter().for_each(|path| scan.waiting.add(path, &reason));
         }
+
         if let Some(reason) = reason.or(unmet) {
             files.iter().for_each(|file| scan.waiting.add(&file.path, &reason));
             return Ok(());
         }
+
         let max_files = MAX_BATCH_FILES
             .min((2 * MAX_BATCH_FILES).saturating_sub(delivered.len()))
             .max(1);
@@ -285,6 +298,7 @@ impl TransferRun {
             });
             files.truncate(max_files);
         }
+
         let mut members: Vec<_> = files
             .into_iter()
             .map(|file| Member {
@@ -298,12 +312,14 @@ impl TransferRun {
         {
             return Ok(());
         }
+
         if config.spec.batch.zip.is_some() {
             for member in members.iter_mut() {
                 member.tracking = self.identify(config, &member.file).await;
                 member.copy = config.new_copy_address(self, config.source_endpoint()?)?;
             }
         }
+
         let now = self.node.clock.now();
         let name = archive_name(config, now)?.unwrap_or_else(|| "marker".to_owned());
         let path = format!("{BATCH_PREFIX}{:x}{:08x}/{name}", now.0, random_bits()?);
@@ -344,6 +360,7 @@ impl TransferRun {
         let Some(batch) = self.batches.open() else {
             return Ok(false);
         };
+
         let is_incomplete = match self.batches.next_step(config, &self.queue) {
             BatchStep::Wait => return Ok(false),
             BatchStep::Start(work) => {
@@ -353,6 +370,7 @@ impl TransferRun {
             BatchStep::Close => false,
             BatchStep::CloseIncomplete => true,
         };
+
         let is_abandoned = batch.is_archive && !self.queue.has_record(batch.key());
         // A file has changed. The others are found again, unless their server has given them out for the only time.
         if batch.storage != *config.source_storage() {
@@ -364,6 +382,7 @@ impl TransferRun {
             self.requests.wake();
             return Ok(false);
         }
+
         self.remove_batch_rows(if is_incomplete { MEMBER_PREFIX } else { PREFIX })
             .await?;
         *self.batches.open.lock() = None;
@@ -371,9 +390,11 @@ impl TransferRun {
             let attempt = Attempt::for_member(self, config, config.source_endpoint()?, member);
             attempt.source.copies().discard_download();
         }
+
         if !is_incomplete {
             self.batches.delivered.lock().clear();
         }
+
         // This finds that the batch is gone, and drops its record.
         self.queue.push(batch.key(), Work::Resume);
         Ok(true)
@@ -423,6 +444,7 @@ fn settle(member: &Member, outcome: FileState) -> Work {
 async fn look_up_members(config: &Config, members: &mut [Member], scan: &mut Scan) -> Result<bool, StateError> {
     let endpoint = config.source_endpoint()?;
     let storage = endpoint.capabilities();
+
     let mut culprit = None;
     if endpoint.is_remote() {
         for chunk in members.chunks_mut(ARRIVAL_BATCH) {
@@ -441,6 +463,7 @@ async fn look_up_members(config: &Config, members: &mut [Member], scan: &mut Sca
             }
         }
     }
+
     let Some(culprit) = culprit else { return Ok(true) };
     let reason = format!("waits because {culprit} is not as it was listed");
     members

@@ -81,6 +81,7 @@ pub(super) fn revisions(view: &View, name: &Name) -> Vec<u64> {
     let Some(transfer) = view.transfers.get(name) else {
         return Vec::new();
     };
+
     let mut revisions = vec![transfer.revision];
     revisions.extend(
         transfer
@@ -92,6 +93,7 @@ pub(super) fn revisions(view: &View, name: &Name) -> Vec<u64> {
         .extend((transfer.spec.holidays.iter()).filter_map(|name| Some(view.calendars.get(name.name())?.revision)));
     // A new configuration ends every back-off, so the settings and the tenants count only with what the transfer uses.
     let spec = transfer.spec.with_time_zone(view);
+
     let archive = if spec.uses_default_archive() {
         spec.default_archive_base(view).map(|base| base.to_string())
     } else {
@@ -103,10 +105,12 @@ pub(super) fn revisions(view: &View, name: &Name) -> Vec<u64> {
         .map(|tenant| view.budget(tenant, Budget::RecordBytes));
     let used = serde_json::json!([spec.time_zone(), view.settings().temporary_names, archive, budget]);
     revisions.push(short_hash(used.to_string().as_bytes()));
+
     revisions.push(u64::from(view.partner_pausing(&spec).is_some()));
     for destination in &spec.destinations {
         revisions.push(u64::from(view.disabled_partner_at(destination).is_some()));
     }
+
     revisions
 }
 
@@ -325,6 +329,7 @@ impl Config {
 /// Compiles the destinations of `spec`. Their keys come from `configured`, which has the same dates every day.
 fn routes(configured: &Transfer, spec: &Transfer, regex: Option<&Pattern>) -> Result<Vec<Route>, StateError> {
     let key_of = |parts: &[&[u8]]| format!("{:x}", short_hash(&parts.join(&0)));
+
     let mut routes = Vec::new();
     for (destination, spec) in configured.destinations.iter().zip(&spec.destinations) {
         let name = destination.name.as_deref().unwrap_or_default();
@@ -334,6 +339,7 @@ fn routes(configured: &Transfer, spec: &Transfer, regex: Option<&Pattern>) -> Re
             destination.path.as_bytes(),
             name.as_bytes(),
         ];
+
         if configured
             .destinations
             .iter()
@@ -350,6 +356,7 @@ fn routes(configured: &Transfer, spec: &Transfer, regex: Option<&Pattern>) -> Re
                 );
             }
         }
+
         routes.push(Route {
             key: key_of(&parts),
             sequence_key: key_of(&parts[..2]),
@@ -367,5 +374,6 @@ fn routes(configured: &Transfer, spec: &Transfer, regex: Option<&Pattern>) -> Re
             marker: spec.marker_template(),
         });
     }
+
     Ok(routes)
 }

@@ -39,11 +39,13 @@ impl TransferRun {
                 ..TransferReport::default()
             };
         };
+
         // In the order in which a file passes through them, so that it is not missed on its way.
         let wants_run = self.requests.contains(Request::Run);
         let scans = self.status.scans();
         let files = self.queue.report(&config);
         let totals = self.status.totals();
+
         TransferReport {
             busy: wants_run || scans.is_scanning || files.busy,
             note: scans.is_source_missing.then(|| missing_source(&config)),
@@ -66,6 +68,7 @@ impl TransferRun {
         if config.revisions != super::config::revisions(&(self.node.views)(), &self.name) {
             return Err(TransferError::NotRunning);
         }
+
         match command {
             TransferCommand::Run => {
                 let now = self.node.clock.now();
@@ -96,12 +99,14 @@ impl TransferRun {
             self.queue.is_recorded(key, file)
         };
         let mut scan = config.selector.scan(&is_known).await.map_err(failed)?;
+
         let delivered = self.batches.delivered();
         let unmet = unmet_condition(config, scan.files.iter().map(|file| &file.path).chain(&delivered));
         if unmet.is_some() {
             scan.waiting.count += std::mem::take(&mut scan.pending);
             scan.files.clear();
         }
+
         let archive = config.spec.archive_destination();
         let now = self.node.clock.now();
         let archive = if config.spec.destinations.is_empty() {
@@ -110,6 +115,7 @@ impl TransferRun {
             None
         };
         let zip = archive_name(config, now).map_err(failed)?;
+
         let files = scan.files.iter().take(MAX_FILES).map(|file| {
             let name = zip.as_ref().map_or(file.name(), String::as_bytes);
             let destinations = config.spec.destinations.iter().chain(&archive);
@@ -129,6 +135,7 @@ impl TransferRun {
             }
         });
         let files = files.collect();
+
         self.status.set_source_missing(scan.is_source_missing);
         Ok(TransferPlan {
             files,
@@ -150,25 +157,30 @@ impl TransferRun {
     ) -> Result<FilePage, TransferError> {
         let after = after.as_deref().and_then(FileKey::from_hex);
         let limit = limit.clamp(1, MAX_FILES);
+
         let select = |state| {
             wanted.map_or(!matches!(state, FileState::Kept | FileState::Skipped), |wanted| {
                 wanted == state
             })
         };
+
         let keys = self.queue.keys(select, after, limit + 1);
         let next = if keys.len() > limit {
             keys.get(limit - 1).map(|key| key.to_hex())
         } else {
             None
         };
+
         let view = (self.node.views)();
         let tenant = view.tenant_of(&ObjectKey::new(Kind::Transfer, &self.name));
         let visible = tenant.map(|tenant| view.for_tenants(&[tenant].into()));
+
         let mut files = Vec::new();
         for key in keys.into_iter().take(limit) {
             let Some(row) = self.ledger.file(key).await.map_err(failed)? else {
                 continue;
             };
+
             // The record may be from before the transfer, or the folder, changed its tenant.
             let location = StoragePath::new(&row.file.storage, &row.file.path);
             if visible
@@ -177,6 +189,7 @@ impl TransferRun {
             {
                 continue;
             }
+
             let queue = &self.queue;
             let delay = queue
                 .retry_at(key)
@@ -190,6 +203,7 @@ impl TransferRun {
                 error: row.record.error,
             });
         }
+
         files.sort_by(|a, b| a.path.cmp(&b.path));
         Ok(FilePage { files, next })
     }
@@ -225,6 +239,7 @@ impl TransferRun {
         if paths.is_empty() {
             return Ok(self.queue.keys(|state| action.applies_to_all(state), None, usize::MAX));
         }
+
         // A file that is between two attempts may be in one at this moment.
         let as_waiting = |state| {
             if state == FileState::Active {
@@ -233,11 +248,13 @@ impl TransferRun {
                 state
             }
         };
+
         let applies = |key: &FileKey| {
             self.queue
                 .state(*key)
                 .is_some_and(|state| action.applies_to(as_waiting(state)))
         };
+
         let find = |path: VirtualPath| {
             // The record may be from before an edit of the source.
             let storages = std::iter::once(config.source_storage()).chain(view.storages.keys());
@@ -246,6 +263,7 @@ impl TransferRun {
                 .find(applies);
             key.ok_or(TransferError::UnknownFile(path, action))
         };
+
         paths.into_iter().map(find).collect()
     }
 }

@@ -230,6 +230,7 @@ impl Ledger {
     pub(super) async fn commit_groups(&self, mut queue: mpsc::Receiver<Write>) -> Result<(), StateError> {
         while let Some(first) = queue.recv().await {
             tokio::time::sleep(GROUP_DELAY).await;
+
             let mut changes = Vec::new();
             let mut waiting = Vec::new();
             let mut bytes = 0;
@@ -246,13 +247,16 @@ impl Ledger {
                     break;
                 }
             }
+
             if !changes.is_empty() {
                 self.store.store(changes).await?;
             }
+
             for committed in waiting {
                 let _ = committed.send(());
             }
         }
+
         Ok(())
     }
 

@@ -166,6 +166,7 @@ impl TransferRun {
             batches: Batches::default(),
             status: Status::default(),
         });
+
         let this = run.clone();
         let work = async move {
             tokio::select! {
@@ -174,6 +175,7 @@ impl TransferRun {
                 result = Box::pin(this.follow_configuration()) => result,
             }
         };
+
         (run, work)
     }
 
@@ -299,13 +301,16 @@ impl TransferRun {
         if config.dated.is_none() {
             return std::future::pending().await;
         }
+
         while !config.is_outdated(self.node.clock.now()) {
             tokio::time::sleep(DATE_INTERVAL).await;
         }
+
         let is_busy = || {
             let is_scanning = self.requests.contains(Request::Scan) || self.status.scans().is_scanning;
             !config.spec.paused && (is_scanning || self.queue.load().queued > 0)
         };
+
         let finish = async {
             // The second scan takes what the first has found unstable.
             let is_continuous = config.spec.trigger.is_continuous() && !config.spec.paused;
@@ -320,6 +325,7 @@ impl TransferRun {
                 }
             }
         };
+
         let _ = tokio::time::timeout(MAX_DATE_OVERLAP, finish).await;
     }
 
@@ -361,6 +367,7 @@ impl TransferRun {
                 let Some(endpoint) = spec.storage.as_deref().and_then(|name| config.endpoints.get(name)) else {
                     continue;
                 };
+
                 if self.partners.check(spec).is_err() {
                     continue;
                 }
@@ -371,8 +378,10 @@ impl TransferRun {
                     tracing::debug!(%error, "failed to remove the temporary files of earlier runs");
                 }
             }
+
             *needed = None;
         }
+
         std::future::pending().await
     }
 

@@ -46,38 +46,46 @@ impl TransferRun {
         if config.spec.paused {
             return std::future::pending().await;
         }
+
         loop {
             if self.requests.take(Request::Run) {
                 self.status.begin_run(self.node.clock.now());
                 timetable.request_run().await?;
             }
+
             let may_scan = config.spec.trigger.is_continuous() || timetable.current_run().is_some();
             if self.advance_batch(config).await? && may_scan || self.requests.take(Request::Scan) {
                 timetable.request_scan();
             }
+
             // In this order, because a task asks for a follow-up before it ends.
             let load = self.queue.load();
             if self.requests.take(Request::FollowUp) {
                 timetable.request_follow_up();
             }
+
             // A run lasts until its files have no attempts left, but they do not delay the scan for further files.
             let awaits_retries = timetable.current_run().is_some() && load.overflow == 0 && load.retrying > 0;
             let is_idle = load.active == 0 && load.queued == 0 && !awaits_retries;
             if is_idle && let Some(cause) = timetable.idle().await? {
                 self.end_run(cause);
             }
+
             self.status.set_next_run(timetable.next_run());
             tokio::select! {
                 result = timetable.due() => result?,
                 () = self.requests.wait() => continue,
             }
+
             if timetable.current_run().is_some() && !self.status.is_in_run() {
                 self.status.begin_run(self.node.clock.now());
             }
+
             // The next configuration continues the run.
             if !config.spec.trigger.is_continuous() && config.is_outdated(self.node.clock.now()) {
                 return std::future::pending().await;
             }
+
             self.scan(config, &mut timetable).await?;
         }
     }
@@ -87,6 +95,7 @@ impl TransferRun {
         self.status.set_scanning(true);
         self.status.set_next_run(timetable.next_run());
         self.queue.begin_scan();
+
         let skipped = Mutex::new(Notes::default());
         let is_known = |file: &SourceFile| {
             let key = FileKey::new(storage, &file.path);
@@ -97,11 +106,13 @@ impl TransferRun {
             }
             is_known
         };
+
         let mut result = config.selector.scan(&is_known).await;
         if let Ok(scan) = &mut result {
             scan.ignored.extend(skipped.into_inner());
             self.collect_batch(config, scan).await?;
         }
+
         timetable.scanned(result.as_ref());
         match result
             .as_ref()
@@ -110,12 +121,14 @@ impl TransferRun {
             Some(problem) => self.note_outage(config, Dependency::Scan, storage, &problem),
             None => self.note_available(&Dependency::Scan),
         }
+
         if let Ok(scan) = &mut result {
             for aside in &scan.aside_files {
                 let Some((path, id)) = self.endpoints.parse_aside(aside) else {
                     scan.ignored.add(aside, "was not set aside by this transfer");
                     continue;
                 };
+
                 let key = FileKey::new(storage, &path);
                 let queue = &self.queue;
                 if !queue.has_record(key) && !queue.is_active(key) {
@@ -126,6 +139,7 @@ impl TransferRun {
                     queue.push(key, Work::Sweep(path, id));
                 }
             }
+
             self.queue.end_scan(scan);
             self.status.set_scan(scan);
             let gone = config.selector.remove_spent_markers(scan).await;
@@ -133,6 +147,7 @@ impl TransferRun {
                 self.save_marker(*id).await;
             }
         }
+
         self.status.set_scanning(false);
         Ok(())
     }
@@ -156,6 +171,7 @@ impl TransferRun {
             let Some(target) = config.endpoints.get(&output.storage) else {
                 continue;
             };
+
             let spec = match config.routes.iter().find(|route| route.storage == output.storage) {
                 Some(route) => route.spec.clone(),
                 None => TransferDestination::new(output.storage.clone().into(), output.path.parent()?),
@@ -170,6 +186,7 @@ impl TransferRun {
                 source: Some(&source),
                 ..Destination::new(&self.endpoints, target, &spec)
             };
+
             let is_available = config
                 .routes
                 .iter()
@@ -182,6 +199,7 @@ impl TransferRun {
                 return Some(output);
             }
         }
+
         None
     }
 }

@@ -48,6 +48,7 @@ pub(super) fn run(
             config: &config,
             key,
         };
+
         let delay = match work {
             Work::Deliver(file) => task.deliver(file).boxed().await?,
             Work::Refuse(work) => task.refuse(work.0, &work.1).boxed().await?,
@@ -68,13 +69,16 @@ pub(super) fn run(
                     .map(|is_changed| task.reply(reply, is_changed));
             }
         };
+
         report_salvaged(&run, &config);
         run.queue.finish(key, delay);
+
         let load = run.queue.load();
         // The files that met an outage may have failed or been withdrawn, and then nothing would notice its end.
         if load.active == 0 && load.retrying == 0 && load.queued == 0 {
             run.end_outages(|dependency| *dependency != Dependency::Scan);
         }
+
         Ok(())
     })
 }
@@ -106,6 +110,7 @@ pub(super) async fn rescue_batch(
 ) -> Result<Option<Batch>, StateError> {
     let mut members = Vec::new();
     let mut has_copies = false;
+
     for member in &batch.members {
         let attempt = Attempt::for_member(run, config, config.source_endpoint()?, member);
         if attempt.is_unchanged().await? {
@@ -119,8 +124,10 @@ pub(super) async fn rescue_batch(
                 reason.to_string(),
             );
         }
+
         has_copies |= attempt.source.copies().has_only_copy().await?;
     }
+
     Ok(has_copies.then(|| Batch {
         members,
         ..batch.clone()
@@ -151,9 +158,11 @@ impl<'a> Task<'a> {
         if !self.run.queue.has_record(self.key) {
             return Ok(None);
         }
+
         let Some(FileRow { file: details, record }) = self.run.ledger.file(self.key).await? else {
             return Err("the record of a file is missing; another node may have taken over".into());
         };
+
         let configured = self.config.endpoints.get(&details.storage).cloned();
         let Some(endpoint) = configured.or_else(|| self.run.endpoint(&(self.run.node.views)(), &details.storage))
         else {
@@ -162,12 +171,14 @@ impl<'a> Task<'a> {
             self.run.endpoints.release_names(&record);
             return Ok(None);
         };
+
         let version = decode_version(&record.version).unwrap_or(NO_VERSION);
         let path = details
             .resend
             .as_ref()
             .map_or(&details.path, |resend| &resend.source.location.path);
         let file = SourceFile::with_version(path.clone(), version, details.arrived);
+
         Ok(Some(Attempt::new(
             self.run,
             self.config,
@@ -198,11 +209,13 @@ impl<'a> Task<'a> {
     async fn look_up(&self, file: &SourceFile) -> Result<Lookup, StateError> {
         let endpoint = self.config.source_endpoint()?;
         let storage = endpoint.capabilities();
+
         let mut listed = file.fingerprint();
         let as_listed = Lookup::Same {
             version: file.version,
             listed,
         };
+
         let is_coarse = endpoint.is_remote()
             && (storage.listings == Listings::Coarse
                 || self.run.lookups_differ.load(Ordering::Relaxed)
@@ -211,12 +224,14 @@ impl<'a> Task<'a> {
         if storage.cheap_open && !is_coarse && !self.config.spec.has_batches() {
             return Ok(as_listed);
         }
+
         let found = match find(endpoint, &file.path, file.version).await {
             Ok(Some(found)) => found,
             Ok(None) => return Ok(Lookup::Missing),
             // The attempt will fail and report it.
             Err(_) => return Ok(as_listed),
         };
+
         let evidence = if is_coarse {
             Evidence::ListedCoarsely
         } else {
@@ -227,6 +242,7 @@ impl<'a> Task<'a> {
         if compare(file.version, evidence, found, storage) != Verdict::Same {
             return Ok(Lookup::Different);
         }
+
         let version = found.version;
         if is_coarse {
             self.run
@@ -239,6 +255,7 @@ impl<'a> Task<'a> {
             }
             .fingerprint();
         }
+
         Ok(Lookup::Same { version, listed })
     }
 
@@ -279,25 +296,31 @@ impl<'a> Task<'a> {
             Lookup::Missing if !self.config.source_endpoint()?.is_remote() => return Ok(Duration::ZERO),
             Lookup::Missing | Lookup::Different => return self.count_change(as_listed).await,
         };
+
         // The file may have been written again since it was listed.
         if !self.config.selector.is_old_enough(&file) {
             return Ok(Duration::ZERO);
         }
+
         if let Some(delay) = self.finish_earlier(&file, listed).await? {
             return Ok(delay);
         }
+
         let own_output = self.run.find_own_output(self.config, &file).boxed().await;
         let tracking = self.run.identify(self.config, &file).boxed().await;
         let attempt = self.begin(file, listed, tracking)?;
         if let Some(output) = own_output {
             return Ok(attempt.fail(loop_reason(&output), 0).boxed().await?);
         }
+
         let outcome = attempt.start().boxed().await?;
         let has_changed = outcome == Outcome::Gone { incomplete: false };
         let delay = attempt.conclude(outcome).await?;
+
         if has_changed {
             return self.count_change(as_listed).await;
         }
+
         self.run.queue.note_stable(self.key);
         Ok(delay)
     }
@@ -319,27 +342,33 @@ impl<'a> Task<'a> {
     async fn count_change(&self, file: SourceFile) -> Result<Duration, StateError> {
         let queue = &self.run.queue;
         let retry = &self.config.spec.retry;
+
         // The next version is announced as well.
         if file.is_announced || queue.has_record(self.key) {
             return Ok(Duration::ZERO);
         }
+
         let Some(Instability { attempts, delay }) = queue.count_unstable(self.key, &file, retry) else {
             return Ok(Duration::ZERO);
         };
+
         // Files do change, and one change is no failure.
         if attempts == 1 {
             self.run.request_scan();
             return Ok(Duration::ZERO);
         }
+
         let mut reason =
             "the file was not as it was listed, or changed while it was read; raise `stable_for`".to_owned();
         if self.config.source_endpoint().is_ok_and(|endpoint| endpoint.is_remote()) {
             let hints = [Restriction::WrongTimes, Restriction::WrongSizes, Restriction::NoStat].map(Restriction::hint);
             reason = format!("{reason}; {}", hints.join("; "));
         }
+
         let listed = file.fingerprint();
         let tracking = self.run.identify(self.config, &file).boxed().await;
         let attempt = self.begin(file, listed, tracking)?;
+
         if attempts < retry.max_attempts {
             attempt.record_retry(reason, attempts, delay);
             return Ok(Duration::ZERO);
@@ -368,9 +397,11 @@ impl<'a> Task<'a> {
         if attempt.is_unchanged().await == Ok(false) {
             return Ok(Duration::ZERO);
         }
+
         if let Some(delay) = self.finish_earlier(&member.file, member.listed).await? {
             return Ok(delay);
         }
+
         attempt.save(Some(&record)).await?;
         if let Some(batch) = self.run.batches.open()
             && record.hold.is_none()
@@ -387,6 +418,7 @@ impl<'a> Task<'a> {
                 outcome: EventOutcome::Success,
             });
         }
+
         Ok(attempt.resume().boxed().await?)
     }
 
@@ -435,10 +467,12 @@ impl<'a> Task<'a> {
         let Some(attempt) = self.load().await? else {
             return Ok(false);
         };
+
         let state = match self.run.queue.state(self.key) {
             Some(FileState::Active) => Some(FileState::Retrying),
             state => state,
         };
+
         let record = attempt.record.committed();
         let Some(mut record) = record else {
             return Ok(false);
@@ -446,6 +480,7 @@ impl<'a> Task<'a> {
         if !state.is_some_and(|state| action.applies_to(state)) {
             return Ok(false);
         }
+
         match action {
             FileAction::Retry => {
                 record.release();
@@ -454,6 +489,7 @@ impl<'a> Task<'a> {
             FileAction::Skip => attempt.skip(record).boxed().await?,
             FileAction::Forget => attempt.save(None).await?,
         }
+
         Ok(true)
     }
 }

@@ -51,6 +51,7 @@ impl TransferRun {
     /// Returns the identity of a file in the source. One that is to be delivered gets an identity if it has none.
     pub(super) async fn identify(&self, config: &Config, file: &SourceFile) -> Option<Tracking> {
         let location = StoragePath::new(config.source_storage(), &file.path);
+
         let started = Instant::now();
         let placed = loop {
             let placed = self.node.tracker.find(&location).await;
@@ -71,11 +72,13 @@ impl TransferRun {
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         };
+
         // Only its version tells a found file from the previous one, because another program has put both there.
         let derived = Tracking::derive(
             file.arrived,
             format!("{}/{}", location.storage, file.fingerprint()).as_bytes(),
         );
+
         if config.routes.is_empty()
             || placed.as_ref().is_some_and(|placed| {
                 placed.copy.role != LocationRole::Found || placed.tracking.is_derived_like(&derived)
@@ -89,6 +92,7 @@ impl TransferRun {
             {
                 tracking = tracked.tracking();
             }
+
             // The sender can become a part of a file's name.
             if let Some(tenant) = &config.spec.tenant {
                 let pseudonym = pseudonym(&tracking);
@@ -97,6 +101,7 @@ impl TransferRun {
             }
             return Some(tracking);
         }
+
         let mut found = self.describe(location, file.version.size, Some(&derived));
         found.destinations = config
             .routes
@@ -127,6 +132,7 @@ impl TransferRun {
                 "copy the files of the batch to its source again",
             ));
         }
+
         let load = async || {
             self.node
                 .tracker
@@ -134,6 +140,7 @@ impl TransferRun {
                 .await
                 .ok_or_else(|| failed("the file is not in the audit index of the transfer's node; try again"))
         };
+
         let deadline = Instant::now() + MAX_SETTLE_TIME;
         for delivery in load().await?.deliveries {
             let key = FileKey::new(&delivery.source.location.storage, &delivery.source.location.path);
@@ -141,6 +148,7 @@ impl TransferRun {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
+
         let file = load().await?;
         let mut by_source = BTreeMap::<_, Vec<_>>::new();
         let is_selected = |delivery: &&Delivery| {
@@ -148,6 +156,7 @@ impl TransferRun {
                 && destination.is_none_or(|wanted| wanted == delivery.destination)
                 && config.routes.iter().any(|route| route.label() == delivery.destination)
         };
+
         for delivery in file.deliveries.iter().filter(is_selected) {
             for route in config
                 .routes
@@ -161,12 +170,14 @@ impl TransferRun {
             self.check_target(config, id, delivery).await?;
             by_source.entry(&delivery.source).or_default().push(delivery);
         }
+
         if by_source.is_empty() {
             return refuse(format!(
                 "transfer `{}` no longer has the destination of the file",
                 self.name
             ));
         }
+
         // Nothing is queued unless everything can be.
         let mut orders = BTreeMap::new();
         for deliveries in by_source.values() {
@@ -175,6 +186,7 @@ impl TransferRun {
                 .await?;
             orders.insert(order.row.key(), order);
         }
+
         let mut destinations = Vec::new();
         for (key, order) in orders {
             destinations.extend(order.event.destinations.clone());
@@ -184,6 +196,7 @@ impl TransferRun {
                 return refuse("the file is already being sent again");
             }
         }
+
         destinations.sort();
         destinations.dedup();
         Ok(destinations)
@@ -227,15 +240,18 @@ impl TransferRun {
         is_only_source: bool,
     ) -> Result<ResendOrder, TransferError> {
         let source = &deliveries[0].source;
+
         let mut tracking = file.tracking();
         if let Some(tenant) = &config.spec.tenant {
             let pseudonym = pseudonym(&tracking);
             tracking.limit_to(tenant.name(), &(self.node.views)());
             tracking.sender = tracking.sender.or(pseudonym);
         }
+
         let is_unfinished = |delivery: &&Delivery| delivery.state <= TrackingState::Waiting;
         let mut event = self.describe(source.location.clone(), source.size, Some(&tracking));
         event.resend = true;
+
         // The file may also have copies that this transfer's tenant must not read.
         let view = (self.node.views)();
         let tenant = view.tenant_of(&ObjectKey::new(Kind::Transfer, &self.name));
@@ -247,6 +263,7 @@ impl TransferRun {
                     && (is_only_source || copy.location.path.file_name() == source.location.path.file_name())
         };
         let copies: Vec<_> = file.copies.iter().filter(is_readable).filter(is_candidate).collect();
+
         let resends = copies
             .iter()
             .map(|copy| FileKey::of_resend(&copy.location.storage, &copy.location.path));
@@ -257,6 +274,7 @@ impl TransferRun {
         } else {
             Vec::new()
         };
+
         for key in keys {
             let row = self.ledger.file(key).await.map_err(failed)?;
             let Some(row) = row.filter(|row| {
@@ -265,6 +283,7 @@ impl TransferRun {
             }) else {
                 continue;
             };
+
             // A second record would deliver the file twice, so this one gets new attempts.
             let open = file
                 .deliveries
@@ -281,6 +300,7 @@ impl TransferRun {
                     "send it to all destinations, or skip it first",
                 ));
             }
+
             event.destinations = open.map(|delivery| delivery.destination.clone()).collect();
             return Ok(ResendOrder {
                 row,
@@ -288,12 +308,14 @@ impl TransferRun {
                 is_retry: true,
             });
         }
+
         if deliveries
             .iter()
             .any(|delivery| delivery.state == TrackingState::Waiting && delivery.resent_at.is_none())
         {
             return refuse("the file is still waiting for its delivery");
         }
+
         event.destinations = deliveries.iter().map(|delivery| delivery.destination.clone()).collect();
         for copy in copies.into_iter().filter(|copy| copy.size == source.size) {
             let StoragePath { storage, path } = &copy.location;
@@ -306,12 +328,14 @@ impl TransferRun {
             let Some(endpoint) = self.endpoint(&(self.node.views)(), storage) else {
                 continue;
             };
+
             let found = file_attributes(&endpoint, path)
                 .await
                 .map_err(|error| failed(format!("failed to look for {}: {error}", copy.location)))?;
             let Some(found) = found.filter(|found| copy.matches(found.size, found.modified.min(found.changed))) else {
                 continue;
             };
+
             let version = FileVersion::of(&found);
             let file = FileDetails {
                 tracking: Some(tracking),
@@ -330,6 +354,7 @@ impl TransferRun {
                     0,
                 )
             };
+
             return Ok(ResendOrder {
                 row: FileRow {
                     file,
@@ -339,6 +364,7 @@ impl TransferRun {
                 is_retry: false,
             });
         }
+
         refuse(Message::hinted(
             "no copy of the file remains unchanged in the source or the archive",
             "ask its sender for it, and keep files with `after: archive`, which needs a folder in `archive` for more than 14 days",

@@ -83,6 +83,7 @@ impl ArrivalForwarder {
 async fn send(node: NodeHandle, tracker: Arc<FileTracker>, transfer: Name, paths: Vec<VirtualPath>) -> Name {
     let job = Transfer::job_id(&transfer);
     let started = Instant::now();
+
     for batch in paths.chunks(MAX_BATCH) {
         let storage = node
             .view()
@@ -93,6 +94,7 @@ async fn send(node: NodeHandle, tracker: Arc<FileTracker>, transfer: Name, paths
             .iter()
             .filter_map(|path| tracker.recent(&StoragePath::new(storage.as_ref()?, path)));
         let request = (transfer.clone(), batch.to_vec(), movements.collect());
+
         while started.elapsed() < RETRY_TIMEOUT {
             let holder = node.view().operational.leases.get(&job).and_then(|lease| lease.node);
             if let Some(holder) = holder
@@ -103,5 +105,6 @@ async fn send(node: NodeHandle, tracker: Arc<FileTracker>, transfer: Name, paths
             tokio::time::sleep(RETRY_DELAY).await;
         }
     }
+
     transfer
 }

@@ -85,12 +85,14 @@ fn report_metrics(samples: &mut Samples, transfer: &str, report: &TransferReport
             count as f64,
         );
     }
+
     samples.gauge(
         "argosy_transfer_blocked",
         "1 if a transfer cannot work, for example because a storage is unavailable.",
         &[("transfer", transfer)],
         report.error.is_some(),
     );
+
     samples.counter(
         "argosy_transfer_completed_files_total",
         "Source files that a transfer has completed since this node took it over.",
@@ -171,6 +173,7 @@ impl TransferJob {
         let node = deps.node;
         let journal = deps.node.journal.clone();
         let record = recorder(journal.clone(), deps.tracker.clone(), None);
+
         let spool_dir = deps.data_dir.join("transfer-spool");
         let pipeline = Pipeline::new(PipelineParts {
             spool_dir: spool_dir.clone(),
@@ -179,6 +182,7 @@ impl TransferJob {
             unsealer: unsealer(node.clone()),
             record: record.clone(),
         })?;
+
         let node = Arc::new(TransferNode {
             cluster: node.status().cluster,
             revisions: node.revisions(),

@@ -129,10 +129,12 @@ impl Timetable {
     pub async fn load(transfer: &Transfer, context: ScheduleContext) -> Result<Self, StateError> {
         let trigger = transfer.trigger.clone();
         let now = context.clock.now();
+
         let source = trigger.cron.clone().map(|cron| (cron, transfer.time_zone().to_owned()));
         let cron = source.as_ref().map(|(cron, zone)| CronSchedule::parse(cron, zone));
         let cron = cron.transpose().map_err(|error| format!("trigger.cron {error}"))?;
         let cron = cron.map(|cron| cron.except(&context.holidays));
+
         let saved: Saved = context.load(STATE_KEY).await?.unwrap_or_default();
         let mut timetable = Self {
             requested: saved.run.map(|_| now),
@@ -149,6 +151,7 @@ impl Timetable {
             retry_delay: 0,
             may_wait: true,
         };
+
         // The holidays may have been edited.
         let recorded = if timetable.saved.cron == source {
             timetable.saved.next
@@ -157,11 +160,13 @@ impl Timetable {
         };
         let start = recorded.map_or(now, |next| UnixMillis(next.0 - 1).min(now));
         let next = timetable.cron.as_ref().and_then(|cron| cron.after(start));
+
         if (&timetable.saved.cron, timetable.saved.next) != (&source, next) {
             timetable.saved.cron = source;
             timetable.saved.next = next;
             timetable.save().await?;
         }
+
         Ok(timetable)
     }
 
@@ -179,6 +184,7 @@ impl Timetable {
     pub async fn due(&mut self) -> Result<(), StateError> {
         loop {
             self.finish_commit().await?;
+
             let now = self.context.clock.now();
             // Missed times yield one run, and a time that falls into a run only adds a scan to that run.
             if self.saved.next.is_some_and(|due| due <= now) {
@@ -186,6 +192,7 @@ impl Timetable {
                 self.start_run(RunCause::Cron);
                 self.save().await?;
             }
+
             let scan_at = self.requested.into_iter().chain(self.periodic).min();
             let scan_at = if self.scan_started.is_none() {
                 scan_at.map(|time| time.max(self.earliest))
@@ -197,6 +204,7 @@ impl Timetable {
                 self.requested = None;
                 return Ok(());
             }
+
             self.context
                 .sleep_until(scan_at.into_iter().chain(self.saved.next).min())
                 .await;

@@ -150,6 +150,7 @@ impl Selector {
         let stable_for = self.source.stable_for.signed_millis();
         let was_used = self.used_at(marker).is_some_and(|used_at| used_at < first_seen);
         let is_uncertain = was_used && self.kind != SourceKind::Own;
+
         match (order, was_used) {
             _ if is_uncertain
                 && self

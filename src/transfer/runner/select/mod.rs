@@ -222,6 +222,7 @@ impl Selector {
                 .map(|text| NameTemplate::parse(text, None))
                 .transpose()
         };
+
         let regex = source.pattern()?;
         let uses_time = |destination: &TransferDestination| {
             let name = destination
@@ -230,11 +231,13 @@ impl Selector {
                 .map(|name| NameTemplate::parse(name, regex.as_ref()));
             destination.preserve_time || name.is_some_and(|name| name.is_ok_and(|name| name.uses_modified()))
         };
+
         let delay = match source.linger.signed_millis() {
             linger if transfer.batch.zip.is_some() => linger,
             linger if transfer.destinations.iter().any(uses_time) => linger.min(SET_TIME_MILLIS),
             _ => 0,
         };
+
         Ok(Self {
             source: source.clone(),
             root: String::new(),
@@ -344,6 +347,7 @@ impl Selector {
         let name = path.file_name().unwrap_or_default();
         let any = |patterns: &[Pattern]| patterns.iter().any(|pattern| pattern.matches(name));
         let relative = path.relative_to(&source.path).unwrap_or_default();
+
         // A pattern such as `*.tmp` asks for temporary names. Retention also removes what clients have abandoned.
         let asks_for = |pattern: &Pattern, text: &[u8]| {
             pattern.matches(text)
@@ -351,6 +355,7 @@ impl Selector {
                     .temporary_names
                     .contains(pattern.source().trim_end_matches('$').as_bytes())
         };
+
         let is_temporary = !self.is_retention
             && self.temporary_names.contains(name)
             && !source.include.iter().any(|pattern| asks_for(pattern, name))

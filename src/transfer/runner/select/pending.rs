@@ -35,9 +35,11 @@ pub fn pending_transfers(view: &View, location: &StoragePath, size: u64, now: Un
         if transfer.source.storage != location.storage || !location.path.is_within(&transfer.source.fixed_path()) {
             return None;
         }
+
         let transfer = transfer.with_time_zone(view).at(now).ok()?;
         let mut selector = Selector::with_tree(&transfer, SourceKind::Own, Arc::new(Empty), Clock::fixed(now)).ok()?;
         selector.temporary_names = view.settings().temporary_names;
+
         let file = SourceFile::with_version(
             location.path.clone(),
             FileVersion {
@@ -47,6 +49,7 @@ pub fn pending_transfers(view: &View, location: &StoragePath, size: u64, now: Un
             },
             now,
         );
+
         let is_taken = !selector.is_retention
             && selector.watches(&file.path)
             && !selector.is_marker(&file.path)
@@ -57,6 +60,7 @@ pub fn pending_transfers(view: &View, location: &StoragePath, size: u64, now: Un
             .filter(|destination| destination.takes(file.name()));
         is_taken.then(|| taking.map(TransferDestination::label).collect())
     };
+
     view.transfers
         .values()
         .filter_map(|transfer| {

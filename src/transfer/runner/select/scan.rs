@@ -169,6 +169,7 @@ impl Selector {
             cutoff: None,
             scan: Scan::default(),
         };
+
         let mut visit = |listed| match listed {
             Listed::File { file, mismatch, marker } => {
                 let is_known = is_known(&file);
@@ -181,6 +182,7 @@ impl Selector {
             Listed::Other(path, reason) => collector.scan.ignored.add(&path, reason),
         };
         let findings = self.walk(&mut visit).await?;
+
         let Collector {
             mut sightings,
             ready,
@@ -191,6 +193,7 @@ impl Selector {
         scan.problem = findings.problem;
         scan.aside_files = findings.aside_files;
         scan.is_source_missing = findings.is_source_missing;
+
         // A file that was not listed may come first.
         if scan.is_complete() || !self.source.strict_order {
             scan.files = ready.into_values().collect();
@@ -198,6 +201,7 @@ impl Selector {
         if scan.is_complete() {
             scan.unseen_markers = unseen_markers.into_iter().collect();
         }
+
         for marker in findings.lone_markers {
             let first_seen = match self.kind {
                 SourceKind::Own => marker.arrived,
@@ -215,13 +219,16 @@ impl Selector {
                 scan.ignored.add(&marker.path, "is a marker that has no file");
             }
         }
+
         scan.needs_follow_up = !scan.files.is_empty() && scan.is_truncated;
         scan.recheck_at = scan.recheck_at.into_iter().chain(scan.stable_at).min();
+
         if !scan.is_complete() {
             sightings.complete_at = None;
         }
         sightings.files.sort_unstable_by_key(|seen| seen.fingerprint);
         *self.sightings.lock() = Arc::new(sightings);
+
         Ok(scan)
     }
 
@@ -234,6 +241,7 @@ impl Selector {
             complete_at: Some(self.clock.now()),
             ..Sightings::default()
         };
+
         let mut visit = |listed| {
             let now = self.clock.now();
             if let Listed::File {
@@ -254,11 +262,13 @@ impl Selector {
                 visit(&file);
             }
         };
+
         let findings = self.walk(&mut visit).await?;
         if findings.problem.is_none() && self.kind != SourceKind::Own {
             sightings.files.sort_unstable_by_key(|seen| seen.fingerprint);
             *self.sightings.lock() = Arc::new(sightings);
         }
+
         Ok(())
     }
 }
@@ -271,8 +281,10 @@ impl Collector<'_> {
         if selector.is_retention && old_enough_at.is_some() {
             return self.scan.ignored.add(&file.path, "is younger than `min_age`");
         }
+
         let changed = file.arrived;
         let sighting = self.observe(&mut file, is_known, now);
+
         let mut quiet_time = selector
             .marker
             .is_none()
@@ -284,6 +296,7 @@ impl Collector<'_> {
                 SourceKind::Own => changed.cmp(&marker.arrived),
                 _ => (sighting.scan, changed).cmp(&(seen.scan, marker.arrived)),
             };
+
             // A file with the time of its marker may still grow, unless it has been stable.
             let is_stable = sighting
                 .first_seen
@@ -293,6 +306,7 @@ impl Collector<'_> {
             if order.is_lt() || order.is_eq() && is_stable {
                 self.scan.changed_markers.extend(selector.expire(marker.id));
             }
+
             quiet_time = selector.quiet_time(marker, order, sighting.first_seen, file.is_announced);
             if quiet_time.is_none() && !is_known {
                 self.scan.changed_markers.extend(selector.note_stale(marker.id));
@@ -302,9 +316,11 @@ impl Collector<'_> {
                 ..marker
             });
         }
+
         if is_known {
             return;
         }
+
         let stable_at = quiet_time.map(|quiet| {
             let quiet = if file.is_announced { 0 } else { quiet };
             UnixMillis(
@@ -315,6 +331,7 @@ impl Collector<'_> {
                     .max(file.arrived.0 + selector.delay),
             )
         });
+
         let reason = match stable_at {
             None if marker.is_none() => Some("has no marker"),
             None => Some("has changed after its marker, and needs a new one"),
@@ -322,26 +339,31 @@ impl Collector<'_> {
             Some(time) if time > now => Some("has changed recently, and may be incomplete"),
             Some(_) => old_enough_at.map(|_| "is younger than `min_age`"),
         };
+
         let rank = match selector.source.order {
             FileOrder::Oldest => file.version.modified.0,
             FileOrder::Newest => file.version.modified.0.saturating_neg(),
             FileOrder::Name => 0,
         };
         let rank = (rank, file.path.clone());
+
         let Some(reason) = reason else {
             self.scan.pending += 1;
             return self.keep(rank, file);
         };
+
         self.scan.waiting.add(&file.path, reason);
         if file.is_announced && file.arrived.0 + selector.source.linger.signed_millis() > now.0 {
             // Its client may yet set its time, and the next scan would not recognize it.
             selector.announce(&file);
         }
+
         self.scan.stable_at = self.scan.stable_at.max(stable_at.filter(|time| *time > now));
         // A file that is known to be complete does not wait for those that keep changing.
         let announced_at = if file.is_announced { stable_at } else { None };
         let due_at = old_enough_at.or(announced_at);
         self.scan.recheck_at = self.scan.recheck_at.into_iter().chain(due_at).min();
+
         if selector.source.strict_order {
             self.cut_off(rank);
         }

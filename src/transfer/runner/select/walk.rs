@@ -116,6 +116,7 @@ impl Selector {
             .iter()
             .map(|pattern| pattern.to_string().into_bytes());
         let mut names: Vec<_> = names.collect();
+
         if names.is_empty() || names.iter().flatten().any(|byte| b"*?[{(|\\/".contains(byte)) {
             let reason = Message::hinted(
                 "an HTTP server has no listings",
@@ -123,10 +124,12 @@ impl Selector {
             );
             return Err(StorageError::Unsupported(reason));
         }
+
         if let Some(rule) = &self.marker {
             let markers = names.iter().map(|name| rule.render(&NameValues::of(name)));
             names = markers.chain(names.iter().cloned()).collect();
         }
+
         let mut entries = Vec::new();
         for name in names {
             let Some(path) = child(folder, &name) else { continue };
@@ -139,6 +142,7 @@ impl Selector {
                 Err(error) => return Err(error),
             }
         }
+
         Ok(entries)
     }
 }
@@ -147,6 +151,7 @@ impl Walk<'_> {
     async fn run(&mut self) -> Result<(), ScanError> {
         self.enqueue(self.selector.source.path.clone(), 0);
         let mut failures = 0;
+
         while let Some((folder, depth)) = self.queue.pop_front() {
             self.queue_bytes -= queued_size(&folder);
             match self.read_folder(&folder, depth).await {
@@ -177,11 +182,13 @@ impl Walk<'_> {
                 }
             }
         }
+
         Ok(())
     }
 
     async fn read_folder(&mut self, folder: &VirtualPath, depth: usize) -> Result<(), StorageError> {
         let selector = self.selector;
+
         let mut markers = FolderMarkers::default();
         if selector.marker.is_some() {
             self.list(folder, |walk, path, attributes| {
@@ -193,6 +200,7 @@ impl Walk<'_> {
             })
             .await?;
         }
+
         let unusable = self.list(folder, |walk, path, attributes| {
             let name = path.file_name().unwrap_or_default();
             let reason = if is_aside(name) {
@@ -215,6 +223,7 @@ impl Walk<'_> {
             };
             (walk.visit)(Listed::Other(path, reason));
         });
+
         for name in unusable.await? {
             let path = child(folder, &name).unwrap_or_else(|| folder.clone());
             (self.visit)(Listed::Other(
@@ -222,6 +231,7 @@ impl Walk<'_> {
                 "has or contains a name that cannot be used safely on this server",
             ));
         }
+
         let room = MAX_LONE_MARKERS - self.findings.lone_markers.len();
         self.findings.lone_markers.extend(markers.lone.into_values().take(room));
         Ok(())
@@ -252,6 +262,7 @@ impl Walk<'_> {
             SourceKind::Unlisted => (selector.look_up(folder).await?, None),
             _ => (Vec::new(), Some(selector.tree.list(folder).await?)),
         };
+
         loop {
             self.entries += batch.len();
             if self.entries > MAX_ENTRIES {
@@ -259,6 +270,7 @@ impl Walk<'_> {
                     "the source has more than {MAX_ENTRIES} entries"
                 ))));
             }
+
             for entry in batch {
                 if let Some(path) = child(folder, &entry.name)
                     && !entry.attributes.is_reservation()
@@ -266,6 +278,7 @@ impl Walk<'_> {
                     each(self, path, &entry.attributes);
                 }
             }
+
             let Some(listing) = &mut listing else {
                 return Ok(Vec::new());
             };
@@ -273,6 +286,7 @@ impl Walk<'_> {
             if batch.is_empty() {
                 return Ok(listing.unusable_names().to_vec());
             }
+
             // A listing that is always ready would otherwise keep the deliveries in the same task waiting.
             tokio::task::yield_now().await;
         }

@@ -206,8 +206,10 @@ impl Pipeline {
         let run = Run::new(self, source, [0; 32]);
         let password = run.zip_password(batch.zip_encrypt, batch.zip_password.as_ref()).await?;
         let spool = run.spool.clone();
+
         let tenant_permit = self.tenants.transformations.acquire(run.tenant).await;
         let permit = self.transformations.clone().acquire_owned().await;
+
         let write = move || {
             let _permit = permit;
             let _tenant_permit = tenant_permit;
@@ -227,7 +229,9 @@ impl Pipeline {
             archive::write_archive(inputs, &mut output, password.as_deref().map(Vec::as_slice))?;
             output.finish()
         };
+
         let file = blocking(write).await??;
+
         // Passing it through again yields its name and its hash.
         self.run(
             &StepInput {
@@ -249,6 +253,7 @@ impl Pipeline {
     ) -> Result<StepOutputs, StepError> {
         let run = Run::new(self, source, input.source_sha256);
         let mut files = input.files;
+
         for step in steps {
             match step {
                 Step::Scan(step) => {
@@ -273,6 +278,7 @@ impl Pipeline {
                 }
             }
         }
+
         let source_sha256 = run.sha256;
         Ok(StepOutputs { source_sha256, files })
     }
@@ -327,6 +333,7 @@ impl<'a> Run<'a> {
             .into_iter()
             .flat_map(|transfer| transfer.spec.storages());
         let tenant = tenant_of(source.view, source.transfer.as_str());
+
         let spool = Spool {
             reserved_bytes: if tenant.is_some() { RESERVED_DISK_BYTES } else { 0 },
             is_encrypted: storages
@@ -335,6 +342,7 @@ impl<'a> Run<'a> {
             folder: pipeline.spool_dir.clone(),
             run: Arc::downgrade(&running),
         };
+
         Self {
             pipeline,
             source: *source,
@@ -353,15 +361,18 @@ impl<'a> Run<'a> {
     ) -> Result<(Self, StepOutput), StepError> {
         let mut run = Self::new(pipeline, source, [0; 32]);
         let spool = run.spool.clone();
+
         let describe = |error: io::Error| {
             Message::caused(
                 format_args!("failed to copy the file to {}", spool.folder.display()),
                 &error,
             )
         };
+
         let creator = spool.clone();
         let output = blocking(move || creator.create()).await?;
         let mut output = output.map_err(|error| StepError::Unavailable(describe(error)))?;
+
         let mut hash = digest::Context::new(&digest::SHA256);
         let mut size = 0;
         let mut has_ended = false;
@@ -372,6 +383,7 @@ impl<'a> Run<'a> {
                 has_ended = chunk.is_none();
                 buffer.extend_from_slice(&chunk.unwrap_or_default());
             }
+
             size += buffer.len() as u64;
             if size > source.size || (has_ended && size < source.size) {
                 let message = format!(
@@ -380,6 +392,7 @@ impl<'a> Run<'a> {
                 );
                 return Err(StepError::Failed(Message::new(message)));
             }
+
             let write = move || {
                 hash.update(&buffer);
                 output.write_all(&buffer)?;
@@ -387,11 +400,13 @@ impl<'a> Run<'a> {
             };
             (output, hash) = (blocking(write).await?).map_err(|error| StepError::Failed(describe(error)))?;
         }
+
         let name = VirtualPath::root().join(source.path.file_name().unwrap_or_default());
         let input = StepOutput {
             name: name.map_err(io::Error::other)?,
             file: blocking(move || output.finish()).await??,
         };
+
         run.sha256 = hash.finish().as_ref().try_into().map_err(io::Error::other)?;
         Ok((run, input))
     }
@@ -492,9 +507,11 @@ impl<'a> Run<'a> {
 
     async fn scan(&self, name: &Name, file: &StepOutput) -> Result<(), StepError> {
         let _permit = self.pipeline.tenants.scans.acquire(self.tenant).await;
+
         let parts = &self.pipeline.parts;
         let view = self.source.view;
         let scanner = view.scanners.get(name).ok_or_else(|| missing(Kind::Scanner, name))?;
+
         let context = ScanContext {
             view,
             scanner,
@@ -505,6 +522,7 @@ impl<'a> Run<'a> {
             size: file.size(),
             content: file.read(0),
         };
+
         let record = |outcome| self.record("scan", format!("scanner {name} for {}", file.name), outcome);
         let error = match parts.scanners.scan(&context, content).await {
             Ok(Verdict::Clean) => {
@@ -518,6 +536,7 @@ impl<'a> Run<'a> {
             }
             Err(error) => error,
         };
+
         let reason = Message::caused(format_args!("scanner \"{name}\" could not scan {}", file.name), &error);
         let result = match error {
             ScanError::Content(_) => Err(StepError::Failed(reason.clone())),
@@ -532,6 +551,7 @@ impl<'a> Run<'a> {
             // The file can be the cause, and must not hold up the others for ever.
             _ => Err(StepError::Failed(reason.clone())),
         };
+
         record(EventOutcome::Failed(ReasonCode::NotScanned, reason.to_string()));
         result
     }
@@ -539,19 +559,23 @@ impl<'a> Run<'a> {
     /// Runs a script, and returns the file as it is afterwards.
     async fn script(&self, name: &Name, file: &StepOutput, role: ScriptRole<'_>) -> Result<StepOutput, StepError> {
         let _permit = self.pipeline.tenants.scripts.acquire(self.tenant).await;
+
         let delivered = if let ScriptRole::AfterDelivery(lines) = role {
             Some(lines)
         } else {
             None
         };
         let (reader, output) = (role == ScriptRole::Replace).then(io::pipe).transpose()?.unzip();
+
         let source = &self.source;
         let script = source.view.scripts.get(name);
         let script = &script.ok_or_else(|| missing(Kind::Script, name))?.spec;
         let secret = self.unseal(Kind::Script, name, script.secret.as_ref()).await?;
+
         let bytes = |bytes: &[u8]| OsString::from_vec(bytes.to_vec());
         let input_file = file.file.key.is_none().then(|| file.path().to_owned());
         let memory_file = Some(file.size()).filter(|size| input_file.is_none() && *size <= script.max_memory.0);
+
         let variables: [(&str, OsString); 7] = [
             ("ARGOSY_TRANSFER", source.transfer.as_str().into()),
             ("ARGOSY_SOURCE_STORAGE", source.storage.as_str().into()),
@@ -565,6 +589,7 @@ impl<'a> Run<'a> {
             ("ARGOSY_FILE_SIZE", file.size().to_string().into()),
         ];
         let variables = (variables.into_iter()).chain(delivered.map(|lines| ("ARGOSY_DELIVERED", lines.into())));
+
         let invocation = Invocation {
             variables: variables.map(|(name, value)| (name.to_owned(), value)).collect(),
             secret: secret.as_ref().and_then(|secret| str::from_utf8(secret).ok()),
@@ -574,6 +599,7 @@ impl<'a> Run<'a> {
             memory_file,
             output,
         };
+
         let spool = self.spool.clone();
         let mut file = file.clone();
         let copy = move || {
@@ -582,6 +608,7 @@ impl<'a> Run<'a> {
             io::copy(&mut reader, &mut output)?;
             output.finish().map(Some)
         };
+
         let input = match memory_file {
             Some(_) => file.read(0).chain(file.read(0)).boxed(),
             None => file.read(0),
@@ -589,8 +616,10 @@ impl<'a> Run<'a> {
         let run = script::run(script, &self.pipeline.parts.scripts, invocation, input);
         let (result, replacement) = tokio::join!(run, blocking(copy));
         let replacement = replacement??;
+
         let is_emptied = file.size() > 0 && replacement.as_ref().is_some_and(|output| output.size == 0);
         file.file = replacement.unwrap_or(file.file);
+
         let result = result.map_err(|error| match error {
             ScriptError::Disabled => StepError::Unavailable(error.explain()),
             _ if error.is_rejection() => StepError::Rejected(error.explain()),
@@ -605,6 +634,7 @@ impl<'a> Run<'a> {
                 Ok(())
             }
         });
+
         let step = if delivered.is_some() { "after-script" } else { "script" };
         self.report(step, format!("script {name} for {}", file.name), result)
             .map(|()| file)

@@ -104,6 +104,7 @@ impl Transformation {
         let name = input.name.as_bytes();
         let reader = self.spool.open(&input.file)?;
         let mut output = self.spool.create()?;
+
         let suffix = match step {
             Step::PgpEncrypt(step) => self.write_message(input, &mut output, step.armor)?,
             Step::PgpSign(step) if !step.detached => self.write_message(input, &mut output, step.armor)?,
@@ -138,9 +139,11 @@ impl Transformation {
                     password: self.password.as_deref().map(Vec::as_slice),
                     name_encoding: step.name_encoding,
                 };
+
                 let mut entries = Vec::new();
                 let finish = |name, file: SpoolWriter| file.finish().map(|file| entries.push((name, file)));
                 archive::extract(reader, limits, options, || self.spool.create(), finish)?;
+
                 let folder = input.name.parent().unwrap_or_default();
                 return entries.into_iter().try_for_each(|(name, file): (String, _)| {
                     self.add(&[folder.as_bytes(), b"/", name.as_bytes()].concat(), file)
@@ -152,6 +155,7 @@ impl Transformation {
             }
             Step::Scan(_) | Step::Script(_) => return self.add(name, input.file.clone()),
         };
+
         self.add(&[name, suffix.as_bytes()].concat(), output.finish()?)
     }
 

@@ -122,6 +122,7 @@ pub fn extract<W: Write>(
     input.rewind()?;
     input.by_ref().take(diagnosis::HEAD_BYTES).read_to_end(&mut head)?;
     diagnosis::check_format(&head)?;
+
     let archive_size = input.seek(SeekFrom::End(0))?;
     let start = Cell::new(input.seek(SeekFrom::Start(archive_size.saturating_sub(MAX_DIRECTORY_BYTES)))?);
     let mut tail = Vec::new();
@@ -129,16 +130,19 @@ pub fn extract<W: Write>(
     if announces_too_many_entries(&tail) {
         return Err(Rejection::TooManyEntries(limits.max_entries).into());
     }
+
     let reader = TailReader { input, start: &start };
     let mut archive = open(reader, &head, limits.max_entries).map_err(|rejection| match rejection {
         Rejection::InvalidArchive { .. } if diagnosis::is_split(&head, &tail) => Rejection::SplitArchive,
         other => other,
     })?;
+
     let directory_length = archive_size.saturating_sub(archive.central_directory_start());
     let directory = &tail[tail
         .len()
         .saturating_sub(usize::try_from(directory_length).unwrap_or(usize::MAX))..];
     diagnosis::check_directory(directory, archive.len())?;
+
     let max_expanded = archive_size.saturating_mul(limits.max_ratio.into());
     let mut size = 0;
     for index in 0..archive.len() {
@@ -146,9 +150,11 @@ pub fn extract<W: Write>(
         let Some(name) = check_entry(&entry, options)? else {
             continue;
         };
+
         let describe: fn(io::Error) -> Rejection = if entry.encrypted() { invalid_encrypted } else { invalid };
         let read_options = ZipReadOptions::new().password(options.password);
         let mut content = archive.by_index_with_options(index, read_options).map_err(invalid)?;
+
         let mut output = create()?;
         copy_checked(&mut content, &mut output, describe, |length| {
             size += length;
@@ -162,6 +168,7 @@ pub fn extract<W: Write>(
         })?;
         finish(name, output)?;
     }
+
     Ok(())
 }
 
@@ -174,22 +181,26 @@ fn open<'a, R: Read + Seek>(
     let start = reader.start;
     let mut archive = ZipArchive::new(reader).map_err(invalid)?;
     start.set(0);
+
     if archive.len() > max_entries as usize {
         return Err(Rejection::TooManyEntries(max_entries));
     }
     if archive.has_duplicate_names() {
         return Err(Rejection::DuplicateName);
     }
+
     // The library skips whatever precedes an archive. If that is another one, its files would be lost.
     let starts_with_entry =
         head.starts_with(diagnosis::ENTRY_SIGNATURE) || head.starts_with(diagnosis::SPLIT_SIGNATURE);
     if starts_with_entry && (archive.is_empty() || archive.offset() > diagnosis::SPLIT_SIGNATURE.len() as u64) {
         return Err(invalid_because("it is incomplete, or consists of several archives"));
     }
+
     // Overlapping entries would let an archive use the same input many times without producing output.
     if archive.has_overlapping_files().map_err(invalid)? {
         return Err(invalid_because("its entries overlap"));
     }
+
     Ok(archive)
 }
 

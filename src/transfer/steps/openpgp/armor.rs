@@ -127,9 +127,11 @@ impl<'a> Armor<'a> {
             }
             is_escaped &= !self.line.starts_with(b"NotDashEscaped:");
         }
+
         if !is_escaped {
             return Err(unsupported("the header NotDashEscaped", "sign with `gpg --sign`").into());
         }
+
         while self.next_line()? {
             if self.line.starts_with(b"-----BEGIN PGP SIGNATURE-----") {
                 return Ok(());
@@ -137,12 +139,14 @@ impl<'a> Armor<'a> {
             if self.line.len() == MAX_TEXT_BYTES {
                 return Err(unsupported("cleartext with a line of 256KiB or more", "sign with `gpg --sign`").into());
             }
+
             let mut text = self.line.strip_prefix(b"- ").unwrap_or(&self.line);
             while let [rest @ .., b' ' | b'\t' | b'\r' | b'\n'] = text {
                 text = rest;
             }
             visit(text, if self.line.ends_with(b"\r\n") { b"\r\n" } else { b"\n" })?;
         }
+
         Err(invalid("it ends before its signature").into())
     }
 
@@ -156,9 +160,11 @@ impl<'a> Armor<'a> {
     fn decode_line(&mut self) -> Result<(), TransformError> {
         self.decoded.clear();
         self.offset = 0;
+
         if !self.next_line()? {
             return Err(invalid("its armor has no END line").into());
         }
+
         let line = self.line.trim_ascii();
         if let Some(rest) = line.strip_prefix(END) {
             // Another block can start on the same line.
@@ -171,6 +177,7 @@ impl<'a> Armor<'a> {
                 self.position = Position::Data;
             }
         }
+
         let is_last = self.position == Position::Outside;
         let data_length = self.encoded.iter().take_while(|byte| **byte != b'=').count();
         let length = if is_last { data_length } else { data_length / 4 * 4 };
@@ -180,10 +187,12 @@ impl<'a> Armor<'a> {
             self.decoded.clear();
             return Err(invalid("its armor is not valid Base64").into());
         }
+
         self.encoded.drain(..length);
         if is_last {
             self.encoded.clear();
         }
+
         Ok(())
     }
 }

@@ -157,6 +157,7 @@ impl Key {
             KeyAlgorithm::Ed25519 => (KeyType::Ed25519Legacy, KeyType::ECDH(ECCCurve::Curve25519Legacy)),
             KeyAlgorithm::Rsa(bits) => (KeyType::Rsa(bits), KeyType::Rsa(bits)),
         };
+
         let subkey = SubkeyParamsBuilder::default()
             .version(KeyVersion::V4)
             .key_type(encryption)
@@ -174,6 +175,7 @@ impl Key {
             .subkey(subkey.map_err(invalid)?)
             .build();
         let mut secret = parameters.map_err(invalid)?.generate(OsRng)?;
+
         // The builder cannot set an expiry, so the user ID is signed again.
         if let Some(valid_for) = valid_for
             && let Some(user) = secret.details.users.first_mut()
@@ -186,6 +188,7 @@ impl Key {
             user.signatures =
                 vec![config.sign_certification(key, key.public_key(), &password, Tag::UserId, &user.id)?];
         }
+
         Self::new(secret.to_public_key(), Some(secret))
     }
 
@@ -220,8 +223,10 @@ impl Key {
         let mut blocks = read_blocks(armored)?;
         blocks.sort_by_key(|block| !block.is_private);
         let (private, others) = blocks.split_first().ok_or(KeyError::Invalid)?;
+
         let mut secret = parse_one::<SignedSecretKey>(private)?;
         check_support(secret.primary_key.public_key())?;
+
         let password = Password::from(passphrase);
         if !is_stub(secret.primary_key.secret_params()) {
             let unlocked = secret.primary_key.remove_password(&password);
@@ -233,12 +238,14 @@ impl Key {
                 unlocked.map_err(|_| KeyError::WrongPassphrase)?;
             }
         }
+
         let mut key = Self::new(secret.to_public_key(), Some(secret))?;
         for block in others {
             if block.is_private || !key.merge(&Self::new(parse_one(block)?, None)?) {
                 return Err(KeyError::NotOneKey);
             }
         }
+
         Ok(key)
     }
 
@@ -269,9 +276,11 @@ impl Key {
                 }
             }
         }
+
         if self.fingerprint() != other.fingerprint() {
             return false;
         }
+
         let details = &mut self.public.details;
         let others = &other.public.details;
         add_missing(&mut details.revocation_signatures, &others.revocation_signatures);
@@ -282,6 +291,7 @@ impl Key {
                 None => details.users.push(other.clone()),
             }
         }
+
         let subkeys = &mut self.public.public_subkeys;
         for other in &other.public.public_subkeys {
             match subkeys
@@ -292,6 +302,7 @@ impl Key {
                 None => subkeys.push(other.clone()),
             }
         }
+
         true
     }
 

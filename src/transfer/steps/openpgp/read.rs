@@ -61,6 +61,7 @@ pub fn read_message<'a>(
     for key in options.keys {
         keys.extend(key.decryption_keys()?);
     }
+
     let allowances = Default::default();
     let mut reader = MessageReader {
         options,
@@ -73,10 +74,12 @@ pub fn read_message<'a>(
         recipients: Vec::new(),
         signatures: Signatures::default(),
     };
+
     let mut input = BufReader::with_capacity(CHUNK_BYTES, input);
     if input.fill_buf()?.starts_with(b"\xef\xbb\xbf") {
         input.consume(3);
     }
+
     if is_binary(input.fill_buf()?)? {
         reader.read_layer(&mut input, Layer::File)?;
     } else if reader.read_armor(&mut input)? == Block::Cleartext {
@@ -84,6 +87,7 @@ pub fn read_message<'a>(
         input.rewind()?;
         reader.read_cleartext(&mut input)?;
     }
+
     reader.output.flush()?;
     Ok(reader.finish()?)
 }
@@ -210,6 +214,7 @@ impl<'a> MessageReader<'a, '_> {
                 if limited.read_to_end(&mut packet).map_err(unreadable)? == MAX_HEADER_BYTES {
                     return Err(invalid("its signature is too large").into());
                 }
+
                 let signature = Signature::try_from_reader(header, &packet[..]).map_err(unreadable)?;
                 if self.has_content {
                     self.signatures.add_trailing(signature)?;
@@ -239,6 +244,7 @@ impl<'a> MessageReader<'a, '_> {
             Tag::PublicKey | Tag::SecretKey => return Err(invalid("it is a key").into()),
             _ => return Err(unreadable(()).into()),
         }
+
         io::copy(&mut body, &mut io::sink()).map_err(unreadable)?;
         Ok(())
     }
@@ -291,9 +297,11 @@ impl<'a> MessageReader<'a, '_> {
             Layer::Decompressed if !self.signatures.is_empty() => Layer::DecompressedTwice,
             _ => return Err(invalid("it has too many layers of compression").into()),
         };
+
         let length = body.packet_header().packet_length();
         let mut reader = CompressedDataReader::new(body, true).map_err(unreadable)?;
         self.read_inner_layer(&mut reader, inner)?;
+
         let rest = reader.get_mut().map_err(unreadable)?;
         if length == PacketLength::Indeterminate {
             // GnuPG states no length, so whatever follows the compressed data appears to be inside its packet.
@@ -307,6 +315,7 @@ impl<'a> MessageReader<'a, '_> {
                 layer,
             );
         }
+
         // Some programs hide the size of a message with random bytes here.
         io::copy(rest, &mut io::sink()).map_err(unreadable)?;
         Ok(())
@@ -370,12 +379,14 @@ impl<'a> MessageReader<'a, '_> {
                 return Ok(session_key);
             }
         }
+
         if self.recipients.is_empty() && self.has_passphrase {
             return Err(unsupported(
                 "encryption with a passphrase",
                 "encrypt to your public key",
             ));
         }
+
         let ids = Vec::from_iter(self.recipients.iter().filter_map(|packet| packet.id().ok()));
         let components = self.options.keys.iter().flat_map(Key::components);
         for component in components.filter(|component| ids.contains(&&component.key.legacy_key_id())) {
@@ -392,6 +403,7 @@ impl<'a> MessageReader<'a, '_> {
                 ));
             }
         }
+
         let ids = Vec::from_iter(ids.iter().map(|id| id.to_string().to_uppercase()));
         Err(Rejection::NoDecryptionKey {
             key_ids: quote(ids.join(", ")),

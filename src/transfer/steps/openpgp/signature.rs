@@ -157,12 +157,14 @@ impl Signatures {
     pub fn find_signer<'a>(mut self, options: ReadOptions<'a>) -> Result<&'a Key, Rejection> {
         let mut rejection = None;
         let mut issuers = Vec::new();
+
         for signature in std::mem::take(&mut self.packets) {
             if signature.config().is_none() {
                 let feature = format!("a signature of version {}", u8::from(signature.version()));
                 rejection.get_or_insert(unsupported(feature, "sign with an RSA or Ed25519 key of version 4"));
                 continue;
             }
+
             issuers.extend(signature.issuer_key_id().iter().map(|id| id.to_string().to_uppercase()));
             let digest = self.finish_hash(&signature);
             for signer in options.signers {
@@ -185,6 +187,7 @@ impl Signatures {
                 }
             }
         }
+
         Err(rejection.unwrap_or_else(|| Rejection::UnknownSigner {
             key_ids: quote(issuers.join(", ")),
         }))
@@ -224,11 +227,13 @@ fn check_policy(
         name: signer.name.clone(),
         problem,
     };
+
     check_support(key).map_err(unusable)?;
     if !component.can_sign {
         return Err(unusable(super::KeyError::NotForSigning));
     }
     component.check(options.now).map_err(unusable)?;
+
     let hash = signature.hash_alg().unwrap_or(HashAlgorithm::None);
     if let Some(feature) = unsupported_hash(key, hash) {
         return Err(unsupported(feature, "sign with SHA-512"));
@@ -236,6 +241,7 @@ fn check_policy(
     if hash == HashAlgorithm::Md5 {
         return Err(unsupported("a signature with MD5", "sign with SHA-256"));
     }
+
     if let Err(problem) = check_strength(key) {
         let bits = modulus_bits(key).unwrap_or(0);
         if bits < MIN_WEAK_BITS {
@@ -245,12 +251,15 @@ fn check_policy(
             return Err(Rejection::WeakSignature(super::algorithm::describe(key)));
         }
     }
+
     if matches!(hash, HashAlgorithm::Sha1 | HashAlgorithm::Ripemd160) && !options.allow_weak_signatures {
         return Err(Rejection::WeakSignature(hash.to_string()));
     }
+
     if expiry(signed_at(signature), signature.signature_expiration_time()) <= options.now.as_second() {
         return Err(Rejection::ExpiredSignature);
     }
+
     Ok(())
 }
 

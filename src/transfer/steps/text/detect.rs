@@ -38,6 +38,7 @@ pub(super) fn source(head: &[u8], step: &ConvertStep) -> Result<Source, TextErro
     if head.starts_with(b"\xff\xfe\0\0") || head.starts_with(b"\0\0\xfe\xff") || looks_like_utf32(head) {
         return Err(TextError::Utf32);
     }
+
     if let Some((mark, charset, name)) = MARKS.into_iter().find(|(mark, ..)| head.starts_with(mark)) {
         let is_expected = match step.from {
             Some(Charset::Utf16) => is_utf16(charset),
@@ -55,12 +56,14 @@ pub(super) fn source(head: &[u8], step: &ConvertStep) -> Result<Source, TextErro
             mark,
         });
     }
+
     if step.from == Some(Charset::Utf16) && !head.is_empty() {
         return Err(TextError::MissingMark);
     }
     if let Some(name) = contradiction(head, step) {
         return Err(TextError::OtherCharset(name));
     }
+
     // Decoding finds the records that end within a character.
     let is_utf8 = step.to.is_some() || step.from_record_length.is_some() && looks_like_utf8(head);
     let charset = step.from.or(is_utf8.then_some(Charset::Utf8));

@@ -72,10 +72,12 @@ impl Encoding {
             Charset::Latin1 | Charset::Latin9 | Charset::Windows1252 => ('\0'..='\u{ff}').collect(),
             _ => IBM037.iter().copied().map(char::from).collect(),
         };
+
         let (bytes, replacements) = differences(charset);
         for (byte, character) in bytes.iter().zip(replacements.chars()) {
             characters[usize::from(*byte)] = character;
         }
+
         let is_assigned =
             |character: &char| charset != Charset::Windows1252 || !('\u{80}'..='\u{9f}').contains(character);
         let characters: Vec<_> = characters

@@ -83,6 +83,7 @@ pub fn convert(input: &mut dyn Read, output: &mut dyn Write, step: &ConvertStep)
     let mut head = Vec::new();
     Read::take(&mut *input, CHUNK_BYTES as u64).read_to_end(&mut head)?;
     let source = detect::source(&head, step)?;
+
     // Latin-1 leaves every byte as it is.
     let from = source.charset.unwrap_or(Charset::Latin1);
     let to = step
@@ -93,10 +94,12 @@ pub fn convert(input: &mut dyn Read, output: &mut dyn Write, step: &ConvertStep)
     } else if to == from && step.to_record_length.is_none() {
         output.write_all(source.mark)?;
     }
+
     let head = &head[source.mark.len()..];
     let reader = Reader::new(head, source.charset, step);
     let mut writer = Writer::new(output, to, step);
     let input = BufReader::with_capacity(CHUNK_BYTES, head.chain(input));
+
     if let Some(length) = step.from_record_length {
         reader.copy_records(input, length, &mut writer)?;
     } else if step.line_ending.is_some() || step.to_record_length.is_some() {
@@ -104,6 +107,7 @@ pub fn convert(input: &mut dyn Read, output: &mut dyn Write, step: &ConvertStep)
     } else {
         reader.copy_characters(input, &mut writer)?;
     }
+
     writer.flush()
 }
 
@@ -180,6 +184,7 @@ impl Reader {
         let mut cr_ends_lines = self.cr_ends_lines;
         let mut has_cr_lines = false;
         let mut follows_cr = false;
+
         loop {
             let next = self.read(&mut input, writer.line + u64::from(follows_cr && cr_ends_lines))?;
             let ends_line = next.is_some_and(|character| self.ends_line(character));
@@ -193,9 +198,11 @@ impl Reader {
                     writer.push('\r')?;
                 }
             }
+
             let Some(character) = next else { break };
             follows_cr = character == '\r';
             let is_trailer = has_records && character == END_OF_FILE && input.peek().is_none();
+
             if ends_line && has_cr_lines {
                 return Err(TextError::LoneCarriageReturn(1).into());
             } else if ends_line {
@@ -211,9 +218,11 @@ impl Reader {
                 writer.push(character)?;
             }
         }
+
         if has_records && writer.line_bytes > 0 {
             writer.end_line()?;
         }
+
         Ok(())
     }
 
@@ -223,6 +232,7 @@ impl Reader {
             bytes.clear();
             let actual = input.by_ref().take(length.into()).read_to_end(&mut bytes)?;
             let text: Option<String> = self.encoding.characters(&bytes).collect();
+
             if actual < length as usize {
                 // Editors and DOS programs append these to a file.
                 let rest = text.as_deref().map(|text| text.trim_end_matches(END_OF_FILE));
@@ -232,6 +242,7 @@ impl Reader {
                     _ => Err(TextError::IncompleteRecord { actual, length }.into()),
                 };
             }
+
             let record = writer.line;
             let text = text.ok_or(TextError::InvalidRecord(record))?;
             for character in text.trim_end_matches(' ').chars() {
@@ -244,6 +255,7 @@ impl Reader {
                 }
                 writer.push(character)?;
             }
+
             writer.end_line()?;
         }
     }

@@ -55,12 +55,14 @@ impl<M: StateMachine> Replica<M> {
     pub fn restore(head: &StateHeaderV1, rows: Rows) -> Result<Self, CodecError> {
         let settings: SettingsRowV1 = rows::get(&rows, &rows::settings_key())?.unwrap_or_default();
         cluster::check_level(settings.feature_level, M::MAX_FEATURE_LEVEL)?;
+
         let (last, membership) = convert::head_from_wire(head)?;
         let rows = match rows.len() {
             MIN_ROWS_TO_PACK.. => interlaced(rows).collect(),
             _ => rows,
         };
         let hash = hash_of(&rows, on_disk::<M>);
+
         let machine = {
             let empty: Arc<[u8]> = Arc::default();
             let mut machine_rows = shared_range(&rows, rows::MACHINE).map(|(key, value)| match &key[1..] {
@@ -69,6 +71,7 @@ impl<M: StateMachine> Replica<M> {
             });
             M::restore(&mut machine_rows)?
         };
+
         let mut requests = BTreeMap::new();
         let mut transient = BTreeSet::new();
         for request in rows::requests(&rows) {
@@ -76,6 +79,7 @@ impl<M: StateMachine> Replica<M> {
             requests.insert(row.request, revision);
             transient.extend(row.is_transient.then_some(revision));
         }
+
         Ok(Self {
             machine,
             rows,
@@ -133,6 +137,7 @@ impl<M: StateMachine> Replica<M> {
                 ApplyResult::Reused
             });
         }
+
         let command = M::decode_command(&app.command)?;
         let context = ApplyContext {
             revision,
@@ -140,12 +145,14 @@ impl<M: StateMachine> Replica<M> {
         };
         let applied = self.machine.apply(context, &command);
         let outcome = Blob(M::encode_outcome(&applied.outcome).into());
+
         for change in applied.changes {
             if injected_bugs::is_active_every(Bug::ApplyDiverges, 61) {
                 continue;
             }
             self.put(rows::machine_key(&change.key), change.value, changes);
         }
+
         let row = RequestRowV1 {
             request: app.request.0,
             body_hash: app.body_hash,
@@ -156,6 +163,7 @@ impl<M: StateMachine> Replica<M> {
         self.requests.insert(app.request.0, revision);
         self.transient.extend(row.is_transient.then_some(revision));
         self.evict_old_requests(changes)?;
+
         Ok(ApplyResult::App { revision, outcome })
     }
 

@@ -212,6 +212,7 @@ impl Throttle {
         let view = (self.views)();
         let index = self.bans.get(&view);
         let now = self.clock.now();
+
         let ban = if username.starts_with(crate::administrators::LOCKOUT_PREFIX) {
             index.administrator_ban(client_ip, now)
         } else {
@@ -220,6 +221,7 @@ impl Throttle {
         if let Some(ban) = ban {
             return Some(Lockout::Immediate(AuthError::Banned(format!("{client_ip} is {ban}"))));
         }
+
         // Other clients in a banned IPv6 prefix can still use passwords from addresses with a recent login.
         if method == AuthMethod::Password
             && let Some(ban) = index.password_ban(client_ip, now)
@@ -229,11 +231,13 @@ impl Throttle {
                 "passwords and new AS2 senders at {client_ip} are {ban}"
             ))));
         }
+
         if let Some(ban) = self.account_ban(&index, username, client_ip, method) {
             return Some(Lockout::AfterVerification(AuthError::Banned(format!(
                 "the account is {ban}"
             ))));
         }
+
         let settings = view.settings();
         self.local_lockout(&settings, username, client_ip, method)
             .or_else(|| self.administrator_lockout(&settings, username, client_ip))
@@ -274,6 +278,7 @@ impl Throttle {
         if method == AuthMethod::Key || self.is_allowlisted(settings, client_ip) {
             return None;
         }
+
         let throttle = &settings.throttle;
         let now = Instant::now();
         let address_failures = self.failures.unsettled(&FailureKey::address(client_ip), now);
@@ -281,6 +286,7 @@ impl Throttle {
         let prefixes = PrefixWindow::enclosing(client_ip, settings, self.clock.now()).into_iter();
         let entry = prefixes.map(|entry| (entry, self.failures.unsettled(&FailureKey::Prefix(entry), now)));
         let failed_prefixes: Vec<_> = entry.filter(|(_, failures)| *failures > 0).collect();
+
         let has_failed = address_failures > 0 || account_failures > 0 || !failed_prefixes.is_empty();
         let status = has_failed.then(|| self.leader.leader_status())?;
         let leaderless = LeaderStatus {
@@ -288,11 +294,13 @@ impl Throttle {
             ..status
         };
         let exceeds_share = |failures: u32, limit: u32| limit > 0 && failures >= leaderless.share(limit);
+
         if status.has_leader {
             let failures = self.failures.unsettled(&FailureKey::unreported(client_ip), now);
             let error = AuthError::Throttled(Throttling::Unreported { failures, client_ip });
             return exceeds_share(failures, throttle.max_failures_per_address).then_some(Lockout::Immediate(error));
         }
+
         if exceeds_share(address_failures, throttle.max_failures_per_address) {
             let limit = Throttling::Address {
                 failures: address_failures,
@@ -300,6 +308,7 @@ impl Throttle {
             };
             return Some(Lockout::Immediate(AuthError::Throttled(limit)));
         }
+
         let mut prefixes = failed_prefixes.into_iter();
         if let Some((prefix, failures)) =
             prefixes.find(|(prefix, failures)| exceeds_share(*failures, prefix.max_failures(settings)))
@@ -309,6 +318,7 @@ impl Throttle {
             let limit = Throttling::Network { failures, network };
             return Some(Lockout::Immediate(AuthError::Throttled(limit)));
         }
+
         if exceeds_share(account_failures, throttle.max_failures_per_account)
             && !self.has_recent_login(username, client_ip)
         {
@@ -317,6 +327,7 @@ impl Throttle {
             };
             return Some(Lockout::AfterVerification(AuthError::Throttled(limit)));
         }
+
         None
     }
 
@@ -343,6 +354,7 @@ impl Throttle {
         if self.is_allowlisted(&settings, client_ip) {
             return;
         }
+
         let now = Instant::now();
         let address = FailureKey::address(client_ip);
         let account = account_key(&view, username, client_ip);
@@ -358,6 +370,7 @@ impl Throttle {
                 (Some(account_count), None)
             }
         };
+
         let report = FailureReport {
             ingress: self.ingress,
             started_at: self.started_at,
@@ -372,6 +385,7 @@ impl Throttle {
             login_succeeded: false,
             attempt: None,
         };
+
         let unreported = FailureKey::unreported(client_ip);
         let Some(totals) = self.report(report).await else {
             if self.leader.leader_status().has_leader {
@@ -379,13 +393,16 @@ impl Throttle {
             }
             return;
         };
+
         self.failures.reset(&unreported);
         self.apply_total(address, totals.address, totals.address_banned);
+
         // Keep the count after an account ban. Resetting it would remove the delay from the next attempt and reveal
         // that the account exists.
         if totals.account_banned {
             self.failures.settle(&account);
         }
+
         self.failures
             .set_cluster_total(account, totals.account_delaying.max(totals.account));
         for count in totals.prefixes {
@@ -463,6 +480,7 @@ impl Throttle {
         if !self.leader.leader_status().has_leader {
             return;
         }
+
         let report = FailureReport {
             ingress: self.ingress,
             started_at: self.started_at,
@@ -477,6 +495,7 @@ impl Throttle {
             login_succeeded: true,
             attempt: None,
         };
+
         // Do not wait for the result. If the report is lost, the account's owner just has fewer attempts left for a
         // while.
         spawn(tokio::time::timeout(FAILURE_REPORT_TIMEOUT, self.leader.report(report)));

@@ -189,6 +189,7 @@ impl FailureAggregator {
     /// Records a report from the node `node_id` and returns the totals.
     pub fn record(&self, node_id: u64, report: &FailureReport, now: Instant) -> FailureTotals {
         let mut table = self.table[report.ingress].lock();
+
         let mut sum = |key: FailureKey, failures: u32, settled: u32| {
             let mut by_node = table.remove(&key).unwrap_or_default();
             by_node.retain(|_, count| now.duration_since(count.reported_at) < FAILURE_WINDOW);
@@ -208,18 +209,21 @@ impl FailureAggregator {
             table.insert(key, by_node);
             (unsettled, all)
         };
+
         let account = report.account.as_ref();
         let account = account.map(|count| (FailureKey::account(&count.key), count.failures));
         let outside = report.outside.as_ref();
         let outside = outside.map(|count| (FailureKey::outside(&count.key), count.failures));
         let account = account.or(outside);
         let (account, account_delaying) = account.map_or((0, 0), |(key, failures)| sum(key, failures, report.settled));
+
         let is_repeated = report.attempt.is_some_and(|id| {
             let mut attempts = self.attempts[report.ingress].lock();
             let is_known = attempts.get(&id).is_some();
             attempts.insert(id, ());
             is_known
         });
+
         FailureTotals {
             is_repeated,
             address: report
@@ -262,6 +266,7 @@ impl FailureAggregator {
                     FailureKey::account(account.as_str())
                 }
             };
+
             if let Some(mut by_node) = table.remove(&key) {
                 for count in by_node.values_mut() {
                     count.settled = count.failures;
@@ -285,6 +290,7 @@ impl FailureAggregator {
         let settings = view.settings();
         let throttle = &settings.throttle;
         let is_over_limit = |total: u32, limit: u32| limit > 0 && total >= limit;
+
         let until = Some(UnixMillis(now.0.saturating_add(throttle.ban_duration.signed_millis())));
         let gateways_only = report.ingress == Ingress::Gateway;
         let stem = if gateways_only { "auto-gateway" } else { "auto" };
@@ -296,6 +302,7 @@ impl FailureAggregator {
             services_only: false,
             gateways_only,
         };
+
         let mut bans = Vec::new();
         if let Some(count) = &report.address
             && index.address_ban(count.key, now).is_none()
@@ -306,6 +313,7 @@ impl FailureAggregator {
         {
             bans.push((name, ban(BanTarget::Network(network), reason)));
         }
+
         if let Some(count) = &report.account
             && is_over_limit(totals.account, throttle.max_failures_per_account)
             && (view.account(&count.key).is_some() || view.identity_providers.values().any(|known| known.spec.enabled))
@@ -316,6 +324,7 @@ impl FailureAggregator {
             let reason = format!("{} failed logins within {} s", totals.account, FAILURE_WINDOW.as_secs());
             bans.push((name, ban(BanTarget::Account(account), reason)));
         }
+
         bans
     }
 }
@@ -332,6 +341,7 @@ fn network_over_limit(
 ) -> Option<(Name, IpNet, String)> {
     const BLOCKED: &str = "passwords and new AS2 senders are blocked";
     let is_over_limit = |total: u32, limit: u32| limit > 0 && total >= limit;
+
     if is_over_limit(totals.address, settings.throttle.max_failures_per_address) {
         let network = client_network(client_ip);
         let address = network.addr();
@@ -344,6 +354,7 @@ fn network_over_limit(
             format!("{failures} failed logins or AS2 messages within {seconds} s; {BLOCKED}"),
         ));
     }
+
     let mut prefixes = totals.prefixes.iter();
     let count = prefixes.find(|count| is_over_limit(count.failures, count.key.max_failures(settings)))?;
     let network = count.key.network;

@@ -47,6 +47,7 @@ impl Server {
             Some(password) => context.unseal(password).await?,
             None => Default::default(),
         };
+
         // sqlx reads only PEM.
         let [authorities, certificate] = [spec.tls.authorities(), spec.tls.client_chain()]
             .map(|certificates| argosy_crypto::certificates::pem::encode_chain(&certificates.unwrap_or_default()));
@@ -54,6 +55,7 @@ impl Server {
             Some(key) => Some((&certificate, context.unseal(key).await?)),
             None => None,
         };
+
         let [host, database, username] =
             [&spec.host, &spec.database, &spec.username].map(|text| text.as_deref().unwrap_or_default());
         let options = if spec.driver == DatabaseDriver::Mysql {
@@ -86,6 +88,7 @@ impl Server {
                     "{name} would override the handler's settings; remove it from the environment of this node"
                 )));
             }
+
             // Sets every other option that has a variable.
             let mut options = PgConnectOptions::new_without_pgpass()
                 .host(host)
@@ -107,6 +110,7 @@ impl Server {
             }
             Options::Postgresql(options.disable_statement_logging())
         };
+
         Ok(Self {
             host: host.to_owned(),
             options,
@@ -124,10 +128,12 @@ impl Server {
             self.idle = Some(connection);
             return Ok(());
         }
+
         let mut connection = match &self.options {
             Options::Mysql(options) => Connection::Mysql(options.connect().await?),
             Options::Postgresql(options) => Connection::Postgresql(options.connect().await?),
         };
+
         // Inserting first means that a user needs no privilege to create a table that exists.
         match connection.insert(&self.table, events).await {
             Err(error) if is_missing_table(&error) => {
@@ -141,6 +147,7 @@ impl Server {
             }
             result => result?,
         }
+
         self.idle = Some(connection);
         Ok(())
     }

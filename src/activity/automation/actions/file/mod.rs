@@ -95,19 +95,23 @@ fn append(spec: &FileAction, folder: &LockedFolder, events: &[Record]) -> io::Re
             events.iter().map(csv_line).collect(),
         ),
     };
+
     let name = |age: u32| match age {
         0 => format!("events.{extension}"),
         _ => format!("events.{age}.{extension}"),
     };
+
     let mut lines = lines.iter().peekable();
     loop {
         let mut file = folder.open(&name(0))?;
         let size = file.metadata()?.len();
+
         let mut text: Vec<u8> = Vec::new();
         if size == 0 {
             // A file has at least one event, however large.
             text.extend(header.iter().chain(lines.next().into_iter().flatten()));
         }
+
         // After a power failure, the last line can be incomplete. The next one then starts a new file.
         if size == 0 || ends_with_newline(&file, size)? {
             while let Some(line) = lines.next_if(|line| size + (text.len() + line.len()) as u64 <= spec.max_file_size.0)
@@ -115,6 +119,7 @@ fn append(spec: &FileAction, folder: &LockedFolder, events: &[Record]) -> io::Re
                 text.extend_from_slice(line);
             }
         }
+
         if let Err(error) = file.write_all(&text).and_then(|()| file.sync_data()) {
             let _ = file.set_len(size);
             return Err(error);
@@ -122,6 +127,7 @@ fn append(spec: &FileAction, folder: &LockedFolder, events: &[Record]) -> io::Re
         if size == 0 {
             folder.handle.sync_all()?;
         }
+
         if lines.peek().is_none() {
             return Ok(());
         }

@@ -57,16 +57,19 @@ pub(super) fn format(spec: &SyslogAction, record: &Record) -> Result<String, Mes
         "warning" => (4, 5),
         _ => (6, 2),
     };
+
     let priority = spec.facility as u8 * 8 + syslog_severity;
     let time = &fields.time;
     let node = &fields.node;
     let number = fields.number;
     let name = &fields.event;
     let header = format!("<{priority}>1 {time} {node} argosy - {name:.MAX_MESSAGE_ID_CHARS$} - ");
+
     let limit = spec.max_message_size.0 as usize;
     if spec.format == SyslogFormat::Json && header.len() + record.line().len() <= limit {
         return Ok(header + record.line());
     }
+
     let mut event = record.to_json();
     loop {
         let message = match spec.format {
@@ -78,6 +81,7 @@ pub(super) fn format(spec: &SyslogAction, record: &Record) -> Result<String, Mes
                 cef_extension(event.clone())
             ),
         };
+
         if message.len() <= limit {
             return Ok(message);
         }
@@ -108,15 +112,18 @@ fn cef_extension(mut event: Map<String, Value>) -> String {
         pairs.extend([("src", peer.ip().to_string().into()), ("spt", peer.port().into())]);
         event.remove("peer");
     }
+
     for &(field, key) in CEF_KEYS {
         if pairs.iter().all(|(used, _)| *used != key) {
             pairs.extend(event.remove(field).map(|value| (key, value)));
         }
     }
+
     let mut extension = String::new();
     for (key, value) in pairs {
         push_cef_pair(&mut extension, key, &value);
     }
+
     let mut push_custom = |label: &str, key: &str, value: &Value| {
         push_cef_pair(&mut extension, &format!("{key}Label"), &label.into());
         push_cef_pair(&mut extension, key, value);
@@ -126,6 +133,7 @@ fn cef_extension(mut event: Map<String, Value>) -> String {
             push_custom(field, key, &value);
         }
     }
+
     // The header has the first four. The hashes can be verified only in the original JSON.
     for field in ["time", "number", "event", "severity", "prev_hash", "hash"] {
         event.remove(field);
@@ -133,6 +141,7 @@ fn cef_extension(mut event: Map<String, Value>) -> String {
     if !event.is_empty() {
         push_custom("details", "cs6", &Value::Object(event));
     }
+
     extension
 }
 

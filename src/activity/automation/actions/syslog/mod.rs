@@ -103,6 +103,7 @@ impl Syslog {
             }
             return result;
         }
+
         let mut socket = dial::connect(server).await?;
         match &self.tls {
             None => self.send_stream(&mut socket, messages).await?,
@@ -111,9 +112,11 @@ impl Syslog {
                 self.send_stream(&mut stream, messages).await?;
             }
         }
+
         if !self.spec.confirm_close {
             return Ok(());
         }
+
         // The server may have closed before the messages arrived, and then resets the connection. The socket has a
         // peer until either that happens or the end of the stream is acknowledged.
         while socket.peer_addr().is_ok() {
@@ -132,9 +135,11 @@ impl Syslog {
             SyslogFraming::OctetCounting => format!("{} {message}", message.len()),
             SyslogFraming::Newline => format!("{message}\n"),
         };
+
         let frames: String = messages.iter().map(frame).collect();
         stream.write_all(frames.as_bytes()).await?;
         stream.flush().await?;
+
         let close = async {
             stream.shutdown().await?;
             match tokio::io::copy(stream, &mut tokio::io::sink()).await {
@@ -143,6 +148,7 @@ impl Syslog {
                 _ => Ok(()),
             }
         };
+
         if self.spec.confirm_close {
             return close.await;
         }

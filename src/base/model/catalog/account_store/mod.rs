@@ -159,13 +159,16 @@ impl Accounts {
         let Some(account) = row.decode() else {
             return;
         };
+
         if account.spec.tenant.is_none() {
             self.central_bytes = self.central_bytes.saturating_sub(row.0.len());
         }
+
         if let Some(home) = &account.spec.home {
             self.homes
                 .remove(&(folders::key(home).into(), Some(account.name.clone())));
         }
+
         if let Some(partner) = account.spec.partner.as_deref()
             && let Some(names) = self.by_partner.get_mut(partner)
         {
@@ -174,6 +177,7 @@ impl Accounts {
                 self.by_partner.remove(partner);
             }
         }
+
         if let Some(tenant) = account.spec.tenant.as_deref()
             && let Some(rows) = self.by_tenant.get_mut(tenant)
         {
@@ -323,16 +327,19 @@ impl ObjectStore for Accounts {
 
     fn store(&mut self, object: &Object<Spec>, row: &Arc<[u8]>) {
         self.forget(name_bytes(&object.name));
+
         if let Spec::Account(Account { home: Some(home), .. }) = &object.spec {
             self.homes
                 .insert((folders::key(home).into(), Some(object.name.clone())));
         }
+
         if let Some(partner) = object.spec.partner() {
             self.by_partner
                 .entry(partner.clone())
                 .or_default()
                 .insert(object.name.clone());
         }
+
         if let Some(tenant) = object.spec.tenant() {
             self.by_tenant
                 .entry(tenant.clone())
@@ -341,11 +348,13 @@ impl ObjectStore for Accounts {
         } else {
             self.central_bytes += row.len();
         }
+
         if self.rows.insert(AccountRow(row.clone()), object.revision).is_none() {
             self.skeletons
                 .insert((skeleton_hash(object.name.as_str()), Some(object.name.clone())));
             self.count_folded(name_bytes(&object.name), 1);
         }
+
         match &object.spec {
             Spec::Account(spec) if spec.home.iter().chain(&spec.mounts).any(|mount| mount.quota.is_set()) => {
                 self.with_quotas.insert(object.name.clone())

@@ -73,6 +73,7 @@ impl DatabaseAction {
             let reason = "must start with a letter, and contain only lower-case letters, digits and underscores";
             return Err(FieldError::new("table", reason));
         }
+
         let is_sqlite = self.driver == DatabaseDriver::Sqlite;
         for (field, is_set, is_required) in [
             ("host", self.host.is_some(), true),
@@ -89,6 +90,7 @@ impl DatabaseAction {
                 return Err(FieldError::new(field, "is required for MySQL and PostgreSQL"));
             }
         }
+
         self.host.as_deref().map_or(Ok(()), validate_host)?;
         self.tls.validate().map_err(|error| error.within("tls"))
     }

@@ -35,8 +35,10 @@ impl Catalog {
         let transaction = &command.transaction;
         let reason = transaction.approval.reason.clone().ok_or(Denial::ReasonRequired)?;
         let requester = Person::of(view, &command.actor);
+
         let mut requests = view.change_requests.all.clone();
         let mut changes = Vec::new();
+
         let mut pending = 0;
         let mut bytes = 0;
         let mut closed = 0;
@@ -56,9 +58,11 @@ impl Catalog {
                 }
             }
         }
+
         if pending >= MAX_PENDING_REQUESTS || bytes >= MAX_PENDING_REQUEST_BYTES {
             return Err(Violation::TooManyChangeRequests.into());
         }
+
         let mut keys = Vec::from_iter(transaction.keys());
         let versions = [view, next].into_iter().flat_map(|view| {
             keys.iter()
@@ -66,10 +70,12 @@ impl Catalog {
                 .map(|key| view.tenant_of(key))
         });
         let mut tenants = Vec::from_iter(versions);
+
         for removal in view.operational.removals.purged_by(transaction) {
             keys.push(ObjectKey::new(Kind::Partner, &removal.partner));
             tenants.push(removal.current_tenant(view).cloned());
         }
+
         let request = ChangeRequest {
             id: revision,
             requested_by: command.actor.to_string(),
@@ -86,6 +92,7 @@ impl Catalog {
             reviewed: reviewed_objects(view, command),
             command: String::from_utf8_lossy(&command.to_bytes()).into_owned(),
         };
+
         changes.extend(super::budgets::admit_request(view, &mut requests, &request)?);
         changes.push(requests.put(revision, request));
         self.view.change_requests.all = requests;
@@ -102,12 +109,14 @@ impl Catalog {
         let view = &self.view;
         let id = decision.request;
         let rights = actor_rights(view, &command.actor, command.at)?;
+
         let request = view
             .change_requests
             .all
             .get(&id)
             .filter(|request| request.is_visible_to(&rights));
         let request = request.ok_or(Violation::UnknownChangeRequest { id })?.clone();
+
         let state = request.state(view, command.at);
         let requested = if state == RequestState::Pending {
             request.command()
@@ -115,9 +124,11 @@ impl Catalog {
             None
         };
         let requested = requested.ok_or(Violation::ChangeRequestClosed { id, state })?;
+
         let person = Person::of(view, &command.actor);
         let from = requested.from;
         let requested = requested.on_behalf_of(command);
+
         let (state, mut changes) = if decision.approves {
             if person.may_be(&request.requester) {
                 return Err(Denial::OwnRequest.into());
@@ -127,6 +138,7 @@ impl Catalog {
                 }
                 .into());
             }
+
             let justification = Justification {
                 reason: Some(request.reason.clone()),
                 change_request: Some(id),
@@ -139,6 +151,7 @@ impl Catalog {
                 person: Some(request.requester.clone()),
                 justification,
             };
+
             let prepared = prepare(view, revision, &requested, &author.name)?;
             (
                 RequestState::Approved,
@@ -150,6 +163,7 @@ impl Catalog {
             authorize(view, &requested)?;
             (RequestState::Rejected, Vec::new())
         };
+
         let reason = command.transaction.approval.reason.clone();
         let verdict = Verdict {
             by: command.actor.to_string(),
@@ -157,12 +171,14 @@ impl Catalog {
             reason,
             revision,
         };
+
         changes.push(
             self.view
                 .change_requests
                 .all
                 .put(id, request.close(state, Some(verdict))),
         );
+
         Ok(changes)
     }
 }
@@ -173,6 +189,7 @@ fn reviewed_objects(view: &View, command: &Command) -> Vec<(ObjectKey, Precondit
     let transaction = &command.transaction;
     let references = transaction.puts.iter().flat_map(|(_, spec)| spec.references());
     let expected = transaction.expected.iter().map(|(key, _)| key.clone());
+
     let state = |key: ObjectKey| (key.clone(), Precondition::exactly(view.revision_of(&key)));
     let mut reviewed = BTreeMap::from_iter(
         transaction
@@ -181,6 +198,7 @@ fn reviewed_objects(view: &View, command: &Command) -> Vec<(ObjectKey, Precondit
             .chain(command.actor.credential_objects())
             .map(state),
     );
+
     // A tenant only sets limits, which are checked again. A certificate is renewed by the cluster.
     let is_relevant = |key: &ObjectKey| !matches!(key.kind, Kind::Tenant | Kind::Certificate);
     let mut pending = Vec::from_iter(references.filter(is_relevant));
@@ -195,6 +213,7 @@ fn reviewed_objects(view: &View, command: &Command) -> Vec<(ObjectKey, Precondit
             reviewed.extend([state(key)]);
         }
     }
+
     reviewed.into_iter().collect()
 }
 
@@ -300,6 +319,7 @@ pub(super) fn record_issuers(
     let mut changes = Vec::new();
     let has_approval = before.approval_settings().is_some();
     let is_relevant = |kind| matches!(kind, Kind::Administrator | Kind::ApiToken | Kind::IdentityProvider);
+
     for (key, put) in touched.iter().filter(|(key, _)| is_relevant(key.kind)) {
         let mut changed_row = None;
         let is_issued = match (
@@ -337,17 +357,20 @@ pub(super) fn record_issuers(
             }
             (old, Some(_)) => old.is_none(),
         };
+
         let issuance = match put.as_ref().map(|put| &put.object.spec) {
             Some(Spec::IdentityProvider(_)) if has_approval => Issuance::Reviewed,
             Some(Spec::IdentityProvider(_)) => Issuance::SetUp,
             Some(Spec::Administrator(new)) if !has_approval && new.password.is_none() => Issuance::SetUp,
             _ => Issuance::Known,
         };
+
         if is_issued && let Some(person) = person {
             changed_row = Some(next.change_requests.add_issuer(key, person, issuance));
         }
         changes.extend(changed_row);
     }
+
     changes
 }
 

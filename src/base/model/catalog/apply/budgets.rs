@@ -75,22 +75,26 @@ pub(super) fn check_objects(
             None => next.tenant_sizes.remove(key),
         }
     }
+
     let next = &*next;
     match actor_rights(before, &command.actor, command.at) {
         Ok(rights) if rights.role == AdminRole::Owner => return Ok(()),
         Ok(rights) if rights.tenants.is_none() => check_operator(before, next, touched)?,
         _ => {}
     }
+
     let exceeds = |tenant: &Name, budget: Budget, usage: fn(&View, &Name) -> usize| {
         let used = usage(next, tenant);
         used > next.budget(tenant, budget) && used > usage(before, tenant)
     };
+
     let mut with_connections = TenantSet::new();
     for (key, put) in touched.iter().filter_map(|(key, put)| Some((key, put.as_ref()?))) {
         let spec = &put.object.spec;
         let Some(tenant) = spec.tenant() else {
             continue;
         };
+
         let has_grown = || {
             let old = before.object(key).filter(|old| old.spec.tenant() == Some(tenant));
             old.is_none_or(|old| variable_size(spec.clone()) > variable_size(old.spec))
@@ -102,13 +106,16 @@ pub(super) fn check_objects(
                 max: MAX_TENANT_OBJECT_BYTES,
             });
         }
+
         if exceeds(tenant, Budget::ObjectBytes, object_bytes) && has_grown() {
             return Err(exceeded(next, tenant, Budget::ObjectBytes));
         }
+
         if matches!(key.kind, Kind::EventHandler | Kind::Storage) {
             with_connections.insert(tenant.clone());
         }
     }
+
     for tenant in &with_connections {
         if exceeds(tenant, Budget::Handlers, count_handlers) {
             return Err(exceeded(next, tenant, Budget::Handlers));
@@ -117,6 +124,7 @@ pub(super) fn check_objects(
             return Err(exceeded(next, tenant, Budget::Connections));
         }
     }
+
     Ok(())
 }
 
@@ -234,6 +242,7 @@ pub(super) fn check_account_tables(view: &View, command: &Command) -> Result<(),
             })?;
         }
     }
+
     // An entry that has already expired only starts a purge.
     for operation in &command.transaction.ephemeral_ops {
         if let EphemeralOp::Acquire(lock) = operation
@@ -252,6 +261,7 @@ pub(super) fn check_account_tables(view: &View, command: &Command) -> Result<(),
             })?;
         }
     }
+
     Ok(())
 }
 
@@ -284,8 +294,10 @@ pub(super) fn limit_dead_letters<'a>(
     let Some(tenant) = view.tenant_of(&ObjectKey::new(Kind::EventHandler, handler)) else {
         return Ok(Cow::Borrowed(operation));
     };
+
     let room = || view.tenant_dead_letter_room(handler).unwrap_or(0);
     let listed = view.operational.handlers.dead_letters(handler);
+
     match change {
         HandlerOp::Retry(ids) if ids.iter().filter(|id| !listed.contains_key(*id)).count() > room() => {
             Err(exceeded(view, &tenant, Budget::DeadLetters))
@@ -297,6 +309,7 @@ pub(super) fn limit_dead_letters<'a>(
             for (id, _) in new.skip(room()) {
                 limited.dead_letters.remove(id);
             }
+
             Ok(Cow::Owned(OperationalOp::Handler {
                 handler: handler.clone(),
                 change: HandlerOp::Advance(limited),
@@ -342,11 +355,13 @@ pub(super) fn admit_request(
     new: &ChangeRequest,
 ) -> Result<Vec<Change>, Violation> {
     let mut changes = Vec::new();
+
     for tenant in &new.charged_to {
         let mut pending = 1;
         let mut bytes = request_size(new);
         let mut closed = 0;
         let earlier = requests.clone();
+
         for (id, request) in earlier
             .iter()
             .rev()
@@ -363,12 +378,14 @@ pub(super) fn admit_request(
                 changes.push(requests.put(*id, request.close(state, None)));
             }
         }
+
         for (budget, used) in [(Budget::Requests, pending), (Budget::RequestBytes, bytes)] {
             if used > view.budget(tenant, budget) {
                 return Err(exceeded(view, tenant, budget));
             }
         }
     }
+
     Ok(changes)
 }
 

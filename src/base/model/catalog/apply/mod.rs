@@ -118,11 +118,13 @@ impl StateMachine for Catalog {
                         reason: format!("the row of {key} contains a different object"),
                     });
                 }
+
                 catalog.view.objects_mut(key.kind).store(&object, row);
                 catalog.view.tenant_sizes.set(&key, &object.spec, row.len());
                 catalog.replace_row(&key, Some(row));
             }
         }
+
         let latest_of_tenants = catalog.view.tenant_history.latest_revision();
         catalog.view.deleted = Tombstones::starting_after(catalog.history.latest_revision().max(latest_of_tenants));
         Ok(catalog)
@@ -203,15 +205,18 @@ impl Catalog {
         if let Some(decision) = &command.transaction.decision {
             return Ok((Outcome::Applied, self.decide(revision, command, decision)?));
         }
+
         let name = command.actor.to_string();
         let options = &command.transaction.approval;
         let prepared = prepare(&self.view, revision, command, &name)?;
+
         let (is_administrator, may_override) = match &command.actor {
             Actor::Root { .. } => (options.is_from_socket, true),
             Actor::Administrator { .. } => (true, false),
             Actor::Session(session) => (!session.changes_own_password(&self.view, &command.transaction), false),
             Actor::Account { .. } => (false, false),
         };
+
         let needs_approval = is_administrator && rules::approval::is_required(&self.view, &prepared.next, command);
         if needs_approval && !(options.is_override && may_override && options.reason.is_some()) {
             return Ok((
@@ -219,6 +224,7 @@ impl Catalog {
                 self.store_request(revision, command, &prepared.next)?,
             ));
         }
+
         let justification = Justification {
             reason: options.reason.clone(),
             emergency_override: needs_approval,
@@ -230,6 +236,7 @@ impl Catalog {
             person: approval::issuer(&self.view, command),
             justification,
         };
+
         approval::check_approvers(&self.view, &prepared, author.person.as_ref(), command)?;
         Ok((Outcome::Applied, self.commit(revision, command, &author, prepared)))
     }
@@ -241,6 +248,7 @@ impl Catalog {
             touched,
             rows: mut changes,
         } = prepared;
+
         changes.extend(approval::record_issuers(
             &self.view,
             &mut next,
@@ -248,12 +256,14 @@ impl Catalog {
             author.person.as_ref(),
             command,
         ));
+
         let before = std::mem::replace(&mut self.view, next);
         for (key, _) in touched.iter().filter(|(_, put)| put.is_none()) {
             match before.tenant_of(key) {
                 Some(tenant) => self.view.deleted.add_of_tenant(tenant, key.clone()),
                 None => self.view.deleted.add(revision, key.clone()),
             }
+
             if key.kind == Kind::Account && self.view.last_used.contains_key(&key.name) {
                 changes.push(self.view.last_used.delete(&key.name));
             }
@@ -261,6 +271,7 @@ impl Catalog {
                 changes.extend(approval::detach_requests(&mut self.view, &key.name));
             }
         }
+
         changes.extend(self.record_history(revision, command, author, &before, touched));
         changes.extend(self.record_usage(&command.transaction.last_used));
         changes
@@ -289,10 +300,12 @@ impl Catalog {
         let is_charged = budgets::is_history_charged(before, &self.view, command, &touched);
         let is_below_owner = budgets::is_below_owner(before, command);
         let mut charged = ChargedRevision::default();
+
         for (position, (key, put)) in (0_u32..).zip(touched) {
             let (after, row) = put.map(|put| (put.object, put.row)).unzip();
             let previous_row = self.replace_row(&key, row.as_ref());
             let previous_row = previous_row.or_else(|| before.objects(key.kind).row(key.name.as_str()));
+
             let record = Record {
                 revision,
                 actor: author.name.clone(),
@@ -303,6 +316,7 @@ impl Catalog {
                 after,
                 key,
             };
+
             // The only such change that an administrator of tenants can make is a new password.
             let class = if record.key.kind == Kind::Administrator && budgets::actor_tenants(before, command).is_some() {
                 RetentionClass::SelfService
@@ -310,6 +324,7 @@ impl Catalog {
                 record.retention_class(command, &requested_deletes)
             };
             let has_own_budget = (is_charged || is_below_owner) && class == RetentionClass::Regular;
+
             let history = Change {
                 key: if has_own_budget {
                     history::row_key(revision, history::FIRST_TENANT_INDEX + position)
@@ -318,14 +333,17 @@ impl Catalog {
                 },
                 value: Some(codec::encode_record(&record, previous_row.as_deref(), row.as_deref()).into()),
             };
+
             if is_charged {
                 charged.add(budgets::tenants_of(before, &self.view, &record.key), &record, &history);
             } else if has_own_budget {
                 charged.add(None, &record, &history);
             }
+
             let key = codec::row_key(&record.key);
             changes.push([history, Change { key, value: row }]);
         }
+
         let retention = self
             .view
             .tenant_history
@@ -351,21 +369,25 @@ fn prepare(view: &View, revision: u64, command: &EncodedCommand, author: &str) -
     authorize(view, command)?;
     check_limits(&command.transaction)?;
     check_preconditions(view, &command.transaction)?;
+
     // Cloning is cheap because the maps share their structure.
     let mut next = view.clone();
     let mut touched = change_objects(&mut next, revision, command, author);
     delete_invalid_join_tokens(view, &mut next, command.at, &mut touched);
     delete_orphaned_totps(&mut next, &mut touched);
+
     // First, because the errors of the other rules tell which objects exist outside the tenant.
     rules::tenants::check(view, &next, &touched)?;
     authorize_result(view, &next, command)?;
     if !budgets::is_below_owner(view, command) {
         rules::tenant_logins::check(view, &next, &touched)?;
     }
+
     integrity::check(&next, &touched)?;
     rules::partners::check(view, &next, &touched)?;
     integrity::check_new(view, &next, &touched)?;
     rules::encryption::check(view, &next, &touched, &command.transaction)?;
+
     if touched
         .keys()
         .any(|key| matches!(key.kind, Kind::Partner | Kind::Certificate))
@@ -378,13 +400,17 @@ fn prepare(view: &View, revision: u64, command: &EncodedCommand, author: &str) -
     {
         super::check_as2_destinations(&next)?;
     }
+
     let ephemeral = change_ephemeral(&mut next, command, &touched)?;
     let operational = change_operational(view, &mut next, revision, command, &touched)?;
     let partner_files = removals::follow(view, &mut next, revision, command, &touched)?;
+
     budgets::check_objects(view, &mut next, command, &touched)?;
     budgets::check_account_tables(&next, command)?;
+
     let mut records = last_applied::follow(view, &mut next, &touched, revision, author);
     records.extend(last_applied::record(&mut next, &command.transaction));
+
     let rows = final_rows(
         ephemeral
             .into_iter()
@@ -409,6 +435,7 @@ fn change_objects(next: &mut View, revision: u64, command: &EncodedCommand, auth
             touched.insert(key.clone(), None);
         }
     }
+
     for (name, spec, encoded) in interlaced(command.puts()) {
         let kind = spec.kind();
         let key = ObjectKey::new(kind, name);
@@ -422,16 +449,19 @@ fn change_objects(next: &mut View, revision: u64, command: &EncodedCommand, auth
             changed_by: author.to_owned(),
             changed_at: command.at,
         };
+
         let row = codec::encode_row(&object, encoded);
         next.objects_mut(kind).store(&object, &row);
         touched.insert(key, Some(Put { object, row }));
     }
+
     if touched.keys().any(|key| key.kind == Kind::Ban) {
         for name in Ban::excess(&next.bans, revision) {
             next.bans.remove(&name);
             touched.insert(ObjectKey { kind: Kind::Ban, name }, None);
         }
     }
+
     touched
 }
 
@@ -486,6 +516,7 @@ fn delete_orphaned_totps(next: &mut View, touched: &mut Touched) {
             }
         }
     }
+
     for name in orphans {
         if next.totps.remove(&name) {
             touched.insert(ObjectKey { kind: Kind::Totp, name }, None);
@@ -509,9 +540,11 @@ fn change_ephemeral(next: &mut View, command: &Command, touched: &Touched) -> Re
             changed.extend(next.ephemeral.apply(operation, command.at)?);
         }
     }
+
     if !changed.is_empty() {
         changed.extend(next.ephemeral.purge_expired(command.at, limits::PURGE_BATCH_SIZE));
     }
+
     for (key, _) in touched.iter().filter(|(_, put)| put.is_none()) {
         if matches!(key.kind, Kind::Account | Kind::IdentityProvider) {
             changed.extend(next.ephemeral.release_all(|account| account.object_key() == *key));
@@ -520,6 +553,7 @@ fn change_ephemeral(next: &mut View, command: &Command, touched: &Touched) -> Re
             changed.extend(next.ephemeral.remove_cutoff(&key.name));
         }
     }
+
     Ok(changed)
 }
 
@@ -535,6 +569,7 @@ fn change_operational(
     for (key, _) in touched.iter().filter(|(_, put)| put.is_none()) {
         changes.extend(next.operational.retire(JobId::of_object(key), revision));
     }
+
     for (key, put) in touched.iter().filter(|(key, _)| key.kind == Kind::EventHandler) {
         let handlers = &mut next.operational.handlers;
         let at = command.at;
@@ -543,10 +578,12 @@ fn change_operational(
             None => handlers.remove(&key.name, &mut changes),
         }
     }
+
     for key in touched.keys().filter(|key| key.kind == Kind::Totp) {
         let id = next.totps.get(&key.name).map(|totp| totp.spec.id);
         next.operational.totp.follow(&key.name, id, &mut changes);
     }
+
     // Messages outlast the AS2 settings, so that restoring those neither admits a replay nor loses a receipt.
     for key in touched
         .keys()
@@ -565,6 +602,7 @@ fn change_operational(
                 .merge_deleted(&tenant, exists, &mut changes);
         }
     }
+
     // Share links end with their account, and with the password that may have created them.
     for key in touched.keys().filter(|key| key.kind == Kind::Account) {
         let shares = &mut next.operational.shares;
@@ -575,6 +613,7 @@ fn change_operational(
             shares.remove_account(&key.name.clone().into(), &mut changes);
         }
     }
+
     // Those of external users end with their provider, and when it can no longer tell who has left.
     for key in touched.keys().filter(|key| key.kind == Kind::IdentityProvider) {
         let can_look_up = |view: &View| {
@@ -586,6 +625,7 @@ fn change_operational(
             next.operational.shares.remove_provider(&key.name, &mut changes);
         }
     }
+
     for key in touched.keys().filter(|key| key.kind == Kind::Storage) {
         changes.extend(storage_files::follow_storage(next, &key.name));
         changes.extend(migrations::follow_encryption(next, &key.name, revision));
@@ -593,16 +633,20 @@ fn change_operational(
             before, next, &key.name, revision, command.at,
         ));
     }
+
     changes.extend(super::tables::suspensions::follow(before, next, touched, command.at));
+
     for operation in &command.transaction.operational {
         // The storage was deleted after the change was proposed.
         if matches!(operation, OperationalOp::Files { storage, .. } if !next.storages.contains_key(storage)) {
             continue;
         }
+
         let operation = budgets::limit_dead_letters(next, operation)?;
         next.operational.apply(&operation, revision, command.at, &mut changes)?;
         budgets::trim_as2_messages(next, &operation, &mut changes);
     }
+
     Ok(changes)
 }
 
@@ -619,6 +663,7 @@ pub fn actor_rights(view: &View, actor: &Actor, at: UnixMillis) -> Result<Rights
             secret_hash,
         } => (name, token.clone(), secret_hash),
     };
+
     let key = ObjectKey {
         kind: Kind::Administrator,
         name: name.clone(),
@@ -629,6 +674,7 @@ pub fn actor_rights(view: &View, actor: &Actor, at: UnixMillis) -> Result<Rights
     if !administrator.spec.enabled {
         return Err(Denial::ActorDisabled { key });
     }
+
     match view.api_tokens.get(&token).map(|object| &object.spec) {
         None => Err(Denial::TokenDeleted { token }),
         Some(stored) if stored.administrator != *name => Err(Denial::TokenReassigned {
@@ -661,6 +707,7 @@ fn authorize_role(view: &View, command: &Command) -> Result<(), Denial> {
     if !transaction.last_used.is_empty() && !matches!(command.actor, Actor::Root { .. }) {
         return Err(Denial::UsageReportByNonNode);
     }
+
     // An actor who may set a second factor may set its recovery codes in the same transaction.
     let is_part_of_put = |change: &OperationalOp| match change {
         OperationalOp::Totp {
@@ -673,6 +720,7 @@ fn authorize_role(view: &View, command: &Command) -> Result<(), Denial> {
             .any(|(put, spec)| put == name && spec.kind() == Kind::Totp),
         _ => false,
     };
+
     if !transaction.operational.iter().all(is_part_of_put) && !matches!(command.actor, Actor::Root { .. }) {
         let rights = actor_rights(view, &command.actor, command.at).ok();
         let has = |role| {
@@ -680,6 +728,7 @@ fn authorize_role(view: &View, command: &Command) -> Result<(), Denial> {
                 .as_ref()
                 .is_some_and(|rights| rights.role >= rights.needed_for(role))
         };
+
         let is_allowed = |change: &OperationalOp| {
             if change.is_for_operators() {
                 has(AdminRole::Operator)
@@ -687,13 +736,16 @@ fn authorize_role(view: &View, command: &Command) -> Result<(), Denial> {
                 has(AdminRole::Owner) && change.is_administrative()
             }
         };
+
         if !transaction.operational.iter().all(is_allowed) {
             return Err(Denial::OperationalChange);
         }
     }
+
     if let Actor::Account { name } = &command.actor {
         return authorize_account(view, name, transaction, command.at);
     }
+
     if let Actor::Session(session) = &command.actor {
         // A session can be revoked even while it is not valid, so that it never becomes valid again.
         if *transaction == session.sign_out() {
@@ -703,12 +755,14 @@ fn authorize_role(view: &View, command: &Command) -> Result<(), Denial> {
             return actor_rights(view, &command.actor, command.at).map(drop);
         }
     }
+
     let rights = actor_rights(view, &command.actor, command.at)?;
     let role = rights.role;
     if !transaction.ephemeral_ops.is_empty() && role < AdminRole::Operator {
         let actor = command.actor.to_string();
         return Err(Denial::EphemeralByViewer { actor });
     }
+
     // Operators may pause and resume transfers.
     let only_pauses = |name: &Name, spec: &Spec| match (spec, view.transfers.get(name)) {
         (Spec::Transfer(next), Some(current)) => {
@@ -716,10 +770,12 @@ fn authorize_role(view: &View, command: &Command) -> Result<(), Denial> {
         }
         _ => false,
     };
+
     let puts = transaction.puts.iter().filter(|(name, spec)| !only_pauses(name, spec));
     let puts = puts.map(|(name, spec)| (spec.kind(), name));
     let objects = puts.chain(transaction.deletes.iter().map(|key| (key.kind, &key.name)));
     let objects = objects.chain(transaction.applied.iter().map(|(key, _)| (key.kind, &key.name)));
+
     // Changing an administrator's second factor counts as changing the administrator.
     let mut kinds = objects.map(|(kind, name)| match kind {
         Kind::Totp if TotpOwner::parse(name.as_str()).is_some_and(|owner| owner.is_administrator) => {
@@ -727,6 +783,7 @@ fn authorize_role(view: &View, command: &Command) -> Result<(), Denial> {
         }
         _ => kind,
     });
+
     match kinds.find(|kind| !rights.may_write(*kind)) {
         Some(kind) if rights.tenants.is_some() && !kind.metadata().allows_tenant => {
             Err(Denial::ClosedToTenants { kind })
@@ -771,11 +828,13 @@ fn authorize_result(before: &View, next: &View, command: &Command) -> Result<(),
     {
         return Err(Denial::OwnSecondFactor);
     }
+
     let is_for_tenants = match actor_rights(before, &command.actor, command.at) {
         Ok(rights) if rights.role < AdminRole::Owner => rights.tenants.is_some(),
         _ => return Ok(()),
     };
     rules::partners::authorize_operator(before, next, &command.transaction, is_for_tenants)?;
+
     let puts = command.transaction.puts.iter().filter_map(|(name, spec)| {
         let key = ObjectKey {
             kind: spec.kind(),
@@ -786,6 +845,7 @@ fn authorize_result(before: &View, next: &View, command: &Command) -> Result<(),
             .is_none_or(|object| object.spec != *spec)
             .then_some(key)
     });
+
     if let Some((key, target)) = folders::restricted_dependent(
         before,
         puts.chain(command.transaction.deletes.iter().cloned()),
@@ -793,6 +853,7 @@ fn authorize_result(before: &View, next: &View, command: &Command) -> Result<(),
     ) {
         return Err(Denial::Restricted { key, target });
     }
+
     for (name, spec) in &command.transaction.puts {
         let was_for_administrators = || {
             before
@@ -803,6 +864,7 @@ fn authorize_result(before: &View, next: &View, command: &Command) -> Result<(),
         if matches!(spec, Spec::Ban(ban) if ban.blocks_administrators() || was_for_administrators()) {
             return Err(Denial::AdministratorBan { ban: name.clone() });
         }
+
         let Some(target) = folders::restricted_target(next, name, spec, is_for_tenants) else {
             continue;
         };
@@ -810,6 +872,7 @@ fn authorize_result(before: &View, next: &View, command: &Command) -> Result<(),
             kind: spec.kind(),
             name: name.clone(),
         };
+
         // Any other change could let the operator log in, or widen the access. Disabling an account cannot.
         let mut allowed = before.object(&key).map(|object| object.spec);
         if let (Some(Spec::Account(old)), Spec::Account(new)) = (&mut allowed, spec) {
@@ -819,6 +882,7 @@ fn authorize_result(before: &View, next: &View, command: &Command) -> Result<(),
             return Err(Denial::Restricted { key, target });
         }
     }
+
     Ok(())
 }
 
@@ -827,11 +891,13 @@ fn authorize_account(view: &View, id: &AccountId, transaction: &Transaction, at:
     let name = &id.name;
     let account = id.name.clone();
     let key = id.object_key();
+
     let current = id.local_name().and_then(|name| view.accounts.get(name));
     let enabled = match &id.provider {
         Some(provider) => view.identity_providers.get(provider).map(|object| object.spec.enabled),
         None => current.as_ref().map(|object| view.is_account_enabled(&object.spec)),
     };
+
     // A session that is signed out while its account is disabled must not return when the account is enabled.
     let is_sign_out = matches!(transaction.ephemeral_ops[..], [super::EphemeralOp::SignOut { .. }]);
     match enabled {
@@ -839,6 +905,7 @@ fn authorize_account(view: &View, id: &AccountId, transaction: &Transaction, at:
         Some(false) if !is_sign_out => return Err(Denial::ActorDisabled { key }),
         Some(_) => {}
     }
+
     if !transaction.ephemeral_ops.is_empty() {
         let only_ephemeral = transaction.puts.is_empty() && transaction.deletes.is_empty();
         let all_own = transaction
@@ -849,12 +916,14 @@ fn authorize_account(view: &View, id: &AccountId, transaction: &Transaction, at:
             .then_some(())
             .ok_or(Denial::EphemeralOfOthers { account });
     }
+
     let Some(before) = current.as_ref().map(|object| &object.spec) else {
         return Err(Denial::NotSelfService { account });
     };
     let [(put, Spec::Account(spec))] = transaction.puts.as_slice() else {
         return Err(Denial::NotSelfService { account });
     };
+
     let with_old_credentials = Account {
         password: before.password.clone(),
         password_state: before.password_state.clone(),
@@ -867,6 +936,7 @@ fn authorize_account(view: &View, id: &AccountId, transaction: &Transaction, at:
     if put != name || with_old_credentials != *before || !transaction.deletes.is_empty() {
         return Err(Denial::NotSelfService { account });
     }
+
     // A password that must be changed can be changed even if it is locked.
     let must_change = before
         .password_state
@@ -881,9 +951,11 @@ fn authorize_account(view: &View, id: &AccountId, transaction: &Transaction, at:
             return Err(Denial::CredentialLocked { account, credential });
         }
     }
+
     if spec.keys.len() > limits::MAX_KEYS || spec.tokens.len() > limits::MAX_TOKENS {
         return Err(Denial::TooManyCredentials { account });
     }
+
     Ok(())
 }
 

@@ -49,6 +49,7 @@ fn follow_deletions(
     touched: &Touched,
 ) -> Result<Vec<Change>, Rejection> {
     let mut changes = Vec::new();
+
     let deleted = touched
         .iter()
         .filter(|(key, put)| key.kind == Kind::Partner && put.is_none());
@@ -56,6 +57,7 @@ fn follow_deletions(
     if deleted.is_empty() {
         return Ok(changes);
     }
+
     let remaining = next.clone();
     let users = FolderUsers::new(&remaining);
     for partner in deleted {
@@ -63,12 +65,14 @@ fn follow_deletions(
         if next.operational.former_folders.contains_key(&partner.name) {
             changes.push(next.operational.former_folders.delete(&partner.name));
         }
+
         if !removal.is_empty() {
             authorize(before, command, &removal)?;
             check_admission(before, &removal)?;
             changes.push(next.operational.removals.save(removal));
         }
     }
+
     Ok(changes)
 }
 
@@ -92,6 +96,7 @@ fn new_removal(
         archives: Vec::new(),
         accounts: Vec::new(),
     };
+
     if command
         .transaction
         .partner_files
@@ -99,10 +104,12 @@ fn new_removal(
     {
         removal.state = RemovalState::Deleting;
     }
+
     for key in before.objects_of_partner(&partner.name) {
         if next.contains(key.kind, &key.name) {
             continue;
         }
+
         if key.kind == Kind::Account {
             removal
                 .accounts
@@ -116,6 +123,7 @@ fn new_removal(
             removal.archives.push((key.name.clone(), base));
         }
     }
+
     for plan in users.plan(before, partner) {
         let folder = plan.folder;
         if plan.stays.is_none() {
@@ -128,6 +136,7 @@ fn new_removal(
             removal.shared.push(folder.location);
         }
     }
+
     removal
 }
 
@@ -203,17 +212,20 @@ fn follow_request(
         FileRequest::Purge(id) => (id, RemovalState::Purging),
         FileRequest::Restore(id) => (id, RemovalState::Restoring),
     };
+
     let mut removal = match next.operational.removals.of(id) {
         Some(removal) => Removal::clone(removal),
         None if state == RemovalState::Restoring => return Ok(()),
         None => return Err(Violation::NoKeptFiles.into()),
     };
     authorize(before, command, &removal)?;
+
     let key = ObjectKey::new(Kind::Partner, &removal.partner);
     match (removal.state, state) {
         (RemovalState::Kept, _) | (RemovalState::Moving, RemovalState::Restoring) => {}
         _ => return Err(Violation::PartnerFilesPending { key }.into()),
     }
+
     if state == RemovalState::Restoring {
         check_no_overlap(before, &removal)?;
         let users = FolderUsers::new(before);
@@ -229,10 +241,12 @@ fn follow_request(
                 return Err(Violation::RestoredFolderTaken { folder, by }.into());
             }
         }
+
         // The rollback may not restore the objects that used them.
         let folders = removal.folders.iter().map(|removed| removed.folder.clone());
         changes.push(remember(next, &removal.partner, folders.collect()));
     }
+
     removal.state = state;
     removal.shared.clear();
     changes.push(next.operational.removals.save(removal));
@@ -247,10 +261,13 @@ fn check_successors(before: &View, next: &View, revision: u64, touched: &Touched
     if guarded.is_empty() {
         return Ok(());
     }
+
     for (key, put) in touched {
         let Some(put) = put else { continue };
+
         let is_new = put.object.id.first_revision() == revision;
         let partner = put.object.spec.partner();
+
         // An object that joins a partner gives it all its folders.
         let old = before
             .object(key)
@@ -258,26 +275,31 @@ fn check_successors(before: &View, next: &View, revision: u64, touched: &Touched
         let old = old.map(|old| partner_folders::locations(before, &old));
         let mut added = partner_folders::locations(next, &put.object);
         added.retain(|location| old.as_ref().is_none_or(|old| !old.contains(location)));
+
         for removal in &guarded {
             if removal.state == RemovalState::Restoring {
                 // The partner exists again, so its folders can be used like those of any other.
                 continue;
             }
+
             let has_old_name = match key.kind {
                 Kind::Partner => key.name == removal.partner,
                 Kind::Account => removal.accounts.iter().any(|(name, _)| *name == key.name),
                 Kind::Transfer => removal.archives.iter().any(|(name, _)| *name == key.name),
                 _ => false,
             };
+
             let reaches = |folder: &StoragePath| {
                 added.iter().any(|location| {
                     is_within(next, location, folder)
                         || is_within(next, folder, location) && has_name_of(next, location, removal)
                 })
             };
+
             if removal.state.changes_folders() && (is_new && has_old_name || removal.locations().any(reaches)) {
                 return Err(Violation::PartnerFilesPending { key: key.clone() });
             }
+
             if (partner.is_some() || has_old_name)
                 && let Some(folder) = removal.shared.iter().find(|folder| reaches(folder))
             {
@@ -287,6 +309,7 @@ fn check_successors(before: &View, next: &View, revision: u64, touched: &Touched
             }
         }
     }
+
     Ok(())
 }
 
@@ -302,6 +325,7 @@ fn follow_storages(
         if old.is_none() || old == next.storages.get(&key.name).map(|storage| storage.spec.location()) {
             continue;
         }
+
         for removal in next.operational.removals.clone().values() {
             let mut rest = Removal::clone(removal);
             rest.folders
@@ -311,6 +335,7 @@ fn follow_storages(
             if rest == **removal {
                 continue;
             }
+
             if removal.state != RemovalState::Kept && removal.error(before).is_none() {
                 return Err(Violation::PartnerFilesPending { key: key.clone() });
             }
@@ -319,6 +344,7 @@ fn follow_storages(
             }
         }
     }
+
     Ok(())
 }
 
@@ -341,6 +367,7 @@ fn follow_former_folders(before: &View, next: &mut View, touched: &Touched, chan
             continue;
         };
         let Some(old) = before.object(key) else { continue };
+
         let current = put
             .as_ref()
             .map(|put| partner_folders::of_object(next, &partner, &put.object));
@@ -353,12 +380,15 @@ fn follow_former_folders(before: &View, next: &mut View, touched: &Touched, chan
             }
         }
     }
+
     for (partner, folders) in given_up {
         changes.push(remember(next, &partner, folders));
     }
+
     if next.operational.former_folders.is_empty() {
         return;
     }
+
     let mut homes: BTreeMap<StoragePath, Option<&Name>> = BTreeMap::new();
     for put in touched.values().flatten() {
         if let Spec::Account(account) = &put.object.spec
@@ -367,6 +397,7 @@ fn follow_former_folders(before: &View, next: &mut View, touched: &Touched, chan
             homes.insert(home.location(), account.partner.as_deref());
         }
     }
+
     for (partner, former) in next.operational.former_folders.clone().iter() {
         let is_still_own = |folder: &&PartnerFolder| {
             next.storages.contains_key(&folder.location.storage)

@@ -154,12 +154,14 @@ fn check_days(values: &[&str]) -> Result<(), CronError> {
     let &[.., day, _, weekday] = values else {
         return Ok(());
     };
+
     let has_extension = |value: &str| value.to_ascii_uppercase().contains(['?', '#', 'L']);
     let is_unix = values.len() < FIELDS.len() && day != "?" && !has_extension(weekday);
     let mut steps = weekday.split(',').filter_map(|item| item.split_once('/'));
     if !steps.all(|(range, _)| range.contains('-') || (is_unix && range == "*")) {
         return Err(CronError::WeekdayStep);
     }
+
     if !is_unix
         && let Some(quartz) = name_weekdays(weekday, 1)
         && let Some(unix) = name_weekdays(weekday, 0)
@@ -167,12 +169,14 @@ fn check_days(values: &[&str]) -> Result<(), CronError> {
     {
         return Err(CronError::WeekdayNumber { quartz, unix });
     }
+
     // Spring requires both days. Unix cron requires either, but most versions require both if one starts with `*`.
     let has_both = !matches!(day, "*" | "?") && !matches!(weekday, "*" | "?");
     let means_either = is_unix && !day.contains('*') && !weekday.contains('*');
     if has_both && !means_either && !weekday.starts_with('+') {
         return Err(CronError::BothDays(weekday.to_owned()));
     }
+
     Ok(())
 }
 

@@ -152,6 +152,7 @@ impl NameTemplate {
         let NameValues { name, time, .. } = values;
         let dot = name.iter().rposition(|byte| *byte == b'.').filter(|index| *index > 0);
         let (stem, extension) = name.split_at(dot.unwrap_or(name.len()));
+
         let mut rendered = Vec::new();
         for part in &self.0 {
             match part {
@@ -173,6 +174,7 @@ impl NameTemplate {
                 Part::Group(index) => rendered.extend(values.groups.get(*index).copied().unwrap_or_default()),
             }
         }
+
         rendered
     }
 

@@ -69,6 +69,7 @@ impl Secret {
                 _ => {}
             }
         }
+
         let mut found = Vec::new();
         find(spec, String::new(), &mut found);
         found

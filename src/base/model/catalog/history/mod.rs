@@ -218,6 +218,7 @@ impl HistoryRetention {
             RetentionClass::SelfService => {
                 let index = FIRST_SELF_SERVICE_INDEX | crc32c::crc32c(record.key.name.as_str().as_bytes()) >> 2;
                 self.restore(revision, index);
+
                 let mut own = self.self_service_by_index.range((index, 0)..=(index, revision));
                 if let Some(&(_, oldest)) = own.nth_back(limits::MAX_HISTORY_SELF_SERVICE) {
                     self.self_service.remove(&(oldest, index));
@@ -241,6 +242,7 @@ impl HistoryRetention {
                 CRL_REFRESH_INDEX
             }
         };
+
         row_key(revision, index)
     }
 
@@ -255,6 +257,7 @@ impl HistoryRetention {
             pruned.extend((0..rows).map(|index| (oldest, index)));
             last_pruned_revision = last_pruned_revision.max(oldest);
         }
+
         // The other classes must not reach further back than the regular rows, because readers treat the first row as
         // the start of the history.
         while let Some(&first) = self.crl_refreshes.first()
@@ -263,6 +266,7 @@ impl HistoryRetention {
             self.crl_refreshes.pop_first();
             pruned.push((first, CRL_REFRESH_INDEX));
         }
+
         while let Some(&(revision, index)) = self.self_service.first()
             && revision <= last_pruned_revision
         {
@@ -270,12 +274,14 @@ impl HistoryRetention {
             self.self_service_by_index.remove(&(index, revision));
             pruned.push((revision, index));
         }
+
         while let Some(&first) = self.ban_rows.first()
             && (first.0 <= last_pruned_revision || self.ban_rows.len() > self.max_ban_rows)
         {
             self.ban_rows.pop_first();
             pruned.push(first);
         }
+
         let removal = |(revision, index)| Change {
             key: row_key(revision, index),
             value: None,

@@ -139,15 +139,18 @@ impl TenantHistory {
                 self.remove(retention, old, &mut changes);
             }
         }
+
         // Readers treat the first row as the start of the history.
         while let Some(oldest) = self.revisions.get_min().map(|(oldest, _)| *oldest)
             && oldest < retention.start()
         {
             self.remove(retention, oldest, &mut changes);
         }
+
         if charged.indexes.is_empty() {
             return changes;
         }
+
         if let Some(key) = charged.queue() {
             let room = view
                 .budget(&key.tenant, Budget::HistoryBytes)
@@ -160,6 +163,7 @@ impl TenantHistory {
         {
             self.remove(retention, oldest, &mut changes);
         }
+
         changes.push(self.insert(revision, charged));
         changes
     }
@@ -184,6 +188,7 @@ impl TenantHistory {
         let Some(charged) = self.revisions.get(&revision).cloned() else {
             return;
         };
+
         changes.push(self.revisions.delete(&revision));
         for &index in &charged.indexes {
             retention.self_service.remove(&(revision, index));
@@ -191,16 +196,19 @@ impl TenantHistory {
             let key = row_key(revision, index);
             changes.push(Change { key, value: None });
         }
+
         let Some(key) = charged.queue() else {
             self.of_operators.remove(&revision);
             changes.push(self.dropped_of_operators.put((), LastDroppedOfOperators(revision)));
             return;
         };
+
         for tenant in charged.bytes.keys() {
             if !key.is_self_service && self.dropped.get(tenant).is_none_or(|last| last.0 < revision) {
                 changes.push(self.dropped.put(tenant.clone(), LastDropped(revision)));
             }
         }
+
         let mut queue = self.queues.remove(&key).unwrap_or_default();
         queue.revisions.remove(&revision);
         queue.bytes = queue.bytes.saturating_sub(charged.size());

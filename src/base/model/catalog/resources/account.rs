@@ -223,6 +223,7 @@ Examples:
             expires_at: self.expires_at,
             ..Self::default()
         });
+
         self.enabled = current.enabled;
         self.expires_at = current.expires_at;
         self.password = current.password;
@@ -237,6 +238,7 @@ Examples:
             None
         };
         self.temporary_credentials = current.temporary_credentials;
+
         vec![
             "enabled",
             "expires_at",

@@ -233,6 +233,7 @@ Examples:
     fn validate(&mut self) -> Result<(), FieldError> {
         let Some(acme) = &mut self.acme else { return Ok(()) };
         acme.names.iter_mut().for_each(|name| name.make_ascii_lowercase());
+
         let is_label = |label: &str| {
             (1..=63).contains(&label.len()) && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
         };
@@ -246,6 +247,7 @@ Examples:
             );
             return Err(FieldError::new(format!("acme.names[{index}]"), reason));
         }
+
         let (field, reason) = if !acme.agree_to_terms {
             (
                 "acme.agree_to_terms",
@@ -258,6 +260,7 @@ Examples:
         } else {
             return Ok(());
         };
+
         Err(FieldError::new(field, reason))
     }
 }

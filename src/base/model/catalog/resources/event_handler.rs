@@ -137,6 +137,7 @@ Example:
             );
             return Err(FieldError::new("filter.path", reason));
         }
+
         let templates = match &self.action {
             _ if self.tenant.is_none() => Vec::new(),
             ActionSpec::Email(mail) => Vec::from_iter(
@@ -156,6 +157,7 @@ Example:
             let reason = "can have only variables, comparisons, `if` and simple filters, because the handler belongs to a tenant";
             return Err(FieldError::new(field, reason).within("action"));
         }
+
         self.action.validate().map_err(|error| error.within("action"))
     }
 }

@@ -73,10 +73,12 @@ impl Resource for Script {
     fn validate(&mut self) -> Result<(), FieldError> {
         // Shells do not accept the line endings of Windows.
         self.source = self.source.replace("\r\n", "\n");
+
         if !self.interpreter().0.starts_with('/') {
             let reason = "`#!` must be followed by the absolute path of an interpreter, such as /bin/sh";
             return Err(FieldError::new("source", reason));
         }
+
         for (name, value) in &self.environment {
             let is_identifier = name.starts_with(|first: char| !first.is_ascii_digit())
                 && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
@@ -94,6 +96,7 @@ impl Resource for Script {
             };
             return Err(FieldError::new("environment", reason));
         }
+
         Ok(())
     }
 }

@@ -160,9 +160,11 @@ Examples:
     fn validate(&mut self) -> Result<(), FieldError> {
         self.restrictions.validate()?;
         self.http.brand_name = self.http.brand_name.trim().to_owned();
+
         if let Some(error) = self.nodes.keys().find_map(|node| Name::parse(node).err()) {
             return Err(FieldError::new("nodes", format!("has an invalid node name: {error}")));
         }
+
         let (field, reason) = if self.http.redirect_port.is_some() && self.kind != ServiceKind::Http {
             (
                 "http.redirect_port",
@@ -208,6 +210,7 @@ Examples:
         } else {
             return Ok(());
         };
+
         Err(FieldError::new(field, reason))
     }
 

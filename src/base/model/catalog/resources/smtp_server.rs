@@ -88,6 +88,7 @@ impl SmtpServer {
     fn validate_login(&self) -> Result<(), FieldError> {
         let has_secret = self.oauth_client_secret.is_some();
         let has_key = self.oauth_service_account_key.is_some();
+
         let Some(url) = &self.oauth_token_url else {
             if has_secret || has_key || self.oauth_client_id.is_some() || self.oauth_scope.is_some() {
                 let reason = Message::hinted(
@@ -102,6 +103,7 @@ impl SmtpServer {
             }
             return Ok(());
         };
+
         let has_id = self.oauth_client_id.is_some();
         let rules = [
             (
@@ -138,6 +140,7 @@ impl SmtpServer {
                 Message::new("or `oauth_service_account_key` is required, but not both"),
             ),
         ];
+
         let broken = rules.into_iter().find(|(is_broken, ..)| *is_broken);
         broken.map_or(Ok(()), |(_, field, reason)| Err(FieldError::new(field, reason)))
     }

@@ -16,21 +16,25 @@ pub(in crate::catalog) fn is_required(before: &View, next: &View, command: &Comm
     let Some(settings) = before.approval_settings() else {
         return false;
     };
+
     let mut requests = command.transaction.partner_files.iter();
     let destroys_files = requests.any(|request| !matches!(request, FileRequest::Restore(_)));
     let guards_files = |kind: &Kind| matches!(kind, Kind::Partner | Kind::Account | Kind::Transfer | Kind::Storage);
     if destroys_files && settings.kinds.iter().any(guards_files) {
         return true;
     }
+
     command.transaction.keys().any(|key| {
         if acts_through_partner(settings, before, next, &key) {
             return true;
         }
+
         let [old, new] = [before, next].map(|view| view.object(&key).map(|object| object.spec));
         let is_listed = old.iter().chain(&new).any(|spec| is_selected(settings, &key, spec));
         if !is_listed && !decides_administrators(before, next, &key) {
             return false;
         }
+
         // Any change to an account restarts its `max_inactivity`.
         let is_enabled_account = matches!(&new, Some(Spec::Account(account)) if account.enabled);
         let reactivates = is_enabled_account && (old == new || is_inactive(before, &key, command.at));

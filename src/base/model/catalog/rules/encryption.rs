@@ -21,6 +21,7 @@ pub(in crate::catalog) fn check(
             _ => {}
         }
     }
+
     let mut schedules = next.backup_schedules.values();
     match schedules.find(|schedule| next.is_encrypted(&schedule.spec.storage)) {
         Some(schedule) => Err(Violation::BackupsEncrypted {
@@ -40,9 +41,11 @@ fn storage_violation(before: &View, next: &View, name: &Name) -> Option<Violatio
     let spec = &next.storages.get(name)?.spec;
     let storage = name.clone();
     let is_encrypted = spec.encryption.enabled;
+
     if before.is_encrypted(name) && !is_encrypted {
         return Some(Violation::EncryptionDisabled { storage });
     }
+
     if is_encrypted
         && spec.is_remote()
         && before
@@ -52,6 +55,7 @@ fn storage_violation(before: &View, next: &View, name: &Name) -> Option<Violatio
     {
         return Some(Violation::RemoteMigration { storage });
     }
+
     let mut others = next
         .storages
         .values()
@@ -62,6 +66,7 @@ fn storage_violation(before: &View, next: &View, name: &Name) -> Option<Violatio
             other: other.name.clone(),
         });
     }
+
     let location = spec.location().to_string();
     let key = next
         .storage_keys

@@ -20,6 +20,7 @@ pub(in crate::catalog) fn check(next: &View, touched: &Touched) -> Result<(), Re
             }
             continue;
         };
+
         let owner = (key.kind == Kind::Totp).then(|| TotpOwner::parse(key.name.as_str()));
         let parent = owner.flatten().map(|owner| owner.parent());
         let mut references = put.object.spec.references().into_iter().chain(parent);
@@ -27,6 +28,7 @@ pub(in crate::catalog) fn check(next: &View, touched: &Touched) -> Result<(), Re
             return Err(Rejection::MissingReference { from: key.clone(), to });
         }
     }
+
     for (key, put) in touched {
         if key
             .kind
@@ -36,29 +38,36 @@ pub(in crate::catalog) fn check(next: &View, touched: &Touched) -> Result<(), Re
         {
             return Err(Violation::SingletonName { kind: key.kind }.into());
         }
+
         if let Some(Spec::Account(account)) = put.as_ref().map(|put| &put.object.spec)
             && !inherit::is_within_limit(next, account)
         {
             return Err(Violation::InheritsTooMany { key: key.clone() }.into());
         }
     }
+
     let touches = |kinds: &[Kind]| touched.keys().any(|key| kinds.contains(&key.kind));
     if touches(&[Kind::Service]) {
         check_ports(next)?;
     }
+
     if touches(&[Kind::Service, Kind::Certificate, Kind::Authority]) {
         check_trust(next)?;
     }
+
     if touches(&[Kind::Group]) {
         check_inheritance(&next.groups)?;
         check_members(next)?;
     }
+
     if touches(&[Kind::IdentityProvider, Kind::Group]) {
         check_folder_templates(next)?;
     }
+
     if touches(&[Kind::Storage]) {
         check_prefixes(next)?;
     }
+
     if touches(&[Kind::Storage, Kind::Tenant, Kind::Transfer]) {
         let kind = Kind::Transfer;
         let is_any_affected = touches(&[Kind::Storage, Kind::Tenant]);
@@ -70,21 +79,26 @@ pub(in crate::catalog) fn check(next: &View, touched: &Touched) -> Result<(), Re
                 })
         })?;
     }
+
     if touches(&[Kind::Transfer, Kind::PgpKey]) {
         check_private_pgp_keys(next)?;
     }
+
     check_quarantines(next, touched)?;
     check_homes(next, touched)?;
+
     if next.bans.len() > MAX_BANS {
         return Err(Violation::TooManyBans.into());
     }
     if next.join_tokens.len() > MAX_JOIN_TOKENS {
         return Err(Violation::TooManyJoinTokens.into());
     }
+
     let mut administrators = next.administrators.values().map(|object| &object.spec);
     if touches(&[Kind::Administrator]) && !administrators.any(|admin| admin.enabled && admin.role == AdminRole::Owner) {
         return Err(Violation::LastOwner.into());
     }
+
     Ok(())
 }
 
@@ -95,11 +109,13 @@ pub(in crate::catalog) fn check_new(before: &View, next: &View, touched: &Touche
         let Some(put) = put else { continue };
         let name = key.name.as_str();
         let known = before.objects(key.kind);
+
         // The names that a tenant owns must neither reveal nor block those of others.
         let comparable = |name: &str| match next.prefix_owner(name) {
             Some(tenant) if key.kind.metadata().allows_tenant => format!("{tenant}\n{}", skeleton(name)),
             _ => skeleton(name),
         };
+
         let similar = match key.kind {
             _ if known.revision(name).is_some() => None,
             // The cluster chooses such names too.
@@ -126,6 +142,7 @@ pub(in crate::catalog) fn check_new(before: &View, next: &View, touched: &Touche
                 other,
             });
         }
+
         let Spec::BackupSchedule(schedule) = &put.object.spec else {
             continue;
         };
@@ -138,6 +155,7 @@ pub(in crate::catalog) fn check_new(before: &View, next: &View, touched: &Touche
         {
             continue;
         }
+
         // An operator may have mounted the folder earlier. What the owner mounts in the same change is intended.
         let reaches = |mount: &Mount| folders::overlap(next, mount, storage.name(), folder) == Some(Overlap::Contains);
         let mut mounting = with_mount(next, storage.name(), reaches);
@@ -148,6 +166,7 @@ pub(in crate::catalog) fn check_new(before: &View, next: &View, touched: &Touche
             });
         }
     }
+
     Ok(())
 }
 
@@ -199,6 +218,7 @@ fn check_home(view: &View, name: &Name, spec: &Spec) -> Result<(), Violation> {
             inner: ObjectKey::new(kind, inner),
         })
     };
+
     let (home, may_contain) = match spec {
         Spec::Account(account) => (&account.home, account.allow_nested_homes),
         Spec::IdentityProvider(provider) => (&provider.home, true),
@@ -207,6 +227,7 @@ fn check_home(view: &View, name: &Name, spec: &Spec) -> Result<(), Violation> {
     let Some(home) = home else {
         return Ok(());
     };
+
     for alias in folders::aliases(view, home) {
         let mut ancestor = alias.clone();
         while let Some(folder) = ancestor.folder.parent().filter(|folder| !folder.is_root()) {
@@ -219,12 +240,14 @@ fn check_home(view: &View, name: &Name, spec: &Spec) -> Result<(), Violation> {
                 return nested(&outer.name, spec.kind(), name);
             }
         }
+
         if may_contain || home.folder.is_root() {
             continue;
         }
         if let Some(inner) = view.accounts.with_home_below(&alias) {
             return nested(name, Kind::Account, inner);
         }
+
         // The home can contain an entire storage, which is another account's home.
         if alias.folder.is_root()
             && folders::overlap(view, &alias, home.storage.name(), &home.folder) == Some(Overlap::Inside)
@@ -232,12 +255,14 @@ fn check_home(view: &View, name: &Name, spec: &Spec) -> Result<(), Violation> {
         {
             return nested(name, Kind::Account, inner);
         }
+
         for provider in view.identity_providers.values() {
             if provider.spec.home.iter().any(|inner| folders::contains(&alias, inner)) {
                 return nested(name, Kind::IdentityProvider, &provider.name);
             }
         }
     }
+
     Ok(())
 }
 
@@ -266,6 +291,7 @@ fn check_inheritance(groups: &ObjectMap<Group>) -> Result<(), Violation> {
             kind: Kind::Group,
             name: start.clone(),
         };
+
         let mut inherited: BTreeSet<&Name> = BTreeSet::new();
         let mut pending = vec![start];
         while let Some(name) = pending.pop() {
@@ -284,6 +310,7 @@ fn check_inheritance(groups: &ObjectMap<Group>) -> Result<(), Violation> {
             }
         }
     }
+
     Ok(())
 }
 
@@ -347,6 +374,7 @@ fn check_quarantines(view: &View, touched: &Touched) -> Result<(), Violation> {
         let Some(quarantine) = &object.spec.quarantine else {
             continue;
         };
+
         let scanner = &object.name;
         let storage = quarantine.storage.name();
         if view.storages.get(storage).is_some_and(|storage| storage.spec.read_only) {
@@ -354,6 +382,7 @@ fn check_quarantines(view: &View, touched: &Touched) -> Result<(), Violation> {
             let storage = storage.clone();
             return Err(Violation::QuarantineReadOnly { scanner, storage });
         }
+
         let reaches = |mount: &Mount| folders::overlap(view, mount, storage, &quarantine.folder).is_some();
         let mounting = if touched
             .keys()
@@ -374,6 +403,7 @@ fn check_quarantines(view: &View, touched: &Touched) -> Result<(), Violation> {
             });
         }
     }
+
     Ok(())
 }
 
@@ -410,6 +440,7 @@ fn check_trust(view: &View) -> Result<(), Violation> {
         if spec.kind.is_tls() && spec.enabled && spec.tls.certificates.is_empty() {
             return Err(Violation::NoCertificate { service });
         }
+
         let mut certificates = spec
             .tls
             .certificates
@@ -419,6 +450,7 @@ fn check_trust(view: &View) -> Result<(), Violation> {
             let certificate = unsigned.name.clone();
             return Err(Violation::UnsignedCertificate { service, certificate });
         }
+
         for (names, needed) in [
             (&spec.tls.authorities, AuthorityKind::TlsClient),
             (&spec.user_authorities, AuthorityKind::SshUser),
@@ -433,6 +465,7 @@ fn check_trust(view: &View) -> Result<(), Violation> {
             }
         }
     }
+
     Ok(())
 }
 

@@ -11,6 +11,7 @@ pub(in crate::catalog) fn check(before: &View, next: &View, touched: &Touched) -
     if next.partners.is_empty() {
         return Ok(());
     }
+
     // The rules of tenants catch an object that changes its tenant and keeps its partner.
     let mut partners = BTreeSet::new();
     for key in touched.keys() {
@@ -22,23 +23,27 @@ pub(in crate::catalog) fn check(before: &View, next: &View, touched: &Touched) -
             partners.insert(&partner.name);
         }
     }
+
     for name in partners {
         let partner = ObjectKey::new(Kind::Partner, name);
         let objects = next.objects_of_partner(name);
         if objects.len() > MAX_PARTNER_OBJECTS {
             return Err(Violation::TooManyPartnerObjects { partner });
         }
+
         let tenant = next.tenant_of(&partner);
         if let Some(key) = objects.into_iter().find(|key| next.tenant_of(key) != tenant) {
             return Err(Violation::PartnerInOtherTenant { key, partner });
         }
     }
+
     if touched
         .keys()
         .any(|key| matches!(key.kind, Kind::Storage | Kind::BackupSchedule | Kind::Scanner))
     {
         check_storages(next)?;
     }
+
     Ok(())
 }
 
@@ -119,6 +124,7 @@ pub(in crate::catalog) fn authorize_operator(
         } else {
             resumed_by(before, next, &changed)
         };
+
         for key in affected {
             if key.kind == Kind::Storage
                 && next
@@ -138,6 +144,7 @@ pub(in crate::catalog) fn authorize_operator(
             }
         }
     }
+
     Ok(())
 }
 

@@ -84,6 +84,7 @@ fn check_ssh_services(
             .get(name)
             .map(|key| presented(&key.spec).algorithm.as_str())
     };
+
     // A key whose algorithm is unchanged, such as a resealed one, does not affect its services.
     let keys = puts::<HostKey>(transaction).map(|(name, key)| (name, presented(key).algorithm.as_str()));
     let keys: BTreeMap<_, _> = keys
@@ -94,6 +95,7 @@ fn check_ssh_services(
         if !has_new_key && !puts::<Service>(transaction).any(|(put, _)| put == name) {
             continue;
         }
+
         let is_enabled = service.enabled || service.nodes.values().any(|overrides| overrides.enabled == Some(true));
         let before = view.services.get(name);
         if is_enabled || before.is_none_or(|before| check_host_keys(&before.spec, stored).is_ok()) {
@@ -102,6 +104,7 @@ fn check_ssh_services(
             checked.map_err(|error| ProposalError::UnusableSshService { service, error })?;
         }
     }
+
     Ok(())
 }
 

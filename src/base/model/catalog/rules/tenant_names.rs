@@ -14,6 +14,7 @@ pub(super) fn authorize(view: &View, rights: &Rights, key: &ObjectKey, spec: &Sp
     let Some(tenant) = spec.tenant().filter(|tenant| rights.covers(Some(*tenant))) else {
         return Err(Denial::OtherTenant { key: key.clone() });
     };
+
     let prefix = format!("{tenant}.");
     let has_prefix = |name: &str| name.strip_prefix(prefix.as_str()).is_some_and(|rest| !rest.is_empty());
     if !has_prefix(key.name.as_str()) && !rights.covers(view.tenant_of(key).as_ref()) {
@@ -22,6 +23,7 @@ pub(super) fn authorize(view: &View, rights: &Rights, key: &ObjectKey, spec: &Sp
             tenant: tenant.clone(),
         });
     }
+
     if let Spec::Partner(partner) = spec
         && let Some(as2) = &partner.as2
     {
@@ -35,6 +37,7 @@ pub(super) fn authorize(view: &View, rights: &Rights, key: &ObjectKey, spec: &Sp
             });
         }
     }
+
     Ok(())
 }
 
@@ -60,9 +63,11 @@ pub(super) fn check(before: &View, next: &View, touched: &Touched) -> Result<(),
             }
         }
     }
+
     if created.is_empty() {
         return Ok(());
     }
+
     check_existing(next, &created)?;
     check_lists(next, &created, touched)
 }
@@ -110,12 +115,14 @@ fn check_lists(view: &View, created: &TenantSet, touched: &Touched) -> Result<()
         }
         Ok(())
     };
+
     for service in view.services.values() {
         let by = ObjectKey::new(Kind::Service, &service.name);
         for name in service.spec.accounts.listed().into_iter().flatten() {
             check_entry(&by, Kind::Account, name)?;
         }
     }
+
     for handler in view
         .event_handlers
         .values()
@@ -129,6 +136,7 @@ fn check_lists(view: &View, created: &TenantSet, touched: &Touched) -> Result<()
             check_entry(&by, Kind::Transfer, name)?;
         }
     }
+
     for schedule in view.report_schedules.values() {
         if let Some(name) = &schedule.spec.account {
             check_entry(
@@ -138,5 +146,6 @@ fn check_lists(view: &View, created: &TenantSet, touched: &Touched) -> Result<()
             )?;
         }
     }
+
     Ok(())
 }

@@ -34,6 +34,7 @@ pub(in crate::catalog) fn authorize(view: &View, rights: &Rights, transaction: &
             })
         }
     };
+
     for (name, spec) in &transaction.puts {
         let key = ObjectKey::new(spec.kind(), name);
         if key.kind.metadata().allows_tenant && key.kind != Kind::Totp {
@@ -41,6 +42,7 @@ pub(in crate::catalog) fn authorize(view: &View, rights: &Rights, transaction: &
         }
         check(&key)?;
     }
+
     for (key, _) in &transaction.expected {
         check(key)?;
     }
@@ -48,6 +50,7 @@ pub(in crate::catalog) fn authorize(view: &View, rights: &Rights, transaction: &
         check(key)?;
     }
     transaction.deletes.iter().try_for_each(check)?;
+
     let is_allowed = |operation: &OperationalOp| match operation {
         OperationalOp::Handler {
             handler,
@@ -84,6 +87,7 @@ pub(in crate::catalog) fn authorize(view: &View, rights: &Rights, transaction: &
     if !transaction.ephemeral_ops.is_empty() || !transaction.operational.iter().all(is_allowed) {
         return Err(Denial::OperationalChange.into());
     }
+
     Ok(())
 }
 
@@ -92,15 +96,18 @@ pub(in crate::catalog) fn check(before: &View, next: &View, touched: &Touched) -
     if next.tenants.is_empty() {
         return Ok(());
     }
+
     tenant_names::check(before, next, touched)?;
     let mut checker = Checker {
         view: next,
         shared: BTreeMap::new(),
     };
+
     let mut affected = BTreeSet::new();
     let mut changed_tenants = TenantSet::new();
     let mut grown = TenantSet::new();
     let mut central_kinds = BTreeSet::new();
+
     for (key, spec) in touched
         .iter()
         .filter_map(|(key, put)| Some((key, &put.as_ref()?.object.spec)))
@@ -120,9 +127,11 @@ pub(in crate::catalog) fn check(before: &View, next: &View, touched: &Touched) -
             grown.extend(spec.tenant().cloned());
             affected.extend(before.revision_of(key).into_iter().flat_map(|_| next.referrers(key)));
         }
+
         central_kinds.extend(spec.tenant().is_none().then_some(key.kind));
         changed_tenants.extend((key.kind == Kind::Tenant).then(|| key.name.clone()));
     }
+
     if !changed_tenants.is_empty() {
         for kind in member_kinds() {
             let names = next.objects(kind).names_in(&changed_tenants).into_iter();
@@ -134,10 +143,12 @@ pub(in crate::catalog) fn check(before: &View, next: &View, touched: &Touched) -
             }));
         }
     }
+
     for key in affected {
         next.object(&key)
             .map_or(Ok(()), |object| checker.check(&key, &object.spec))?;
     }
+
     let touches = |kinds: &[Kind]| kinds.iter().any(|kind| central_kinds.contains(kind));
     if touches(&[Kind::Tenant, Kind::Storage, Kind::Scanner, Kind::BackupSchedule]) {
         check_folders(next)?;
@@ -145,6 +156,7 @@ pub(in crate::catalog) fn check(before: &View, next: &View, touched: &Touched) -
     if touches(&[Kind::Tenant, Kind::Group]) {
         check_shared_groups(next)?;
     }
+
     grown
         .iter()
         .try_for_each(|tenant| check_counts(before, next, tenant, touched))
@@ -178,16 +190,19 @@ impl Checker<'_> {
                 None => Ok(()),
             };
         };
+
         // A missing tenant is reported as a missing reference.
         let Some(tenant) = view.tenants.get(name).map(|tenant| &tenant.spec) else {
             return Ok(());
         };
+
         let is_own = |to: &ObjectKey| view.tenant_of(to).as_ref() == Some(name) || to.kind == Kind::Tenant;
         let locations = folders::own_locations(spec);
         let is_inside = |at: &&StoragePath| tenant.contains(at) || is_own(&ObjectKey::new(Kind::Storage, &at.storage));
         if let Some(outside) = locations.iter().find(|at| !is_inside(at)) {
             return Err(outside_folders(key.clone(), outside, name, tenant));
         }
+
         let shared = self.shared.entry(name.clone()).or_insert_with(|| {
             let gateways = tenant
                 .shared
@@ -200,6 +215,7 @@ impl Checker<'_> {
                 .chain(gateways)
                 .collect()
         });
+
         // A reference to a shared storage that names no folder could reach all of it.
         let is_allowed = |to: &ObjectKey| match to.kind {
             Kind::Storage => is_own(to) || locations.iter().any(|at| at.storage == to.name),
@@ -213,6 +229,7 @@ impl Checker<'_> {
                 tenant: name.clone(),
             });
         }
+
         check_fields(key, spec, name, tenant)
     }
 }
@@ -249,12 +266,14 @@ fn check_fields(key: &ObjectKey, spec: &Spec, name: &Name, tenant: &Tenant) -> R
         },
         _ => false,
     };
+
     if is_private && !tenant.allow_private_network {
         return Err(Violation::TenantPrivateNetwork {
             key: key.clone(),
             tenant: name.clone(),
         });
     }
+
     Ok(())
 }
 
@@ -269,6 +288,7 @@ fn check_folders(view: &View) -> Result<(), Violation> {
                 .filter_map(|at| Some((folders::physical_key(view, &at)?, &tenant.name, at))),
         );
     }
+
     all.sort();
     if let Some([(_, first, folder), (_, second, _)]) = all.windows(2).find(|pair| pair[1].0.starts_with(&pair[0].0)) {
         let first = Name::clone(first);
@@ -279,6 +299,7 @@ fn check_folders(view: &View) -> Result<(), Violation> {
             folder: folder.clone(),
         });
     }
+
     let backups = view.backup_schedules.values().map(|schedule| {
         (
             Kind::BackupSchedule,
@@ -294,6 +315,7 @@ fn check_folders(view: &View) -> Result<(), Violation> {
             StoragePath::new(&quarantine.storage, &quarantine.folder),
         ))
     });
+
     for (kind, name, location) in backups.chain(quarantines) {
         let place = folders::physical_key(view, &location).unwrap_or_default();
         let containing = all
@@ -307,6 +329,7 @@ fn check_folders(view: &View) -> Result<(), Violation> {
             });
         }
     }
+
     Ok(())
 }
 

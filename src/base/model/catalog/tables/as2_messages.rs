@@ -319,6 +319,7 @@ impl As2Messages {
     ) -> Result<(), Violation> {
         let key = &operation.key;
         let partner = &key.0;
+
         if self.get(key).map(|message| message.version) != operation.expected {
             return Err(Violation::As2MessageChanged);
         }
@@ -328,6 +329,7 @@ impl As2Messages {
         {
             return Err(Violation::As2MessageChanged);
         }
+
         changes.push(self.set(
             key,
             operation.state.clone().map(|state| As2Message {
@@ -336,6 +338,7 @@ impl As2Messages {
                 state,
             }),
         ));
+
         let known = self.senders.get(partner).cloned().unwrap_or_default();
         let mut sender = known.clone();
         if let Some(As2State::Inbound(inbound)) = &operation.state
@@ -343,15 +346,18 @@ impl As2Messages {
         {
             sender.record_address(inbound.ingress, inbound.peer, inbound.received_at);
         }
+
         let own = self.by_age.get(partner).cloned().unwrap_or_default();
         for (index, (time, id)) in own.iter().enumerate().take(PURGE_BATCH_SIZE) {
             if own.len() - index > MAX_PER_PARTNER || *time + RETENTION < at {
                 changes.push(self.forget(&(partner.clone(), id.clone()), &mut sender));
             }
         }
+
         if sender != known {
             changes.push(self.senders.put(partner.clone(), sender));
         }
+
         Ok(())
     }
 

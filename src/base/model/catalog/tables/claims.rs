@@ -62,12 +62,14 @@ impl Table<Claim> {
                 {
                     changes.push(self.delete(key));
                 }
+
                 let until = match self.get(key) {
                     Some(claim) if claim.holder == holder => until.max(claim.until),
                     Some(claim) if now < claim.until => return,
                     None if self.len() >= MAX_CLAIMS => return,
                     _ => until,
                 };
+
                 changes.push(self.put(
                     key.clone(),
                     Claim {

@@ -254,6 +254,7 @@ impl EphemeralState {
             let locks = self.by_location.range((current.clone(), 0)..=(current, u128::MAX));
             found.extend(locks.filter_map(|(_, token)| self.locks.get(token).filter(|lock| is_exact || lock.infinite)));
         }
+
         if include_descendants {
             let start = Bound::Excluded((location.clone(), u128::MAX));
             // In byte order, the descendants of `/a` follow `/a`, but siblings such as `/a!` sort in between.
@@ -266,6 +267,7 @@ impl EphemeralState {
             let descendants = descendants.filter(|(locked, _)| locked.path.is_within(&location.path));
             found.extend(descendants.filter_map(|(_, token)| self.locks.get(token)));
         }
+
         found.into_iter().filter(|lock| now < lock.until).cloned().collect()
     }
 
@@ -283,6 +285,7 @@ impl EphemeralState {
                     let revoked = revoked.clone();
                     return EphemeralOp::SignOut { session, revoked };
                 }
+
                 // At the limit a `SignOut` would be rejected. Acquiring a lock that has already expired also triggers
                 // the purge.
                 let account = revoked.account.clone();
@@ -300,6 +303,7 @@ impl EphemeralState {
                 })
             }),
         };
+
         expired.take(max).filter_map(cleanup_op).collect()
     }
 
@@ -317,10 +321,12 @@ impl EphemeralState {
                 if self.locks.contains_key(&lock.token) {
                     return invalid(Violation::DuplicateLock);
                 }
+
                 let others = self.locks_on(&lock.location, lock.infinite, now);
                 if let Some(other) = others.iter().find(|other| lock.exclusive || other.exclusive) {
                     return Err(Rejection::Locked { token: other.token });
                 }
+
                 let account_locks = self.locks.values().filter(|other| other.account == lock.account);
                 let account_locks: Vec<_> = account_locks.map(|other| other.text_bytes()).collect();
                 let bytes = account_locks.iter().sum::<usize>() + lock.text_bytes();
@@ -330,6 +336,7 @@ impl EphemeralState {
                 {
                     return invalid(Violation::TooManyLocks);
                 }
+
                 Ok(Some(self.insert(lock.clone())))
             }
             EphemeralOp::Renew { token, account, until } => {
@@ -337,6 +344,7 @@ impl EphemeralState {
                 let Some(lock) = existing.filter(|lock| lock.account == *account && now < lock.until) else {
                     return invalid(Violation::LockExpired);
                 };
+
                 let renewed = Lock {
                     until: *until,
                     ..Lock::clone(lock)

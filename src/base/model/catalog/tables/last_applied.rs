@@ -176,23 +176,28 @@ pub(in crate::catalog) fn follow(
     author: &str,
 ) -> Vec<Change> {
     let mut changes = Vec::new();
+
     for (key, put) in touched {
         let is_deleted = put.is_none();
         let stored = before.operational.last_applied.get(key);
+
         // The cluster deletes bans all the time.
         let is_remembered = is_deleted && key.kind.metadata().is_declarative && key.kind != Kind::Ban;
         if stored.is_none() && !is_remembered {
             continue;
         }
+
         let tenant = tenant_id(if is_deleted { before } else { &*next }, key);
         if !is_deleted && stored.is_some_and(|records| records.deleted.is_none() && records.tenant == tenant) {
             continue;
         }
+
         let table = &mut next.operational.last_applied;
         let mut records = table.take(key, &mut changes);
         if records.deleted.is_some() && records.tenant != tenant {
             continue;
         }
+
         records.sources.iter_mut().for_each(SourceRecord::shorten);
         records.tenant = tenant;
         records.deleted = is_deleted.then(|| (revision, author.to_owned()));
@@ -201,6 +206,7 @@ pub(in crate::catalog) fn follow(
             table.limit_deletions((tenant, key.kind), &mut changes);
         }
     }
+
     changes
 }
 
@@ -211,12 +217,14 @@ pub(in crate::catalog) fn record(next: &mut View, transaction: &Transaction) -> 
         if !next.contains(key.kind, &key.name) {
             continue;
         }
+
         let tenant = tenant_id(next, key);
         let budget = next
             .tenant_of(key)
             .map_or(MAX_APPLIED_BYTES, |name| next.budget(&name, Budget::ObjectBytes));
         let table = &mut next.operational.last_applied;
         let mut records = table.take(key, &mut changes);
+
         let mut count = 1;
         records.sources.retain(|old| {
             if old.by_owner != new.by_owner {
@@ -225,13 +233,16 @@ pub(in crate::catalog) fn record(next: &mut View, transaction: &Transaction) -> 
             count += usize::from(old.source != new.source);
             old.source != new.source && count <= MAX_SOURCES
         });
+
         let mut new = new.clone();
         if !new.by_owner && table.size_of(tenant) + records.size() + new.size() > budget {
             new.shorten();
         }
+
         records.tenant = tenant;
         records.sources.insert(0, new);
         changes.push(table.insert(key, records));
     }
+
     changes
 }

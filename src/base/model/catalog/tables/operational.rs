@@ -284,6 +284,7 @@ impl OperationalState {
             since: at,
             is_restore: false,
         };
+
         match operation {
             OperationalOp::Assign { job, token, node } => {
                 let lease = assigned(*node, self.check(job, *token)?);
@@ -324,6 +325,7 @@ impl OperationalState {
                 for (job, lease) in self.leases.clone().iter() {
                     changes.push(self.leases.put(job.clone(), assigned(None, Some(lease))));
                 }
+
                 let mut pause = pause(reason);
                 pause.is_restore = *is_restore || self.may_be_copy();
                 changes.push(self.set_pause(Some(pause)));
@@ -353,6 +355,7 @@ impl OperationalState {
             OperationalOp::Share(change) => self.shares.apply(change, at, changes)?,
             OperationalOp::Quota { folder, change } => changes.extend(self.quotas.apply(folder, change, revision, at)),
         }
+
         Ok(())
     }
 
@@ -374,10 +377,12 @@ impl OperationalState {
             self.applied_files = files;
             return Ok(true);
         }
+
         if let Some(((), pause)) = Pause::decode(key, row)? {
             self.pause = Some(pause);
             return Ok(true);
         }
+
         Ok(key.starts_with(STATE_PREFIX.as_bytes())
             || self.leases.restore(key, row)?
             || self.handlers.restore(key, row)?

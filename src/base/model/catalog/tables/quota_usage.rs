@@ -260,6 +260,7 @@ impl QuotaUsage {
             }
             (None, _) => return None,
         };
+
         match operation {
             QuotaOp::Track(label) => usage.label = label.clone(),
             QuotaOp::Forget => return Some(self.folders.delete(folder)),
@@ -275,6 +276,7 @@ impl QuotaUsage {
             } => {
                 usage.reclaim(at);
                 usage.used = (*found + (usage.used - *used_before)).max(Amount::ZERO);
+
                 let has_changed = usage.changed_revision > *started_revision;
                 usage.scan = if has_changed {
                     ScanNeed::WhenIdle
@@ -285,6 +287,7 @@ impl QuotaUsage {
                 usage.scanned_revision = revision;
             }
         }
+
         Some(self.folders.put(folder.clone(), usage))
     }
 }
@@ -292,11 +295,13 @@ impl QuotaUsage {
 fn apply_report(usage: &mut FolderUsage, report: &UsageReport, revision: u64, at: UnixMillis) {
     usage.reservations.remove(&report.holder);
     usage.active_at = at;
+
     // A node that has stopped reporting may have used its reservation.
     if usage.reclaim(at) || report.needs_scan {
         usage.scan = ScanNeed::Now;
         usage.changed_revision = revision;
     }
+
     if let Some(since) = report.changed_since {
         let used = usage.used + report.change;
         usage.used = used.max(Amount::ZERO);
@@ -304,15 +309,18 @@ fn apply_report(usage: &mut FolderUsage, report: &UsageReport, revision: u64, at
         if usage.used != used {
             usage.scan = ScanNeed::Now;
         }
+
         usage.changed_revision = revision;
         // The last scan may have counted these changes already.
         if since < usage.scanned_revision {
             usage.scan = usage.scan.max(ScanNeed::WhenIdle);
         }
     }
+
     if usage.label.is_external() && usage.label.account == report.label.account {
         usage.label.limit = report.label.limit;
     }
+
     if let Some(wanted) = report.wanted {
         let free = report.label.limit.amount() - usage.used - usage.reserved(None, at);
         let reservation = Reservation {

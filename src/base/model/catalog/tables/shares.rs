@@ -160,6 +160,7 @@ impl Share {
             .filter(|owner| is_usable(&owner.spec));
         let until = owner.and_then(|owner| self.valid_until(view, &owner.spec));
         let expires_at = until.unwrap_or(self.expires_at);
+
         ShareSummary {
             id: self.id.to_string(),
             account: self.owner().to_string(),
@@ -301,6 +302,7 @@ impl Shares {
                 let expired = self.by_expiry.iter().take_while(|(expiry, _)| *expiry <= now);
                 let expired: Vec<Name> = expired.take(PURGE_BATCH_SIZE).map(|(_, id)| id.clone()).collect();
                 changes.extend(expired.iter().map(|id| self.remove(id)));
+
                 let own = self.of_account(&share.owner()).filter(|own| now < own.expires_at);
                 if own.count() >= MAX_SHARES_PER_ACCOUNT {
                     return Err(Violation::TooManyAccountShares);
@@ -308,6 +310,7 @@ impl Shares {
                 if self.by_id.len() >= MAX_SHARES || self.by_id.contains_key(&share.id) {
                     return Err(Violation::TooManyShares);
                 }
+
                 changes.push(self.insert(Share::clone(share)));
             }
             ShareOp::Use(id) => {
@@ -315,6 +318,7 @@ impl Shares {
                 if share.is_used_up() {
                     return Err(Violation::ShareUsedUp);
                 }
+
                 let mut share = Share::clone(share);
                 share.uses = share.uses.saturating_add(1);
                 changes.push(self.insert(share));
@@ -330,6 +334,7 @@ impl Shares {
             ShareOp::Revoke(id) if self.by_id.contains_key(id) => changes.push(self.remove(id)),
             ShareOp::Revoke(_) => return Err(Violation::ShareRevoked),
         }
+
         Ok(())
     }
 

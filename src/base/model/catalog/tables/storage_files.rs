@@ -90,6 +90,7 @@ impl Table<StorageFiles> {
                 });
             }
         }
+
         if files == StorageFiles::default() {
             self.delete(storage)
         } else {

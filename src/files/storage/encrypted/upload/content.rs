@@ -129,6 +129,7 @@ impl Content {
                     "resume it there",
                 )));
             }
+
             if appends {
                 offset = self.size;
                 self.request
@@ -136,15 +137,18 @@ impl Content {
                     .policy
                     .check_upload_size(offset + data.len() as u64)?;
             }
+
             let end = offset.saturating_add(data.len() as u64);
             self.check_changeable(end)?;
             self.check_holes(offset)?;
             if is_resuming && offset == 0 && !self.is_posix() {
                 self.resize(0).await?;
             }
+
             let write = self.staged()?.write(offset, data).await?;
             self.size = self.size.max(end);
             self.times = None;
+
             while let Some(chunk) = self.staged()?.excess()? {
                 // Other storages could not replace the zeros later.
                 if !self.is_posix() {
@@ -157,6 +161,7 @@ impl Content {
             }
             Ok(write)
         };
+
         let result = write.await;
         self.require(result)
     }
@@ -284,11 +289,13 @@ impl Content {
         let cipher = self.staged()?.cipher.clone();
         self.request.mounted = location.mounted.clone();
         self.backend.check_key(&cipher)?;
+
         let resolved = MountedPath {
             path: location.path,
             ..location.mounted
         };
         let _locks = self.backend.lock(&[&resolved]).await?;
+
         let plain = self.backend.find_plain(&self.request).await?;
         let precondition = self.backend.with_origin(&self.request, precondition).await;
         if let Some(accepts) = precondition {
@@ -296,14 +303,17 @@ impl Content {
                 accepts(current.cloned().map(|stored| plain.attributes(stored)).as_ref())
             }))?;
         }
+
         let hash = self.staged.take().and_then(|staged| staged.hash);
         let mut published = match self.file.commit().await? {
             Committed::Published(published) => published,
             other => return Ok(other),
         };
+
         let mut status = self.status.lock();
         status.state = FileState::Published;
         status.location = published.location.clone();
+
         published.attributes = to_plain(published.attributes);
         published.replaced_size = published.replaced_size.map(|size| plain.size(size));
         published.hash = hash;

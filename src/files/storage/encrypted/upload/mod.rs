@@ -169,6 +169,7 @@ impl EncryptedBackend {
         if upload.status.lock().failure(&*upload.file).is_some() {
             return Ok(None);
         }
+
         let location = reach(request, upload.location())?;
         if location.path != request.mounted.path {
             request.caller.authorize_lookup(options.operation(), &location.path)?;
@@ -176,6 +177,7 @@ impl EncryptedBackend {
         if options.write {
             request.caller.check_not_mount(&location, StorageError::IsFolder)?;
         }
+
         let granted = request.caller.authorize_reopen(&location, options, false)?;
         let info = OpenResult {
             location,
@@ -194,6 +196,7 @@ impl EncryptedBackend {
     ) -> Result<Arc<dyn File>, StorageError> {
         let cipher = self.new_cipher().await?;
         let plain = self.find_plain(request).await?;
+
         let appends = options.append && !options.starts_new_file();
         let (stored, policy) = StoredPolicy::apply(request, if appends { Access::Append } else { Access::Same });
         // This keeps a file system from preparing to change a published file.
@@ -210,6 +213,7 @@ impl EncryptedBackend {
             )
             .await?;
         *policy.access.lock() = Access::Same;
+
         let mut info = file.open_result().clone();
         info.existing_size = info.existing_size.map(|size| plain.size(size));
         if let Some(stored) = info.attributes.take() {
@@ -221,6 +225,7 @@ impl EncryptedBackend {
             }
             return Ok(Arc::new(ExistingFile(info)));
         }
+
         let is_hashed = request.caller.policy.hashes_uploads();
         let start = async {
             if info.id.is_some()
@@ -233,6 +238,7 @@ impl EncryptedBackend {
                     "the file is still open through another handle".into(),
                 ));
             }
+
             if info.resumed_size > 0 {
                 let stored = intact_size(info.resumed_size);
                 let staged = StagedFile::resume(self, file.clone(), stored, is_hashed).await?;
@@ -248,6 +254,7 @@ impl EncryptedBackend {
             }
             Ok(StagedFile::new(file.clone(), cipher, is_hashed))
         };
+
         match start.await {
             Ok(staged) => Ok(self.register(request, staged, info, options.append)),
             Err(error) => {
@@ -291,10 +298,12 @@ impl EncryptedBackend {
             writers: AtomicUsize::new(0),
             registration: request.caller.client.map(|client| (self.uploads.clone(), client)),
         });
+
         let weak = Arc::downgrade(&upload);
         if let Some(client) = request.caller.client {
             self.uploads.0.lock().entry(client).or_default().push(weak.clone());
         }
+
         spawn(async move {
             loop {
                 tokio::time::sleep(TAIL_INTERVAL).await;
@@ -303,6 +312,7 @@ impl EncryptedBackend {
                 let _ = upload.content().await.store_tail().await;
             }
         });
+
         Handle::open(upload, info, appends)
     }
 }

@@ -18,6 +18,7 @@ impl Uploads {
         let client = &self.client;
         let now = self.environment.clock.now_lower_bound();
         let ago = |age: Duration| now - age;
+
         let records = client
             .list_below(&client.staging_key(&format!("{RECORD_FOLDER}/")), MAX_CLEANUP_OBJECTS)
             .await?;
@@ -25,6 +26,7 @@ impl Uploads {
         let mut is_complete = records.len() < MAX_CLEANUP_OBJECTS;
         let mut used_keys = HashSet::new();
         let mut used_multiparts = HashSet::new();
+
         for object in records {
             match RecordFile::load(client, &object.key).await? {
                 Some(file) if file.record.expires_at(age) <= now => match self.take_over(file).await {
@@ -44,9 +46,11 @@ impl Uploads {
                 None => is_complete &= client.head(&object.key).await?.is_none(),
             }
         }
+
         if !is_complete {
             return Ok(stats);
         }
+
         let data_prefix = client.staging_key(&format!("{DATA_FOLDER}/"));
         for object in client.list_below(&data_prefix, MAX_CLEANUP_OBJECTS).await? {
             if object.modified < ago(age) && !used_keys.contains(&object.key) {
@@ -54,6 +58,7 @@ impl Uploads {
                 stats.removed += 1;
             }
         }
+
         for upload in client
             .multiparts_before(&folder_prefix(&client.prefix), ago(age))
             .await?
@@ -64,6 +69,7 @@ impl Uploads {
                 stats.removed += 1;
             }
         }
+
         Ok(stats)
     }
 }

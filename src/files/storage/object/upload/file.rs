@@ -46,11 +46,13 @@ impl Upload {
     pub(super) fn start(mut writer: Writer) -> Arc<Self> {
         let (jobs, mut queue) = mpsc::channel::<Job>(MAX_QUEUED_WRITES);
         let (ended, has_ended) = watch::channel(false);
+
         writer.report();
         let caller = writer.caller.clone();
         let status = writer.status.clone();
         let client = writer.uploads.client.clone();
         let is_resumed = matches!(writer.mode, super::Mode::Resumed);
+
         spawn(async move {
             let mut ticks = tokio::time::interval_at(Instant::now() + TICK_INTERVAL, TICK_INTERVAL);
             ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -69,6 +71,7 @@ impl Upload {
             let keep = writer.location.mounted.storage.spec.keep_partial_uploads;
             let _ = writer.release(keep).await;
         });
+
         Arc::new(Self {
             caller,
             is_resumed,

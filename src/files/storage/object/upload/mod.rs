@@ -296,12 +296,14 @@ impl Uploads {
             if checked_at.is_some_and(|time| time.elapsed() < ABSENCE_TTL) {
                 return Ok(());
             }
+
             if self.client.list_below(&self.owner_records(caller), 1).await?.is_empty() {
                 let mut absences = self.absences.lock();
                 absences.retain(|_, time| time.elapsed() < ABSENCE_TTL);
                 absences.insert(caller.owner.clone(), Instant::now());
                 return Ok(());
             }
+
             let prefix = if change == KeyChange::FolderRemoved {
                 self.folder_records(caller, key)
             } else {
@@ -321,6 +323,7 @@ impl Uploads {
             }
             Ok::<_, StorageError>(())
         };
+
         if let Err(error) = removal.await {
             tracing::debug!(%error, "left an interrupted upload to the cleanup");
         }
@@ -350,6 +353,7 @@ impl Uploads {
                 file => file?.remove(&self.client).await?,
             }
         }
+
         Ok(())
     }
 
@@ -416,12 +420,14 @@ impl Uploads {
     ) -> (Arc<Upload>, OpenResult) {
         let clock = self.environment.clock.clone();
         let caller = request.caller.clone();
+
         let info = OpenResult {
             existing_size: existing.map(|object| object.size),
             resumed_size: file.record.stored.length(),
             is_resumed: matches!(mode, Mode::Resumed),
             ..OpenResult::new(request.mounted.clone().into(), granted, None)
         };
+
         let status = Status {
             size: 0,
             modified: clock.now(),
@@ -429,6 +435,7 @@ impl Uploads {
             failure: None,
             writers: 0,
         };
+
         let is_staged = options.inspect || !self.client.is_s3();
         let writer = Writer {
             uploads: self.clone(),
@@ -450,6 +457,7 @@ impl Uploads {
             reader: None,
             outcome: None,
         };
+
         (Upload::start(writer), info)
     }
 

@@ -67,6 +67,7 @@ impl Uploads {
         let Some((file, resumable)) = self.load_unlocked(request, id).await? else {
             return Ok(None);
         };
+
         let caller = request.caller.clone();
         let mounted = caller.policy.locate(&resumable.path)?.filter(|mounted| {
             let is_same_key = self.client.key_of(mounted).is_ok_and(|key| key == file.record.target);
@@ -77,6 +78,7 @@ impl Uploads {
             mounted: mounted.ok_or_else(unmounted)?,
             caller,
         };
+
         let options = write_options(resumable.overwrite);
         let existing = self.existing_file(&request).await?;
         let granted = request
@@ -86,6 +88,7 @@ impl Uploads {
             Err(StorageError::TakenOver) => return Ok(None),
             file => file?,
         };
+
         let state = state(&file.record, resumable);
         let (upload, info) = self.start(
             &request,

@@ -349,15 +349,18 @@ impl PartStream {
         self.saved_at = Instant::now();
         self.has_unsaved_parts = false;
         self.file.record.updated = self.now();
+
         let mut file = self.file.clone();
         let record = &mut file.record;
         // A part that was given up may still arrive, but its index is below `next_index`.
         let is_sending = record.multipart.is_some() && !record.is_released;
         record.reserved = self.next_index + if is_sending { RESERVED_PARTS } else { 0 };
         record.stored = self.verified.clone().unwrap_or_else(|| record.stored.clone());
+
         let used = [&record.stored.tail, &self.file.record.stored.tail];
         let is_unused = |key: &mut String| !used.into_iter().flatten().any(|tail| tail.key == *key);
         let unused: Vec<String> = self.tails.extract_if(.., is_unused).collect();
+
         let client = self.client.clone();
         self.saving = Some(spawn(async move {
             if !file.is_saved()
@@ -441,16 +444,19 @@ impl PartStream {
         if let Some(hash) = self.hash.as_mut().filter(|hash| hash.length() == self.buffer.start()) {
             hash.extend(self.buffer.tail());
         }
+
         let client = self.client.clone();
         let end_length = self.end_length(self.buffer.end());
         let data = self.buffer.take_part();
         let end = data[data.len().saturating_sub(end_length)..].to_vec();
+
         let mut memory = self.memory.take();
         let early = self.buffer.early.bytes() as u64;
         if early > 0 {
             self.memory = memory.as_mut().map(|memory| memory.split(early));
         }
         let space = self.space.split_off(early);
+
         // The task frees the memory, so that this does not depend on the client.
         let send = async move {
             let _memory = memory;
@@ -466,6 +472,7 @@ impl PartStream {
         let Some((size, mut part)) = self.sending.pop_front() else {
             return Ok(());
         };
+
         let part = match tokio::time::timeout(SLOW_PART, &mut part).await {
             Ok(part) => part,
             Err(_) => {
@@ -479,15 +486,18 @@ impl PartStream {
                 part.await
             }
         };
+
         let part = part.map_err(lost).and_then(|part| part.map_err(data_error));
         // What follows a missing part must never be recorded.
         let SentPart { part, end } = part.inspect_err(|_| self.abandon())?;
+
         let end_length = self.end_length(self.record().stored.part_bytes + size);
         let stored = &mut self.file.record.stored;
         // Only a short last part needs the end of the part before it.
         let missing = end_length.saturating_sub(size as usize);
         let earlier = &stored.end_of_parts[stored.end_of_parts.len().saturating_sub(missing)..];
         stored.end_of_parts = [earlier, end.as_slice()].concat();
+
         stored.parts.push(part);
         stored.part_bytes += size;
         stored.tail = None;
@@ -507,9 +517,11 @@ impl PartStream {
         let size = self.part_size()?;
         let needed = size + (self.early_bytes() + more).next_multiple_of(REORDER_STEP_BYTES);
         self.reserve(needed as u64, size as u64).await?;
+
         let (Some(early), Some(tail)) = (self.unloaded.clone(), self.record().stored.tail.clone()) else {
             return Ok(());
         };
+
         let read = async |offset: u64, length: u64| match length {
             0 => Ok(Bytes::new()),
             _ => self
@@ -518,11 +530,13 @@ impl PartStream {
                 .await
                 .map(|(_, data)| data),
         };
+
         let contiguous = read(0, tail.length).await.map_err(data_error)?;
         let mut rest = read(tail.length, self.early_bytes() as u64).await.map_err(data_error)?;
         if contiguous.len() as u64 != tail.length || contiguous.len() > size || rest.len() != self.early_bytes() {
             return Err(data_error(ObjectError::NotFound));
         }
+
         self.buffer = PartBuffer::new(self.buffer.start(), contiguous.into());
         self.unloaded = None;
         for (offset, length) in early {
@@ -536,6 +550,7 @@ impl PartStream {
         if held >= needed {
             return Ok(());
         }
+
         let budget = self.client.budget.clone();
         let has_part = held >= part_size;
         // Only an upload that is in the middle of a part may pass those that wait.
@@ -554,12 +569,14 @@ impl PartStream {
                     memory
                 }
             };
+
             let message = Message::hinted(
                 "the node has no memory left for uploads",
                 "try again later, or raise `object_store_memory`",
             );
             self.memory = Some(memory.map_err(|_| StorageError::Busy(message))?);
         }
+
         if !has_part {
             self.reserved_at = Instant::now();
         }
@@ -573,12 +590,14 @@ impl PartStream {
         if self.unloaded.is_some() {
             return Ok(());
         }
+
         let length = self.buffer.tail().len() as u64;
         let pieces = self.buffer.take_all();
         if pieces.iter().all(|(_, data)| data.is_empty()) {
             self.file.record.stored.tail = None;
             return Ok(());
         }
+
         let early = pieces[1..].iter().map(|(offset, data)| (*offset, data.len())).collect();
         let put = async {
             let key = self.data_key(&random_name()?);
@@ -586,6 +605,7 @@ impl PartStream {
             let put = self.client.creating(RawRequest::new(Method::PUT, &key)).body(payload);
             Ok::<_, StorageError>(self.client.put_unique(put).await?.key)
         };
+
         let key = put.await.inspect_err(|_| self.abandon())?;
         drop(self.space.split_off(0));
         self.tails.push(key.clone());

@@ -134,17 +134,20 @@ impl Writer {
     /// Writes at `offset`, or at the end if the handle `appends`.
     pub(super) async fn write(&mut self, offset: u64, appends: bool, data: Bytes) -> Result<(), StorageError> {
         self.check_open()?;
+
         // OpenSSH resumes by appending, but also sends the offset. The upload may have grown since it read the size.
         if appends && matches!(self.mode, Mode::Resumed) && offset != 0 && offset != self.size() {
             let error = OrderError::Stored(self.size());
             return self.require(Err(error.into()));
         }
+
         let offset = (!appends).then_some(offset);
         let result = async {
             self.check_changeable()?;
             if data.is_empty() {
                 return Ok(());
             }
+
             if offset.is_none() {
                 self.caller.policy.check_upload_size(self.size() + data.len() as u64)?;
             }
@@ -154,11 +157,13 @@ impl Writer {
             if offset == Some(0) && self.location.mounted.storage.spec.encryption.enabled {
                 self.stream.file.record.header = data[..data.len().min(HEADER_BYTES)].to_vec();
             }
+
             let offset = offset.unwrap_or(self.size());
             self.stream.write(offset, &data).await?;
             self.end = self.end.max(offset + data.len() as u64);
             Ok(())
         };
+
         let result = result.await;
         self.require(result)
     }
@@ -341,6 +346,7 @@ impl Writer {
         if self.outcome == Some(true) {
             return status.failure.map_or(Ok(Committed::InPlace(None)), Err);
         }
+
         let result = async {
             self.finish().await?;
             if self.stream.has_parts() {
@@ -352,14 +358,17 @@ impl Writer {
             let published = self.publish(Some(&data), precondition).await;
             published.inspect_err(|_| self.stream.return_tail(data))
         };
+
         let result = result.await;
         let published = self.require(result)?;
+
         self.outcome = Some(true);
         self.guards = NameGuards::default();
         let record = &mut self.stream.file.record;
         if record.is_closed && record.staged().is_none() {
             record.multipart = None;
         }
+
         let target = record.target.clone();
         let (removed, _) = tokio::join!(
             self.stream.remove(true),
@@ -369,6 +378,7 @@ impl Writer {
         if let Err(error) = removed {
             tracing::debug!(%error, "left the record of a published upload to the cleanup");
         }
+
         Ok(Committed::Published(Box::new(published)))
     }
 
@@ -400,10 +410,12 @@ impl Writer {
         let size = self.size();
         let record = self.stream.record();
         let target = &record.target;
+
         let is_old = self.stream.file.is_saved();
         if is_old && !client.first_keys(target, 1).await?.is_empty() {
             return Err(StorageError::IsFolder);
         }
+
         // Only the writers of a closed record, or of one that leaves a mark, are certain to have the same content.
         let mark = if data.is_some() && !record.leaves_mark() {
             &record.writer
@@ -413,6 +425,7 @@ impl Writer {
         let is_own = |current: &Option<Current>| current.as_ref().is_some_and(|current| current.mark == *mark);
         // Garage may show an object that only one server has, so that is written again.
         let is_done = |current: &Option<Current>| is_own(current) && !is_coordinated;
+
         // A name that was free a moment ago probably still is, and the condition of the request verifies that.
         let is_probably_free = !is_old && record.replaces.is_none() && precondition.is_none();
         let mut current = if is_probably_free {
@@ -420,12 +433,14 @@ impl Writer {
         } else {
             client.current(target).await?
         };
+
         let mut replaced_size = None;
         let mut attempts = 0;
         let etag = loop {
             if is_done(&current) {
                 break current.map(|current| current.object.etag).unwrap_or_default();
             }
+
             let existing = current.as_ref().map(|current| &current.object);
             let may_replace = self.authorize_publish()?;
             let is_accepted = precondition
@@ -434,6 +449,7 @@ impl Writer {
             if !is_own(&current) && (!is_accepted || (existing.is_some() && !may_replace)) {
                 return Err(StorageError::Exists);
             }
+
             let is_unconditional = may_replace && precondition.is_none() && !is_own(&current);
             let condition = match &current {
                 // That would need a commit where the cluster enforces conditions.
@@ -445,11 +461,13 @@ impl Writer {
             if !is_own(&current) {
                 replaced_size = existing.map(|existing| existing.size);
             }
+
             attempts += 1;
             let doubt = Doubt::default();
             let mut put = RawRequest::new(http::Method::PUT, target).only_if(&condition);
             put.doubt = Some(doubt.clone());
             put.vacancy = vacancy.take().map(Arc::new);
+
             let result = match (&self.reader, &record.multipart) {
                 (Some(staged), _) => client.copy(staged.object(), put).await,
                 (None, multipart) => {
@@ -463,10 +481,12 @@ impl Writer {
                         .and_then(|response| response.etag())
                 }
             };
+
             let error = match result {
                 Ok(etag) => break etag,
                 Err(error) => error,
             };
+
             // Whatever the error, an earlier attempt of the request may have succeeded.
             current = self.current_after(target, &error).await?;
             // Another client may have built on this upload already. A caller that saw a conflict would repeat its change.
@@ -480,16 +500,19 @@ impl Writer {
                 return Err(data_error(error));
             }
         };
+
         let object = ObjectVersion {
             key: target.clone(),
             size,
             modified: UnixMillis(self.stream.now().0 / 1000 * 1000),
             etag,
         };
+
         let mut hash = self.stream.hash.clone();
         if let (Some(hash), Some(data)) = (&mut hash, data) {
             hash.extend(data);
         }
+
         Ok(Published {
             location: self.location.clone(),
             attributes: object.attributes(),
@@ -504,9 +527,11 @@ impl Writer {
         if self.outcome.is_some() {
             return Ok(());
         }
+
         self.outcome = Some(false);
         self.reader = None;
         self.guards = NameGuards::default();
+
         let record = self.stream.record();
         let failure = self.status.lock().failure.clone();
         let is_resumable = record.resumable.is_some();
@@ -520,11 +545,13 @@ impl Writer {
             (_, Some(StorageError::Io(_))) => is_resumable || self.stream.has_parts() || record.stored.length() > 0,
             (_, Some(error)) => error.allows_resume(),
         };
+
         let result = match failure {
             Some(StorageError::TakenOver) => Err(StorageError::TakenOver),
             _ if is_retained => self.stream.release().await,
             _ => self.stream.remove(false).await,
         };
+
         self.stream.abandon();
         self.uploads.absences.lock().remove(&self.caller.owner);
         result.and(failure.map_or(Ok(()), Err))

@@ -23,6 +23,7 @@ use crate::{CleanupStats, StorageError};
 pub(crate) fn clean_leftovers(posix: &Posix, storage: &Object<Storage>) -> Result<CleanupStats, StorageError> {
     let mut stats = CleanupStats::default();
     let root = posix.open_verified_root(storage)?;
+
     for_each_account(posix, &root, |folder| {
         let is_from_earlier_run = |name: &StagedName| name.nonce >> 32 != u64::from(posix.env.instance_id);
         let own = names_in(folder, |name| {
@@ -33,8 +34,10 @@ pub(crate) fn clean_leftovers(posix: &Posix, storage: &Object<Storage>) -> Resul
             if posix.uploads.by_file(&storage.name, &name).is_some() {
                 continue;
             }
+
             release_reservation(posix, &root, folder, &name);
             let is_resumable = name.target.is_resumable();
+
             // A second link means a crash between linking the target and unlinking the staged name. The file is already
             // published.
             let published = stat_at(folder, &name.to_bytes()).is_ok_and(|stat| stat.attributes.links > 1);
@@ -52,9 +55,11 @@ pub(crate) fn clean_leftovers(posix: &Posix, storage: &Object<Storage>) -> Resul
                 stats.removed += u64::from(remove(folder, &name));
             }
         }
+
         stats.removed += takeover::clean(folder)?;
         Ok(())
     })?;
+
     Ok(stats)
 }
 
@@ -69,9 +74,11 @@ pub(crate) fn clean_expired(
     let mut stats = CleanupStats::default();
     let age = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
     let root = posix.open_verified_root(storage)?;
+
     for_each_account(posix, &root, |folder| {
         let (expired, unexpired) = resume_record::expire(folder, &storage.name, posix.env.clock.now())?;
         stats.removed += expired;
+
         let theirs = |name: &StagedName| !members.contains(&name.node) && name.node != posix.env.node;
         let ours = |name: &StagedName| name.node == posix.env.node && name.retained;
         let by_age = |name: &StagedName| (theirs(name) || ours(name)) && !unexpired.contains(&name.target);
@@ -79,6 +86,7 @@ pub(crate) fn clean_expired(
             stat_at(folder, &name.to_bytes())
                 .is_ok_and(|stat| posix.env.clock.now().0.saturating_sub(stat.ctime.0) >= age)
         };
+
         let mut old = names_in(folder, by_age)?;
         old.retain(is_old);
         for name in safe_unlink::restore_all(posix, &root, folder, old) {
@@ -87,6 +95,7 @@ pub(crate) fn clean_expired(
         }
         Ok(())
     })?;
+
     Ok(stats)
 }
 
@@ -114,6 +123,7 @@ fn for_each_account(
         Err(rustix::io::Errno::NOENT) => return Ok(()),
         Err(errno) => return Err(map_errno("opening the staging folder", errno)),
     };
+
     let folders = sys::read_dir(&staging).map_err(|errno| map_errno("reading the staging folder", errno))?;
     for entry in folders.take(MAX_CLEANUP_ENTRIES) {
         let entry = entry.map_err(|errno| map_errno("reading the staging folder", errno))?;
@@ -121,13 +131,16 @@ fn for_each_account(
         if matches!(name.to_bytes(), b"." | b"..") {
             continue;
         }
+
         probe::remove_if_abandoned(&staging, name.to_bytes(), posix.env.clock.now());
         let rel = [STAGING_FOLDER, b"/", name.to_bytes()].concat();
         let Ok(folder) = root.open_folder(&rel) else { continue };
         visit(&folder)?;
+
         // This fails unless the folder is empty. A concurrent writer that needs it recreates it.
         let _ = rustix::fs::unlinkat(&staging, name, AtFlags::REMOVEDIR);
     }
+
     Ok(())
 }
 

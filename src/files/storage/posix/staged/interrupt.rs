@@ -19,30 +19,36 @@ impl StagedUpload {
         if argosy_model::injected_bugs::is_active(argosy_model::injected_bugs::Bug::ForgetStaged) {
             return;
         }
+
         let mut state = self.write();
         if !matches!(state.stage, Stage::Active | Stage::Failed(_)) {
             return;
         }
+
         let can_resume = match &state.stage {
             Stage::Active => true,
             Stage::Failed(error) => self.can_resume_after(error),
             _ => false,
         };
+
         let contiguous_len = self.written_ranges().contiguous_len();
         self.release_reservation(&context.posix, &mut state);
         let ours = self.owns_staged_name(&state);
         state.stage = Stage::Interrupted;
+
         // Unregister last, so that a session on this node that wants to resume waits on the state lock until then.
         let unregister = |state: &State| context.posix.uploads.remove(self, state);
         if !ours {
             return unregister(&state);
         }
+
         let keep = keep && contiguous_len > 0 || self.resumable.is_some();
         let remove = || {
             resume_record::forget(&self.folder, state.name.target)?;
             rustix::fs::unlinkat(&self.folder, state.name.to_bytes(), AtFlags::empty())
                 .map_err(|errno| map_errno("removing the upload", errno))
         };
+
         let result = if keep && can_resume {
             let has_gap = fstat(&*self.file).is_ok_and(|stat| stat.attributes.size > contiguous_len);
             let synced = context.posix.faults.check(FaultPoint::Truncate).and_then(|()| {
@@ -51,6 +57,7 @@ impl StagedUpload {
                 }
                 sys::fsync(&*self.file).map_err(|errno| map_errno("syncing the upload", errno))
             });
+
             let retained = StagedName {
                 retained: true,
                 ..state.name.clone()
@@ -63,6 +70,7 @@ impl StagedUpload {
         } else {
             remove()
         };
+
         unregister(&state);
         if let Err(error) = result {
             tracing::warn!(storage = %self.storage, %error, "failed to clean up an interrupted upload");

@@ -216,10 +216,12 @@ impl StagedUpload {
         let parent = fstat(resolved.parent_fd()?).map_err(|errno| map_errno("reading the folder's metadata", errno))?;
         let target = Target::new(FolderId::new(resolved.parent(), Some(&parent)), resolved.name());
         let mode = context.keep_group_access(&resolved.path, FileType::File, mode);
+
         let (folder, name, file) = create_file(context, &resolved, target, mode, rewrite.is_some())?;
         let undo = || {
             let _ = rustix::fs::unlinkat(&folder, name.to_bytes(), AtFlags::empty());
         };
+
         let identity = fstat(&file)
             .map_err(|errno| map_errno("reading the upload's metadata", errno))
             .inspect_err(|_| undo())?
@@ -228,12 +230,14 @@ impl StagedUpload {
             undo();
             return Err(cross_device_error());
         }
+
         original::record(&file, &resolved);
         let reserved = if exclusive {
             Some(reserve(&resolved, mode, &file).inspect_err(|_| undo())?)
         } else {
             None
         };
+
         Ok(Self::register(
             context,
             resolved,
@@ -283,11 +287,13 @@ impl StagedUpload {
             appending: Mutex::default(),
             error: Mutex::default(),
         });
+
         context.posix.uploads.insert(&staged, &staged.read());
         #[cfg(feature = "injected-bugs")]
         if argosy_model::injected_bugs::is_active(argosy_model::injected_bugs::Bug::PublishEarly) {
             staged.publish_early(&context.posix);
         }
+
         staged
     }
 
@@ -539,12 +545,14 @@ fn create_file(
 ) -> Result<(OwnedFd, StagedName, OwnedFd), StorageError> {
     let flags = OFlags::RDWR | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let mode = client_mode(mode, FileType::File);
+
     for _ in 0..MAX_ATTEMPTS {
         let folder = match ensure_staging_folder(context, resolved) {
             Ok(folder) => folder,
             Err(StorageError::NotFound) => continue,
             Err(error) => return Err(error),
         };
+
         let nonce = staged_name_nonce(context.posix.env.instance_id)?;
         let name = StagedName {
             rewrite,
@@ -557,6 +565,7 @@ fn create_file(
             Err(errno) => return Err(map_errno("creating the staged file", errno)),
         }
     }
+
     Err(StorageError::Io(
         "the staging folder was repeatedly removed while creating the upload".into(),
     ))

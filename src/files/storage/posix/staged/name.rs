@@ -186,6 +186,7 @@ impl StagedName {
             nonce,
             ..
         } = self;
+
         let state = match self.target {
             // Older releases do not know this target and would clean up a user's finished file as if it were an upload.
             // They ignore files with an unknown state letter.
@@ -194,6 +195,7 @@ impl StagedName {
             _ if self.rewrite => 'r',
             _ => 'a',
         };
+
         let mut bytes =
             format!("{identity:016x}{path:016x}{name:016x}-{generation:08x}-{node:016x}-{nonce:016x}-{state}-")
                 .into_bytes();

@@ -27,6 +27,7 @@ impl StagedUpload {
         let Some((rel, path)) = renamed_target(&state, from, to) else {
             return;
         };
+
         let mut name = state.name.clone();
         if self.resumable.is_none() {
             name.target.folder = name.target.folder.renamed(split(&rel).0);
@@ -35,6 +36,7 @@ impl StagedUpload {
                 return;
             }
         }
+
         context.posix.uploads.remove(self, &state);
         state.name = name;
         if state.location.mounted.path == state.location.path {

@@ -222,6 +222,7 @@ pub(crate) fn trim(context: &OpContext, mounted: &MountedPath, max_bytes: u64) -
     let Some(folder) = staging_folder(&context.open_root(mounted)?, &context.caller.owner)? else {
         return Ok(());
     };
+
     let files = stat_all(&folder, names_in(&folder, |name| !name.rewrite)?)
         .into_iter()
         .map(|StagedFile { name, metadata }| {
@@ -241,6 +242,7 @@ pub(crate) fn trim(context: &OpContext, mounted: &MountedPath, max_bytes: u64) -
         // An upload that has been resumed in the meantime has another name.
         let _ = rustix::fs::unlinkat(&folder, name.to_bytes(), AtFlags::empty());
     }
+
     Ok(())
 }
 
@@ -330,6 +332,7 @@ fn take_over_target(
                 Err(StorageError::TakenOver)
             };
         };
+
         let new_name = StagedName {
             target,
             ..staged.name.taken_over(
@@ -343,6 +346,7 @@ fn take_over_target(
             Err(StorageError::TakenOver) => continue,
             Err(error) => return Err(error),
         };
+
         let identity = fstat(&file).map_or((0, 0), |metadata| metadata.identity);
         return Ok(Ok(StagedUpload::register(
             context,
@@ -352,6 +356,7 @@ fn take_over_target(
             (None, resumable.take(), None),
         )));
     }
+
     Err(StorageError::TakenOver)
 }
 
@@ -377,6 +382,7 @@ fn claim(
                 // Its writer removes the file on close.
                 return Err(error.clone());
             }
+
             rename_in(folder, &staged.name, new_name)?;
             context.posix.uploads.remove(&holder, &state);
             if state.stage == Stage::Active {
@@ -390,6 +396,7 @@ fn claim(
         }
         None => return takeover::copy_inline(context, &resolved.mounted, folder, (&staged.name, new_name)),
     };
+
     let file = match open_writable(folder, new_name) {
         Ok(file) => file,
         Err(Errno::NOENT) => return Err(StorageError::TakenOver),

@@ -27,6 +27,7 @@ impl StagedUpload {
     pub(crate) fn commit(&self, context: &OpContext) -> Result<Published, StorageError> {
         let mut state = self.write();
         state.stage.check()?;
+
         let result = match state.stage {
             Stage::Published => {
                 context.caller.authorize_publish(&state.location)?;
@@ -34,6 +35,7 @@ impl StagedUpload {
             }
             _ => self.publish(context, &mut state),
         };
+
         let attributes = result.inspect_err(|error| {
             if error.is_storage_failure() {
                 context.posix.observe(&self.storage, Observation::WriteFailed(error));
@@ -42,6 +44,7 @@ impl StagedUpload {
                 state.stage = Stage::Failed(error.clone());
             }
         })?;
+
         Ok(Published {
             location: state.location.clone(),
             replaced_size: state.published_size.replace(attributes.size),
@@ -54,17 +57,20 @@ impl StagedUpload {
     fn publish(&self, context: &OpContext, state: &mut State) -> Result<Attributes, StorageError> {
         context.caller.authorize_publish(&state.location)?;
         let root = context.posix.open_verified_root(&state.location.mounted.storage)?;
+
         // Since the upload started, its name may have become the short name of another file.
         context
             .posix
             .check_aliases(&root, &state.location.mounted.storage, &state.rel)?;
         let (parent, name) = split(&state.rel);
         let folder = root.open_folder(parent)?;
+
         let replaced = match stat_at(&folder, name) {
             Ok(stat) => Some(stat),
             Err(Errno::NOENT) => None,
             Err(errno) => return Err(map_errno("reading the target's metadata", errno)),
         };
+
         let own_reservation = is_own_reservation(state, replaced.as_ref());
         if let Some(replaced) = replaced
             && !own_reservation
@@ -77,7 +83,9 @@ impl StagedUpload {
             // Mark the change after both calls, because a concurrent client fsync may have missed them.
             self.mark_changed();
         }
+
         self.sync_file(context, state)?;
+
         let storage = state.location.mounted.storage.settings();
         let pool = context.posix.pool(&state.location.mounted.storage);
         let replace_guard = if self.is_conditional() {
@@ -91,6 +99,7 @@ impl StagedUpload {
         } else {
             None
         };
+
         // The fsync and the lock may have taken a long time. Permissions may have changed, and the target may be gone.
         let may_replace = context.caller.authorize_publish(&state.location)?;
         let current = if own_reservation {
@@ -102,26 +111,31 @@ impl StagedUpload {
         let replaced = current.filter(|current| !own_reservation && current.attributes.file_type == FileType::File);
         let no_replace = self.resumable().is_some_and(|resumable| resumable.no_replace);
         let replaces = own_reservation || !no_replace && may_replace;
+
         context.posix.faults.check(FaultPoint::Rename)?;
         #[cfg(feature = "injected-bugs")]
         if argosy_model::injected_bugs::is_active(argosy_model::injected_bugs::Bug::SkipRename) {
             return self.attributes();
         }
+
         self.check_precondition(state, &folder, name)?;
         if let Some(rewrite) = &self.rewrite {
             rewrite.check_early_size()?;
         }
+
         context.posix.faults.check(FaultPoint::Replace)?;
         let staged_name = state.name.to_bytes();
         if state.replaced.is_some() {
             // Doing this after the rename would change the version tag of a visible file.
             super::original::forget(&self.file);
         }
+
         let written = self.attributes()?;
         if self.leaves_mark() {
             self.check_not_taken_over(state)?;
             self.set_mark(Mark::Set)?;
         }
+
         let renamed = if replaces {
             rustix::fs::renameat(&self.folder, &staged_name, &folder, name)
         } else {
@@ -135,12 +149,15 @@ impl StagedUpload {
             Err(Errno::NOENT) if stat_at(&self.folder, &staged_name).is_err() => return Err(StorageError::TakenOver),
             Err(errno) => return Err(map_errno("publishing the upload", errno)),
         }
+
         let published = self.published_attributes(written);
         drop(replace_guard);
+
         context.posix.uploads.remove(self, state);
         state.stage = Stage::Published;
         state.reserved = None;
         state.published_size = replaced.map(|replaced| replaced.attributes.size);
+
         let target = match self.resumable() {
             // The staged name of a resumable upload does not encode its destination.
             Some(_) => Target::new(FolderId::new(parent, fstat(&folder).ok().as_ref()), name),

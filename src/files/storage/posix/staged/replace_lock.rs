@@ -67,10 +67,12 @@ pub(crate) fn acquire<'a>(
 ) -> Result<ReplaceLock<'a>, StorageError> {
     let folded = storage.case_insensitive.then(|| fold_case(rel));
     let rel = folded.as_deref().unwrap_or(rel);
+
     for attempt in 0..MAX_LOCK_ATTEMPTS {
         if attempt > 0 {
             std::thread::sleep(LOCK_RETRY_DELAY);
         }
+
         // The guard is dropped before each sleep, so waiting for another node does not block replacing other files.
         let local_guard = pool.lock_replace();
         let file_lock = match try_lock_file(root, rel, faults)? {
@@ -83,6 +85,7 @@ pub(crate) fn acquire<'a>(
             _local_guard: local_guard,
         });
     }
+
     Err(StorageError::Busy(Message::hinted(
         "another node is replacing the file",
         "try again",
@@ -119,6 +122,7 @@ fn try_lock_file(root: &Root, rel: &[u8], faults: &Faults) -> Result<LockAttempt
     // With this prefix, a lock file left by a crash is cleaned up like an unfinished record.
     let name = format!("{UNFINISHED_PREFIX}{:016x}", short_hash(rel));
     let flags = OFlags::RDWR | OFlags::CREATE | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+
     let folder = match root.open_folder(&folder_path) {
         Ok(folder) => folder,
         // The folder does not exist yet, or cleanup removed it while it was empty.
@@ -128,11 +132,13 @@ fn try_lock_file(root: &Root, rel: &[u8], faults: &Faults) -> Result<LockAttempt
         }
         Err(error) => return Err(error),
     };
+
     let file = match rustix::fs::openat(&folder, &name, flags, Mode::from_raw_mode(0o600)) {
         Ok(file) => file,
         Err(Errno::NOENT | Errno::STALE) => return Ok(LockAttempt::Retry),
         Err(errno) => return Err(map_errno("opening the lock file", errno)),
     };
+
     let locked = match faults.errno(FaultPoint::Lock) {
         Some(errno) => Err(errno),
         None => rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive),
@@ -149,11 +155,13 @@ fn try_lock_file(root: &Root, rel: &[u8], faults: &Faults) -> Result<LockAttempt
         }
         Err(errno) => return Err(map_errno("locking the file for replacement", errno)),
     }
+
     let is_current = fstat(&file)
         .and_then(|opened| stat_uncached(&folder, name.as_bytes()).map(|current| current.identity == opened.identity));
     if is_current != Ok(true) {
         return Ok(LockAttempt::Retry);
     }
+
     Ok(LockAttempt::Acquired(FileLock {
         folder,
         name,

@@ -195,17 +195,20 @@ pub(crate) fn exists(folder: &OwnedFd, id: u128) -> bool {
 pub(crate) fn lock(folder: &OwnedFd, id: u128) -> Result<LockOutcome, StorageError> {
     let name = file_name(id);
     let flags = OFlags::RDWR | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+
     for _ in 0..MAX_ATTEMPTS {
         let file = match rustix::fs::openat(folder, &name, flags, Mode::empty()) {
             Ok(file) => file,
             Err(Errno::NOENT) => return Ok(LockOutcome::Missing),
             Err(errno) => return Err(map_errno("opening the upload record", errno)),
         };
+
         match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => {}
             Err(Errno::WOULDBLOCK) => return Ok(LockOutcome::Busy),
             Err(errno) => return Err(map_errno("locking the upload record", errno)),
         }
+
         // The record may have been replaced between opening and locking it.
         let is_current = fstat(&file)
             .and_then(|opened| stat_at(folder, name.as_bytes()).map(|current| current.identity == opened.identity));
@@ -216,6 +219,7 @@ pub(crate) fn lock(folder: &OwnedFd, id: u128) -> Result<LockOutcome, StorageErr
             });
         }
     }
+
     Ok(LockOutcome::Busy)
 }
 
@@ -238,15 +242,19 @@ fn read(file: &OwnedFd) -> Result<ResumeRecord, StorageError> {
 /// The returned file is locked before it becomes visible under its final name.
 pub(crate) fn write(folder: &OwnedFd, id: u128, record: &ResumeRecord) -> Result<OwnedFd, StorageError> {
     let map_error = |errno| map_errno("writing the upload record", errno);
+
     let bytes = record.to_bytes()?;
     if bytes.len() > MAX_RECORD_BYTES {
         return Err(StorageError::Limit("the upload metadata is too long".into()));
     }
+
     let unfinished = format!("{UNFINISHED_PREFIX}{id:032x}-{:08x}", random_bits()?);
     let flags = OFlags::RDWR | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let file = rustix::fs::openat(folder, &unfinished, flags, Mode::from_raw_mode(0o600)).map_err(map_error)?;
+
     let write_and_rename = || {
         rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive).map_err(map_error)?;
+
         let mut done = 0;
         while done < bytes.len() {
             match rustix::io::pwrite(&file, &bytes[done..], done as u64) {
@@ -255,10 +263,12 @@ pub(crate) fn write(folder: &OwnedFd, id: u128, record: &ResumeRecord) -> Result
                 Err(errno) => return Err(map_error(errno)),
             }
         }
+
         sys::fsync(&file).map_err(map_error)?;
         rustix::fs::renameat(folder, &unfinished, folder, file_name(id)).map_err(map_error)?;
         sync(folder)
     };
+
     match write_and_rename() {
         Ok(()) => Ok(file),
         Err(error) => {
@@ -332,6 +342,7 @@ pub(super) fn expire(
 ) -> Result<(u64, HashSet<Target>), StorageError> {
     let mut removed = remove_unfinished(folder, now)?;
     let mut unexpired = HashSet::new();
+
     for id in ids_in(folder)? {
         // Hold the lock until the upload has been removed.
         let (file, ttl, unreadable) = match lock(folder, id) {
@@ -347,10 +358,12 @@ pub(super) fn expire(
                 continue;
             }
         };
+
         if !has_expired(folder, id, &file, |last_change| last_change + ttl <= now) {
             unexpired.insert(Target::resumable(id));
             continue;
         }
+
         remove(folder, id)?;
         removed += 1;
         // A record from a newer release is not corrupt, so it expires without a warning.
@@ -359,6 +372,7 @@ pub(super) fn expire(
             tracing::warn!(%storage, upload, %error, "removed an expired upload with a corrupt record");
         }
     }
+
     Ok((removed, unexpired))
 }
 

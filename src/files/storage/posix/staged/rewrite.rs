@@ -236,12 +236,14 @@ impl StagedUpload {
             return Ok(false);
         };
         self.check_changeable(&state)?;
+
         if change.size.is_some()
             && !rewrite.may_replace
             && context.caller.authorize_attributes(&state.location, change).is_ok()
         {
             return self.apply_locked(context, &mut state).map(|()| false);
         }
+
         // The new progress is stored only once the change has succeeded. The state lock keeps writes out until then.
         let mut progress = *rewrite.progress.lock();
         let is_resized = progress.declared_size().is_some();
@@ -258,10 +260,12 @@ impl StagedUpload {
                 return Ok(false);
             }
         }
+
         context.caller.authorize_attributes(&state.location, change)?;
         if change.size.is_none() && !self.has_deferred_changes() {
             return sys::set_attributes(rewrite.original(), change).map(|()| true);
         }
+
         // Only one size can be deferred, and it takes effect before the staged data.
         if change.size.is_some() && (is_resized || self.written_ranges().has_gaps()) {
             return self.apply_locked(context, &mut state).map(|()| false);
@@ -270,6 +274,7 @@ impl StagedUpload {
             rewrite.follow_replacement(context, &state)?;
             rewrite.record_early_size(size)?;
         }
+
         let owner = change.owner;
         let mode = change.mode;
         let times = change.times;
@@ -284,12 +289,14 @@ impl StagedUpload {
                 ..nothing()
             },
         )?;
+
         self.mark_changed();
         state.mode_set |= mode.is_some();
         *rewrite.progress.lock() = progress;
         let mut deferred = rewrite.deferred.lock();
         deferred.mode = mode.or(deferred.mode);
         deferred.times = times.or(deferred.times);
+
         Ok(true)
     }
 
@@ -314,6 +321,7 @@ impl StagedUpload {
             return Ok(());
         };
         state.stage.check()?;
+
         // After a failed write, `scp` sets the size to what was acknowledged. That must not reach the original.
         let failure = self.error.lock().clone();
         let result = match failure {
@@ -321,6 +329,7 @@ impl StagedUpload {
             None if self.has_deferred_changes() => self.copy_to_original(context, state, rewrite),
             None => Ok(()),
         };
+
         if let Err(error) = result {
             if error.is_storage_failure() {
                 let posix = &context.posix;
@@ -329,13 +338,16 @@ impl StagedUpload {
             state.stage = Stage::Failed(error.clone());
             return Err(error);
         }
+
         rewrite.is_edit.store(true, Ordering::SeqCst);
         state.stage = Stage::Applied;
+
         // A file that cannot be removed now is cleaned up after the next start. If the name is gone, another session
         // has taken the file over. Otherwise free its space, because the handle may stay open for a long time.
         if rustix::fs::unlinkat(&self.folder, state.name.to_bytes(), AtFlags::empty()).is_ok() {
             let _ = rustix::fs::ftruncate(&*self.file, 0);
         }
+
         context.posix.uploads.remove(self, state);
         Ok(())
     }

@@ -30,6 +30,7 @@ pub(crate) fn remove_if(
         Ok(_) | Err(Errno::NOENT) => return Ok(false),
         Err(errno) => return Err(removal_error(errno)),
     }
+
     posix.faults.check(FaultPoint::Remove)?;
     let marker = StagedName::new(
         Target::ASIDE,
@@ -37,6 +38,7 @@ pub(crate) fn remove_if(
         posix.env.node,
         staged_name_nonce(posix.env.instance_id)?,
     );
+
     // Creating a symlink is atomic. If it fails, for example on a full disk, the name is freed anyway.
     let _ = rustix::fs::symlinkat(rel, staging, marker.to_bytes());
     let removed = move_aside_and_remove((folder, name), (staging, &moved_file_name(&marker)), is_expected, posix);

@@ -58,6 +58,7 @@ pub(super) fn copy_inline(
 ) -> Result<(OwnedFd, u64), StorageError> {
     let old = open_old(folder, source)?.ok_or(StorageError::TakenOver)?;
     let length = first_hole(&old, read_metadata(&old)?.attributes.size);
+
     if length > MAX_INLINE_COPY_BYTES {
         return Err(StorageError::Busy(Message::hinted(
             format!(
@@ -67,6 +68,7 @@ pub(super) fn copy_inline(
             "try again",
         )));
     }
+
     let temp_name = StagedName::new(
         Target::TRANSIENT,
         b"",
@@ -74,6 +76,7 @@ pub(super) fn copy_inline(
         staged_name_nonce(context.posix.env.instance_id)?,
     );
     let new = create(folder, &temp_name)?;
+
     let copied = copy(context, mounted, (&old, &new), length, || true)
         .and_then(|_| read_metadata(&new))
         .inspect_err(|_| remove(folder, &temp_name))?;
@@ -95,13 +98,16 @@ pub(crate) async fn copy_in_slices(
     let mut copy_state = None;
     // Bytes copied by another task, and the time of the last progress.
     let mut progress = (0, Instant::now());
+
     loop {
         let wait_for_others = progress.1.elapsed() < idle_timeout;
+
         let context = context.clone();
         let mounted = mounted.clone();
         let previous = copy_state.take();
         let job = move || run_slice(&context, &mounted, upload, previous, wait_for_others);
         let outcome = pool.run_bulk(job).await?;
+
         match outcome {
             SliceOutcome::Done => return Ok(()),
             SliceOutcome::Incomplete(next) => {
@@ -152,6 +158,7 @@ fn run_slice(
     let Some(folder) = staging_folder(&context.open_root(mounted)?, &context.caller.owner)? else {
         return Ok(SliceOutcome::Done);
     };
+
     let next = match previous {
         Some(copy_state) => SliceOutcome::Incomplete(copy_state),
         None => find_or_create_copy(context, mounted, (&folder, upload), wait_for_others)?,
@@ -160,6 +167,7 @@ fn run_slice(
         SliceOutcome::Incomplete(copy_state) => continue_copy(context, mounted, &folder, copy_state),
         other => return Ok(other),
     };
+
     outcome.inspect_err(|error| {
         if *error == StorageError::Full {
             let posix = &context.posix;
@@ -179,12 +187,14 @@ fn find_or_create_copy(
         Some(id) => Target::resumable(id),
         None => target_of(&context.resolve(mounted.clone(), true)?),
     };
+
     let source = partial::newest(folder, target)?.map(|found| found.name);
     let is_elsewhere =
         |name: &StagedName| !name.retained && context.posix.uploads.by_file(&mounted.storage.name, name).is_none();
     let Some(source) = source.filter(is_elsewhere) else {
         return Ok(SliceOutcome::Done);
     };
+
     let Some(old) = open_old(folder, &source)? else {
         return Ok(SliceOutcome::Done);
     };
@@ -193,12 +203,14 @@ fn find_or_create_copy(
     if length <= MAX_INLINE_COPY_BYTES {
         return Ok(SliceOutcome::Done);
     }
+
     // The name includes the ctime, because a copy made before the holder changed the source may have different content.
     let prefix = format!("{}{:016x}", copy_prefix(&source), metadata.ctime.0);
     let copies = names_in(folder, |name| {
         name.target == Target::COPY && name.target_name == prefix.as_bytes()
     })?;
     let copies = partial::stat_all(folder, copies).into_iter();
+
     // Do not wait for a copy that has been idle for a while. Its node may be down, and its file becomes retained only
     // when that node restarts.
     let now = context.posix.env.clock.now();
@@ -207,6 +219,7 @@ fn find_or_create_copy(
         .max_by_key(|copy| copy.metadata.attributes.size);
     // A request that holds the record lock is continuing the resumable upload, possibly without having needed a copy.
     let is_free = |id| matches!(resume_record::lock(folder, id), Ok(LockOutcome::Acquired(_)));
+
     let name = match longest {
         Some(copy) if !copy.name.retained => return Ok(SliceOutcome::CopyingElsewhere(copy.metadata.attributes.size)),
         _ if upload.is_some_and(|id| !is_free(id)) => return Ok(SliceOutcome::Done),
@@ -221,6 +234,7 @@ fn find_or_create_copy(
             name
         }
     };
+
     Ok(SliceOutcome::Incomplete(CopyState { source, name, length }))
 }
 
@@ -239,6 +253,7 @@ fn continue_copy(
         remove(folder, &name);
         return Ok(SliceOutcome::Done);
     };
+
     let node = context.posix.env.node;
     let nonce = staged_name_nonce(context.posix.env.instance_id)?;
     let claimed = StagedName {
@@ -251,6 +266,7 @@ fn continue_copy(
         Err(StorageError::TakenOver) => return Ok(SliceOutcome::CopyingElsewhere(0)),
         renamed => renamed?,
     }
+
     let deadline = Instant::now() + COPY_TIME_SLICE;
     let copied = open_writable(folder, &claimed)
         .map_err(|errno| map_errno("opening the copy of the partial upload", errno))
@@ -261,12 +277,14 @@ fn continue_copy(
             Ok((new, is_complete))
         });
     let (new, is_complete) = copied.inspect_err(|_| remove(folder, &claimed))?;
+
     let as_retained = |name: StagedName| StagedName { retained: true, ..name };
     if !is_complete {
         let name = as_retained(claimed.clone());
         rename_in(folder, &claimed, &name)?;
         return Ok(SliceOutcome::Incomplete(CopyState { source, name, length }));
     }
+
     let new_name = as_retained(source.taken_over(node, nonce));
     match finish(folder, (&source, &claimed, &new_name), (&old, &new)) {
         Ok(()) | Err(StorageError::TakenOver) => Ok(SliceOutcome::Done),

@@ -98,6 +98,7 @@ impl Root {
                 "is its file system mounted?",
             ))
         };
+
         // Links are resolved separately, so that the path that is checked is the path that is opened.
         let open = |path: &Path| {
             data_dirs.check(path)?;
@@ -110,10 +111,12 @@ impl Root {
                 ResolveFlags::NO_SYMLINKS,
             ))
         };
+
         let opened = match open(Path::new(path))? {
             Err(Errno::LOOP) => open(&std::fs::canonicalize(path).map_err(failed)?)?,
             opened => opened,
         };
+
         Ok(Self {
             fd: opened.map_err(|errno| failed(errno.into()))?,
             fs_kind: None,
@@ -319,6 +322,7 @@ fn to_metadata(statx: &Statx) -> Metadata {
         rustix::fs::FileType::Symlink => FileType::Link,
         _ => FileType::Other,
     };
+
     Metadata {
         attributes: Attributes {
             file_type,

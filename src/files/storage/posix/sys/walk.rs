@@ -55,6 +55,7 @@ fn walk(
     let mut links = 0;
     // Number of components in `real` that led to the last link. The remaining ones came from the link's target.
     let mut before_link = usize::MAX;
+
     while let Some(part) = rest.pop_front() {
         match part.as_slice() {
             b"." => continue,
@@ -73,6 +74,7 @@ fn walk(
             hidden if is_staging(hidden) => return Err(StorageError::NotFound),
             _ => real.push(part),
         }
+
         let stat = match root.lstat(&join(folder, &real.join(&b'/'))) {
             Ok(Some(stat)) => stat,
             Ok(None) if rest.is_empty() => break,
@@ -88,20 +90,24 @@ fn walk(
                 ));
             }
         };
+
         if stat.metadata.attributes.file_type != FileType::Link || (rest.is_empty() && !follow) {
             continue;
         }
+
         links += 1;
         let text = link_target(stat.fd()?).map_err(|errno| map_errno("reading the link", errno))?;
         if links > MAX_SYMLINKS || text.first() == Some(&b'/') {
             return Err(StorageError::OutOfMount);
         }
+
         real.pop();
         before_link = real.len();
         for part in components(&text).rev() {
             rest.push_front(part);
         }
     }
+
     let below = real.join(&b'/');
     let stat = root
         .lstat(&join(folder, &below))

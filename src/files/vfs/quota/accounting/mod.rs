@@ -210,6 +210,7 @@ impl QuotaAccounting {
         let mut state = self.state.lock();
         let mut reports = Vec::new();
         let nodes = state.nodes;
+
         let is_shared = |folder: &StoragePath| {
             let known = view.operational.quotas.folders.get(folder);
             known.is_some_and(|known| known.reservations.keys().any(|other| *other != self.holder))
@@ -219,11 +220,13 @@ impl QuotaAccounting {
                 .has_raced
                 .fetch_or(operation.targets.keys().any(is_shared), Ordering::Relaxed);
         }
+
         state.folders.retain(|folder, local| {
             // The worker was restarted, and the outcome of this report is unknown.
             local.needs_scan |= local.sent.take().is_some();
             local.needs_scan |= is_shared(folder) && std::mem::take(&mut local.may_have_raced);
             local.refresh(&view, folder);
+
             let is_writing = elapsed(local.active_at, now) < IDLE_AFTER;
             let demand = std::mem::take(&mut local.demand);
             let free = local.label.limit.amount() - local.used() - local.reserved_by_others(self.holder, now) - demand;
@@ -234,6 +237,7 @@ impl QuotaAccounting {
             };
             let is_active = is_writing || local.in_use != Amount::ZERO;
             let wanted = (is_active && !is_last).then_some(local.in_use + demand + spare);
+
             let own = local
                 .known
                 .as_ref()
@@ -255,8 +259,10 @@ impl QuotaAccounting {
                 reports.push((folder.clone(), report.clone()));
                 local.sent = Some(report);
             }
+
             is_active || local.sent.is_some() || local.refused_at.is_some_and(|at| elapsed(at, now) < EVENT_INTERVAL)
         });
+
         reports
     }
 
@@ -356,15 +362,18 @@ impl QuotaAccounting {
         let now = self.clock.now();
         let local = state.folder(&(self.view)(), folder, now);
         local.active_at = now;
+
         if !label.limit.is_set() {
             return Verdict::Proceed;
         }
         if local.label != *label {
             local.label.clone_from(label);
         }
+
         let known = local.known.clone();
         let room = label.limit.amount() - local.used();
         let wait = |at_most, room| Verdict::Wait { at_most, room };
+
         if !has_quorum {
             // Reservations cannot be renewed, so they count as they were at the last report.
             let then = known.as_ref().map_or(now, |known| known.active_at);
@@ -377,6 +386,7 @@ impl QuotaAccounting {
                 wait(Duration::ZERO, room)
             };
         }
+
         let is_scanned = known.as_ref().is_some_and(|known| known.scanned_at.is_some());
         if !is_scanned && elapsed(local.created_at, now) < MAX_FIRST_SCAN_WAIT {
             if known.is_none() && local.sent.is_none() {
@@ -384,13 +394,16 @@ impl QuotaAccounting {
             }
             return wait(Duration::MAX, room);
         }
+
         if !need.fits(room) {
             let is_shared = known.is_some_and(|known| known.reservations.keys().any(|other| *other != self.holder));
             return wait(if is_shared { MAX_DELETION_WAIT } else { Duration::ZERO }, room);
         }
+
         if need.fits(local.granted(self.holder, now) - local.outstanding()) {
             return Verdict::Proceed;
         }
+
         local.demand = local.demand.max(need);
         let free = room - local.reserved_by_others(self.holder, now);
         // Otherwise the regular reports claim what the other nodes return.
@@ -509,6 +522,7 @@ impl Charge {
         if need == Amount::ZERO {
             return Ok(true);
         }
+
         let mut must_wait = false;
         for (folder, label) in &self.targets {
             match self.accounting.decide(&mut state, folder, label, need) {
@@ -527,6 +541,7 @@ impl Charge {
                             .as_ref()
                             .is_some_and(|known| known.scan == ScanNeed::WhenIdle);
                     }
+
                     return Err(Refusal {
                         folder: folder.clone(),
                         is_files: need.files > room.files.max(0),
@@ -537,6 +552,7 @@ impl Charge {
                 }
             }
         }
+
         if !must_wait {
             self.adjust(&mut state, need);
             *held = *held + need;

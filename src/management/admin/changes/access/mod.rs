@@ -103,6 +103,7 @@ impl Findings {
 /// Compares two views that differ only in the objects `changed`.
 pub(super) fn compare(views: [&Arc<View>; 2], changed: &[ObjectKey]) -> Findings {
     let mut review = Findings::default();
+
     let named = |kind| {
         BTreeSet::from_iter(
             changed
@@ -120,6 +121,7 @@ pub(super) fn compare(views: [&Arc<View>; 2], changed: &[ObjectKey]) -> Findings
         names.extend(views[1].objects(kind).names(None).take_while(|_| is_shared));
         names
     };
+
     for key in changed.iter().filter(|key| key.kind != Kind::Account) {
         let mut change = Difference::default();
         change.safeguards(views, key);
@@ -134,6 +136,7 @@ pub(super) fn compare(views: [&Arc<View>; 2], changed: &[ObjectKey]) -> Findings
         }
         change.add_to(&mut review, format!("{} {}", key.kind, key.name));
     }
+
     for name in named(Kind::Administrator) {
         let mut change = Difference::default();
         change.role(views.map(|view| {
@@ -144,9 +147,11 @@ pub(super) fn compare(views: [&Arc<View>; 2], changed: &[ObjectKey]) -> Findings
         }));
         change.add_to(&mut review, format!("administrator {name}"));
     }
+
     for name in candidates(Kind::IdentityProvider) {
         compare_provider(&mut review, views, name);
     }
+
     let edited = named(Kind::Account);
     let partners = changed.iter().filter(|key| key.kind == Kind::Partner);
     let members = Vec::from_iter(partners.flat_map(|key| views[1].objects(Kind::Account).names_of_partner(&key.name)));
@@ -154,12 +159,14 @@ pub(super) fn compare(views: [&Arc<View>; 2], changed: &[ObjectKey]) -> Findings
     for name in candidates(Kind::Account) {
         accounts.insert(name);
     }
+
     let transferred = Vec::from_iter(
         views[0]
             .transfers
             .values()
             .flat_map(|transfer| transfer.spec.locations()),
     );
+
     for name in accounts {
         if review.is_too_large() {
             break;
@@ -171,6 +178,7 @@ pub(super) fn compare(views: [&Arc<View>; 2], changed: &[ObjectKey]) -> Findings
             is_initial: matches!(&users, [None, Some(new)] if !new.reaches_others(name, &transferred)),
             ..Difference::default()
         };
+
         change.users(users);
         if edited.contains(name)
             && let Ok(name) = Name::parse(name)
@@ -183,9 +191,11 @@ pub(super) fn compare(views: [&Arc<View>; 2], changed: &[ObjectKey]) -> Findings
                 },
             );
         }
+
         review.accounts += usize::from(!change.effects.is_empty());
         change.add_to(&mut review, name.to_owned());
     }
+
     review
 }
 
@@ -194,12 +204,14 @@ fn compare_provider(review: &mut Findings, views: [&Arc<View>; 2], name: &str) {
     let (Ok(name), Ok(anyone)) = (Name::parse(name), Name::parse(USERNAME_PLACEHOLDER)) else {
         return;
     };
+
     let providers = views.map(|view| view.identity_providers.get(&name));
     let mappings = providers
         .iter()
         .flatten()
         .flat_map(|provider| &provider.spec.group_mappings);
     let all = Vec::from_iter(BTreeSet::from_iter(mappings.map(|mapping| mapping.external.clone())));
+
     let mut known = BTreeSet::new();
     for groups in [&[][..]]
         .into_iter()
@@ -210,6 +222,7 @@ fn compare_provider(review: &mut Findings, views: [&Arc<View>; 2], name: &str) {
             groups: groups.to_vec(),
             ..ExternalIdentity::new(name.clone(), anyone.clone(), UnixMillis(0))
         };
+
         let mut change = Difference::default();
         change.users(views.map(|view| {
             let provider = view
@@ -226,6 +239,7 @@ fn compare_provider(review: &mut Findings, views: [&Arc<View>; 2], name: &str) {
                 Some(&name),
             ))
         }));
+
         change.role(providers.map(|provider| {
             IdentityProvider {
                 allowed_groups: AllowList::Any,
@@ -237,11 +251,13 @@ fn compare_provider(review: &mut Findings, views: [&Arc<View>; 2], name: &str) {
             let groups = [old, new].map(|provider| provider.spec.allowed_groups.listed());
             change.allow_list(groups, ["log in as members of", "any group"], String::eq, String::clone);
         }
+
         let which = match groups {
             [] => String::new(),
             [group] => format!(" in {group}"),
             _ => " in all mapped groups".to_owned(),
         };
+
         let is_news = change.effects.iter().any(|effect| !known.contains(effect));
         if groups.is_empty() {
             known.extend(change.effects.clone());
@@ -272,6 +288,7 @@ impl User {
         let sharing = SharePolicy::of(view, account);
         let auth = inherit::required_auth(view, account);
         let has_password = provider.is_some() || account.password.is_some();
+
         let abilities = [
             (sharing.downloads, "share files with people who have no account"),
             (sharing.uploads, "request files from people who have no account"),
@@ -284,12 +301,14 @@ impl User {
                 "log in with a key alone",
             ),
         ];
+
         let mut abilities = BTreeSet::from_iter(
             abilities
                 .iter()
                 .filter(|(has, _)| *has)
                 .map(|(_, text)| text.to_string()),
         );
+
         abilities.extend(account.keys.iter().map(|key| {
             format!(
                 "log in with the key {}",
@@ -308,6 +327,7 @@ impl User {
                 .iter()
                 .map(|name| format!("log in with an SSH certificate for {name}")),
         );
+
         for (name, service) in view.services.iter().map(|(name, service)| (name, &service.spec)) {
             let is_listed = service.admits(provider.is_none().then_some(&object.name), &groups)
                 && view
@@ -317,6 +337,7 @@ impl User {
                 abilities.insert(format!("use the service {name}"));
             }
         }
+
         let denied = inherit::rule_sets(view, account).flat_map(|rules| &rules.restrictions.files_denied);
         let mut limits = BTreeSet::from_iter(denied.map(|pattern| format!("use files named {pattern}")));
         for rule in view
@@ -339,6 +360,7 @@ impl User {
                 ));
             }
         }
+
         Self {
             access: Access::new(view.clone(), object),
             abilities,
@@ -367,6 +389,7 @@ impl User {
         let view = self.access.view();
         let account = self.access.account();
         let partner = account.partner.as_deref().unwrap_or(&own).as_str();
+
         self.access.mounts().any(|mount| {
             let place = mount.location();
             let is_named = mount
@@ -386,6 +409,7 @@ impl User {
                         .is_some_and(|other| other.spec.allow_nested_homes);
                 *other != own && !is_parent
             };
+
             let is_own = is_named || is_in_home;
             !is_own
                 || mount.folder.is_root()
@@ -479,10 +503,12 @@ impl Difference<'_> {
                 outer.role >= inner.role && inner.tenants.as_ref().map_or(outer.covers(None), covers)
             })
         };
+
         for (is_gained, rights, other) in [(true, &new, &old), (false, &old, &new)] {
             let Some(rights) = rights.as_ref().filter(|rights| !includes(other, rights)) else {
                 continue;
             };
+
             let subject = rights
                 .tenants
                 .as_ref()
@@ -492,6 +518,7 @@ impl Difference<'_> {
                 subject.as_deref().unwrap_or("the cluster"),
                 rights.role.as_str()
             );
+
             self.can(is_gained, &what);
             if !is_gained {
                 self.lose(&what);
@@ -516,11 +543,13 @@ impl Difference<'_> {
             None => everything.to_owned(),
             Some(entries) => enumerate(Vec::from_iter(entries.iter().map(show)).iter().map(String::as_str)),
         };
+
         match new {
             _ if includes(new, old) => {}
             Some([]) => self.lose(&format!("{verb} {everything}")),
             _ => self.losses.push(format!("only be able to {verb} {}", describe(new))),
         }
+
         if !includes(old, new) {
             self.say(format!("can now {verb} {}", describe(new)), true);
         } else if !includes(new, old) {
@@ -536,6 +565,7 @@ impl Difference<'_> {
         if let [Some(old), Some(new)] = users {
             self.rules(old, new);
         }
+
         // The changes to a user who stays disabled are shown as they will apply later.
         let enabled =
             users.map(|user| user.filter(|user| user.access.view().is_account_enabled(user.access.account())));
@@ -543,6 +573,7 @@ impl Difference<'_> {
             self.can(enabled[1].is_some(), "log in");
             users = enabled;
         }
+
         let mut folders = BTreeMap::<_, Vec<Pattern>>::new();
         for reach in users.iter().flatten().flat_map(|user| user.access.reach()) {
             let patterns = folders.entry(reach.path).or_default();
@@ -554,9 +585,11 @@ impl Difference<'_> {
                 }
             }
         }
+
         for (folder, patterns) in &folders {
             self.folder(users, folder, patterns);
         }
+
         match enabled {
             [None, _] => self.losses.clear(),
             [Some(_), None] => self.losses = vec![NO_LOGIN.to_owned()],
@@ -587,11 +620,13 @@ impl Difference<'_> {
                 }
             }
         }
+
         let [before, after] =
             [old, new].map(|user| SharePolicy::of(user.access.view(), user.access.account()).max_lifetime);
         if before != after {
             self.say(format!("can now keep links for up to {after}"), after > before);
         }
+
         let accounts = [old, new].map(|user| user.access.account());
         for key in &accounts[1].keys {
             if let Some(old) = accounts[0]
@@ -604,6 +639,7 @@ impl Difference<'_> {
             }
         }
         self.expiry(accounts.map(|account| account.expires_at), "log in until");
+
         let sets = [old, new].map(|user| Vec::from_iter(inherit::rule_sets(user.access.view(), user.access.account())));
         for group in BTreeSet::from_iter(sets.iter().flatten().map(|rules| rules.group)) {
             let first = self.effects.len();
@@ -621,6 +657,7 @@ impl Difference<'_> {
     fn rule_set(&mut self, sets: [Option<&RuleSet<'_>>; 2]) {
         let networks = sets.map(|rules| rules?.allowed_networks.listed());
         let restrictions = sets.map(|rules| rules.map_or(Restrictions::static_default(), |rules| rules.restrictions));
+
         self.allow_list(
             networks,
             ["log in from", "any address"],
@@ -633,6 +670,7 @@ impl Difference<'_> {
             Pattern::eq,
             Pattern::to_string,
         );
+
         let show = |hours: &Hours| {
             let hours = json!(hours);
             format!(
@@ -650,6 +688,7 @@ impl Difference<'_> {
             Hours::eq,
             show,
         );
+
         self.allow_list(
             restrictions.map(|all| all.max_upload_size.as_ref().map(std::slice::from_ref)),
             ["upload files up to", "any size"],
@@ -663,11 +702,13 @@ impl Difference<'_> {
         // The earlier permissions say nothing about files that were out of reach.
         let first = if old == new || new.is_none() { users[0] } else { None };
         let compared = [first, users[1]];
+
         let granted = |matches: &dyn Fn(&Pattern, bool) -> bool| {
             compared.map(|user| user.map_or(Operations::NONE, |user| user.access.granted_in(folder, matches)))
         };
         let steps = |[old, new]: [Operations; 2]| [new.without(old), old.without(new)];
         let usual = granted(&|_, _| false);
+
         let mounts = users.map(|user| user?.access.mount_of(folder));
         let is_mount_point = mounts.iter().flatten().any(|mount| mount.path == *folder);
         if let Some([place, root]) = new.as_ref()
@@ -677,6 +718,7 @@ impl Difference<'_> {
             if old.is_some() {
                 self.losses.push(format!("no longer see the present files in {folder}"));
             }
+
             let place = if old.is_some_and(|[same, _]| same == *place) {
                 root
             } else {
@@ -691,6 +733,7 @@ impl Difference<'_> {
             }));
             self.can(true, &format!("reach {} through {folder}", place.join("/")));
         }
+
         if let [Some(old), Some(new)] = users
             && usual.iter().all(|all| all.contains(Operation::Write))
             && old.is_scanned(folder) != new.is_scanned(folder)
@@ -703,6 +746,7 @@ impl Difference<'_> {
                 self.losses.push("be able to upload files unscanned".to_owned());
             }
         }
+
         self.permissions(folder.to_string(), usual);
         for pattern in patterns.iter().filter(|pattern| may_match(pattern, folder)) {
             let alone = granted(&|other, _| other == pattern);
@@ -711,6 +755,7 @@ impl Difference<'_> {
             if steps(alone) != steps(usual) {
                 self.permissions(format!("{folder} (paths that match {})", pattern.source()), alone);
             }
+
             if steps(combined)[0]
                 .without(steps(alone)[0])
                 .without(steps(granted(&|_, denies| !denies))[0])
@@ -733,6 +778,7 @@ impl Difference<'_> {
             _ if lost != Operations::NONE => self.lose(&format!("{} in {folder}", lost.describe())),
             _ => {}
         }
+
         for (is_gained, operations) in [(true, new.without(old)), (false, old.without(new))] {
             let phrases = [(Operation::Read, "download from"), (Operation::Write, "upload to")];
             for (_, phrase) in phrases.iter().filter(|(operation, _)| operations.contains(*operation)) {
@@ -743,6 +789,7 @@ impl Difference<'_> {
                 self.can(is_gained, &format!("{} in {folder}", others.describe()));
             }
         }
+
         if old != new {
             self.folders.push(FolderChange {
                 folder,

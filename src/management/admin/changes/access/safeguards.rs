@@ -76,12 +76,14 @@ pub(super) fn weakened(views: [&View; 2], key: &ObjectKey) -> Vec<&'static str> 
         None if key.kind == Kind::Settings => serde_json::json!(view.settings()),
         None => Value::Null,
     });
+
     // Other objects take effect through those that refer to them, or have their own entry in the review.
     if specs[0].is_null() && key.kind != Kind::ApiToken
         || specs[1].is_null() && !matches!(key.kind, Kind::Totp | Kind::Ban)
     {
         return Vec::new();
     }
+
     let is_weakened = |path: &str, rule: &WeakenedBy| {
         let values = specs
             .each_ref()
@@ -93,6 +95,7 @@ pub(super) fn weakened(views: [&View; 2], key: &ObjectKey) -> Vec<&'static str> 
             value => std::slice::from_ref(value),
         });
         let is_added = new.iter().any(|entry| !old.contains(entry));
+
         match rule {
             Adding => is_added,
             Removing => old.iter().any(|entry| !new.contains(entry)),
@@ -101,6 +104,7 @@ pub(super) fn weakened(views: [&View; 2], key: &ObjectKey) -> Vec<&'static str> 
             AnyChange => old != new,
         }
     };
+
     let found = SAFEGUARDS
         .iter()
         .filter(|(kind, paths, rule, _)| *kind == key.kind && paths.split(' ').any(|path| is_weakened(path, rule)));

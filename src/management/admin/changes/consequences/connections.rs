@@ -71,7 +71,9 @@ impl Report<'_> {
                 format!("no longer be able to send AS2 messages to service `{name}`"),
             );
         }
+
         let Some(new) = new else { return };
+
         let port = old.public_port.unwrap_or(old.port);
         if port != new.public_port.unwrap_or(new.port) {
             self.refuse(name, &format!("on port {port}"));
@@ -79,6 +81,7 @@ impl Report<'_> {
         for gateway in old.gateways.iter().filter(|gateway| !new.gateways.contains(gateway)) {
             self.refuse(name, &format!("through gateway `{gateway}`"));
         }
+
         if let Some(networks) = new.allowed_networks.listed() {
             let known = old.allowed_networks.listed();
             if !known.is_some_and(|known| {
@@ -89,6 +92,7 @@ impl Report<'_> {
                 self.refuse(name, "from outside its new list of networks");
             }
         }
+
         let needs_certificate = |service: &Service| service.tls.client_certificates == ClientCertificates::Required;
         let loses_ca =
             loses(&old.user_authorities, &new.user_authorities) || loses(&old.tls.authorities, &new.tls.authorities);
@@ -115,6 +119,7 @@ impl Report<'_> {
                 self.refuse(name, how);
             }
         }
+
         if allows_clear(new) && !allows_clear(old) {
             self.tell_clients(
                 Severity::Breaking,
@@ -122,6 +127,7 @@ impl Report<'_> {
                 format!("be able to use service `{name}` in clear"),
             );
         }
+
         self.identity(name);
     }
 
@@ -132,16 +138,19 @@ impl Report<'_> {
         let (Some(old), Some(new)) = (running(before, name), running(after, name)) else {
             return;
         };
+
         let kept = presented_keys(after, new);
         for fingerprint in presented_keys(before, old).difference(&kept) {
             self.refuse(name, &format!("if they have pinned its host key {fingerprint}"));
         }
+
         let old = presented_certificates(before, old);
         let new = presented_certificates(after, new);
         if let Some(lost) = lost_names(&old, &new) {
             self.refuse(name, &format!("as {lost}, which its certificate does not name"));
             return;
         }
+
         for replaced in old
             .iter()
             .filter(|old| new.iter().all(|new| new.fingerprint != old.fingerprint))
@@ -229,6 +238,7 @@ impl Report<'_> {
         if !old.enabled || stays {
             return;
         }
+
         let after = self.after;
         let is_spare =
             |other: &Name| other != name && after.gateways.get(other).is_some_and(|other| other.spec.enabled);
@@ -238,6 +248,7 @@ impl Report<'_> {
                 if !gateways.contains(name) {
                     continue;
                 }
+
                 if kind == Kind::Service {
                     self.refuse(&user.name, &format!("through gateway `{name}`"));
                 } else if !gateways.iter().any(is_spare) {

@@ -48,12 +48,14 @@ fn compare(views: [&Arc<View>; 2], changed: &[ObjectKey]) -> Result<Impact, Prob
     let mut findings = access::compare(views, changed);
     let losses = std::mem::take(&mut findings.losses);
     let access = findings.finish()?;
+
     let mut report = Report {
         before: views[0],
         after: views[1],
         sentences: BTreeMap::new(),
         clients: BTreeMap::new(),
     };
+
     for (loss, users) in losses {
         let subjects = Vec::from_iter(users.into_iter().map(|user| match user {
             Affected::Account(name) => report.subject(Kind::Account, &name),
@@ -61,9 +63,11 @@ fn compare(views: [&Arc<View>; 2], changed: &[ObjectKey]) -> Result<Impact, Prob
         }));
         report.breaks(subjects, loss);
     }
+
     for key in changed {
         report.object(key);
     }
+
     Ok(Impact {
         consequences: report.finish(),
         access,
@@ -151,6 +155,7 @@ impl Report<'_> {
         let name = &key.name;
         let new = self.after.object(key).map(|object| object.spec);
         let new = new.as_ref();
+
         let old = match self.before.object(key) {
             Some(object) => object.spec,
             None if key.kind == Kind::Settings => Spec::Settings(self.before.settings()),
@@ -161,6 +166,7 @@ impl Report<'_> {
                 return;
             }
         };
+
         match &old {
             // The comparison of access has found what their users lose.
             Spec::Group(_) | Spec::Tenant(_) | Spec::Administrator(_) => {}
@@ -259,6 +265,7 @@ impl Report<'_> {
                     })
                 }),
         );
+
         let omitted = all.split_off(all.len().min(MAX_SENTENCES));
         if let Some(worst) = omitted.first() {
             let count = plural(omitted.len() as u64, "more consequence");
@@ -267,6 +274,7 @@ impl Report<'_> {
                 ..worst.clone()
             });
         }
+
         all
     }
 }

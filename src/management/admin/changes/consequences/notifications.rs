@@ -32,6 +32,7 @@ impl Report<'_> {
                 self.unsubscribed(&old.mail.operators, &[], &format!("mail about {what}"));
             }
         }
+
         if old.time_zone != new.time_zone {
             let scheduled =
                 self.transfers_where(&|transfer| transfer.trigger.cron.is_some() && transfer.time_zone.is_none());
@@ -41,6 +42,7 @@ impl Report<'_> {
                 format!("run by the time in {}", new.time_zone),
             );
         }
+
         if let Some(limit) = new.max_inactivity
             && old.max_inactivity.is_none_or(|old| limit.0 < old.0)
         {
@@ -49,6 +51,7 @@ impl Report<'_> {
                 crate::changes::access::NO_LOGIN,
             );
         }
+
         if let Some(limit) = new.passwords.max_age
             && old.passwords.max_age.is_none_or(|old| limit.0 < old.0)
         {
@@ -57,6 +60,7 @@ impl Report<'_> {
                 "have to be changed",
             );
         }
+
         if new.audit.max_age.0 < old.audit.max_age.0 {
             let events = words(format!("events that are older than {}", new.audit.max_age));
             self.say(Severity::Irreversible, events, "be deleted from the audit log");

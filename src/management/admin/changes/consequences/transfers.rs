@@ -29,6 +29,7 @@ impl Protection {
             encrypts: transfer.batch.zip_encrypt,
             ..Self::default()
         };
+
         for step in transfer.steps.iter().chain(&destination.steps) {
             match step {
                 Step::PgpEncrypt(step) => {
@@ -49,6 +50,7 @@ impl Protection {
                 Step::Unzip(_) | Step::Convert(_) | Step::Script(_) => {}
             }
         }
+
         found
     }
 }
@@ -97,7 +99,9 @@ impl Report<'_> {
         let subject = self.one(Kind::Transfer, name);
         let stops = !old.paused && new.is_none_or(|new| new.paused);
         self.breaks_if(&subject, &[(stops, STOPS)]);
+
         let Some(new) = new else { return };
+
         let takes_fewer = narrows(&old.source, &new.source);
         let deletes = new.after == AfterDelivery::Delete && old.after != new.after;
         let expires_sooner = new.mode == TransferMode::Retention
@@ -111,14 +115,17 @@ impl Report<'_> {
                 (expires_sooner, "remove files sooner"),
             ],
         );
+
         if source(old) != source(new) {
             self.breaks(subject.clone(), format!("no longer take files from {}", source(old)));
         }
+
         let reaches_further = old.mode != new.mode || source(old) != source(new) || narrows(&new.source, &old.source);
         if new.mode == TransferMode::Retention && reaches_further {
             let predicate = format!("remove further files from {} without delivering them", source(new));
             self.breaks(subject.clone(), predicate);
         }
+
         self.added_destinations(name, old, new);
         for (index, from) in old.destinations.iter().enumerate() {
             let same = new.destinations.iter().find(|to| to.label() == from.label());
@@ -126,6 +133,7 @@ impl Report<'_> {
             // Another new destination in the same position is an edit of this one.
             let edited = new.destinations.get(index).filter(|to| !old.destinations.contains(to));
             let recipient = self.recipient(from);
+
             if same.is_none() {
                 let remains = new.destinations.iter().any(|to| self.recipient(to) == recipient);
                 let place = if remains { from.label() } else { recipient };
@@ -163,6 +171,7 @@ impl Report<'_> {
     fn protection(&mut self, transfer: &Name, to: &TransferDestination, old: &Protection, new: &Protection) {
         let subject = words(format!("transfer `{transfer}`"));
         let recipient = self.recipient(to);
+
         let losses = [
             (old.encrypts && !new.encrypts, "unencrypted"),
             (old.signs && !new.signs, "unsigned"),
@@ -178,12 +187,14 @@ impl Report<'_> {
         if !how.is_empty() {
             self.breaks(subject.clone(), format!("send files to {recipient} {how}"));
         }
+
         let added = new.recipients.iter().filter(|key| !old.recipients.contains(key));
         let added = bounded(added.map(Name::as_str));
         if old.encrypts && !added.is_empty() {
             let predicate = format!("send files to {recipient} that can be decrypted with {added}");
             self.say(Severity::Notice, subject.clone(), predicate);
         }
+
         if new.encrypts && !old.encrypts {
             self.say(
                 Severity::Notice,
@@ -191,6 +202,7 @@ impl Report<'_> {
                 format!("send files to {recipient} encrypted"),
             );
         }
+
         self.breaks_if(
             &subject,
             &[
@@ -204,9 +216,11 @@ impl Report<'_> {
         let Some(new) = new else { return };
         let key = ObjectKey::new(Kind::Storage, name);
         let subject = self.one(Kind::Storage, name);
+
         if new.encryption.enabled && !old.encryption.enabled {
             self.encryption(name);
         }
+
         if new.read_only && !old.read_only {
             let writers = self.transfers_where(&|transfer| {
                 let uses = transfer.storages().filter(|storage| *storage == name).count();
@@ -215,10 +229,12 @@ impl Report<'_> {
             });
             self.breaks(writers, format!("no longer be able to write to {key}"));
         }
+
         if old.location() != new.location() {
             let predicate = format!("use the new location of {key}, to which no files are moved");
             self.breaks(self.transfers_using(&key), predicate);
         }
+
         if let (Some(old), Some(new)) = (old.sftp(), new.sftp())
             && new.public_key.is_some()
             && old.public_key.is_some()
@@ -227,6 +243,7 @@ impl Report<'_> {
             let predicate = format!("fail until the server of {key} accepts our new key");
             self.breaks(self.transfers_using(&key), predicate);
         }
+
         self.breaks_if(
             &subject,
             &[
@@ -234,6 +251,7 @@ impl Report<'_> {
                 (old.scanner.is_some() && new.scanner.is_none(), "accept files unscanned"),
             ],
         );
+
         self.pinned_keys(name, Some(old), Some(new));
     }
 
@@ -302,6 +320,7 @@ impl Report<'_> {
         if !old.enabled {
             return;
         }
+
         let subject = self.one(Kind::Partner, name);
         let new = new.filter(|new| new.enabled);
         if let Some(as2) = &old.as2 {
@@ -310,6 +329,7 @@ impl Report<'_> {
                 None => self.breaks(subject.clone(), "no longer be able to exchange AS2 messages"),
             }
         }
+
         let company = subject[0].as_str();
         let Some(new) = new else {
             let after = self.after;
@@ -326,6 +346,7 @@ impl Report<'_> {
             self.breaks(waiting, format!("no longer deliver to {company}"));
             return;
         };
+
         let [old, new] = [old, new].map(|partner| {
             let notified = partner.contacts.iter().filter(|contact| contact.notify);
             Vec::from_iter(notified.map(|contact| contact.email.clone()))
@@ -344,6 +365,7 @@ impl Report<'_> {
         let loses_theirs = loses(&old.verifying_certificates(), &new.verifying_certificates());
         let loses_proof = old.send.receipt == As2Receipt::Signed && new.send.receipt != As2Receipt::Signed;
         let [was_clear, is_clear] = [old, new].map(|as2| as2.url.as_deref().map(is_plain_http));
+
         if old.url.is_some() && new.url.is_some() && old.url != new.url {
             self.say(
                 Severity::Notice,
@@ -351,6 +373,7 @@ impl Report<'_> {
                 "be sent AS2 messages at another URL",
             );
         }
+
         let was = &old.receive;
         let is = &new.receive;
         self.breaks_if(

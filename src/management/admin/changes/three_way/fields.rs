@@ -43,13 +43,16 @@ impl Merge {
             current,
             is_tied,
         } = versions;
+
         if describes(file, current) {
             return current.clone();
         }
+
         let has_fields = |value: &Value| value.is_object() && marker_id(value).is_none();
         if has_fields(file) && has_fields(current) && std::ptr::eq(variant(schema, file), variant(schema, current)) {
             return self.members(path, versions);
         }
+
         let is_set = is_allow_list(schema)
             || schema["uniqueItems"] == true
             || schema["items"]["format"] == "network"
@@ -58,6 +61,7 @@ impl Merge {
         if is_set && have_both_changed && file.is_array() && current.is_array() && !is_tied {
             return self.entries(path, versions);
         }
+
         self.whole(if path.is_empty() { "spec" } else { path }, versions)
     }
 
@@ -69,10 +73,12 @@ impl Merge {
             current,
             is_tied,
         } = versions;
+
         if applied == Some(file) && !is_tied {
             self.kept.insert(path.to_owned());
             return current.clone();
         }
+
         let is_untouched = applied.is_some_and(|applied| match marker_id(current) {
             Some(id) => id == marker_id(applied).unwrap_or(UNSET),
             None => describes(applied, current),
@@ -85,6 +91,7 @@ impl Merge {
                 "`{path}`: last applied {applied}, now {current}, in the file {wanted}"
             ));
         }
+
         file.clone()
     }
 
@@ -93,6 +100,7 @@ impl Merge {
         let schema = variant(versions.schema, file);
         let objects = [file, current].into_iter().filter_map(Value::as_object);
         let names: BTreeSet<&String> = objects.flat_map(|fields| fields.keys()).collect();
+
         let mut tied: Vec<&str> = Vec::new();
         for secret in names
             .iter()
@@ -109,6 +117,7 @@ impl Merge {
                 tied.extend(group);
             }
         }
+
         let mut merged = Map::new();
         for name in names.iter().copied() {
             let inner = Versions {
@@ -123,6 +132,7 @@ impl Merge {
                 merged.insert(name.clone(), value);
             }
         }
+
         Value::Object(merged)
     }
 
@@ -131,6 +141,7 @@ impl Merge {
         let applied = by_identity(versions.applied.unwrap_or(&Value::Null));
         let file = by_identity(versions.file);
         let current = by_identity(versions.current);
+
         let mut seen = BTreeSet::new();
         let mut merged = Vec::new();
         for entry in [versions.current, versions.file]
@@ -154,6 +165,7 @@ impl Merge {
                 });
             }
         }
+
         merged.retain(|entry| !entry.is_null());
         Value::Array(merged)
     }

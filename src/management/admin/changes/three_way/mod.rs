@@ -88,12 +88,14 @@ pub fn merge(
         conflicts: Vec::new(),
         result: Merged::default(),
     };
+
     for (key, desired, path) in objects {
         match desired {
             DesiredSpec::Full(input) if key.kind.metadata().is_declarative => run.object(&key, input, &path)?,
             other => run.put(&key, other.build(&key, &path, context)?),
         }
     }
+
     if !run.conflicts.is_empty() && !source.force_conflicts {
         let lines = limited(run.conflicts).join("\n  ");
         let detail = format!(
@@ -103,6 +105,7 @@ pub fn merge(
         let hint = "put the current values into the file, or let it replace them with `force_conflicts`";
         return Err(Problem::new(ProblemCode::Conflict, detail).with_hint(hint));
     }
+
     run.result.warnings = limited(run.result.warnings);
     Ok(run.result)
 }
@@ -136,6 +139,7 @@ struct Run<'a> {
 impl<'a> Run<'a> {
     fn object(&mut self, key: &ObjectKey, input: Value, path: &str) -> Result<(), Problem> {
         let file = FileSpec::new(key.kind, input, path, &|secret| self.hash_secret(key, secret))?;
+
         if !self.source.overwrite {
             if let Some(current) = self.context.view.object(key) {
                 if !self.may_replace(key, &current) {
@@ -154,6 +158,7 @@ impl<'a> Run<'a> {
                 }
             }
         }
+
         let built = dto::build(key, file.input.clone(), path, self.context)?;
         let wanted = file.comparable(&built.spec)?;
         self.record(key, &file, &wanted, &wanted, &built.spec)?;
@@ -175,6 +180,7 @@ impl<'a> Run<'a> {
         let base = self.base(key, file);
         let is_unchanged = base.is_some_and(|base| base.digest == file.digest);
         let applied = base.and_then(|base| applied_fields(schema, base));
+
         let mut trial = None;
         let wanted = match &applied {
             // The file need not be valid any more: its key may have been retired, for example.
@@ -184,10 +190,12 @@ impl<'a> Run<'a> {
                 file.comparable(&trial.insert(built).spec)?
             }
         };
+
         let mut current = file.stored(&object.spec)?;
         if let Some(base) = base {
             comparable::recognize(&mut current, &base.secrets);
         }
+
         let versions = Versions {
             schema,
             applied: if is_unchanged { Some(&wanted) } else { applied.as_ref() },
@@ -197,6 +205,7 @@ impl<'a> Run<'a> {
         };
         let mut found = Merge::default();
         let mut merged = found.field("", versions);
+
         // The file has changed to a content that another source has applied. Where that was undone since, either side
         // may be a revocation, so it is a conflict.
         if is_unchanged
@@ -215,6 +224,7 @@ impl<'a> Run<'a> {
                 },
             );
             found.conflicts.clear();
+
             let changes = Versions {
                 schema,
                 applied: None,
@@ -224,18 +234,21 @@ impl<'a> Run<'a> {
             };
             found.field("", changes);
         }
+
         let label = format!("{key} (last changed by {})", object.changed_by);
         self.conflicts
             .extend(found.conflicts.iter().map(|conflict| format!("{label}: {conflict}")));
         if !found.conflicts.is_empty() && !self.source.force_conflicts {
             return Ok(());
         }
+
         if !found.kept.is_empty() {
             let names = Vec::from_iter(found.kept).join("`, `");
             self.result
                 .warnings
                 .push(format!("{label} keeps what differs from the file: `{names}`"));
         }
+
         let built = match trial {
             Some(trial) if comparable::is_key(key.kind) && !is_unchanged && merged == wanted => trial,
             _ if merged == current => ParsedSpec {
@@ -245,6 +258,7 @@ impl<'a> Run<'a> {
             },
             _ => dto::build(key, file.request(&merged, &current), path, self.context)?,
         };
+
         self.record(key, file, &wanted, &merged, &built.spec)?;
         self.put(key, built);
         Ok(())
@@ -287,8 +301,10 @@ impl<'a> Run<'a> {
     ) -> Result<(), Problem> {
         let mut secrets = BTreeMap::new();
         comparable::pair_markers(&file.stored(spec)?, merged, &mut secrets);
+
         let mut fields = wanted.clone();
         omit_defaults(input_schema(key.kind), &mut fields);
+
         let record = SourceRecord {
             source: self.source.name.clone(),
             by_owner: self.context.owner,
@@ -297,6 +313,7 @@ impl<'a> Run<'a> {
             fields: Some(fields.to_string()),
             secrets,
         };
+
         // A move to another tenant shortens the stored records.
         let stays = self.context.view.tenant_of(key).as_ref() == spec.tenant();
         if !(stays
@@ -306,6 +323,7 @@ impl<'a> Run<'a> {
         {
             self.result.records.push((key.clone(), record));
         }
+
         Ok(())
     }
 

@@ -97,6 +97,7 @@ impl Extension for Account {
             created_at: Some(token.created_at),
             expires_at: token.expires_at,
         };
+
         Output {
             password_set: self.password.is_some(),
             password_imported: self
@@ -174,6 +175,7 @@ fn check_default_folder(account: &Account, current: Option<&Account>, request: &
             .normalize_case(home.folder.clone());
         Some((home.storage.clone(), folder.ok()?))
     };
+
     let own = location(account);
     if let Some(reason) = argosy_model::path::windows::ambiguity(request.key.name.as_str().as_bytes())
         && current.is_none()
@@ -184,9 +186,11 @@ fn check_default_folder(account: &Account, current: Option<&Account>, request: &
         );
         return Err(request.invalid("home.folder", reason));
     }
+
     if current.and_then(location) == own {
         return Ok(());
     }
+
     let mut others = account
         .home
         .iter()
@@ -195,6 +199,7 @@ fn check_default_folder(account: &Account, current: Option<&Account>, request: &
     let Some(other) = others.find(|other| location(&other.spec) == own) else {
         return Ok(());
     };
+
     let reason = Message::hinted(
         format!("is missing, and its default is the home of account `{}`", other.name),
         "name a folder",
@@ -235,12 +240,14 @@ fn parse_keys(
     request: &Request<'_>,
 ) -> Result<Vec<AuthorizedKey>, Problem> {
     let mut keys: Vec<AuthorizedKey> = Vec::new();
+
     for (index, item) in input.into_iter().enumerate() {
         let invalid = |field: &str, reason: &str| request.invalid(&format!("keys[{index}]{field}"), reason);
         let (line, comment, expires_at) = match item {
             ShortForm::Short(line) => (line, None, None),
             ShortForm::Full(item) => (item.key, item.comment, item.expires_at),
         };
+
         let parsed = match parse_user_key(&line, false) {
             Err(SshKeyError::Dsa) if accepts_dsa(&line, current, request) => parse_user_key(&line, true),
             parsed => parsed,
@@ -251,6 +258,7 @@ fn parse_keys(
                 Message::caused("is not acceptable", &error),
             )
         })?;
+
         let comment = comment.unwrap_or(comment_in_line);
         if comment.len() > MAX_TEXT_BYTES {
             let reason = format!("has {} bytes, over the limit of {MAX_TEXT_BYTES}", comment.len());
@@ -259,15 +267,18 @@ fn parse_keys(
         if comment.contains(char::is_control) {
             return Err(invalid(".comment", "contains a control character"));
         }
+
         if keys.iter().any(|earlier| earlier.key == key) {
             return Err(invalid("", "is already in the list"));
         }
+
         keys.push(AuthorizedKey {
             key,
             comment,
             expires_at,
         });
     }
+
     Ok(keys)
 }
 
@@ -300,6 +311,7 @@ fn parse_tokens(
         Update::Clear => Vec::new(),
         Update::Set(input) => input,
     };
+
     let mut tokens: Vec<AccountToken> = Vec::new();
     for (index, item) in input.into_iter().enumerate() {
         let field = format!("tokens[{index}]");
@@ -311,6 +323,7 @@ fn parse_tokens(
             let found = current.iter().find(|token| token.name.as_str() == name);
             found.cloned().ok_or_else(|| request.invalid(&field, reason))
         };
+
         let token = match item {
             ShortForm::Short(name) => existing(&name)?,
             ShortForm::Full(TokenInput { token, secret_hash }) => match secret_hash {
@@ -332,11 +345,14 @@ fn parse_tokens(
                 }
             },
         };
+
         if tokens.iter().any(|earlier| earlier.name == token.name) {
             return Err(request.invalid("tokens", format!("lists the token `{}` twice", token.name)));
         }
+
         request.uses_current |= current.contains(&token);
         tokens.push(token);
     }
+
     Ok(tokens)
 }

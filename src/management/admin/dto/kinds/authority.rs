@@ -17,6 +17,7 @@ use crate::dto::{Extension, Request};
 impl Extension for Authority {
     fn build(input: Pem, request: &mut Request<'_>) -> Result<Self, Problem> {
         let mut authority: Self = request.parse()?;
+
         if authority.kind == AuthorityKind::TlsClient {
             let current = request.context.view.authorities.get(&request.key.name);
             let current = current.map(|object| &object.spec);
@@ -24,22 +25,26 @@ impl Extension for Authority {
             authority.crls = parse_crls(&input.crls, &authority, current, request)?;
             return Ok(authority);
         }
+
         for (field, values) in [("certificates", &input.certificates), ("crls", &input.crls)] {
             if !values.is_empty() {
                 return Err(request.invalid(field, "is not allowed for the type `ssh-user`"));
             }
         }
+
         if authority.keys.is_empty() {
             return Err(request.invalid(
                 "keys",
                 Message::hinted("is empty", "give the CA's public key, one line as in a `.pub` file"),
             ));
         }
+
         for (index, key) in authority.keys.iter_mut().enumerate() {
             let invalid =
                 |error| request.invalid(&format!("keys[{index}]"), Message::caused("is not acceptable", &error));
             *key = parse_public_key(key).map_err(invalid)?.0;
         }
+
         Ok(authority)
     }
 
@@ -56,6 +61,7 @@ impl Extension for Authority {
             next_update: metadata.next_update,
             revoked: metadata.serials.len(),
         };
+
         let certificates = self.certificates.iter();
         let crls = self.crls.iter();
         Output {
@@ -81,6 +87,7 @@ fn parse_certificates(
     request: &Request<'_>,
 ) -> Result<Vec<Certificate>, Problem> {
     let mut certificates = Vec::new();
+
     for (index, text) in texts.iter().enumerate() {
         let field = format!("certificates[{index}]");
         for certificate in pem::parse_certificates(text).map_err(|error| request.invalid(&field, error))? {
@@ -92,6 +99,7 @@ fn parse_certificates(
             }
         }
     }
+
     let reason = match certificates.len() {
         0 => Message::hinted("is empty", "provide the CA certificate in PEM format"),
         1..=MAX_AUTHORITY_KEYS => return Ok(certificates),
@@ -137,11 +145,13 @@ fn parse_crls(
     } else {
         request.context.valid_at
     };
+
     let mut crls: Vec<RevocationList> = Vec::new();
     for (index, text) in texts.iter().enumerate() {
         let field = format!("crls[{index}]");
         let crl = pem::parse_crl(text).map_err(|error| request.invalid(&field, error))?;
         check_crl(&crl, &authority.certificates, current, fresh_at).map_err(|error| request.invalid(&field, error))?;
+
         let mut earlier = crls.iter().filter_map(RevocationList::metadata);
         if let Some(metadata) = crl
             .metadata()
@@ -153,12 +163,15 @@ fn parse_crls(
             );
             return Err(request.invalid("crls", reason));
         }
+
         crls.push(crl);
     }
+
     let bytes: usize = crls.iter().map(|crl| crl.der().len()).sum();
     if bytes > MAX_TOTAL_CRL_BYTES {
         let reason = format!("has {bytes} bytes in total, over the limit of {MAX_TOTAL_CRL_BYTES}");
         return Err(request.invalid("crls", reason));
     }
+
     Ok(crls)
 }

@@ -224,6 +224,7 @@ impl Extension for Certificate {
 pub(in crate::dto) fn renew(options: &RenewalOptions, request: &Request<'_>) -> Result<Certificate, Problem> {
     let current = request.context.view.certificates.get(&request.key.name);
     let current = &current.ok_or_else(|| request.not_found())?.spec;
+
     if request
         .context
         .view
@@ -233,18 +234,21 @@ pub(in crate::dto) fn renew(options: &RenewalOptions, request: &Request<'_>) -> 
         let detail = format!("{} cannot be renewed, because AS2 partners have pinned it", request.key);
         return Err(Problem::new(ProblemCode::Invalid, detail).with_hint(crate::dto::rotation::advice(request.key)));
     }
+
     let algorithm = current.next_key().map(|key| KeyKind::from_spki(&key.public).name());
     let renewal = Renewal {
         renew: true,
         new_key: options.new_key,
         algorithm: algorithm.as_deref(),
     };
+
     if let Some(settings) = current.self_signed.clone() {
         return self_signed(settings, &renewal, Some(current), request);
     }
     if let Some(settings) = current.acme.clone() {
         return acme(settings, &renewal, Some(current), request);
     }
+
     let detail = format!(
         "{} cannot be renewed, because it is not a self-signed or ACME certificate",
         request.key
@@ -299,6 +303,7 @@ fn self_signed(
         let leaf = leaf.map_err(|error| request.invalid("self_signed", error))?;
         with_new_key(vec![leaf], &pair, "self_signed", request)?
     };
+
     certificate.partner = current.and_then(|current| current.partner.clone());
     certificate.self_signed = Some(settings);
     Ok(certificate)
@@ -318,12 +323,14 @@ fn acme(
             argosy_net::tls::check_ca_certificate(&certificate).map_err(|error| invalid(&error))?;
         }
     }
+
     let mut certificate = current.cloned().unwrap_or_default();
     let old = certificate.acme.take();
     let same_ca = old.as_ref().filter(|old| old.directory == settings.directory);
     if same_ca.is_none_or(|old| old.eab_key_id != settings.eab_key_id) {
         certificate.acme_account = None;
     }
+
     let kept_key = if old.is_some() {
         renewal.kept_key(&certificate)
     } else {
@@ -339,6 +346,7 @@ fn acme(
             let subject = CertificateSubject::with_names(settings.names.clone());
             let (generated, pair) = generate_key(&subject, "acme", renewal.algorithm, current, request)?;
             let key = seal(&pair, request)?;
+
             if certificate.issued.is_none() {
                 let leaf = generated.self_signed(&subject, PLACEHOLDER_DAYS, request.context.now);
                 let chain = vec![leaf.map_err(|error| request.invalid("acme", error))?];
@@ -347,10 +355,12 @@ fn acme(
                     key: key.clone(),
                 });
             }
+
             certificate.pending_key = Some(key);
             certificate.created_at = request.context.now;
         }
     }
+
     Ok(Certificate {
         requested: None,
         self_signed: None,
@@ -378,10 +388,12 @@ fn generate_key(
         let reason = "is neither a DNS name in ASCII nor an IP address";
         return Err(request.invalid(&format!("{field}.names[{index}]"), reason));
     }
+
     let is_country = |code: &String| code.len() == 2 && code.bytes().all(|byte| byte.is_ascii_uppercase());
     if !subject.country.as_ref().is_none_or(is_country) {
         return Err(request.invalid(&format!("{field}.country"), "must be two capital letters, such as `DE`"));
     }
+
     // A patch repeats the algorithm of the current key, which may be one that cannot be generated.
     let algorithm = algorithm.filter(|name| current.is_none() || issue::ALGORITHMS.contains(name));
     let key = issue::generate(algorithm.unwrap_or(issue::ALGORITHMS[0]));
@@ -424,11 +436,13 @@ fn with_stored_key(
         );
         request.invalid("chain", reason)
     };
+
     let mut certificate = current.cloned().ok_or_else(no_key)?;
     let certifies = |key: &CertificateKey| {
         let mut certificates = chain.iter().filter_map(x509::Certificate::metadata);
         certificates.any(|metadata| metadata.spki == key.public)
     };
+
     let is_first = certificate.issued.is_none();
     let fulfilled = certificate
         .requested
@@ -439,6 +453,7 @@ fn with_stored_key(
         (None, Some(issued)) => issued.key,
         (None, None) => return Err(no_key()),
     };
+
     let chain = chain::arrange(chain, &key.public, request.context.now).map_err(|error| {
         let mut reason = error.explain();
         if is_requested {
@@ -450,6 +465,7 @@ fn with_stored_key(
         }
         request.invalid("chain", reason)
     })?;
+
     certificate.issued = Some(IssuedCertificate { chain, key });
     Ok(certificate)
 }

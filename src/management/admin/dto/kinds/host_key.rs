@@ -17,6 +17,7 @@ impl Extension for HostKey {
         let context = request.context;
         let current = context.view.host_keys.get(&request.key.name).map(|object| &object.spec);
         let algorithm = HostKeyAlgorithm::from_name(input.algorithm.as_deref().unwrap_or("ed25519"));
+
         let is_unchanged = |current: &&Self| match &input.algorithm {
             _ if input.private_key.is_some() => false,
             Some(name) if *name != current.algorithm => {
@@ -24,6 +25,7 @@ impl Extension for HostKey {
             }
             _ => true,
         };
+
         let mut key = if let Some(current) = current.filter(is_unchanged) {
             request.uses_current = true;
             current.clone()
@@ -40,6 +42,7 @@ impl Extension for HostKey {
                     return Err(request.invalid("algorithm", format!("must be one of `{known}`")));
                 }
             };
+
             let same_pair = current.filter(|current| current.public_key == pair.public);
             Self {
                 private_key: context.seal(request.key, pair.private.as_bytes())?,
@@ -50,6 +53,7 @@ impl Extension for HostKey {
                 rotation: Default::default(),
             }
         };
+
         match input.certificate {
             Update::Keep => request.uses_current |= key.certificate.is_some(),
             Update::Clear => key.certificate = None,
@@ -65,6 +69,7 @@ impl Extension for HostKey {
                 key.certificate = Some(parsed.map_err(|error| request.invalid("certificate", error))?);
             }
         }
+
         Ok(key)
     }
 

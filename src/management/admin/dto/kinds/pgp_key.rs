@@ -20,10 +20,12 @@ impl Extension for PgpKey {
         let context = request.context;
         let current = context.view.pgp_keys.get(&request.key.name).map(|object| &object.spec);
         request.uses_current = true;
+
         let tenant = request.fields.get(field!(PgpKey, tenant)).cloned().unwrap_or_default();
         let tenant = serde_json::from_value(tenant).map_err(|error| request.invalid("tenant", error.to_string()))?;
         let partner = request.fields.get(field!(PgpKey, partner)).cloned().unwrap_or_default();
         let partner = serde_json::from_value(partner).map_err(|error| request.invalid("partner", error.to_string()))?;
+
         // A patch repeats the current public key.
         let public =
             (input.public_key.as_ref()).filter(|public| current.is_none_or(|current| current.public_key != **public));
@@ -42,18 +44,21 @@ impl Extension for PgpKey {
                 };
                 return Err(request.invalid("user_id", reason));
             }
+
             return Ok(Self {
                 tenant,
                 partner,
                 ..current.clone()
             });
         }
+
         context.count_expensive()?;
         let public = match public {
             Some(armored) if armored.len() > MAX_KEY_BYTES => return Err(request.invalid("public_key", too_large())),
             Some(armored) => Some(Key::from_public(armored).map_err(|error| request.invalid("public_key", error))?),
             None => None,
         };
+
         let mut key = match (&input.private_key, public) {
             (Some(private), _) if private.0.len() > MAX_KEY_BYTES => {
                 return Err(request.invalid("private_key", too_large()));
@@ -69,6 +74,7 @@ impl Extension for PgpKey {
             (None, Some(public)) => public,
             (None, None) => generate(&input, request)?,
         };
+
         let previous = current.and_then(|current| Key::from_public(&current.public_key).ok());
         let is_same_key = previous.is_some_and(|previous| key.merge(&previous));
         let private = match (
@@ -85,10 +91,12 @@ impl Extension for PgpKey {
             }
             (None, kept) => kept,
         };
+
         let public = key.armored_public().map_err(Problem::internal)?;
         if public.len() > MAX_KEY_BYTES {
             return Err(request.invalid("public_key", too_large()));
         }
+
         Ok(Self {
             tenant,
             partner,

@@ -18,6 +18,7 @@ impl Extension for Storage {
                 None => request.parse(),
             };
         }
+
         let current = request.context.view.storages.get(&request.key.name);
         let current = current.and_then(|current| current.spec.sftp()?.public_key.clone());
         // An omitted secret is kept, and null removes it.
@@ -26,14 +27,17 @@ impl Extension for Storage {
         } else {
             None
         };
+
         let pair = new_key_pair(&input, request, kept.is_some())?;
         if let Some(pair) = &pair {
             request.fields[field!(SftpStorage, private_key)] = pair.private.as_str().into();
         }
+
         let mut storage: Self = request.parse()?;
         if let StorageBackend::Sftp(sftp) = &mut storage.backend {
             sftp.public_key = pair.map(|pair| pair.public).or(kept);
         }
+
         Ok(storage)
     }
 
@@ -48,6 +52,7 @@ fn new_key_pair(input: &Input, request: &mut Request<'_>, has_key: bool) -> Resu
         Some(Value::String(pem)) => Some(Zeroizing::new(std::mem::take(pem))),
         _ => None,
     };
+
     match (imported, input.generate_key.as_deref().map(HostKeyAlgorithm::from_name)) {
         (Some(_), Some(_)) => Err(request.invalid("generate_key", "cannot be combined with `private_key`")),
         (None, Some(None)) => {

@@ -99,6 +99,7 @@ async fn create(Call { api, caller, .. }: Call, _: CreateLink) -> Result<NewLink
 /// Uses up a link and starts its session.
 pub(super) async fn sign_in(api: Arc<AdminApi>, origin: Origin, sealed: String) -> Result<NewSession, Problem> {
     admit(&api, origin, METHOD).await?;
+
     let link = sealed::open::<Link>(&api.secret, PURPOSE, &sealed);
     let (code, reason) = match &link {
         None => (ReasonCode::InvalidToken, "the link is invalid"),
@@ -121,6 +122,7 @@ pub(super) async fn sign_in(api: Arc<AdminApi>, origin: Origin, sealed: String) 
             }
         }
     };
+
     let issuer = link.map(|link| link.issuer.to_string()).unwrap_or_default();
     authn::throttle_failure(&api, origin, LoginFailure::new(METHOD, code, reason).by(&issuer)).await?;
     let detail = "this link is invalid, has expired or has been used";

@@ -87,9 +87,11 @@ async fn login(call: Call<Origin>, Login { credentials: given }: Login) -> Resul
     let api = call.api;
     let origin = call.caller;
     let method = login_method(&given)?;
+
     if let Some(link) = given.link {
         return link::sign_in(api, origin, link).await;
     }
+
     let peer = admit(&api, origin, method).await?;
     let (id, actor, credential) = match given.grant {
         Some(grant) => {
@@ -109,6 +111,7 @@ async fn login(call: Call<Origin>, Login { credentials: given }: Login) -> Resul
             (id, username.clone(), AdminCredential::Password { username, password })
         }
     };
+
     let authenticated = api
         .authenticator
         .authenticate_administrator(credential, given.code, peer);
@@ -122,6 +125,7 @@ async fn login(call: Call<Origin>, Login { credentials: given }: Login) -> Resul
             _ => rejected,
         }
     })?;
+
     let started_at = api.node.clock.now();
     let lifetime = api.node.view().settings().admin_session_lifetime;
     let expires_at = user.session_expiry(&api.node.view(), started_at + lifetime.0);
@@ -132,6 +136,7 @@ async fn login(call: Call<Origin>, Login { credentials: given }: Login) -> Resul
         started_at,
         expires_at,
     };
+
     let (caller, body) = start(&api, origin, session)?;
     budgets::admit_sign_in(&api, &caller, method)?;
     api.access_log

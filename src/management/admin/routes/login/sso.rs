@@ -121,17 +121,21 @@ async fn begin(call: Call<Origin>, BeginSignOn { sign_on }: BeginSignOn) -> Resu
     let origin = call.caller;
     let uri = call.head.uri;
     let headers = call.head.headers;
+
     let challenge = hex::FromHex::from_hex(sign_on.challenge);
     let request = SignOnRequest {
         provider: sign_on.provider,
         port: sign_on.port,
         challenge: challenge.map_err(|_| Problem::malformed("`challenge` must have 64 hexadecimal digits"))?,
     };
+
     admit(&api, origin, METHOD).await?;
+
     // The host need not be trusted, because a provider accepts only registered redirect URIs.
     let host = headers.get(header::HOST).and_then(|host| host.to_str().ok());
     let host = uri.authority().map(http::uri::Authority::as_str).or(host);
     let host = host.ok_or_else(|| Problem::malformed("the request has no `Host` header"))?;
+
     let provider = api.node.view().identity_providers.get(&request.provider).cloned();
     let begun = if provider.is_some_and(|provider| has_administrators(&provider.spec)) {
         let callback = format!("https://{host}{}", CompleteSignOn::declaration().path);
@@ -139,6 +143,7 @@ async fn begin(call: Call<Origin>, BeginSignOn { sign_on }: BeginSignOn) -> Resu
     } else {
         Err(AuthError::NotAdministrator(Denial::NoAdminRole))
     };
+
     match begun {
         Ok((url, pending)) => {
             let state = cookie(&api).set(&(&request, pending), api.node.clock.now());
@@ -157,6 +162,7 @@ async fn callback(call: Call<Origin>, _: CompleteSignOn) -> Result<Response, Pro
     let origin = call.caller;
     let uri = call.head.uri;
     let headers = call.head.headers;
+
     admit(&api, origin, METHOD).await?;
     let Some((request, pending)) = cookie(&api).get::<(SignOnRequest, PendingSignOn)>(&headers, api.node.clock.now())
     else {
@@ -164,6 +170,7 @@ async fn callback(call: Call<Origin>, _: CompleteSignOn) -> Result<Response, Pro
         LoginFailure::new(METHOD, ReasonCode::InvalidToken, reason).record(&api, origin);
         return Err(Problem::malformed(reason));
     };
+
     let query = uri.query().unwrap_or_default();
     let finished = api
         .authenticator
@@ -176,6 +183,7 @@ async fn callback(call: Call<Origin>, _: CompleteSignOn) -> Result<Response, Pro
             .admit_administrator(identity.clone())
             .map(|_| identity)
     });
+
     let grant = match admitted {
         Ok(identity) => {
             let grant = Grant {
@@ -192,5 +200,6 @@ async fn callback(call: Call<Origin>, _: CompleteSignOn) -> Result<Response, Pro
             String::new()
         }
     };
+
     Ok(redirect(request.return_url(&grant), cookie(&api).clear()))
 }

@@ -86,12 +86,14 @@ async fn change_password(Call { api, caller, .. }: Call, request: ChangeOwnPassw
         let detail = "an identity provider manages this password";
         return Err(Problem::new(ProblemCode::Invalid, detail).with_hint("use the provider to change it"));
     };
+
     let old = Zeroizing::new(request.passwords.password);
     let new = Zeroizing::new(request.passwords.new_password);
     if new.len() > MAX_PASSWORD_BYTES {
         let rule = format!("must not exceed {MAX_PASSWORD_BYTES} bytes");
         return Err(Problem::invalid("new_password", rule));
     }
+
     // Approval relies on the issuer of the old password not knowing the new one.
     if *new == *old {
         return Err(Problem::invalid(
@@ -102,12 +104,14 @@ async fn change_password(Call { api, caller, .. }: Call, request: ChangeOwnPassw
     if let Some(violation) = password_policy::administrator_violation(&new, name.as_str()) {
         return Err(Problem::invalid("new_password", violation));
     }
+
     let peer = admit(&api, caller.origin, "password").await?;
     let hashed = api.authenticator.hash_administrator_password(&name, old, &new, peer);
     let hash = hashed.await.map_err(|error| {
         super::record_failure(&api, caller.origin, "password", name.as_str(), &error);
         Problem::invalid("password", "was not accepted as the current password")
     })?;
+
     // The session is bound to the administrator's revision, so the catalog rejects this after a concurrent change.
     let current = api.node.view().administrators.get(&name).cloned();
     let spec = Administrator {
@@ -118,8 +122,10 @@ async fn change_password(Call { api, caller, .. }: Call, request: ChangeOwnPassw
         puts: vec![(name.clone(), spec.into())],
         ..Transaction::default()
     };
+
     let revision = propose::commit(&api, &caller, transaction).await?;
     super::wait_applied(&api, revision).await?;
+
     let user = AdminUser::Local { name, revision };
     let (_, body) = start(&api, caller.origin, AdminSession { user, ..session })?;
     Ok(body)
@@ -150,6 +156,7 @@ async fn enroll(
     ConfirmTotp { confirmation: given }: ConfirmTotp,
 ) -> Result<NewSession, Problem> {
     let session = recent_session(&api, &caller)?;
+
     let password = session
         .user
         .has_password(&api.node.view())
@@ -162,12 +169,15 @@ async fn enroll(
     let offer = sealed::open::<([u8; 16], TotpSecret)>(&api.secret, ENROLLMENT_PURPOSE, &given.enrollment);
     let offer = offer.filter(|(id, _)| *id == session.id);
     let (_, secret) = offer.ok_or_else(|| Problem::invalid("enrollment", "was not generated for this session"))?;
+
     let peer = admit(&api, caller.origin, "session").await?;
+
     // The node commits the enrollment in its own name, so the catalog does not authorize the session again.
     let linearized = api.node.linearize(crate::limits::READ_DEADLINE).await;
     linearized.map_err(|_| to_problem(TotpError::NoQuorum))?;
     let role = session.rights(&api.node.view(), api.node.clock.now());
     role.map_err(|_| session::ended())?;
+
     let verified = api
         .authenticator
         .reauthenticate_administrator(&session.user, password, current_code, peer);
@@ -176,10 +186,12 @@ async fn enroll(
         let detail = "the password or the current code was not accepted";
         Problem::new(ProblemCode::Invalid, detail).with_hint("each code works once, so wait for the next")
     })?;
+
     let factors = api.authenticator.second_factors();
     let user = TotpUser::from(&session.user);
     let codes = factors.replace(&user, session.totp, &secret, &given.code, peer).await;
     let codes = codes.map_err(to_problem)?;
+
     let totp = Some(secret.id());
     let (_, mut body) = start(&api, caller.origin, AdminSession { totp, ..session })?;
     body.recovery_codes = codes.0.to_vec();

@@ -187,6 +187,7 @@ async fn to_transaction(call: &Call, view: &View, blueprint: &Blueprint) -> Resu
         transaction.expected.push((key.clone(), Precondition::Absent));
         objects.push((key.clone(), DesiredSpec::Full(spec.clone()), blueprint::spec_path(key)));
     }
+
     for (key, patch) in &blueprint.patched {
         if let Value::Object(patch) = patch
             && let Some(revision) = view.revision_of(key)
@@ -201,9 +202,11 @@ async fn to_transaction(call: &Call, view: &View, blueprint: &Blueprint) -> Resu
             ));
         }
     }
+
     for (key, ..) in &objects {
         call.caller.require_write(key.kind)?;
     }
+
     let built = build(call, &call.caller, objects, false).await;
     // An object whose name is taken was built as a change to the existing one, which explains the failure.
     if built.is_err()
@@ -215,6 +218,7 @@ async fn to_transaction(call: &Call, view: &View, blueprint: &Blueprint) -> Resu
         let problem = Problem::new(ProblemCode::PreconditionFailed, format!("{key} already exists"));
         return Err(problem.with_object(key.clone()).with_exists(true));
     }
+
     add_puts(&mut transaction, built?);
     Ok(transaction)
 }

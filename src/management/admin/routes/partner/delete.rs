@@ -33,6 +33,7 @@ async fn delete(call: Call, request: DeletePartner) -> Result<Changed<PartnerDel
     let wait = options::wait(&request.write)?;
     current_view(&call).await?;
     let (transaction, mut details) = prepare(&call, &request.name, request.options.delete_files)?;
+
     if request
         .options
         .digest
@@ -42,12 +43,14 @@ async fn delete(call: Call, request: DeletePartner) -> Result<Changed<PartnerDel
         let detail = "the partner's objects or folders have changed since the review; nothing was deleted";
         return Err(Problem::new(ProblemCode::PreconditionFailed, detail).with_hint("review the deletion again"));
     }
+
     details.in_flight = unfinished_deliveries(&call, &transaction).boxed().await;
     details
         .in_flight
         .extend(open_sessions(&call, &transaction).boxed().await);
     let uncollected = uncollected_files(&call.view(), &transaction, &details);
     details.in_flight.extend(uncollected);
+
     if request.dry_run.dry_run {
         let changed = Vec::from_iter(transaction.keys());
         let preview = plan::preview(&call, &call.caller, transaction).boxed().await?;
@@ -59,6 +62,7 @@ async fn delete(call: Call, request: DeletePartner) -> Result<Changed<PartnerDel
                 .consequences
                 .insert(0, consequences::deleted_files(partner.title()));
         }
+
         details.dry_run = true;
         details.needs_approval = preview.needs_approval;
         return Ok(Changed {
@@ -67,6 +71,7 @@ async fn delete(call: Call, request: DeletePartner) -> Result<Changed<PartnerDel
             ..Changed::default()
         });
     }
+
     let change = Change {
         transaction,
         request: call.fingerprint(&format!("delete partner {}", request.name)).await?,
@@ -84,6 +89,7 @@ fn prepare(call: &Call, name: &Name, deletes_files: bool) -> Result<(Transaction
     let visible = call.caller.visible(view.clone());
     let partner = find(&visible.partners, name)?;
     let deletion = partner_deletion::build(&view, &call.caller.rights, &partner)?;
+
     let mut transaction = deletion.transaction;
     transaction
         .keys()
@@ -95,9 +101,11 @@ fn prepare(call: &Call, name: &Name, deletes_files: bool) -> Result<(Transaction
             "delete or change each of them first; a transfer or an expected file goes with the partner if you set its `partner`",
         ));
     }
+
     if deletes_files {
         transaction.partner_files.push(FileRequest::Delete(partner.id));
     }
+
     let after = plan::view_after(&view, &transaction)?;
     let folders = FolderUsers::new(&after).plan(&view, &partner);
     let mut details = PartnerDeletion {
@@ -110,11 +118,13 @@ fn prepare(call: &Call, name: &Name, deletes_files: bool) -> Result<(Transaction
         ..PartnerDeletion::default()
     };
     details.folders.extend(partner_files::archives(&view, &after, name));
+
     details.kept.retain(|kept| {
         kept.object
             .known()
             .is_some_and(|key| visible.contains(key.kind, &key.name))
     });
+
     let reviewed = serde_json::to_vec(&(&details, &transaction.expected)).map_err(Problem::internal)?;
     details.digest = hex::encode(sha256(&reviewed));
     Ok((transaction, details))
@@ -125,20 +135,24 @@ async fn unfinished_deliveries(call: &Call, transaction: &Transaction) -> Vec<St
     let keys = Vec::from_iter(transaction.keys());
     let mut clauses = Vec::new();
     let view = call.view();
+
     for status in statuses(call, &view, call.caller.rights.role).await {
         let key = ObjectKey::new(Kind::Transfer, &status.name);
         if !keys.contains(&key) {
             continue;
         }
+
         let Some(report) = status.report else {
             clauses.push(format!(
                 "{key} is not running, so its source may have files that are not delivered"
             ));
             continue;
         };
+
         for file in &report.active {
             clauses.push(format!("{key} is delivering {}", file.path));
         }
+
         for (count, state) in [
             (report.pending + report.waiting, "waiting for delivery"),
             (report.retrying, "to retry"),
@@ -150,6 +164,7 @@ async fn unfinished_deliveries(call: &Call, transaction: &Transaction) -> Vec<St
             }
         }
     }
+
     clauses
 }
 
@@ -224,11 +239,13 @@ fn describe(view: &View, removal: &Removal) -> DeletedPartner {
             );
         }
     }
+
     let error = match removal.state {
         RemovalState::Kept => None,
         _ if view.operational.pause.is_some() => Some("all jobs are paused"),
         _ => removal.error(view),
     };
+
     DeletedPartner {
         name: removal.partner.clone(),
         revision: removal.revision,
@@ -253,6 +270,7 @@ async fn list(call: Call, ListDeletedPartners { read }: ListDeletedPartners) -> 
 async fn purge(call: Call, request: PurgePartner) -> Result<Changed<Planned>, Problem> {
     let wait = options::wait(&request.write)?;
     let view = current_view(&call).await?;
+
     let mut transaction = Transaction::default();
     for removal in view.operational.removals.values() {
         if removal.partner == request.name && removal.is_visible_to(&view, &call.caller.rights) {
@@ -262,9 +280,11 @@ async fn purge(call: Call, request: PurgePartner) -> Result<Changed<Planned>, Pr
     if transaction.partner_files.is_empty() {
         return Err(Problem::from_error(ProblemCode::NotFound, &Violation::NoKeptFiles));
     }
+
     if request.dry_run.dry_run {
         return plan::dry_run(&call, &call.caller, transaction).await;
     }
+
     let change = Change {
         transaction,
         request: call.fingerprint(&format!("purge partner {}", request.name)).await?,

@@ -76,10 +76,12 @@ impl Facts {
     pub async fn read(call: &Call) -> Self {
         let view = call.view();
         let mut this = Self::of_configuration(call, view.clone());
+
         let (statuses, members) = tokio::join!(
             transfer::statuses(call, &view, AdminRole::Viewer),
             call.node.member_reports(crate::limits::PEER_DEADLINE),
         );
+
         for member in members {
             for (name, storage) in member.result.map(|report| report.storages).unwrap_or_default() {
                 if storage.state.is_failure() {
@@ -87,13 +89,16 @@ impl Facts {
                 }
             }
         }
+
         for status in statuses {
             this.transfers.insert(status.name.clone(), status);
         }
+
         let overdue = call
             .try_index(|index| deadlines::overdue(index, &view, call.caller.tenants()).boxed())
             .await;
         this.overdue = overdue.map(|all| all.into_iter().map(|due| (due.deadline.clone(), due)).collect());
+
         if !view.transfers.is_empty() {
             let search = FileSearch {
                 filter: TrackingFilter {
@@ -108,6 +113,7 @@ impl Facts {
                 .await;
             this.held_files = held.unwrap_or_default().files;
         }
+
         if call.caller.rights.role >= AdminRole::Auditor {
             this.failed_logins = failed_logins(call).await.unwrap_or_default();
             let presented = call
@@ -123,6 +129,7 @@ impl Facts {
                 }
             }
         }
+
         this
     }
 
@@ -176,15 +183,18 @@ impl Facts {
         if !partner.spec.enabled {
             return checks;
         }
+
         for status in scope.transfers.keys().filter_map(|name| self.transfers.get(name)) {
             let times = held
                 .get(&partner.name)
                 .and_then(|transfers| transfers.get(&status.name));
             let times = times.map(Vec::as_slice).unwrap_or_default();
+
             let mut count = held_by(status);
             if !scope.owns(Kind::Transfer, &status.name) {
                 count = count.min(times.len() as u64);
             }
+
             // A transfer does not report the files that it has moved to its error folder.
             if let Some(transfer) = self.view.transfers.get(&status.name)
                 && transfer.spec.error_folder.is_some()
@@ -192,9 +202,12 @@ impl Facts {
                 let since = transfer.changed_at.max(self.now - FAILURE_PERIOD);
                 count = count.max(times.iter().filter(|time| **time >= since).count() as u64);
             }
+
             checks.extend(check_transfer(status, count));
         }
+
         checks.extend(scope.expected_files.iter().filter_map(|name| self.check_deadline(name)));
+
         for name in scope.names(Kind::Storage) {
             let sftp = self.view.storages.get(name).and_then(|storage| storage.spec.sftp());
             if sftp.is_some_and(|sftp| sftp.host_keys.is_empty()) {
@@ -213,6 +226,7 @@ impl Facts {
                 checks.push(check);
             }
         }
+
         checks.extend(self.check_configuration(partner, scope));
         checks.retain(|check| check.result <= Warning);
         checks.sort_by_key(|check| check.result);
@@ -228,6 +242,7 @@ impl Facts {
         {
             checks.push(self.check_account(partner, &account));
         }
+
         if checks.is_empty() && scope.transfers.is_empty() {
             let message = Message::hinted("no account or transfer exchanges files with it", "add one");
             checks.push(Check::new(
@@ -236,6 +251,7 @@ impl Facts {
                 message,
             ));
         }
+
         for key in scope.key_uses.keys().filter_map(|name| self.view.pgp_keys.get(name)) {
             if key.spec.revoked {
                 let key = ObjectKey::new(Kind::PgpKey, &key.name);
@@ -243,6 +259,7 @@ impl Facts {
                 checks.push(Check::new(&key, Warning, message));
             }
         }
+
         let mut all = self.credentials(partner, scope);
         all.retain(|credential| !credential.is_temporary());
         let valid = all
@@ -253,6 +270,7 @@ impl Facts {
             let has_alternative = valid.contains(&(&credential.owner, credential.kind));
             checks.extend(self.check_expiry(credential, has_alternative));
         }
+
         checks
     }
 
@@ -264,8 +282,10 @@ impl Facts {
             Kind::Certificate => credential.owner.to_string(),
             _ => format!("the {} of {}", credential.kind, credential.owner),
         };
+
         let lifetime = credential.created_at.map_or(i64::MAX, |start| expires_at.0 - start.0);
         let check = |result, message| Some(Check::new(&credential.owner, result, message));
+
         if expires_at <= self.now {
             let result = if has_alternative { Warning } else { Failed };
             check(
@@ -306,10 +326,12 @@ impl Facts {
         let check = |result, clause: &str, hint: &str| {
             Check::new(&key, result, Message::hinted(format!("{key} {clause}"), hint))
         };
+
         let spec = &account.spec;
         if !spec.enabled {
             return check(Warning, "is disabled", "enable it, or delete it if it is not used");
         }
+
         let is_for_as2 = is_as2_only(partner, account);
         let mut services = Vec::new();
         let mut refusals = Vec::new();
@@ -322,6 +344,7 @@ impl Facts {
             if !is_enabled || (is_for_as2 && !serves_as2) {
                 continue;
             }
+
             let login = self.authenticator.check_login(&self.view, account, service, None);
             password_refusal = password_refusal.or(login.password_refusal);
             trusts_authority |= login.refusal.is_none() && !service.spec.user_authorities.is_empty();
@@ -330,6 +353,7 @@ impl Facts {
                 Some(refusal) => refusals.push(refusal),
             }
         }
+
         let action = if is_for_as2 { "receive AS2 messages" } else { "log in" };
         if services.is_empty() {
             return match refusals.iter().min_by_key(|refusal| refusal.is_service_rule()) {
@@ -350,6 +374,7 @@ impl Facts {
                 ),
             };
         }
+
         if !is_for_as2 && !trusts_authority && !has_credential(spec) {
             return if spec.invitation.as_ref().is_some_and(|link| link.expires_at > self.now) {
                 check(Warning, "has not accepted its invitation yet", "remind the partner")
@@ -357,6 +382,7 @@ impl Facts {
                 check(Failed, "has no password and no key", "add one, or send an invitation")
             };
         }
+
         if let Some(refusal) = password_refusal {
             return check(
                 Warning,
@@ -364,6 +390,7 @@ impl Facts {
                 "tell the partner, or set a new one",
             );
         }
+
         // A later change, such as enabling the partner, may have removed the cause.
         if let Some((time, reason)) = self.failed_logins.get(&account.id)
             && *time > partner.changed_at
@@ -375,6 +402,7 @@ impl Facts {
                 "check whether the attempt came from the partner's address",
             );
         }
+
         Check::new(
             &key,
             Passed,
@@ -443,10 +471,12 @@ fn check_transfer(status: &TransferStatus, held: u64) -> Vec<Check> {
         }
         _ => {}
     }
+
     if held > 0 {
         let clause = format!("could not deliver {}", plural(held, "file"));
         checks.push(check(Failed, &clause, "correct the cause, and then resend or skip"));
     }
+
     checks
 }
 

@@ -62,6 +62,7 @@ impl Scopes {
     /// Finds the scopes of `partners`.
     pub fn find(view: &View, partners: Vec<Name>) -> Self {
         let mut this = Self::default();
+
         for partner in partners {
             let accounts = view.objects(Kind::Account).names_of_partner(&partner);
             for account in accounts.iter().filter_map(|name| view.accounts.get(name)) {
@@ -72,14 +73,17 @@ impl Scopes {
             let keys = accounts.iter().map(|name| ObjectKey::new(Kind::Account, name));
             this.by_partner.entry(partner).or_default().objects.extend(keys);
         }
+
         for kind in Kind::ALL {
             if kind.metadata().allows_partner && kind != Kind::Account {
                 this.add_objects(view, kind);
             }
         }
+
         for transfer in view.transfers.values() {
             this.add_transfer(transfer);
         }
+
         for (name, expected) in view.expected_files.iter() {
             if let Some(partner) = argosy_events::partners::of_expected_file(view, &expected.spec)
                 && let Some(scope) = this.by_partner.get_mut(&partner.name)
@@ -87,12 +91,14 @@ impl Scopes {
                 scope.expected_files.insert(name.clone());
             }
         }
+
         // A shared step can list the keys of many partners.
         for (partner, scope) in &mut this.by_partner {
             scope
                 .key_uses
                 .retain(|key, _| !is_foreign(view, partner, Kind::PgpKey, key));
         }
+
         this
     }
 
@@ -127,6 +133,7 @@ impl Scopes {
                 }
             }
         }
+
         let mut routes: BTreeMap<Name, Vec<TransferDestination>> = BTreeMap::new();
         for destination in &spec.destinations {
             for partner in self.receivers(destination) {
@@ -134,6 +141,7 @@ impl Scopes {
             }
         }
         routes.extend(senders.into_iter().map(|partner| (partner, spec.destinations.clone())));
+
         for (partner, destinations) in routes {
             if let Some(scope) = self.by_partner.get_mut(&partner) {
                 for step in spec.steps.iter().chain(destinations.iter().flat_map(|to| &to.steps)) {

@@ -39,6 +39,7 @@ pub(super) fn of(view: &View, name: &Name, fallback_host: Option<&str>) -> Resul
     let partner = find(&view.partners, name)?;
     let settings = view.settings();
     let host = settings.public_host.as_deref().or(fallback_host).unwrap_or("localhost");
+
     let mut writer = Writer {
         view,
         partner: &partner,
@@ -50,6 +51,7 @@ pub(super) fn of(view: &View, name: &Name, fallback_host: Option<&str>) -> Resul
         Some(organization) => format!("File exchange between {organization} and {}", partner.title()),
         None => format!("File exchange with {}", partner.title()),
     };
+
     let names = |kind: Kind| view.objects(kind).names_of_partner(name).into_iter().take(MAX_OBJECTS);
     for account in names(Kind::Account).filter_map(|name| view.accounts.get(&name)) {
         writer.add_account(&account);
@@ -60,6 +62,7 @@ pub(super) fn of(view: &View, name: &Name, fallback_host: Option<&str>) -> Resul
     for storage in names(Kind::Storage).filter_map(|name| view.storages.get(&name)) {
         writer.add_server(&storage.spec);
     }
+
     let mut files = SheetSection::new("Files");
     for transfer in names(Kind::Transfer).filter_map(|name| view.transfers.get(&name)) {
         writer.add_transfer(&transfer.spec, &mut files);
@@ -68,6 +71,7 @@ pub(super) fn of(view: &View, name: &Name, fallback_host: Option<&str>) -> Resul
         writer.add_deadline(&expected.spec, &mut files);
     }
     writer.add(files);
+
     if writer.shows_host && settings.public_host.is_none() {
         let warning = format!(
             "the sheet gives {host} as our address; if partners use another, set the public host name: \
@@ -75,6 +79,7 @@ pub(super) fn of(view: &View, name: &Name, fallback_host: Option<&str>) -> Resul
         );
         writer.sheet.warnings.push(warning);
     }
+
     Ok(writer.sheet)
 }
 
@@ -107,6 +112,7 @@ impl Writer<'_> {
         let view = self.view;
         let spec = &account.spec;
         let has_password = spec.password.is_some() || spec.invitation.is_some();
+
         let as2_account = self
             .partner
             .spec
@@ -116,6 +122,7 @@ impl Writer<'_> {
         if as2_account == Some(&account.name) && !has_password && spec.keys.is_empty() {
             return;
         }
+
         let mut login = SheetSection::new("Your login");
         login.add("User name", account.name.as_str());
         for key in &spec.keys {
@@ -129,6 +136,7 @@ impl Writer<'_> {
             }
         }
         self.add(login);
+
         let groups = inherit::group_names(view, Some(account.clone()));
         let mut offered = endpoints::for_account(view, &account.name, &groups, self.host);
         let mut needed = "service";
@@ -139,12 +147,14 @@ impl Writer<'_> {
                 service.is_some_and(|service| service.spec.kind == ServiceKind::Sftp)
             });
         }
+
         if offered.is_empty() {
             let name = &account.name;
             let warning =
                 format!("the partner cannot connect, because no {needed} allows `{name}`; an owner must enable one");
             self.sheet.warnings.push(warning);
         }
+
         for endpoint in offered {
             self.warn_if_unpublished(&endpoint.service);
             let mut section = SheetSection::new(&endpoint.protocol);
@@ -207,11 +217,13 @@ impl Writer<'_> {
         let mut section = SheetSection::new("AS2");
         section.add("Our AS2 name", &as2.local_name);
         section.add("Your AS2 name", &as2.partner_name);
+
         let receive = &as2.receive;
         let send = &as2.send;
         if receive.account.is_some() || as2.url.is_none() || send.receipt_url.is_some() {
             self.add_as2_urls(as2, &mut section);
         }
+
         if let Some(account) = &receive.account {
             section.add(
                 "Your messages, at least",
@@ -227,6 +239,7 @@ impl Writer<'_> {
                 section.add("User name for HTTP", account.as_str());
             }
         }
+
         if let Some(url) = &as2.url {
             let word = |value: Value| value.as_str().unwrap_or_default().to_owned();
             let algorithms = format!("{}, {}", word(json!(send.digest)), word(json!(send.cipher)));
@@ -242,6 +255,7 @@ impl Writer<'_> {
                 section.add("Your receipts", &format!("{timing} and {}", word(json!(send.receipt))));
             }
         }
+
         self.add(section);
         for certificate in &as2.certificates {
             self.attach_certificate("Our AS2 certificate", certificate.name());
@@ -301,9 +315,11 @@ impl Writer<'_> {
             Some(cron) => format!(" · {}", self.describe_times(cron, transfer.time_zone.as_deref())),
             None => String::new(),
         };
+
         if self.is_their_storage(transfer.source.storage.name()) {
             files.add("We fetch from", &format!("{}{times}", transfer.source.path));
         }
+
         for destination in &transfer.destinations {
             if destination
                 .storage
@@ -313,6 +329,7 @@ impl Writer<'_> {
                 files.add("We deliver to", &format!("{}{times}", destination.path));
             }
         }
+
         for step in transfer.all_steps() {
             match step {
                 Step::PgpEncrypt(step) => {
@@ -325,6 +342,7 @@ impl Writer<'_> {
                 Step::PgpVerify(_) => files.add("Your files, with OpenPGP", protection(true, false)),
                 _ => {}
             }
+
             let keys = step
                 .private_keys()
                 .iter()

@@ -75,19 +75,23 @@ async fn show(call: Call, GetPartnerStatus { name }: GetPartnerStatus) -> Result
     if !call.node.view().partners.contains_key(&name) {
         let _ = call.node.linearize(limits::READ_DEADLINE).await;
     }
+
     let partner = find(&call.view().partners, &name)?;
     let id = partner.id;
     let is_auditor = call.caller.rights.role >= AdminRole::Auditor;
     let gaps = file::gaps(&call).await.unwrap_or_default();
     let facts = Facts::read(&call).boxed().await;
+
     let permit = call.review_permits.acquire().await;
     let described = blocking(move || {
         let _permit = permit;
         describe(&facts, &partner)
     });
     let (mut status, scope) = described.await.map_err(Problem::internal)?;
+
     status.gaps = gaps;
     add_due_times(&call, id, &scope, &mut status.expected_files).await;
+
     if is_auditor && let Err(problem) = check_audit(&call, call.caller.party().as_ref(), Allowance::Ordinary) {
         // The read could not be recorded.
         status.gaps.push(problem.detail.clone());
@@ -104,12 +108,14 @@ async fn show(call: Call, GetPartnerStatus { name }: GetPartnerStatus) -> Result
             Err(problem) => status.gaps.push(problem.detail.clone()),
         }
     }
+
     let gaps = &mut status.gaps;
     gaps.extend(shorten(&mut status.problems, "problems"));
     gaps.extend(shorten(&mut status.routes, "routes"));
     gaps.extend(shorten(&mut status.expected_files, "due times"));
     gaps.extend(shorten(&mut status.credentials, "credentials"));
     gaps.extend(shorten(&mut status.objects, "objects"));
+
     Ok(status)
 }
 
@@ -125,6 +131,7 @@ fn describe(facts: &Facts, partner: &Object<Partner>) -> (PartnerStatus, Scope) 
     let held = facts.held_files(&scopes);
     let scope = scopes.by_partner.remove(&partner.name).unwrap_or_default();
     let problems = facts.problems(partner, &scope, &held);
+
     let credentials = facts
         .credentials(partner, &scope)
         .into_iter()
@@ -167,6 +174,7 @@ fn file_routes(facts: &Facts, partner: &Object<Partner>, scope: &Scope) -> Vec<F
             .collect(),
         state: None,
     };
+
     let mut routes = Vec::new();
     if let Some(as2) = &partner.spec.as2
         && let Some(account) = as2.receive.account.as_deref().and_then(|name| view.accounts.get(name))
@@ -180,6 +188,7 @@ fn file_routes(facts: &Facts, partner: &Object<Partner>, scope: &Scope) -> Vec<F
             location.as_slice(),
         ));
     }
+
     for account in scope.names(Kind::Account).filter_map(|name| view.accounts.get(name)) {
         if !health::is_as2_only(partner, &account) {
             routes.push(inbound(
@@ -189,6 +198,7 @@ fn file_routes(facts: &Facts, partner: &Object<Partner>, scope: &Scope) -> Vec<F
             ));
         }
     }
+
     for (name, destinations) in &scope.transfers {
         routes.extend(view.transfers.get(name).map(|transfer| FileRoute {
             object: ObjectKey::new(Kind::Transfer, name).into(),
@@ -198,6 +208,7 @@ fn file_routes(facts: &Facts, partner: &Object<Partner>, scope: &Scope) -> Vec<F
             state: facts.transfers.get(name).map(|status| status.state),
         }));
     }
+
     routes.retain(|route| !route.paths.is_empty());
     routes.sort_by_key(|route| route.shared);
     routes
@@ -278,6 +289,7 @@ async fn files(
         limit: RECENT,
         ..FileSearch::default()
     };
+
     let mut files = call
         .try_index(|index| index.files(file::viewer(call), search).boxed())
         .await?
@@ -311,6 +323,7 @@ fn attempt(record: &Record, accounts: &BTreeSet<ObjectId>) -> Option<LoginAttemp
     if !accounts.contains(&login.attribution.account_id?) {
         return None;
     }
+
     let (account, peer, service, error) = match login.event {
         Event::LoginAccepted {
             account, peer, service, ..
@@ -324,6 +337,7 @@ fn attempt(record: &Record, accounts: &BTreeSet<ObjectId>) -> Option<LoginAttemp
         } => (account, peer, service, Some(reason)),
         _ => return None,
     };
+
     Some(LoginAttempt {
         time: record.time()?,
         account,

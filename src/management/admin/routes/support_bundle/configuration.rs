@@ -85,6 +85,7 @@ pub(super) fn describe(view: &View, filter: &mut TextFilter) -> Value {
             }
         }
     }
+
     let mut kinds = Map::new();
     for kind in Kind::ALL {
         let store = view.objects(kind);
@@ -93,6 +94,7 @@ pub(super) fn describe(view: &View, filter: &mut TextFilter) -> Value {
         } else {
             MAX_OBJECTS_PER_KIND
         };
+
         let mut objects = Map::new();
         for object in store.names(None).take(limit).filter_map(|name| store.object(name)) {
             let spec = allowed_part(kind.schema(), "", &dto::spec_without_defaults(&object.spec), filter);
@@ -103,6 +105,7 @@ pub(super) fn describe(view: &View, filter: &mut TextFilter) -> Value {
             json!({ "count": store.names(None).count(), "objects": objects }),
         );
     }
+
     Value::Object(kinds)
 }
 

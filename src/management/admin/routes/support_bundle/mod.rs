@@ -81,17 +81,20 @@ async fn create(call: Call, CreateSupportBundle { options }: CreateSupportBundle
 
 async fn build(call: &Call, anonymize: bool) -> Result<Response, Problem> {
     let permit = BUILDING.acquire().await.map_err(Problem::internal)?;
+
     // Without a quorum, the role in this node's view counts, as it does for a local read.
     if let Err(problem) = call.confirm_role().await
         && problem.code != ProblemCode::NotConfirmed
     {
         return Err(problem);
     }
+
     let (status, findings, members) = tokio::join!(
         super::status::of_cluster(call).boxed(),
         super::doctor::report(call).boxed(),
         call.node.call_all(NODE_PART, &(), NODE_PART_DEADLINE)
     );
+
     let mut headers = HeaderMap::new();
     headers.insert(
         header::CONTENT_TYPE,
@@ -101,6 +104,7 @@ async fn build(call: &Call, anonymize: bool) -> Result<Response, Problem> {
         let name = HeaderValue::from_bytes(missing.member.name.as_bytes()).map_err(Problem::internal)?;
         headers.append(MISSING_NODE_HEADER, name);
     }
+
     let content = Content {
         created_at: call.node.clock.now(),
         view: call.view(),
@@ -113,6 +117,7 @@ async fn build(call: &Call, anonymize: bool) -> Result<Response, Problem> {
         pack(&content.files(anonymize), content.created_at)
     });
     let archive = archive.await.flatten().map_err(Problem::internal)?;
+
     Ok((headers, archive).into_response())
 }
 
@@ -128,9 +133,11 @@ impl Content {
                 filter.allow(&part.version);
             }
         }
+
         // The configuration is first, because it determines which names the other files may contain.
         let objects = configuration::describe(&self.view, &mut filter);
         let mut files = vec![json_file("configuration.json", &objects)];
+
         let mut nodes = Vec::new();
         let mut missing = Vec::new();
         for MemberResponse { id, member, result } in &self.members {
@@ -145,10 +152,12 @@ impl Content {
                 }
             }
         }
+
         let status = filter.json(&(GetStatus::declaration().response)(), &self.status, TextFilter::text);
         files.push(json_file("status.json", &status));
         let findings = filter.json(&(RunDoctor::declaration().response)(), &self.findings, TextFilter::text);
         files.push(json_file("doctor.json", &findings));
+
         let manifest = json!({
             "created_at": self.created_at,
             "anonymized": anonymize,
@@ -157,6 +166,7 @@ impl Content {
             "missing_nodes": missing,
         });
         files.push(json_file("manifest.json", &manifest));
+
         files
     }
 }

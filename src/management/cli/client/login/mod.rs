@@ -112,6 +112,7 @@ pub async fn login(global: &GlobalArgs, args: LoginArgs) -> Result<(), CliError>
             }
         }
     };
+
     let password = credentials.password.clone();
     let sign_in = |credentials| target.start_session("", Login { credentials });
     let mut session = match sign_in(credentials.clone()).await {
@@ -121,9 +122,11 @@ pub async fn login(global: &GlobalArgs, args: LoginArgs) -> Result<(), CliError>
         }
         result => result?,
     };
+
     if args.enroll_totp || session.caller.must_enroll_totp {
         session = enroll(&target, &session, password.clone()).await?;
     }
+
     if args.change_password {
         let passwords = PasswordChange {
             password: password.unwrap_or_default(),
@@ -134,9 +137,11 @@ pub async fn login(global: &GlobalArgs, args: LoginArgs) -> Result<(), CliError>
             .await?;
         eprintln!("The password was changed.");
     }
+
     if std::env::var_os("ARGOSY_TOKEN").is_some_and(|token| !token.is_empty()) {
         eprintln!("warning: ARGOSY_TOKEN is set, and commands use it instead of this session");
     }
+
     let mut document = json!(session.caller);
     if !session.recovery_codes.is_empty() {
         document[field!(NewSession, recovery_codes)] = session.recovery_codes.into();
@@ -157,11 +162,13 @@ async fn enroll(
 ) -> Result<NewSession, CliError> {
     let NewSession { caller, token, .. } = session;
     let offer = target.client(token)?.call(OfferTotp {}).await?.value;
+
     eprintln!("Add this key to your authenticator app.");
     if std::io::stderr().is_terminal() {
         eprintln!("{}", argosy_crypto::qr::qr_text(&offer.uri));
     }
     eprintln!("Key: {}", output::sanitize(&offer.secret));
+
     let read_current = || read_code("Next code for the old key, or a recovery code");
     let confirmation = TotpConfirmation {
         enrollment: offer.enrollment,
@@ -170,10 +177,12 @@ async fn enroll(
         current_code: caller.has_totp.then(read_current).transpose()?,
     };
     let session = target.start_session(token, ConfirmTotp { confirmation }).await?;
+
     eprintln!("Store these recovery codes safely. Each works once, and they are not shown again.");
     for code in &session.recovery_codes {
         eprintln!("  {}", output::sanitize(code));
     }
+
     Ok(session)
 }
 

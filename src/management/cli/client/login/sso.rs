@@ -30,12 +30,15 @@ pub(super) async fn obtain_grant(
     open: bool,
 ) -> Result<LoginCredentials, CliError> {
     let server = reachable_server(target).await?;
+
     let verifier = URL_SAFE_NO_PAD.encode(random::<32>().map_err(CliError::other)?);
     let challenge = hex::encode(sha256(verifier.as_bytes()));
+
     let cannot_listen = |error| CliError::failed("cannot listen on a loopback port").with_source(error);
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await;
     let listener = listener.map_err(cannot_listen)?;
     let port = listener.local_addr().map_err(cannot_listen)?.port();
+
     let sign_on = SignOn {
         provider: provider.clone(),
         port: port.try_into().ok(),
@@ -43,6 +46,7 @@ pub(super) async fn obtain_grant(
     };
     let url = format!("{server}{}", BeginSignOn { sign_on }.to_request().target);
     eprintln!("Open this URL in a browser on this machine:\n  {url}");
+
     if open {
         // The URL has been printed, so a failure needs no message.
         let (program, arguments): (_, &[&str]) = match std::env::consts::OS {
@@ -54,6 +58,7 @@ pub(super) async fn obtain_grant(
         opener.args(arguments).arg(&url).stdin(Stdio::null());
         let _ = opener.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
     }
+
     let grant = timeout(limits::SIGN_ON_TIMEOUT, receive_grant(&listener, &challenge)).await;
     match grant
         .map_err(|_| CliError::failed("the sign-on was not completed in time").with_hint("run the command again"))?

@@ -50,6 +50,7 @@ fn parse(text: &str) -> Result<Entry, ValueError> {
     if text == "none" {
         return Ok(Entry(None));
     }
+
     let mut contact = Contact::default();
     let (address, options) = match text.rsplit_once('<') {
         Some((name, rest)) => {
@@ -58,10 +59,12 @@ fn parse(text: &str) -> Result<Entry, ValueError> {
         }
         None => text.split_once(',').unwrap_or((text, "")),
     };
+
     contact.email = address.trim().to_owned();
     if !is_email(&contact.email) || contact.name.contains('<') {
         return Err(invalid());
     }
+
     for option in options.split(',').map(str::trim) {
         match option {
             "" => {}
@@ -69,6 +72,7 @@ fn parse(text: &str) -> Result<Entry, ValueError> {
             purpose => contact.purpose = serde_json::from_value(json!(purpose)).map_err(|_| invalid())?,
         }
     }
+
     Ok(Entry(Some(contact)))
 }
 

@@ -138,6 +138,7 @@ impl CreateArgs {
         let read_secret = |file: Option<PathBuf>| file.as_deref().map(input::read_secret_file).transpose();
         let read_pgp_key = |file: &Path| input::read_pem(file, "PGP PUBLIC KEY BLOCK");
         let keys = self.key_file.as_deref().map(input::read_public_keys).transpose()?;
+
         Ok(Answers {
             spec: Some(spec.into()),
             route: self.route,
@@ -195,9 +196,11 @@ async fn create(context: &Context, matches: &ArgMatches, spec: Fields) -> Result
     let NameArg { name } = extract_args(matches)?;
     let change: ChangeArgs = extract_args(matches)?;
     let answers = extract_args::<CreateArgs>(matches)?.into_answers(spec)?;
+
     let outcome = if answers.route.is_some() { "updated" } else { "created" };
     let message = format!("{} {outcome}", resource::label(Kind::Partner, &name));
     let may_lack_host_key = answers.server_url.is_some() && answers.host_key.is_none();
+
     let mut operation = OnboardPartner {
         name,
         write: change.options(),
@@ -206,6 +209,7 @@ async fn create(context: &Context, matches: &ArgMatches, spec: Fields) -> Result
         idempotency: change.idempotency()?,
         answers,
     };
+
     if may_lack_host_key && !change.dry_run && confirm::is_interactive() {
         let planned = context.call(operation.clone()).await.map_err(name_flag)?;
         if let Some(fingerprint) = &planned.details.presented_host_key {
@@ -215,13 +219,16 @@ async fn create(context: &Context, matches: &ArgMatches, spec: Fields) -> Result
             operation.answers.host_key = Some(fingerprint.clone());
         }
     }
+
     operation.dry_run.dry_run = change.dry_run;
     let changed = context.call(operation).await.map_err(name_flag)?;
+
     // The password must be shown even if a node has not enforced the change.
     let result = edit::print_result(context, &message, &changed);
     if context.format != Format::Table {
         return result;
     }
+
     let details = &changed.details;
     let mut lines = details.summary.clone();
     if let Some(fingerprint) = &details.presented_host_key {
@@ -232,6 +239,7 @@ async fn create(context: &Context, matches: &ArgMatches, spec: Fields) -> Result
     if let Some(password) = &details.password {
         lines.push(format!("Password (shown only now; send it separately): {password}"));
     }
+
     if let Some(invitation) = &details.invitation {
         if let Some(reason) = &invitation.mail_error {
             output::warn(format!("the invitation could not be sent: {reason}"));
@@ -249,12 +257,14 @@ async fn create(context: &Context, matches: &ArgMatches, spec: Fields) -> Result
                 .map(|url| format!("Invitation (shown only now; pass it on): {url}")),
         );
     }
+
     if let Some(sheet) = &details.sheet
         && !sheet.sections.is_empty()
     {
         sheet.warnings.iter().for_each(output::warn);
         lines.push(format!("\n{}", sheet.to_text()));
     }
+
     if !lines.is_empty() {
         context.print(&lines.join("\n"), &changed.json)?;
     }
@@ -285,6 +295,7 @@ impl Run for SheetArgs {
             query: Default::default(),
         };
         let sheet = context.call(operation).await?;
+
         let choices = [
             (self.certificate, SheetFileFormat::Certificate, "AS2 certificate"),
             (self.pgp_key, SheetFileFormat::PgpKey, "OpenPGP key"),
@@ -294,6 +305,7 @@ impl Run for SheetArgs {
             sheet.warnings.iter().for_each(output::warn);
             return context.print(&sheet.to_text(), &sheet.json);
         };
+
         let files = Vec::from_iter(sheet.files.iter().filter(|file| file.format == format));
         if files.is_empty() {
             return Err(CliError::failed(format!(
@@ -301,6 +313,7 @@ impl Run for SheetArgs {
                 self.name
             )));
         }
+
         let contents = Vec::from_iter(files.iter().map(|file| file.content.trim_end()));
         context.print(&contents.join("\n"), &json!(files))
     }

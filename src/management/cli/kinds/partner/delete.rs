@@ -87,6 +87,7 @@ impl Run for DeleteArgs {
     async fn run(self, context: &Context) -> Result<(), CliError> {
         let name = &self.name;
         let is_table = context.format == Format::Table;
+
         let mut request = DeletePartner {
             name: name.clone(),
             write: WriteOptions::default(),
@@ -97,6 +98,7 @@ impl Run for DeleteArgs {
                 digest: None,
             },
         };
+
         if self.change.dry_run {
             let planned = context.call(request).await?;
             if !is_table {
@@ -105,6 +107,7 @@ impl Run for DeleteArgs {
             eprintln!("Dry run: nothing was changed.");
             return output::emit(&render(&planned.details, self.delete_files));
         }
+
         let prompts = !self.yes && confirm::is_interactive();
         if prompts {
             let planned = context.call(request.clone()).await?;
@@ -116,10 +119,12 @@ impl Run for DeleteArgs {
             }
             request.options.digest = Some(planned.details.digest.clone());
         }
+
         request.dry_run = DryRun::default();
         request.write = self.change.options();
         request.idempotency = self.change.idempotency()?;
         let response = context.call(request).await?;
+
         if is_table && !prompts {
             output::emit(&render(&response.details, self.delete_files))?;
         }
@@ -130,6 +135,7 @@ impl Run for DeleteArgs {
                 "To undo this and all later changes, run `argosy history rollback {previous} --with-credentials`."
             );
         }
+
         Ok(())
     }
 }
@@ -143,6 +149,7 @@ fn render(deletion: &PartnerDeletion, deletes_files: bool) -> String {
             None => going.push(entry.folder.to_string()),
         }
     }
+
     let deleted = Vec::from_iter(deletion.deleted.iter().map(ToString::to_string));
     let kept = Vec::from_iter(
         deletion
@@ -155,6 +162,7 @@ fn render(deletion: &PartnerDeletion, deletes_files: bool) -> String {
     } else {
         "Folders that are moved aside"
     };
+
     let mut text = diff::render_consequences(&deletion.consequences);
     for (heading, lines) in [
         ("Objects that are deleted", &deleted),
@@ -170,6 +178,7 @@ fn render(deletion: &PartnerDeletion, deletes_files: bool) -> String {
             text += &format!("    {}\n", one_line(line));
         }
     }
+
     if deletion.needs_approval {
         text += "The change needs the approval of another administrator.\n";
     }

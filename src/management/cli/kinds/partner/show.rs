@@ -49,6 +49,7 @@ fn section(heading: &str, lines: Vec<String>) -> String {
 fn describe(name: &Name, mut object: Value, status: &PartnerStatus) -> String {
     let mut text = format!("{name}: {}. {}\n", status.health, status.health.verdict());
     text.extend(status.problems.iter().map(test::describe));
+
     let mut routes = Vec::new();
     for route in &status.routes {
         let shared = if route.shared { "shared " } else { "" };
@@ -58,12 +59,14 @@ fn describe(name: &Name, mut object: Value, status: &PartnerStatus) -> String {
         }
     }
     text += &section("Routes", routes);
+
     let due_times = status
         .expected_files
         .iter()
         .map(|due| format!("{}  {}: {}", format_time(due.due), due.deadline, due.state));
     text += &section("Expected files", due_times.collect());
     text.extend(status.activity.as_ref().map(describe_activity));
+
     let credentials = status.credentials.iter().map(|credential| {
         let expiry = credential.expires_at.map_or("no expiry".to_owned(), |time| {
             format!("valid until {}", format_time(time))
@@ -74,11 +77,13 @@ fn describe(name: &Name, mut object: Value, status: &PartnerStatus) -> String {
         )
     });
     text += &section("Credentials", credentials.collect());
+
     let spec = &mut object[field!(Object, spec)];
     if let Some(all) = decode_field!(spec, Partner, contacts) {
         text += &section("Contacts", all.iter().map(contacts::describe).collect());
         spec[field!(Partner, contacts)] = json!([]);
     }
+
     text += &section("Objects", status.objects.iter().map(ToString::to_string).collect());
     text += &section("Incomplete", status.gaps.clone());
     format!("{text}\n{}", read::describe(Kind::Partner, &object))

@@ -84,6 +84,7 @@ impl<const REQUIRED: bool> ToPatch for TransferArgs<REQUIRED> {
         let name = self.name_template.map(|name| (name != NONE).then_some(name));
         put(&mut options, field!(TransferDestination, name), name);
         put(&mut options, field!(TransferDestination, flatten), self.flatten);
+
         let marker = self.write_marker.map(|name| (name != NONE).then_some(name));
         let content = marker.as_ref().filter(|marker| marker.is_none()).map(|_| "empty");
         put(
@@ -92,6 +93,7 @@ impl<const REQUIRED: bool> ToPatch for TransferArgs<REQUIRED> {
             self.marker_content.as_deref().or(content),
         );
         put(&mut options, field!(TransferDestination, marker), marker);
+
         put(
             &mut options,
             field!(TransferDestination, preserve_time),
@@ -105,6 +107,7 @@ impl<const REQUIRED: bool> ToPatch for TransferArgs<REQUIRED> {
         );
         put(&mut options, field!(TransferDestination, verify), self.verify);
         put(&mut options, field!(TransferDestination, in_doubt), self.in_doubt);
+
         let folders = self.destinations.iter().filter_map(Value::as_object);
         let destinations = folders.map(|folder| Fields::from_iter(folder.clone().into_iter().chain(options.clone())));
         let destinations = match (self.destinations.is_empty(), options.is_empty()) {
@@ -114,9 +117,11 @@ impl<const REQUIRED: bool> ToPatch for TransferArgs<REQUIRED> {
             // `update` applies an object to every destination.
             (true, false) => Some(options.clone().into()),
         };
+
         let mut fields = Fields::new();
         put(&mut fields, field!(Transfer, source), self.source);
         put(&mut fields, field!(Transfer, destinations), destinations);
+
         let implied = (self.archive.as_ref().map(|_| "archive")).or(self.rename.as_ref().map(|_| "rename"));
         let after = self.after.as_deref().or(implied);
         put(&mut fields, field!(Transfer, after), after);
@@ -124,6 +129,7 @@ impl<const REQUIRED: bool> ToPatch for TransferArgs<REQUIRED> {
             let removed = after.filter(|after| *after != field).map(|_| Value::Null);
             put(&mut fields, field, value.or(removed));
         }
+
         put(&mut fields, field!(Transfer, error_folder), self.error_folder);
         Ok(fields)
     }
@@ -140,6 +146,7 @@ pub fn update(spec: &mut Value, fields: Fields) -> Result<(), CliError> {
         merge(&mut destination, options);
         destination
     };
+
     let destinations = match &patch[field!(Transfer, destinations)] {
         Value::Null => current,
         Value::Array(folders) => {
@@ -168,12 +175,14 @@ pub fn update(spec: &mut Value, fields: Fields) -> Result<(), CliError> {
         options => current.into_iter().map(|old| with(old, options)).collect(),
     };
     patch[field!(Transfer, destinations)] = destinations.into();
+
     // `--cron` and `--manual true` replace each other.
     if patch[field!(Transfer, trigger)][field!(TransferTrigger, cron)].is_string() {
         spec[field!(Transfer, trigger)][field!(TransferTrigger, manual)] = false.into();
     } else if patch[field!(Transfer, trigger)][field!(TransferTrigger, manual)] == true {
         spec[field!(Transfer, trigger)][field!(TransferTrigger, cron)] = Value::Null;
     }
+
     merge(spec, &patch);
     Ok(())
 }

@@ -81,6 +81,7 @@ impl Run for TransferCommand {
             let message = format!("transfer `{name}` {outcome} (revision {})", changed.revision);
             context.print(&message, &changed.json)
         };
+
         match self {
             Self::Status { target, watch } => status::print(context, &target.name, watch).await,
             Self::Run {
@@ -141,9 +142,11 @@ async fn await_run(
     let started = Instant::now();
     let mut node = None;
     let mut error = None;
+
     loop {
         let status = context.call(GetTransferStatus { name: name.clone() }).await?.value;
         let report = status.report.unwrap_or_default();
+
         if let Some(run) = report.last_run.filter(|run| run.started_at >= requested_at) {
             context.print(&status::format_run(&run), &json!(run))?;
             report.note.iter().for_each(output::warn);
@@ -158,12 +161,14 @@ async fn await_run(
                 held => Err(held_error(held, name)),
             };
         }
+
         if let Some(new) = status.error.as_ref()
             && status.error != error
         {
             output::warn(format!("the transfer is blocked, and keeps trying: {new}"));
         }
         error = status.error;
+
         let reason = if status.state == TransferState::Paused {
             "the transfer was paused".to_owned()
         } else if *node.get_or_insert_with(|| status.node.clone()) != status.node {

@@ -89,6 +89,7 @@ pub async fn print(context: &Context, name: &Name, watch: bool) -> Result<(), Cl
         let mut status = context.call(GetTransferStatus { name: name.clone() }).await?;
         let failed = failed_files(context, &status, if watch { MAX_NOTED_FILES } else { usize::MAX }).await;
         status.json["failed_files"] = json!(failed);
+
         let text = match context.format {
             Format::Table => render(&status, &failed),
             Format::Json if watch => format!("{}\n", status.json),
@@ -101,9 +102,11 @@ pub async fn print(context: &Context, name: &Name, watch: bool) -> Result<(), Cl
             Format::Table if !previous.is_empty() => "\n",
             format => output::document_separator(format),
         };
+
         if (text != previous && !output::try_emit(&format!("{separator}{text}"))?) || !watch {
             return Ok(());
         }
+
         previous = text;
         tokio::time::sleep(limits::TRANSFER_POLL_INTERVAL).await;
     }

@@ -309,6 +309,7 @@ fn storage_warnings(nodes: &[NodeStatus]) -> Vec<Attention> {
             }
         }
     }
+
     let warnings = affected.into_iter().map(|((name, state), nodes)| {
         let message = format!("Storage {name} is {} on {}", state.replace('-', " "), nodes.join(", "));
         let subject = format!("storage/{name}");

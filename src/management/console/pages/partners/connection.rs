@@ -104,6 +104,7 @@ pub async fn hand_over(ctx: &Context, name: &str, mut handover: Handover) -> Res
         }
         read => Some(read?).unzip(),
     };
+
     let page = render(&ConnectionPage {
         ctx,
         name,
@@ -111,6 +112,7 @@ pub async fn hand_over(ctx: &Context, name: &str, mut handover: Handover) -> Res
         addresses,
         handover,
     })?;
+
     let location = format!("{}/connection", account_url(name));
     let headers = [("argosy-replace", "#main"), ("argosy-location", location.as_str())];
     Ok((ctx.is_script().then_some(headers), page).into_response())

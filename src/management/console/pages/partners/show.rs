@@ -80,6 +80,7 @@ async fn list(ctx: Context) -> Result {
     let mut partners = ctx.call(ListPartnerHealth {}).await?.partners;
     let total = partners.len();
     let with_problems = partners.iter().filter(|partner| partner.problem.is_some()).count();
+
     let text = ctx.query.get("q").trim().to_lowercase();
     partners.retain(|partner| {
         partner.name.as_str() > ctx.query.get("after")
@@ -88,10 +89,13 @@ async fn list(ctx: Context) -> Result {
                 .to_lowercase()
                 .contains(&text)
     });
+
     let next = (partners.len() > PAGE_SIZE).then(|| partners[PAGE_SIZE - 1].name.to_string());
     partners.truncate(PAGE_SIZE);
+
     let read = Default::default();
     let deleted = ctx.call(ListDeletedPartners { read }).await?;
+
     render(&ListPage {
         ctx: &ctx,
         partners,
@@ -146,12 +150,14 @@ async fn page(ctx: &Context, name: String, test: Option<PartnerTest>) -> Result 
     if test.as_ref().is_some_and(PartnerTest::has_failed) && status.health != PartnerHealth::Disabled {
         status.health = PartnerHealth::Failing;
     }
+
     if let Some(activity) = &mut status.activity {
         let failed = &activity.failed_files;
         activity
             .files_today
             .retain(|file| failed.iter().all(|other| other.id != file.id));
     }
+
     let places = Places::load(ctx).await;
     render(&PartnerPage {
         ctx,

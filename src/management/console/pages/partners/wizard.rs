@@ -145,12 +145,14 @@ fn read_answers(form: &Fields) -> Result<Answers> {
     if let Some(email) = form.trimmed("email") {
         spec["contacts"] = json!([{ "email": email }]);
     }
+
     let mut answers = Answers {
         route: name_in(form, "route")?,
         via: form.choice("via")?,
         direction: form.choice("direction")?,
         ..Answers::default()
     };
+
     let receives = matches!(answers.direction, Some(Direction::In | Direction::Both));
     let sends = matches!(answers.direction, Some(Direction::Out | Direction::Both));
     match answers.via {
@@ -169,10 +171,12 @@ fn read_answers(form: &Fields) -> Result<Answers> {
             answers.gateway = name_in(form, "gateway")?;
         }
     }
+
     answers.spec = Some(spec);
     if answers.direction.is_none() {
         return Ok(answers);
     }
+
     answers.storage = name_in(form, "storage")?;
     answers.folder = form.trimmed("folder");
     if receives {
@@ -181,18 +185,22 @@ fn read_answers(form: &Fields) -> Result<Answers> {
     if sends {
         answers.send_from = form.trimmed("send_from");
     }
+
     if form.has("pgp") {
         answers.pgp = true;
         answers.pgp_key = form.trimmed("pgp_key");
         answers.our_pgp_key = name_in(form, "our_pgp_key")?;
     }
+
     if answers.via != Some(Via::Login) {
         answers.schedule = form.trimmed("schedule");
     }
+
     if form.has("expects") {
         answers.expect_by = form.trimmed("expect_by");
         answers.expect_name = form.trimmed("expect_name");
     }
+
     answers.time_zone = form.trimmed("time_zone");
     Ok(answers)
 }
@@ -228,17 +236,21 @@ fn read_server(form: &Fields, answers: &mut Answers) -> Result<()> {
     } else {
         format!("{protocol}://{address}")
     });
+
     answers.server_user = form.trimmed("server_user");
     answers.server_password = form.optional("server_password");
+
     if protocol == "sftp" {
         answers.server_private_key = form.trimmed("server_private_key");
         answers.host_key = form.trimmed("host_key");
     } else {
         answers.server_ca = form.trimmed("server_ca");
     }
+
     if form.has("confirm") && !form.is("confirm", CONFIRMED) {
         answers.host_key = form.trimmed("confirm");
     }
+
     if answers.direction != Some(Direction::Out) {
         answers.pull_from = form.trimmed("pull_from");
         answers.delete_pulled = form.has("delete_pulled");
@@ -246,6 +258,7 @@ fn read_server(form: &Fields, answers: &mut Answers) -> Result<()> {
     if answers.direction != Some(Direction::In) {
         answers.push_to = form.trimmed("push_to");
     }
+
     answers.gateway = name_in(form, "gateway")?;
     Ok(())
 }
@@ -278,12 +291,14 @@ async fn submit(ctx: Context) -> Result {
         Err(error) if !ctx.form.all(&error.field()).is_empty() => return review::reject_input(&error, &error.field()),
         Err(error) => return review::reject(error, INPUTS),
     };
+
     let noun = if ctx.form.has("route") {
         "a route for"
     } else {
         "the partner"
     };
     let details = &reply.details;
+
     if let Some(plan) = &details.planned.plan {
         let mut review = Review::new(plan, &[]);
         review.warnings.extend(reply.warnings.iter().cloned());
@@ -291,6 +306,7 @@ async fn submit(ctx: Context) -> Result {
         let title = format!("Create {noun} {name}");
         return render(&ReviewDialog { title, details, review });
     }
+
     let result = format!(
         "Created {noun} {name}. {}. {}",
         review::enforcement(&reply),
@@ -300,6 +316,7 @@ async fn submit(ctx: Context) -> Result {
     for (node, _, reason) in review::lagging(&reply) {
         problems.push(format!("on {node}: {reason}"));
     }
+
     let handover = Handover {
         result,
         problems,

@@ -172,6 +172,7 @@ impl ListPage<'_> {
     fn notes(&self, object: &Object) -> BTreeSet<String> {
         let mut notes = BTreeSet::new();
         let mut free_spaces = Vec::new();
+
         if self.kind == Kind::Storage {
             for node in &self.nodes {
                 if let Some(store) = node
@@ -192,12 +193,14 @@ impl ListPage<'_> {
                 }
             }
         }
+
         if let Some(free) = free_spaces.into_iter().min() {
             notes.insert(format!(
                 "{} free on the fullest disk",
                 argosy_util::text::format_size(free)
             ));
         }
+
         notes
     }
 
@@ -214,9 +217,11 @@ async fn list(ctx: Context, Path(plural): Path<String>) -> Result {
     if super::keys::KINDS.contains(&kind) {
         return Ok(ctx.redirect(&super::keys::tab_url(kind), ""));
     }
+
     let list = objects::list(kind, ctx.paging(PAGE_SIZE));
     let text = ctx.query.get("q").trim();
     let ObjectPage { objects, next, .. } = ctx.search(list, text, MAX_SEARCH_REQUESTS).await?;
+
     // The other columns of the CLI are computed there.
     let mut columns = kind.metadata().columns.to_vec();
     columns.retain(|(_, path)| path.starts_with("spec.") && (kind != Kind::Storage || *path == "spec.type"));
@@ -225,6 +230,7 @@ async fn list(ctx: Context, Path(plural): Path<String>) -> Result {
         Kind::Service => &[("PORT", "spec.port")],
         _ => &[],
     });
+
     columns.retain(|(_, path)| !path.starts_with("spec.tenant"));
     let field = ["spec.tenant", "spec.tenants"]
         .into_iter()
@@ -232,12 +238,15 @@ async fn list(ctx: Context, Path(plural): Path<String>) -> Result {
     if ctx.chooses_tenant() {
         columns.extend(field.map(|path| ("TENANT", path)));
     }
+
     let heading = |(heading, path): (&str, _)| (label(heading.to_lowercase().replace(' ', "_")), path);
     let columns = columns.into_iter().map(heading).collect();
+
     let nodes = match kind {
         Kind::Storage | Kind::Service => ctx.call(GetStatus {}).await?.nodes,
         _ => Vec::new(),
     };
+
     render(&ListPage {
         nodes,
         gateways: gateways(&ctx, kind).await?,
@@ -341,8 +350,10 @@ impl FormState {
             ctx,
             error,
         };
+
         let mut tabs = builder.build(&edit_schema(self.kind, &self.draft), &self.draft);
         let type_selector = tabs.first_mut().and_then(|tab| tab.content.take_type());
+
         let chosen = || {
             tabs.iter()
                 .position(|tab| ctx.form.is("tab", tab.label) || (self.exists() && ctx.query.is("tab", tab.label)))
@@ -353,11 +364,13 @@ impl FormState {
             .or_else(chosen)
             .unwrap_or_default();
         let name_error = builder.error.map(crate::html::sentence).unwrap_or_default();
+
         let cancel_url = if self.back.is_empty() {
             list_url(self.kind)
         } else {
             self.back.clone()
         };
+
         let form = Form {
             ctx,
             action: &action,
@@ -497,6 +510,7 @@ async fn show(ctx: &Context, kind: Kind, object: Option<&Object>) -> Result {
         None => (ctx.query.get("name").to_owned(), initial_spec(ctx, kind).await?),
         Some(object) => (object.name.to_string(), object.spec.clone()),
     };
+
     let schema = edit_schema(kind, &spec);
     let linked = match object {
         None => linked_fields(kind, &ctx.query),
@@ -507,6 +521,7 @@ async fn show(ctx: &Context, kind: Kind, object: Option<&Object>) -> Result {
         .into_iter()
         .map(|(path, value)| (format!("spec.{path}"), value));
     let draft = Submission::from_iter(prefilled).apply(&schema, &spec);
+
     let state = FormState {
         kind,
         name,
@@ -516,12 +531,14 @@ async fn show(ctx: &Context, kind: Kind, object: Option<&Object>) -> Result {
         base: unedited_draft(kind, &spec).to_string(),
         draft,
     };
+
     let computed =
         properties(variant(&schema, &spec)).filter(|(name, field)| field.flag("readOnly") && !name.ends_with("_set"));
     let fact = |(name, _): (&String, _)| match &spec[name] {
         list if list.at("0").is_object() => (label(name), serde_yaml_ng::to_string(list).unwrap_or_default()),
         _ => (field_label(name), cell(&spec, name)),
     };
+
     // These have a card or a drop zone.
     let shown = [
         "csr",
@@ -565,6 +582,7 @@ async fn show(ctx: &Context, kind: Kind, object: Option<&Object>) -> Result {
 /// Reviews or saves a form. A request with a query only changes the form, for example by adding an entry to a list.
 async fn submit(ctx: Context, Path(plural): Path<String>) -> Result {
     let kind = parse_kind(&plural)?;
+
     if !ctx.rights.may_write(kind) {
         let scope = if ctx.is_limited() && !kind.metadata().allows_tenant {
             " for the whole cluster"
@@ -577,12 +595,14 @@ async fn submit(ctx: Context, Path(plural): Path<String>) -> Result {
         );
         return Err(Error::new(StatusCode::FORBIDDEN, detail));
     }
+
     let shown: Value = serde_json::from_str(ctx.form.get("draft"))
         .map_err(|_| Error::invalid("the form is incomplete; reload the page"))?;
     if count_values(&shown) + ctx.form.0.len() + ctx.query.0.len() > MAX_FORM_VALUES {
         let detail = "this object is too large for a form; change it with `argosy apply`";
         return Err(Error::new(StatusCode::PAYLOAD_TOO_LARGE, detail));
     }
+
     let submission: Submission = ctx.form.0.iter().chain(&ctx.query.0).cloned().collect();
     let schema = edit_schema(kind, &shown);
     let mut state = FormState {
@@ -595,6 +615,7 @@ async fn submit(ctx: Context, Path(plural): Path<String>) -> Result {
         draft: submission.apply(&schema, &shown),
     };
     state.uses = uses::load(&ctx, kind, state.exists().then_some(&state.name)).await?;
+
     let mut error = None;
     let spec = submission.to_spec(&schema, &shown);
     if ctx.query.has("rebase") {
@@ -612,6 +633,7 @@ async fn submit(ctx: Context, Path(plural): Path<String>) -> Result {
             response => return response,
         }
     }
+
     let headers = [("argosy-replace", "#resource")];
     Ok((headers, axum::response::Html(state.render(&ctx, error)?)).into_response())
 }
@@ -621,6 +643,7 @@ async fn save(ctx: &Context, state: &FormState, spec: Value) -> Result {
     let kind = state.kind;
     let spec = sources::resolve(kind, spec)?;
     let name = &state.name;
+
     let title = format!(
         "{} {} {name}",
         if state.exists() { "Change" } else { "Create" },
@@ -628,18 +651,21 @@ async fn save(ctx: &Context, state: &FormState, spec: Value) -> Result {
     );
     let done = Some(state.back.clone()).filter(|back| !back.is_empty());
     let mut change = Change::new(title, done.unwrap_or_else(|| object_url(kind, name)));
+
     if kind == Kind::Scanner
         && !ctx.form.has("confirm")
         && trial::run(ctx, kind, name, spec.clone()).await?.report.error.is_some()
     {
         change.notice = "This scanner has just failed its test, so the uploads that it checks may fail. To see why, choose Cancel and then Test.";
     }
+
     change.put(kind, name, spec, state.revision);
     state.uses.iter().for_each(|usage| usage.add_to(&mut change, name));
     let mut reply = match review::submit(ctx, &change).await? {
         Step::Dialog(dialog) => return Ok(dialog),
         Step::Applied(reply) => reply,
     };
+
     // The nodes cannot log in to a new server before it is trusted and has our key.
     if state.is_server() && !state.exists() {
         return Ok(ctx.redirect(
@@ -647,6 +673,7 @@ async fn save(ctx: &Context, state: &FormState, spec: Value) -> Result {
             "Saved. Once the server’s operator has set up the login, test the connection.",
         ));
     }
+
     if kind == Kind::Account {
         let known = listed_folders(&state.base.parse().unwrap_or_default());
         for path in listed_folders(&state.draft).difference(&known) {
@@ -661,6 +688,7 @@ async fn save(ctx: &Context, state: &FormState, spec: Value) -> Result {
             reply.warnings.extend(created.err().map(|error| error.to_string()));
         }
     }
+
     review::applied(&change, &reply)
 }
 

@@ -47,9 +47,11 @@ pub async fn run<'a>(ctx: &'a Context, kind: Kind, name: &str, spec: Value) -> R
         is_key_refused: false,
         access: None,
     };
+
     let name = name.parse()?;
     let spec = Some(trial.spec.clone());
     let form = &ctx.form;
+
     trial.report = match kind {
         Kind::Storage => {
             // A test file on a partner's server could be processed there.
@@ -103,5 +105,6 @@ pub async fn run<'a>(ctx: &'a Context, kind: Kind, name: &str, spec: Value) -> R
         }
         _ => return Err(Error::not_found()),
     };
+
     Ok(trial)
 }

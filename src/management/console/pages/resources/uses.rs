@@ -22,6 +22,7 @@ pub async fn load(ctx: &Context, kind: Kind, name: Option<&str>) -> Result<Vec<U
     if kind != Kind::Scanner {
         return Ok(Vec::new());
     }
+
     let storages = storages::own(ctx).await?;
     let uses = storages
         .into_iter()
@@ -35,6 +36,7 @@ pub async fn load(ctx: &Context, kind: Kind, name: Option<&str>) -> Result<Vec<U
             } else {
                 current == name && (name.is_some() || ctx.form.0.is_empty())
             };
+
             let mut label = format!("Scan the uploads to the storage {}", user.name);
             if current != name {
                 label.extend(current.map(|other| format!(", instead of {other}")));

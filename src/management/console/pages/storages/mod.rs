@@ -119,6 +119,7 @@ async fn show(ctx: Context, Path(name): Path<String>) -> Result {
         }),
         ctx.call(GetStatus {})
     )?;
+
     // A partner's server or a failed storage can take long, and is listed only on request.
     let is_quick = !storage.spec.is_remote()
         && status
@@ -132,6 +133,7 @@ async fn show(ctx: Context, Path(name): Path<String>) -> Result {
     } else {
         None
     };
+
     let encryption = if storage.spec.encryption.enabled && !ctx.is_limited() {
         Some(
             ctx.call(GetEncryption {
@@ -142,6 +144,7 @@ async fn show(ctx: Context, Path(name): Path<String>) -> Result {
     } else {
         None
     };
+
     render(&StoragePage {
         encryption,
         ctx: &ctx,

@@ -51,6 +51,7 @@ impl Route {
             steps: transfer.steps.iter().map(summarize).collect(),
             index: String::new(),
         };
+
         let mut destinations = Vec::new();
         for (index, to) in transfer.destinations.iter().enumerate() {
             let server = match &to.storage {
@@ -67,6 +68,7 @@ impl Route {
                 index: index.to_string(),
             });
         }
+
         Self { source, destinations }
     }
 

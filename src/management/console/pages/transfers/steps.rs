@@ -58,6 +58,7 @@ impl Target {
         } else {
             "steps".to_owned()
         };
+
         let steps = transfer.spec.items(&list);
         let exists = fields.has("step");
         let index = if exists {
@@ -66,11 +67,13 @@ impl Target {
             // No other step can work on an encrypted file.
             steps.len() - usize::from(steps.last().is_some_and(|last| last["type"] == ENCRYPT))
         };
+
         let step = if exists {
             steps.get(index).cloned().ok_or_else(Error::not_found)?
         } else {
             json!({ "type": fields.get("type") })
         };
+
         Ok(Self {
             transfer,
             list,

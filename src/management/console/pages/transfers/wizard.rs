@@ -49,6 +49,7 @@ fn values(spec: &Value, storages: &[Typed<Storage>]) -> Option<Fields> {
     let [destination] = spec.items(field!(Transfer, destinations)) else {
         return None;
     };
+
     let places = [&spec[field!(Transfer, source)], destination];
     let trigger = &spec[field!(Transfer, trigger)];
     let is_remote = |place: &Value| {
@@ -57,12 +58,14 @@ fn values(spec: &Value, storages: &[Typed<Storage>]) -> Option<Fields> {
             .find(|storage| place[field!(TransferSource, storage)] == storage.name.as_str())
             .map(|storage| storage.spec.is_remote())
     };
+
     let direction = match [is_remote(places[0])?, is_remote(places[1])?] {
         [false, true] => "push",
         [true, false] => "pull",
         [false, false] => "local",
         [true, true] => return None,
     };
+
     let when = if trigger.flag(field!(TransferTrigger, manual)) {
         "manual"
     } else if trigger[field!(TransferTrigger, cron)].is_string() {
@@ -70,6 +73,7 @@ fn values(spec: &Value, storages: &[Typed<Storage>]) -> Option<Fields> {
     } else {
         "arrival"
     };
+
     let include = spec.text("source.include");
     let is_exact = list(&include).iter().eq(spec.items("source.include"))
         && places
@@ -80,6 +84,7 @@ fn values(spec: &Value, storages: &[Typed<Storage>]) -> Option<Fields> {
         ("when", when.to_owned()),
         ("include", include),
     ];
+
     let others = [
         ("partner", "partner"),
         ("cron", "trigger.cron"),
@@ -95,12 +100,14 @@ fn values(spec: &Value, storages: &[Typed<Storage>]) -> Option<Fields> {
             .chain(&others)
             .map(|(input, path)| (*input, spec.text(path))),
     );
+
     for (place, [storage, folder]) in places.into_iter().zip(route_inputs(direction)) {
         values.extend([
             (storage, place.text(field!(TransferSource, storage))),
             (folder, place.text(field!(TransferSource, path))),
         ]);
     }
+
     is_exact.then(|| {
         Fields(
             values
@@ -169,11 +176,13 @@ pub async fn submit(ctx: Context, name: Option<Path<String>>) -> Result {
     {
         return review::reject_input(&Error::invalid("this is required"), input);
     }
+
     let server = if is_new_server(form) {
         format!("{name}-server")
     } else {
         form.get("server").to_owned()
     };
+
     let (verb, spec) = existing
         .as_ref()
         .map_or(("Create", json!({ "destinations": [{}] })), |transfer| {
@@ -186,6 +195,7 @@ pub async fn submit(ctx: Context, name: Option<Path<String>>) -> Result {
         transfer(spec, form, &server),
         form.get("revision").parse().unwrap_or_default(),
     );
+
     if is_new_server(form) {
         let mut storage = connection(form);
         storage[field!(Storage, partner)] = form.trimmed("partner").into();
@@ -195,6 +205,7 @@ pub async fn submit(ctx: Context, name: Option<Path<String>>) -> Result {
         }
         change.put(Kind::Storage, &server, storage, 0);
     }
+
     match review::submit(&ctx, &change).await {
         Ok(review::Step::Dialog(response)) => Ok(response),
         // Until its host key is trusted, every node reports the new storage as failed.
@@ -251,6 +262,7 @@ fn transfer(mut spec: Value, form: &Fields, server: &str) -> Value {
             *field = value;
         }
     };
+
     for (place, [storage, folder]) in ["source", "destinations.0"]
         .into_iter()
         .zip(route_inputs(form.get("direction")))
@@ -261,14 +273,17 @@ fn transfer(mut spec: Value, form: &Fields, server: &str) -> Value {
         );
         set(&format!("{place}.path"), folder_path(form.get(folder)).into());
     }
+
     for (input, path) in PLAIN_INPUTS.into_iter().filter(|(input, _)| form.has(input)) {
         set(path, form.trimmed(input).into());
     }
     if !form.all("partner").is_empty() {
         set("partner", form.trimmed("partner").into());
     }
+
     set("source.include", list(form.get("include")).into());
     set("source.recursive", form.has("recursive").into());
+
     set("trigger.manual", form.is("when", "manual").into());
     let cron = if form.is("when", "schedule") {
         form.trimmed("cron")
@@ -279,6 +294,7 @@ fn transfer(mut spec: Value, form: &Fields, server: &str) -> Value {
     if form.is("when", "schedule") {
         set("time_zone", form.trimmed("time_zone").into());
     }
+
     set("archive.storage", form.trimmed("archive_storage").into());
     set("archive.path", folder_path(form.get("archive")).into());
     if form.trimmed("archive").is_none() {
@@ -290,10 +306,12 @@ fn transfer(mut spec: Value, form: &Fields, server: &str) -> Value {
     {
         set(unused, Value::Null);
     }
+
     // With a server that is not trusted yet, the transfer would report a failure at once.
     if is_new_server(form) {
         set("paused", true.into());
     }
+
     spec
 }
 

@@ -206,6 +206,7 @@ impl PassivePorts {
         let last = u32::from(range.1.max(range.0));
         let count = last - first + 1;
         let start = u32::from_le_bytes(random) % count;
+
         let mut last_error = None;
         let mut ports = self.lock();
         for step in 0..count {
@@ -225,11 +226,13 @@ impl PassivePorts {
                     }
                 },
             }
+
             ports.last_id += 1;
             let id = ports.last_id;
             let (sender, receiver) = mpsc::channel(MAX_DATA_CANDIDATES);
             let waiters = ports.open.entry(address).or_default();
             waiters.push(Waiter { id, expected, sender });
+
             let place = LeasedPort::Local(LocalLease {
                 address,
                 id,
@@ -238,6 +241,7 @@ impl PassivePorts {
             });
             return Ok(PortLease { port, place });
         }
+
         Err(last_error.unwrap_or_else(|| io::Error::new(io::ErrorKind::AddrInUse, "all passive ports are in use")))
     }
 
@@ -297,12 +301,14 @@ impl PassivePorts {
             };
             return self.deliver(address, None, data_socket);
         }
+
         let Ok(permit) = self.header_slots.0.clone().try_acquire_owned() else {
             if let Some(suppressed) = self.log_limiter.try_acquire() {
                 tracing::warn!(%address, %from, suppressed, "too many pending PROXY headers; closed a data connection");
             }
             return;
         };
+
         let passive_ports = self.clone();
         tokio::spawn(async move {
             let deadline = Instant::now() + PROXY_HEADER_TIMEOUT;
@@ -324,6 +330,7 @@ impl PassivePorts {
                     tracing::info!(%address, %from, %error, "failed to read the PROXY header; closed the data connection")
                 }
             }
+
             drop(permit);
         });
     }

@@ -89,6 +89,7 @@ impl Framer {
             self.length[self.length_filled] = *first;
             self.length_filled += 1;
             *input = rest;
+
             if self.length_filled == 4 {
                 let length = u32::from_be_bytes(self.length);
                 if length == 0 || length as usize > MAX_PACKET_BYTES {
@@ -98,14 +99,17 @@ impl Framer {
                 self.packet = PartialPacket::new(self.remaining, &self.buffers);
             }
         }
+
         let count = self.remaining.min(input.len());
         let (consumed, rest) = input.split_at(count);
         self.packet.append(consumed);
         self.remaining -= count;
         *input = rest;
+
         if self.remaining > 0 {
             return Ok(None);
         }
+
         self.length_filled = 0;
         Ok(Some(std::mem::take(&mut self.packet).finish()))
     }
@@ -405,6 +409,7 @@ impl FieldReader {
     fn attributes(&mut self) -> Option<WireAttributes> {
         let flags = self.u32()?;
         let mut attributes = WireAttributes::default();
+
         if flags & flag::SIZE != 0 {
             attributes.size = Some(self.u64()?);
         }
@@ -417,6 +422,7 @@ impl FieldReader {
         if flags & flag::TIMES != 0 {
             attributes.times = Some((self.u32()?, self.u32()?));
         }
+
         if flags & flag::EXTENDED != 0 {
             let count = self.u32()?;
             if count > MAX_EXTENDED_ATTRIBUTES {
@@ -427,6 +433,7 @@ impl FieldReader {
                 self.bytes()?;
             }
         }
+
         Some(attributes)
     }
 }
@@ -587,6 +594,7 @@ fn parse_extended(fields: &mut FieldReader) -> Option<Request> {
         b"md5-hash-handle" => parse_md5_hash(FileRef::Handle(fields.bytes()?), fields)?,
         _ => return Some(Request::Unknown),
     };
+
     Some(Request::Extended(extended))
 }
 

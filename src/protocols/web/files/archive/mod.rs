@@ -130,8 +130,10 @@ fn parse_roots(form: &str) -> Result<Vec<VirtualPath>, ErrorResponse> {
         );
         return Err(bad_request(&detail));
     }
+
     let query = Query::parse(Some(form)).map_err(|error| invalid_target(&error))?;
     let query: ArchiveQuery = parameters(&query)?;
+
     let parse = |encoded: &str| Target::parse(encoded).map_err(|error| invalid_target(&error));
     let mut roots = Vec::new();
     for path in query.path {
@@ -140,15 +142,18 @@ fn parse_roots(form: &str) -> Result<Vec<VirtualPath>, ErrorResponse> {
         }
         roots.push(parse(&encode_path(path))?.path);
     }
+
     // HTML forms can only submit text, but file names are arbitrary bytes, so pages send percent-encoded URLs.
     for href in &query.href {
         let path = href.strip_prefix(PREFIX).and_then(|rest| rest.strip_prefix(TREE_PATH));
         let path = path.filter(|path| path.is_empty() || path.starts_with('/'));
         roots.push(parse(path.ok_or_else(|| bad_request("`href` must be a URL from a folder listing"))?)?.path);
     }
+
     if roots.is_empty() {
         return Err(bad_request("at least one `path` is required"));
     }
+
     let mut seen = std::collections::HashSet::new();
     roots.retain(|root| seen.insert(root.clone()));
     Ok(roots)
@@ -208,6 +213,7 @@ impl ArchiveStreamer {
     async fn read_parts(&mut self) -> io::Result<Vec<Part>> {
         let mut parts = Vec::new();
         let mut size = 0;
+
         while size < TRANSFER_CHUNK_BYTES && parts.len() < MAX_PARTS {
             let Some(mut file) = self.current.take() else {
                 let Some(item) = self.items.next() else { break };
@@ -222,6 +228,7 @@ impl ArchiveStreamer {
                 }
                 continue;
             };
+
             match file.content.next().await {
                 Some(Ok(data)) => {
                     size += data.len();
@@ -236,6 +243,7 @@ impl ArchiveStreamer {
                 None => {}
             }
         }
+
         Ok(parts)
     }
 
@@ -252,6 +260,7 @@ impl ArchiveStreamer {
             read: true,
             ..OpenOptions::default()
         };
+
         let session = self.guard.session();
         let file = match self.vfs.open(session, &item.path, &options).await {
             // The account has read permission, so the denial means that this is a partial upload.
@@ -262,10 +271,12 @@ impl ArchiveStreamer {
             Err(VfsError::StorageDenied(_)) if item.name.contains('/') => return Ok(None),
             file => file?,
         };
+
         let attributes = file.attributes_at_open().await?;
         if attributes.file_type != FileType::File {
             return Err(VfsError::Unsupported("no longer a regular file".into()));
         }
+
         self.current = Some(CurrentFile {
             name: item.name.clone(),
             content: Box::pin(read_chunks(Arc::new(file), 0, attributes.size)),

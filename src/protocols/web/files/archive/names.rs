@@ -38,6 +38,7 @@ pub(super) fn unique_names<'a>(names: impl Iterator<Item = &'a [u8]> + Clone) ->
         (safe_name, unchanged)
     });
     let sanitized: Vec<(String, bool)> = sanitized.collect();
+
     // The last number used for each name. Without it, resolving many collisions would take quadratic time.
     let mut numbers: HashMap<(String, String), usize> = HashMap::new();
     sanitized
@@ -46,6 +47,7 @@ pub(super) fn unique_names<'a>(names: impl Iterator<Item = &'a [u8]> + Clone) ->
             if unchanged || taken.insert(safe_name.clone()) {
                 return safe_name;
             }
+
             let (stem, extension) = split_extension(&safe_name);
             let number = numbers.entry((stem.to_owned(), extension.to_owned())).or_insert(1);
             loop {

@@ -54,6 +54,7 @@ pub async fn collect_items(
 ) -> Result<Vec<ArchiveItem>, PlanError> {
     let root_folder = VirtualPath::root();
     let permissions = vfs.permissions(session).map_err(|error| (root_folder, error))?;
+
     let mut planner = Planner {
         vfs,
         session,
@@ -62,15 +63,18 @@ pub async fn collect_items(
         name_bytes: 0,
         pending_folders: Vec::new(),
     };
+
     let names = unique_names(roots.iter().map(|root| root.file_name().unwrap_or(ROOT_NAME)));
     for (root, name) in roots.into_iter().zip(names) {
         let result = planner.add_root(&root, name).await;
         result.map_err(|error| (root, error))?;
     }
+
     while let Some((folder, name, depth)) = planner.pending_folders.pop() {
         let result = planner.add_children(&folder, &name, depth).await;
         result.map_err(|error| (folder, error))?;
     }
+
     Ok(planner.items)
 }
 

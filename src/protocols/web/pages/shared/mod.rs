@@ -175,11 +175,13 @@ pub async fn handle(connection: &Connection, head: &Parts, body: &mut Incoming, 
     if web_session::is_cross_site_write(connection, head) {
         return auth::RequestAuthError::CrossSite.to_response();
     }
+
     let (token, name) = rest.split_once('/').unwrap_or((rest, ""));
     let node = &connection.service.node;
     let Some(share) = shares::find(&(node.views)(), token) else {
         return refuse(connection, head, None, &Refusal::new(ReasonCode::InvalidToken, ""));
     };
+
     let is_confirmed = share.restricted_to.is_empty() || Pass::of(connection, head, &share).is_some();
     let result = match (&head.method, share.target) {
         (&Method::GET | &Method::HEAD, _) => {
@@ -210,6 +212,7 @@ pub async fn handle(connection: &Connection, head: &Parts, body: &mut Incoming, 
         (_, ShareTarget::Download(_) | ShareTarget::Folder) => Ok(response::method_not_allowed("GET, HEAD, POST")),
         (_, ShareTarget::Upload { .. }) => Ok(response::method_not_allowed("GET, HEAD, PUT")),
     };
+
     result.unwrap_or_else(|refusal| {
         if !web_session::is_safe_method(&head.method) {
             refusal.record(connection, &share);
@@ -277,9 +280,11 @@ async fn start_session(
     password: Option<String>,
 ) -> Result<Arc<SessionGuard>, Refusal> {
     let node = &connection.service.node;
+
     let _busy = connection.mark_busy();
     let _buffer_limit = connection.limit_buffering();
     admit(connection, share).await?;
+
     if !Pass::of(connection, head, share).is_some_and(|pass| pass.knows_password) {
         let basic = || auth::basic_credentials(&head.headers).map(|(_, password)| password);
         let password = password.map(Zeroizing::new).or_else(basic).unwrap_or_default();
@@ -289,6 +294,7 @@ async fn start_session(
             .await;
         verified.inspect_err(|_| connection.count_failed_login())?;
     }
+
     // Learn of a revocation that another node has just confirmed.
     node.locks.catch_up().await;
     let guard = auth::start_session(connection, admit(connection, share).await?, SHARE_LINK_METHOD, 0).await;
@@ -296,6 +302,7 @@ async fn start_session(
         LoginError::Rejected(reason) => Refusal(reason),
         LoginError::TooManySessions(text) => Refusal::new(ReasonCode::Busy, text),
     })?;
+
     connection.set_authenticated(guard.session());
     Ok(Arc::new(guard))
 }
@@ -309,14 +316,18 @@ async fn download(
 ) -> Result<Response, Refusal> {
     let password = form.get("password").map(|_| field(form, "password"));
     let guard = start_session(connection, head, share, password).await?;
+
     let vfs = &connection.vfs;
     let _busy = connection.mark_busy();
+
     if share.target != ShareTarget::Folder {
         return send_file(connection, head, guard, share, &share.path).await;
     }
+
     if vfs.permissions(guard.session())?.has_mounts_in(&share.path) {
         return Err(AuthError::ShareMoved.into());
     }
+
     if form.get("file").is_some() {
         let target = Target::parse(&field(form, "file")).ok();
         let path = target
@@ -333,6 +344,7 @@ async fn download(
             result => result,
         };
     }
+
     let permit = connection
         .service
         .shared_archives
@@ -352,12 +364,15 @@ async fn download(
         }
         items => items.map_err(|(_, error)| error)?,
     };
+
     if form.get("list").is_none() {
         connection.service.node.authenticator.count_share_use(share).await?;
         return Ok(archive::respond(vfs, guard, permit, &roots, items));
     }
+
     items.retain(|item| !item.is_folder);
     items.sort_unstable_by(|left, right| left.name.cmp(&right.name));
+
     let mut pass = Pass::of(connection, head, share).unwrap_or_else(|| Pass::new(connection));
     pass.knows_password = true;
     pass.attach(
@@ -380,6 +395,7 @@ async fn send_file(
     } else {
         None
     };
+
     let changed = || {
         Refusal::new(
             ReasonCode::Conflict,
@@ -388,6 +404,7 @@ async fn send_file(
     };
     let file = connection.vfs.open_unless_folder(guard.session(), path).await?;
     let file = file.ok_or_else(changed)?;
+
     let admitted = async {
         let attributes = file.attributes_at_open().await?;
         if matches!(share.target, ShareTarget::Download(version) if files::shares::file_version(&attributes) != version)
@@ -398,18 +415,21 @@ async fn send_file(
         Ok(attributes)
     };
     let attributes = admitted.await.inspect_err(|_| file.suppress_event())?;
+
     // With a limit, every download gets the whole file, so that ranges neither waste a limit nor bypass it.
     let (mut get, ()) = http::Request::new(()).into_parts();
     get.version = head.version;
     if let Some(range) = range {
         get.headers.insert(header::RANGE, range.clone());
     }
+
     let name = path.file_name().unwrap_or_default();
     let mut response = files::file_response(file, guard, name, &attributes, &get);
     response::set_static_header(&mut response, header::CACHE_CONTROL, "no-store");
     if share.max_uses.is_some() {
         response::set_static_header(&mut response, header::ACCEPT_RANGES, "none");
     }
+
     Ok(response)
 }
 
@@ -426,8 +446,10 @@ async fn upload(
     let name = target.as_ref().and_then(|target| target.path.file_name());
     let name = name.filter(|name| name.len() <= MAX_SHARE_NAME_BYTES);
     let name = name.ok_or_else(|| Refusal::new(ReasonCode::Invalid, "the file name is invalid"))?;
+
     let guard = start_session(connection, head, share, None).await?;
     let session = guard.session();
+
     let _permit = connection
         .service
         .shared_uploads
@@ -444,15 +466,18 @@ async fn upload(
         | VfsError::InvalidName(_) => Ok(status::error_response(&error, session)),
         error => Err(Refusal::from(error)),
     };
+
     let file = match create_file(connection, session, share, name).await {
         Ok(file) => file,
         Err(error) => return explain(error),
     };
+
     match files::receive_body(&file, connection, head, body, session).await {
         Ok(_) => {}
         Err(files::UploadError::Storage(error)) => return explain(error),
         Err(error) => return Ok(error.to_response(session)),
     }
+
     let _busy = connection.mark_busy();
     // Counting only now keeps interrupted uploads from using up the link.
     connection.service.node.authenticator.count_share_use(share).await?;
@@ -473,12 +498,14 @@ async fn create_file(
         exclusive: true,
         ..OpenOptions::default()
     };
+
     let path = |name: &[u8]| {
         share
             .path
             .join(name)
             .map_err(|error| VfsError::InvalidName(error.explain()))
     };
+
     match connection.vfs.open(session, &path(name)?, &options).await {
         Err(VfsError::Exists | VfsError::IsFolder | VfsError::Denied(Operation::Overwrite)) => {
             let dot = name.iter().skip(1).position(|byte| *byte == b'.');

@@ -81,6 +81,7 @@ pub(super) fn confirm(
     let purpose = format!("share code/{}", share.id);
     let email = field(form, "email");
     let ticket = field(form, "ticket");
+
     if !email.is_empty() {
         let challenge = node
             .authenticator
@@ -89,6 +90,7 @@ pub(super) fn confirm(
         let ticket = sealed::seal(&node.secret, &purpose, &challenge).map_err(unavailable)?;
         return Ok(page(connection, StatusCode::OK, Some(share), Step::Code(&ticket), ""));
     }
+
     let challenge = sealed::open(&node.secret, &purpose, &ticket).ok_or_else(Refusal::unconfirmed)?;
     if node
         .authenticator
@@ -96,6 +98,7 @@ pub(super) fn confirm(
     {
         return Pass::new(connection).attach(connection, share, token, redirect(&format!("{PREFIX}{token}")));
     }
+
     Refusal::new(ReasonCode::WrongPassword, "the code is wrong or has expired").record(connection, share);
     Ok(page(
         connection,

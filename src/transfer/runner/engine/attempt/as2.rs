@@ -71,6 +71,7 @@ impl Attempt<'_> {
             .as_ref()
             .ok_or_else(|| Fault::new(FaultKind::Outage, "this node cannot send AS2 messages"))?;
         let file = self.outgoing(partner, handle);
+
         loop {
             let chunks = content.stream().map_err(io::Error::other).boxed();
             if let Progress::Delivered(size, sha256) =
@@ -81,6 +82,7 @@ impl Attempt<'_> {
                 written.sha256 = Some(sha256);
                 return Ok(written);
             }
+
             // Other files are sent while this one waits for its receipt.
             self.yield_slot();
             as2.wait(&file).await.map_err(|error| fault(partner, error))?;

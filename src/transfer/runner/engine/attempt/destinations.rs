@@ -198,9 +198,11 @@ impl Attempt<'_> {
         // The slot is kept for as long as the outputs take space on the node's disk.
         self.slot.take().await?;
         self.check_available(&Dependency::Steps)?;
+
         let view = (self.run.node.views)();
         let pipeline = &self.run.node.pipeline;
         let source = self.step_source(&view, self.file.version.size);
+
         let result = async {
             let unreadable = |fault| StepError::Source(io::Error::other::<Fault>(fault));
             let input = if let Some(batch) = self.batch() {
@@ -226,6 +228,7 @@ impl Attempt<'_> {
             };
             pipeline.apply(&source, &self.config.spec.steps, input).await
         };
+
         let result = result.await;
         if !matches!(result, Err(StepError::Unavailable(_) | StepError::Source(_))) {
             self.run.note_available(&Dependency::Steps);
@@ -270,6 +273,7 @@ impl Attempt<'_> {
             let content = self.source.content(content)?;
             return Ok(vec![OutputFile { name, content }]);
         }
+
         // These run once for all destinations, but a file that has moved can be read under its other name.
         let run_steps = || async move {
             match self.run_common_steps(content).boxed().await {
@@ -278,6 +282,7 @@ impl Attempt<'_> {
             }
         };
         let common = self.outputs.common.get_or_try_init(run_steps).await?.clone()?;
+
         let view = (self.run.node.views)();
         let source = self.step_source(&view, self.file.version.size);
         let own = self
@@ -292,6 +297,7 @@ impl Attempt<'_> {
             &route.storage,
             own.map_err(step_fault),
         )?;
+
         let files = own.files.into_iter().map(|file| OutputFile {
             name: file.name.as_bytes().to_vec(),
             content: copy::Content::local(file.size(), move |offset| file.read(offset)),
@@ -311,6 +317,7 @@ impl Attempt<'_> {
             .as_ref()
             .and_then(|tracking| tracking.sender.as_ref()?.rsplit('/').next());
         context.sender = sender.unwrap_or(self.config.source_storage().as_str());
+
         // An archive is named as if it were in the source folder.
         let path = if self.is_batch() {
             self.config.spec.source.path.join(self.file.name()).ok()
@@ -321,6 +328,7 @@ impl Attempt<'_> {
             path: path.unwrap_or_else(|| self.file.path.clone()),
             ..self.file.clone()
         };
+
         let target = self.config.target(&route.spec, &file, name, context)?;
         if (route.marker.as_ref()).is_some_and(|marker| marker.may_yield(target.file_name().unwrap_or_default())) {
             let message = Message::hinted(
@@ -329,6 +337,7 @@ impl Attempt<'_> {
             );
             return Err(Fault::new(FaultKind::Permanent, message));
         }
+
         Ok(target)
     }
 
@@ -383,17 +392,21 @@ impl Attempt<'_> {
     ) -> Result<Option<Handle>, Fault> {
         let OutputFile { name, content } = self.output_file(number)?;
         let target = self.file_target(route, number, &name)?;
+
         // A record has two handles for each destination and eight more at most.
         if json_length(&target) > MAX_HANDLE_PATH_BYTES / (2 * self.config.routes.len() + 8) {
             let message = Message::hinted("the path at the destination is too long", "rename the file");
             return Err(Fault::new(FaultKind::Permanent, message));
         }
+
         if route.spec.as2_partner.is_some() {
             return self.reserve_message(route, number, target, previous).map(Some);
         }
+
         let destination = self.destination(&route.key, false)?;
         destination.check_not_source(&target, self.file.version.size).await?;
         let handle = destination.reserve(&target, previous).await?;
+
         if handle.is_none() {
             if destination.deletes_source {
                 let hash = self.hash(&content).await?;
@@ -406,6 +419,7 @@ impl Attempt<'_> {
                 ..self.describe(Some((&route.storage, &target)))
             });
         }
+
         Ok(handle)
     }
 
@@ -417,12 +431,15 @@ impl Attempt<'_> {
         if !self.source.endpoint().capabilities().exact_sizes {
             content = content.repeatable().await?;
         }
+
         self.slot.progress.size.store(content.size(), Ordering::Relaxed);
         self.slot.progress.copied.store(0, Ordering::Relaxed);
         *self.outputs.quota.lock() = None;
+
         if let Some(partner) = &route.spec.as2_partner {
             return self.send_message(partner, handle, &content).boxed().await;
         }
+
         let destination = self.destination(&route.key, handle.is_marker)?;
         let endpoint = destination.endpoint;
         let replace = destination.spec.overwrite == OverwriteRule::Replace;
@@ -523,6 +540,7 @@ impl Destinations for Attempt<'_> {
     async fn probe(&self, key: &str, handle: &Handle) -> Result<Probe, Fault> {
         let dependency = Dependency::Destination(key.to_owned());
         self.check_available(&dependency)?;
+
         let doubt = self
             .route(key)?
             .spec
@@ -538,6 +556,7 @@ impl Destinations for Attempt<'_> {
             None => self.destination(key, handle.is_marker)?.probe(handle).boxed().await,
         };
         let probe = self.watch(dependency, &handle.storage, probed)?;
+
         let step = self.record.progress(key).and_then(|progress| progress.step);
         if probe == Probe::Unknown && !matches!(step, Some(Step::InDoubt(_))) {
             let action = match self.in_doubt(key) {
@@ -550,10 +569,12 @@ impl Destinations for Attempt<'_> {
                 (_, None) => Restriction::CollectsUploads.message("the temporary file was gone right after its upload"),
                 _ => Message::new("the temporary file is gone, and there is no matching file under the final name"),
             };
+
             let file = self.describe_output(key, handle);
             let reason = doubt.flatten().unwrap_or_else(|| reason.to_string());
             (self.run.node.record)(Event::TransferInDoubt { file, action, reason });
         }
+
         Ok(probe)
     }
 
@@ -570,6 +591,7 @@ impl Destinations for Attempt<'_> {
 
     async fn completed(&self, key: &str, handle: &Handle, completion: Completion) {
         self.run.note_available(&Dependency::Destination(key.to_owned()));
+
         let mut file = self.describe_output(key, handle);
         match completion {
             Completion::Published => {
@@ -581,6 +603,7 @@ impl Destinations for Attempt<'_> {
             Completion::Skipped => return self.record_skipped(file),
             Completion::Assumed => {}
         }
+
         let published = Published {
             path: handle.path.clone(),
             sha256: handle.sha256.clone(),
@@ -591,6 +614,7 @@ impl Destinations for Attempt<'_> {
             Ok(route) if route.has_batch_marker() => self.run.note_batch_output(key, &published).await,
             _ => {}
         }
+
         if self.config.spec.after_script.is_some() {
             self.record.add_delivered(handle);
         }

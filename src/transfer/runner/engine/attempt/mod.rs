@@ -90,6 +90,7 @@ impl<'a> Attempt<'a> {
             None if details.is_batch => Subject::Batch(run.batches.open().filter(|batch| batch.path == details.path)),
             None => Subject::File,
         };
+
         let disposal = source::disposal(run, config, &subject, &file);
         let action = disposal.clone().unwrap_or(Disposal::Keep);
         let mut source = SourcePath::new(run.endpoints.clone(), endpoint, details.path.clone(), action);
@@ -98,6 +99,7 @@ impl<'a> Attempt<'a> {
             source::expected(&file, &details, earlier.as_ref()),
             details.is_announced,
         );
+
         if let Some(address) = &details.copy {
             let mut place = source::copy_place(run, config, &file, address);
             // The copy of a skipped file belongs to the operator.
@@ -106,6 +108,7 @@ impl<'a> Attempt<'a> {
                 .is_some_and(|record| record.hold != Some(Hold::Skipped));
             source.set_copy_place(place);
         }
+
         Self {
             run,
             config,

@@ -94,10 +94,12 @@ impl Attempt<'_> {
         let Some(record) = self.record.committed() else {
             return Ok(Duration::ZERO);
         };
+
         if self.run.queue.state(self.key) != Some(FileState::Active) {
             let has_failed = record.hold == Some(Hold::Failed) && record.stage == Stage::Sending;
             let has_progress = record.has_progress();
             let outcome = self.protocol().resume(record).await?;
+
             // Its server may have deleted it after the download, and an earlier run may have had the only copy.
             let is_remote_source = self.source.endpoint().is_remote() && self.is_file();
             if has_failed
@@ -110,6 +112,7 @@ impl Attempt<'_> {
             }
             return Ok(Duration::ZERO);
         }
+
         self.source.secure_download().boxed().await;
         let is_source = self.source.endpoint().storage().name == *self.config.source_storage();
         // The file may be from an earlier date, and its only copy is in no listing.
@@ -122,6 +125,7 @@ impl Attempt<'_> {
             self.save(None).await?;
             return Ok(Duration::ZERO);
         }
+
         self.show();
         let outcome = self.protocol().resume(record).boxed().await?;
         self.conclude(outcome).await
@@ -181,6 +185,7 @@ impl Attempt<'_> {
         let retry = &self.config.spec.retry;
         let record = self.record.committed();
         let earlier = self.record.earlier.as_ref();
+
         self.settle_copies(&outcome).boxed().await;
         match outcome {
             Outcome::Removed | Outcome::Kept => self.record_completion(),
@@ -250,6 +255,7 @@ impl Attempt<'_> {
                 return Ok(delay);
             }
         }
+
         Ok(Duration::ZERO)
     }
 

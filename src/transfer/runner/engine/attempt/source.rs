@@ -224,14 +224,17 @@ impl Source for Attempt<'_> {
         else {
             return false;
         };
+
         let until = Instant::now() + Duration::from_millis(remaining);
         self.slot.release();
         self.outputs.clear();
         let has_deferred = self.run.queue.linger(self.key);
+
         // A new version must not wait, or the next could replace it.
         while tokio::time::timeout_at(until, has_deferred.notified()).await.is_ok()
             && self.is_unchanged().boxed().await != Ok(false)
         {}
+
         if self.config.spec.after == AfterDelivery::Keep
             && self.is_unchanged().boxed().await == Ok(true)
             && let Some(found) = self.source.confirmed()
@@ -243,6 +246,7 @@ impl Source for Attempt<'_> {
             };
             self.record.set_listed(retimed.fingerprint());
         }
+
         true
     }
 }

@@ -120,8 +120,10 @@ impl Files {
             ),
             None => self.records.remove(&key),
         };
+
         self.record_bytes += usize::from(bytes);
         self.record_bytes -= previous.as_ref().map_or(0, |entry| usize::from(entry.bytes));
+
         let before = previous.map(|entry| entry.state);
         let after = row.map(FileRow::state);
         for (count, state) in [
@@ -315,14 +317,17 @@ impl Files {
                 active.has_deferred.notify_one();
                 continue;
             }
+
             if matches!(&work, Work::Deliver(file) if self.is_recorded(key, || file.fingerprint())) {
                 continue;
             }
+
             self.parked.remove(&key);
             let retry = self.retries.remove(&key);
             if let Some((at, _)) = retry {
                 self.timers.remove(&(at, key));
             }
+
             let outages = retry.map_or(0, |retry| retry.1);
             let deferred = Vec::new();
             self.active.insert(
@@ -336,6 +341,7 @@ impl Files {
                     deferred,
                 },
             );
+
             self.trial = self.trial.or(outage.map(|_| key));
             return Some((key, work));
         }
@@ -347,13 +353,16 @@ impl Files {
         if self.active.len() - self.lingering.min(MAX_LINGERING_FILES) >= spec.parallel as usize + EXTRA_ACTIVE_FILES {
             return None;
         }
+
         if let Some(change) = self.changes.pop_front() {
             return Some(change);
         }
+
         let is_waiting = outage.is_some_and(|until| until > now || self.trial.is_some());
         if spec.paused || is_waiting || spec.source.strict_order && self.working() > 0 {
             return None;
         }
+
         let due = self
             .timers
             .first()
@@ -363,6 +372,7 @@ impl Files {
         if due.is_some() && outage.is_none() {
             return due;
         }
+
         let has_room = if spec.source.strict_order {
             self.retries.is_empty()
         } else {
@@ -378,6 +388,7 @@ impl Files {
                 }
             }
         }
+
         due.or_else(|| {
             let key = self.missing.pop()?;
             // An edit can leave many records outside the source folder. Each is looked up only once.

@@ -378,11 +378,13 @@ impl Queue {
             copied: file.progress.copied.load(Ordering::Relaxed),
             started_at: file.started_at,
         });
+
         let error = match files.outages.values().next() {
             Some(outage) => Some(outage.reason.clone()),
             None if files.queued() > 0 => files.hold_reason(config).map(str::to_owned),
             None => None,
         };
+
         let reason = |dependency: Dependency| files.outages.get(&dependency).map(|outage| outage.reason.clone());
         let destination_errors = config
             .routes

@@ -213,6 +213,7 @@ impl Pattern {
         } else {
             parsed
         };
+
         let nfa = thompson::Compiler::new()
             .configure(
                 thompson::Config::new()
@@ -227,6 +228,7 @@ impl Pattern {
             .minimum_cache_clear_count(Some(0));
         let automaton = DFA::builder().configure(config).build_from_nfa(nfa).ok()?;
         let mut cache = automaton.create_cache();
+
         let mut states = [None; N];
         for (prefix, slot) in prefixes.iter().zip(&mut states) {
             let input = Input::new(*prefix).anchored(Anchored::Yes);
@@ -234,6 +236,7 @@ impl Pattern {
             for byte in *prefix {
                 state = automaton.next_state(&mut cache, state, *byte).ok()?;
             }
+
             if state.is_quit() || state.is_unknown() {
                 return None;
             }
@@ -242,6 +245,7 @@ impl Pattern {
                 matches_all: matches_every_suffix(&automaton, &mut cache, state)?,
             });
         }
+
         Some(states)
     }
 

@@ -143,12 +143,14 @@ impl LdapProvider {
     pub(super) fn validate(&mut self) -> Result<(), FieldError> {
         const NOT_A_DN: &str = "must be a DN, such as `dc=example,dc=com`";
         const NOT_AN_ATTRIBUTE: &str = "must be the name of an attribute";
+
         let violates =
             |value: &Option<String>, rule: fn(&str) -> bool| value.as_deref().is_some_and(|text| !rule(text));
         let is_attribute = |name: &str| is_word(name, "-");
         let has_account = self.bind_dn.is_some();
         let has_template = self.bind_template.is_some();
         let lacks_domain = self.preset == LdapPreset::ActiveDirectory && !self.base_dn.to_lowercase().contains("dc=");
+
         let rules = [
             (
                 self.addresses()?.is_empty(),
@@ -220,6 +222,7 @@ impl LdapProvider {
                 Message::new(NOT_AN_ATTRIBUTE),
             ),
         ];
+
         match rules.into_iter().find(|(is_violated, ..)| *is_violated) {
             Some((_, field, reason)) => Err(FieldError::new(field, reason)),
             None => self.tls.validate().map_err(|error| error.within("tls")),

@@ -176,6 +176,7 @@ Example:
             );
             return Err(FieldError::new("home.folder", reason));
         }
+
         self.home
             .iter()
             .try_for_each(Mount::validate_after_download)
@@ -188,10 +189,12 @@ Example:
                 Message::hinted("has no effect", "add `groups` or `admin_role`"),
             ));
         }
+
         for (index, mapping) in self.group_mappings.iter().enumerate() {
             let field = format!("group_mappings[{index}].tenants");
             super::administrator::validate_tenants(&field, mapping.admin_role, &mapping.tenants)?;
         }
+
         let has_users = !self.groups.is_empty() || self.mentioned_groups().next().is_some();
         if self.second_factor().is_some() {
             if has_users {
@@ -201,6 +204,7 @@ Example:
             // The form for a new provider proposes one.
             self.home = None;
         }
+
         match &mut self.source {
             ProviderSource::Ldap(source) => source.validate(),
             ProviderSource::Http(source) => source.validate(),

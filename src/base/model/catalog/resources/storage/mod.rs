@@ -321,6 +321,7 @@ impl Storage {
             StorageBackend::Ftp(ftp) => Some((&*ftp.host, ftp.port())),
             _ => None,
         };
+
         StorageLocation {
             type_name,
             endpoint: endpoint.map(String::as_str),

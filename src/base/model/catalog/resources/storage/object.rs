@@ -166,12 +166,15 @@ impl S3Storage {
     pub(super) fn validate(&mut self) -> Result<(), FieldError> {
         check_name("bucket", &self.bucket)?;
         check_name("region", &self.region)?;
+
         let ambient = self.ambient_credentials;
         check_credential("access_key_id", self.access_key_id.is_some(), ambient)?;
         check_credential("secret_access_key", self.secret_access_key.is_some(), ambient)?;
+
         if self.kms_key_id.is_some() && self.server_side_encryption != Some(S3Encryption::Kms) {
             return Err(FieldError::new("kms_key_id", "requires `server_side_encryption: kms`"));
         }
+
         for (field, text) in [("access_key_id", &self.access_key_id), ("kms_key_id", &self.kms_key_id)] {
             if text
                 .iter()
@@ -180,10 +183,12 @@ impl S3Storage {
                 return Err(FieldError::new(field, "must be ASCII without spaces"));
             }
         }
+
         for (node, url) in &mut self.node_endpoints {
             Name::parse(node).map_err(|_| FieldError::new("node_endpoints", "must map the names of nodes to URLs"))?;
             normalize_url("node_endpoints", url, &self.tls)?;
         }
+
         self.garage.validate().map_err(|error| error.within("garage"))?;
         if self.endpoint.is_none() && !self.node_endpoints.is_empty() {
             return Err(FieldError::new(
@@ -191,6 +196,7 @@ impl S3Storage {
                 "requires `endpoint`, for the nodes that are not listed",
             ));
         }
+
         normalize_prefix(&mut self.prefix)?;
         normalize_endpoint(&mut self.endpoint, &self.tls)
     }

@@ -187,14 +187,17 @@ impl RemoteSettings {
                 ("http", address) => (ProxyProtocol::Http, address),
                 _ => return None,
             };
+
             let (username, address) = match address.rsplit_once('@') {
                 Some((username, address)) => (Some(username), address),
                 None => (None, address),
             };
+
             // SOCKS allows 255 bytes. A colon would start a password, which must be stored as a secret.
             if username.is_some_and(|name| !(1..=255).contains(&name.len()) || name.contains(':')) {
                 return None;
             }
+
             let (host, port) = address.trim_end_matches('/').rsplit_once(':')?;
             let host = host.trim_start_matches('[').trim_end_matches(']');
             let port = port.parse().ok().filter(|port| *port != 0)?;
@@ -205,6 +208,7 @@ impl RemoteSettings {
                 port,
             })
         }
+
         let reason = Message::hinted(
             "must be `socks5://[USER@]HOST:PORT` or `http://[USER@]HOST:PORT`",
             "a password goes in `proxy_password`",

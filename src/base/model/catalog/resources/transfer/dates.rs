@@ -130,6 +130,7 @@ impl Transfer {
             );
             return Err(FieldError::new("source", reason));
         }
+
         let destinations = self.destinations.iter().enumerate();
         let folders =
             destinations.map(|(index, destination)| (format!("destinations[{index}].path"), &destination.path));
@@ -144,6 +145,7 @@ impl Transfer {
         for (field, path) in folders.chain(archive).chain(errors) {
             expand_folder(&field, path, &ZonedDateTime::UNIX_EPOCH)?;
         }
+
         Ok(())
     }
 }

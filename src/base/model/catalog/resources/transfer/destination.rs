@@ -229,8 +229,10 @@ impl TransferDestination {
                 "names an AS2 partner, which cannot have a `path` or a `marker`",
             ));
         }
+
         validate_patterns("include", &self.include)?;
         validate_patterns("exclude", &self.exclude)?;
+
         if let Some(marker) = &self.marker {
             let template = NameTemplate::parse(marker, None).map_err(|error| FieldError::new("marker", error))?;
             if !is_recognizable(marker) || !template.needs_no_delivery() {
@@ -243,14 +245,17 @@ impl TransferDestination {
                 "requires `marker`, such as `{name}.sha256`",
             ));
         }
+
         if let Some(name) = &self.name {
             NameTemplate::parse(name, regex).map_err(|error| FieldError::new("name", error))?;
         }
+
         let is_invalid = |name: String| name == self.temporary_name || name.contains(['/', '\\', '{', '}']);
         if self.temporary_name_for("0").is_some_and(is_invalid) {
             let reason = "must be `none`, or a file name with `{id}` and no other placeholder, such as `{id}.part`";
             return Err(FieldError::new("temporary_name", reason));
         }
+
         Ok(())
     }
 }

@@ -67,6 +67,7 @@ pub(crate) fn check_transfers(view: &View, is_affected: impl Fn(&Name) -> bool) 
         Some((transfer, folder))
     });
     let sources: Vec<_> = sources.collect();
+
     for start in view.transfers.values().filter(|transfer| is_affected(&transfer.name)) {
         let written = outputs(&start.spec)
             .into_iter()
@@ -81,10 +82,12 @@ pub(crate) fn check_transfers(view: &View, is_affected: impl Fn(&Name) -> bool) 
             let storage = name.name().clone();
             return Err(Violation::TransferReadOnly { transfer, storage });
         }
+
         if start.spec.uses_default_archive() && start.spec.default_archive_base(view).is_none() {
             let transfer = start.name.clone();
             return Err(Violation::NoDefaultArchive { transfer });
         }
+
         let mut reached = BTreeSet::new();
         let mut pending = vec![start];
         while let Some(writer) = pending.pop() {
@@ -108,5 +111,6 @@ pub(crate) fn check_transfers(view: &View, is_affected: impl Fn(&Name) -> bool) 
             }
         }
     }
+
     Ok(())
 }

@@ -309,6 +309,7 @@ impl Transfer {
     fn validate_mode(&self) -> Result<(), FieldError> {
         let is_retention = self.mode == TransferMode::Retention;
         let has_min_age = self.source.min_age.is_some_and(|age| age.non_zero().is_some());
+
         let (field, reason) = if !is_retention && self.destinations.is_empty() {
             let reason = Message::hinted(
                 "is empty",
@@ -374,6 +375,7 @@ impl Transfer {
         } else {
             return Ok(());
         };
+
         Err(FieldError::new(field, reason))
     }
 }
@@ -417,6 +419,7 @@ Examples:
         self.validate_dates()?;
         steps::validate_conversions(&self.steps)?;
         self.batch.validate().map_err(|error| error.within("batch"))?;
+
         if let Some(rename) = &self.rename {
             let template = NameTemplate::parse(rename, None).map_err(|error| FieldError::new("rename", error))?;
             if !template.uses_name() || !template.needs_no_delivery() || !is_recognizable(rename) {
@@ -427,8 +430,10 @@ Examples:
                 return Err(FieldError::new("rename", reason));
             }
         }
+
         self.trigger.validate().map_err(|error| error.within("trigger"))?;
         steps::validate_zip_steps(&self.steps)?;
+
         for (index, destination) in self.destinations.iter().enumerate() {
             let field = format!("destinations[{index}]");
             steps::validate_zip_steps(&destination.steps).map_err(|error| error.within(&field))?;
@@ -436,6 +441,7 @@ Examples:
                 .validate(pattern.as_ref())
                 .map_err(|error| error.within(&field))?;
             steps::validate_conversions(&destination.steps).map_err(|error| error.within(&field))?;
+
             if self.destinations[..index].iter().any(|other| {
                 other.has_same_names(destination)
                     && (&other.include, &other.exclude) == (&destination.include, &destination.exclude)
@@ -443,6 +449,7 @@ Examples:
                 return Err(FieldError::new(field, "repeats an earlier destination"));
             }
         }
+
         Ok(())
     }
 }

@@ -64,6 +64,7 @@ pub(super) fn derive(view: &View, rights: &Rights, name: &Name, answers: &Answer
     if !spec.is_object() {
         return Err(Problem::invalid("spec", "must be an object"));
     }
+
     let key = ObjectKey::new(Kind::Partner, name);
     let mut builder = Builder {
         view,
@@ -76,6 +77,7 @@ pub(super) fn derive(view: &View, rights: &Rights, name: &Name, answers: &Answer
         current: Value::Null,
         blueprint: Blueprint::default(),
     };
+
     if let Some(route) = &answers.route {
         let current = view.object(&key);
         let current = current.ok_or_else(|| Problem::not_found(Kind::Partner, name))?;
@@ -85,15 +87,18 @@ pub(super) fn derive(view: &View, rights: &Rights, name: &Name, answers: &Answer
     } else {
         builder.choose_tenant()?;
     }
+
     if let Some(via) = via(answers)? {
         builder.add_route(via)?;
     }
+
     let mut blueprint = builder.blueprint;
     if answers.route.is_none() {
         blueprint.created.insert(0, (key, builder.spec));
     } else if builder.spec != json!({}) {
         blueprint.patched.push((key, builder.spec));
     }
+
     Ok(blueprint)
 }
 
@@ -239,13 +244,16 @@ impl<'a> Builder<'a> {
         if via == Via::As2 {
             self.add_as2()?;
         }
+
         let Some(direction) = self.direction(via)? else {
             let next = "No files move yet. Send the sheet, and add a route when you have the partner's certificate.";
             self.blueprint.summary.push(next.to_owned());
             return Ok(());
         };
+
         let base = self.base_folder()?;
         self.blueprint.default_folder = answers.folder.is_none().then(|| base.clone());
+
         let has_pgp = answers.pgp || answers.pgp_key.is_some() || answers.our_pgp_key.is_some();
         let mut steps = PgpSteps::default();
         let mut home = base.clone();
@@ -253,6 +261,7 @@ impl<'a> Builder<'a> {
             steps = self.add_pgp_keys(direction)?;
             home = below(&base, "encrypted")?;
         }
+
         let received = self.our_folder("move_to", answers.move_to.as_deref(), &base, "inbox")?;
         let outgoing = self.our_folder("send_from", answers.send_from.as_deref(), &base, "outbox")?;
         if direction == Direction::Both && self.is_within(&received, &outgoing) && self.is_within(&outgoing, &received)
@@ -262,9 +271,11 @@ impl<'a> Builder<'a> {
                 "is the folder whose files are sent, so they would go back",
             ));
         }
+
         let mut arrival = below(&home, "inbox")?;
         let mut departure = below(&home, "outbox")?;
         let mut expected = json!({});
+
         if via == Via::Server {
             let server = self.add_server()?;
             arrival = StoragePath::new(&server, &parse_path("pull_from", answers.pull_from.as_deref())?);
@@ -285,8 +296,10 @@ impl<'a> Builder<'a> {
             };
             expected = json!({ "account": account, "folder": folder });
         }
+
         let trigger = json!({ "cron": answers.schedule });
         let mut uses_schedule = false;
+
         if direction != Direction::In {
             self.check_outgoing(&outgoing)?;
             if has_pgp {
@@ -310,6 +323,7 @@ impl<'a> Builder<'a> {
                 .summary
                 .push(format!("Put files for the partner into {outgoing}."));
         }
+
         if direction != Direction::Out {
             let mut spec = self.transfer(&arrival, &steps.inbound, &own_destination(&received));
             if via == Via::Server {
@@ -330,23 +344,27 @@ impl<'a> Builder<'a> {
                 .summary
                 .push(format!("Files from the partner arrive in {received}."));
         }
+
         if has_pgp {
             self.blueprint
                 .summary
                 .push("They travel encrypted with OpenPGP.".to_owned());
         }
+
         if answers.schedule.is_some() && !uses_schedule {
             return Err(Problem::invalid(
                 "schedule",
                 "has no effect, because the partner decides when files move",
             ));
         }
+
         if answers.expect_by.is_some() || answers.expect_name.is_some() {
             expected["cron"] = json!(answers.expect_by);
             expected["include"] = json!(answers.expect_name.as_slice());
             expected["time_zone"] = json!(answers.time_zone);
             self.create(Kind::ExpectedFile, "", expected)?;
         }
+
         Ok(())
     }
 
@@ -355,6 +373,7 @@ impl<'a> Builder<'a> {
         let answers = self.answers;
         let missing = || Problem::invalid("direction", "must say which way files move: in, out or both");
         let lacks_url = via == Via::As2 && self.as2("url").is_null();
+
         let direction = match answers.direction {
             Some(Direction::Out | Direction::Both) if lacks_url => {
                 return Err(Problem::invalid("spec.as2.url", "is needed to send files"));
@@ -365,6 +384,7 @@ impl<'a> Builder<'a> {
             None if lacks_url => Some(Direction::In),
             None => Some(Direction::Both),
         };
+
         for answer in given(answers) {
             let reason = match (answer.as_str(), direction) {
                 ("spec" | "route" | "via" | "gateway", _) => continue,
@@ -375,6 +395,7 @@ impl<'a> Builder<'a> {
             };
             return Err(Problem::invalid(&answer, reason));
         }
+
         Ok(direction)
     }
 
@@ -421,6 +442,7 @@ impl<'a> Builder<'a> {
     fn base_folder(&self) -> Result<StoragePath, Problem> {
         let storage = self.storage()?;
         let mut base = StoragePath::new(&storage, &parse_path("folder", self.answers.folder.as_deref())?);
+
         let mut allowed = self.tenant().into_iter().flat_map(|tenant| tenant.locations());
         let root = allowed.find(|folder| folder.storage == storage);
         let root = root.unwrap_or_else(|| StoragePath::new(&storage, &VirtualPath::root()));
@@ -428,11 +450,13 @@ impl<'a> Builder<'a> {
         if self.answers.folder.is_none() {
             base = below(&all_partners, &self.stem)?;
         }
+
         self.check_tenant("folder", &base)?;
         if self.is_within(&all_partners, &base) {
             let reason = Message::hinted("would contain the homes of all partners", "choose a folder below it");
             return Err(Problem::invalid("folder", reason));
         }
+
         for other in self.view.partners.keys().filter(|other| *other != self.partner) {
             if self.reaches(other, &base) {
                 let reason = format!("would be {base}, which the partner `{other}` can reach");
@@ -442,6 +466,7 @@ impl<'a> Builder<'a> {
                 ));
             }
         }
+
         Ok(base)
     }
 
@@ -564,6 +589,7 @@ impl<'a> Builder<'a> {
         if direction != Direction::In && via == Via::Login {
             grants.push(json!({ "path": "/outbox", "allow": ["list", "read", "delete"] }));
         }
+
         let mut spec = json!({
             "description": self.spec.get("company").unwrap_or(&self.current["company"]),
             "home": { "storage": home.storage, "folder": home.path, "grants": grants },
@@ -572,6 +598,7 @@ impl<'a> Builder<'a> {
         if !answers.allowed_networks.is_empty() {
             spec["allowed_networks"] = json!(answers.allowed_networks);
         }
+
         if via == Via::As2 {
             let current = &self.current["as2"]["receive"]["account"];
             if !self.spec["as2"]["receive"]["account"].is_null()
@@ -586,6 +613,7 @@ impl<'a> Builder<'a> {
             fill(&mut self.spec, json!({ "as2": { "receive": receive } }));
             return self.create(Kind::Account, "", spec);
         }
+
         let login = match answers.login {
             Some(LoginMethod::Key) if answers.keys.is_empty() => {
                 return Err(Problem::invalid("keys", "is needed for a login with a key"));
@@ -594,10 +622,12 @@ impl<'a> Builder<'a> {
             None if answers.keys.is_empty() => LoginMethod::Password,
             None => LoginMethod::Key,
         };
+
         if login != LoginMethod::Key {
             let contacts = self.spec.get("contacts").unwrap_or(&self.current["contacts"]);
             spec["email"] = contacts[0]["email"].clone();
         }
+
         self.blueprint.login = Some(login);
         self.create(Kind::Account, "", spec)
     }
@@ -642,6 +672,7 @@ impl<'a> Builder<'a> {
                 self.create(Kind::PgpKey, "-ours", json!({ "user_id": user_id }))?
             }
         };
+
         let mut steps = PgpSteps::default();
         let mut decrypt = json!({ "type": "pgp-decrypt", "keys": [ours] });
         if let Some(armored) = &answers.pgp_key {
@@ -657,6 +688,7 @@ impl<'a> Builder<'a> {
             );
             return Err(Problem::invalid("pgp_key", reason));
         }
+
         steps.inbound.push(decrypt);
         Ok(steps)
     }
@@ -686,6 +718,7 @@ impl<'a> Builder<'a> {
         if let Some(shared) = self.tenant().and_then(|tenant| tenant.shared.certificates.last()) {
             return Ok(shared.name().clone());
         }
+
         if !self.rights.may_write(Kind::Certificate) {
             let reason = Message::hinted(
                 "is needed, because only an owner can generate our certificate",
@@ -693,16 +726,19 @@ impl<'a> Builder<'a> {
             );
             return Err(Problem::invalid("spec.as2.certificates", reason));
         }
+
         let host = self.view.settings().public_host;
         let spec = certificate::for_as2(host.as_deref().unwrap_or(certificate::AS2_HOST));
         let Some(tenant) = self.tenant.clone() else {
             return self.create(Kind::Certificate, "-as2", spec);
         };
+
         let name = Name::parse(&format!("{tenant}.as2")).map_err(Problem::internal)?;
         let key = ObjectKey::new(Kind::Certificate, &name);
         let warning = format!("{key} is shared with the tenant, and stays if the partner is deleted");
         let patch = json!({ "shared": { "certificates": [name] } });
         self.blueprint.warnings.push(warning);
+
         // A rollback of an earlier onboarding leaves it.
         if !self.view.contains(Kind::Certificate, &name) {
             self.blueprint.created.push((key, spec));

@@ -19,9 +19,11 @@ pub(super) fn spec(answers: &Answers) -> Result<Value, Problem> {
         );
         Problem::invalid("server_url", reason)
     };
+
     let text = answers.server_url.as_deref().ok_or_else(malformed)?;
     let uri = text.parse::<Uri>().map_err(|_| malformed())?;
     let authority = uri.authority().ok_or_else(malformed)?;
+
     let (user, address) = match authority.as_str().rsplit_once('@') {
         Some((user, address)) => (Some(user), address),
         None => (None, authority.as_str()),
@@ -30,16 +32,19 @@ pub(super) fn spec(answers: &Answers) -> Result<Value, Problem> {
         let reason = Message::hinted("must not contain a password", "give it separately");
         return Err(Problem::invalid("server_url", reason));
     }
+
     let port = authority.port_u16();
     if text.contains(['?', '#']) || (port.is_none() && address != authority.host()) {
         return Err(malformed());
     }
+
     let host = authority.host().trim_matches(['[', ']']);
     let mut root = decode(uri.path().trim_end_matches('/'));
     let scheme = uri.scheme_str().unwrap_or_default().to_ascii_lowercase();
     if root.is_empty() && scheme != "https" && has_absolute_folders(answers)? {
         root.push('/');
     }
+
     let mut spec = match scheme.as_str() {
         "sftp" => json!({ "type": "sftp", "host": host, "port": port, "root": root }),
         "ftpes" | "ftps" => {
@@ -50,9 +55,11 @@ pub(super) fn spec(answers: &Answers) -> Result<Value, Problem> {
         "https" => json!({ "type": "webdav", "url": format!("https://{address}{}", uri.path()) }),
         _ => return Err(malformed()),
     };
+
     spec["username"] = json!(answers.server_user.clone().or(user.map(decode)));
     spec["password"] = json!(answers.server_password);
     spec["gateways"] = json!(answers.gateway.as_slice());
+
     if scheme == "sftp" {
         if answers.server_ca.is_some() {
             return Err(Problem::invalid("server_ca", "does not apply to SFTP"));
@@ -74,6 +81,7 @@ pub(super) fn spec(answers: &Answers) -> Result<Value, Problem> {
     } else {
         spec["tls"] = json!({ "ca_certificates": answers.server_ca });
     }
+
     Ok(spec)
 }
 
