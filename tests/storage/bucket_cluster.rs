@@ -132,6 +132,27 @@ fn cluster_coordinates_a_store_and_fails_over_between_endpoints() {
 }
 
 #[test]
+fn distributed_minio_is_read_but_not_written() {
+    let _guard = concurrent_guard();
+    let files = ObjectServer::shared(Flavor::DistributedMinio).bucket();
+    let cluster = bucket::start_cluster(1, &ObjectServer::shared(Flavor::Minio).bucket().spec());
+    let site = Site::new(&cluster);
+    files.put(&site.key("old"), b"old");
+
+    assert_eq!(cluster.api(0).put("/api/v1/storages/bucket", &files.spec()).status, 200);
+    eventually("the refusal", limits::CLIENT, || {
+        let text = cluster.cli(0, &["status"], b"").combined();
+        text.contains("a MinIO with several drives").then_some(()).ok_or(text)
+    });
+
+    for client in CLIENTS {
+        site.put(client, 0, "/etc/passwd".as_ref(), "old").assert_failed();
+    }
+    assert_eq!(files.get(&site.key("old")).unwrap(), b"old");
+    site.login(0).sftp("get old /dev/null").assert_ok();
+}
+
+#[test]
 fn garage_of_an_outdated_or_unknown_version_takes_no_uploads() {
     let _guard = concurrent_guard();
     let files = ObjectServer::shared(Flavor::OutdatedGarage).bucket();

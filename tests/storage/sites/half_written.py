@@ -4,6 +4,7 @@ Garage reads two sites and repairs neither, so such a change comes and goes with
 """
 
 import concurrent.futures
+import contextlib
 import functools
 import os
 import sys
@@ -11,9 +12,10 @@ import sys
 from faults import LARGE, ROUND_TRIP, SMALL, in_parallel, others
 from cluster import wait_until
 from deployment import Deployment, succeeds
-from sites import DELETED, INDEXES, LOCAL, WRITTEN, three_sites
+from sites import DELETED, INDEXES, LOCAL, S3, WRITTEN, three_sites
 
 SIZES = SMALL, LARGE
+IN_PARTS = 9 << 20
 
 
 def half_write(deployment, site, states, actions, kill=False):
@@ -82,6 +84,50 @@ def acknowledged(deployment, folder):
     return refused + check_each_pair(deployment, functools.partial(differences, expected))
 
 
+def site_destroyed(deployment, folder):
+    """The only site that has a replacement is lost, after the others have discarded the old content."""
+    garage = deployment.garage
+    expected = {}
+
+    def prepare(kind, size):
+        session = deployment.login(LOCAL)
+        source, path = f"{folder}/in/{kind}-{size}", f"{folder}/out/{kind}-{size}"
+        old, new = os.urandom(LARGE), os.urandom(size)
+        session.upload(path, old)
+        expected[path] = old + new if kind == "append" else new
+
+        if kind == "rename":
+            session.upload(source, new)
+            return lambda: session.posix_rename(source, path)
+        return session.start_upload(path, new, "a" if kind == "append" else "w")
+
+    cases = [(kind, size) for kind in ("replace", "append", "rename") for size in SIZES] + [("replace", IN_PARTS)]
+    actions = in_parallel(lambda case: prepare(*case), cases, threads=8)
+    changes = {f"argosy/{path}": WRITTEN for path in expected}
+    wait_until("the sites to agree", lambda: garage.agrees(f"argosy/{folder}/"))
+    wait_until("Garage to end its synchronization", garage.is_idle)
+
+    with concurrent.futures.ThreadPoolExecutor(len(actions)) as pool, contextlib.ExitStack() as lost:
+        with garage.half_writing(LOCAL, changes):
+            pool.map(succeeds, actions)
+            garage.wait_until_half_written(LOCAL, changes)
+            deployment.kill(LOCAL)
+            wait_until("the old content to be discarded", lambda: garage.has_spread_deletions(LOCAL))
+            lost.enter_context(garage.disconnected(LOCAL))
+
+        # A download would fail only after its retries.
+        def is_readable(path):
+            with deployment.sites.enter(0):
+                return S3().request("GET", f"argosy/{path}", headers={"range": "bytes=0-0"})
+
+        for path in expected:
+            wait_until(f"{path} to be repaired", lambda: succeeds(lambda: is_readable(path)), seconds=120, interval=0.5)
+        problems = differences(expected, deployment.login(0))
+
+    deployment.recover()
+    return problems + check_each_pair(deployment, functools.partial(differences, expected))
+
+
 def exclusive(deployment, folder, kill):
     """A second client creates the same names at sites that may not know of the first."""
     first = {f"{folder}/out/{size}": os.urandom(size) for size in SIZES}
@@ -135,6 +181,7 @@ def transfer(deployment, folder, kill, is_visible=True):
 
 CASES = {
     "acknowledged": acknowledged,
+    "site-destroyed": site_destroyed,
     "exclusive": functools.partial(exclusive, kill=False),
     "exclusive-killed": functools.partial(exclusive, kill=True),
     "transfer": functools.partial(transfer, kill=False),

@@ -46,6 +46,10 @@ pub enum ObjectError {
     /// An object exists that must not, or it is not the expected version.
     #[error("the object was changed by someone else")]
     Precondition,
+    /// Garage lists the object, but has discarded its content for that of a newer version.
+    #[error("the file is being replaced")]
+    #[hint("try again")]
+    Discarded,
     #[error("{0}")]
     InvalidName(&'static str),
     #[error("the object store denies access ({code})")]
@@ -121,6 +125,8 @@ pub struct Client {
     pub is_separate: AtomicBool,
     /// Known once `coordination` is.
     pub is_garage: AtomicBool,
+    /// Held by the task that completes interrupted replacements.
+    pub repair: tokio::sync::Mutex<()>,
     /// Set if the storage names the admin API of Garage.
     pub space: Option<FreeSpace>,
     pub cache: Cache,
@@ -309,7 +315,7 @@ impl Client {
         .boxed()
     }
 
-    /// Sends a PUT to a key in the staging folder that nothing else writes, so that it needs no coordination.
+    /// Sends a PUT or a copy to a key in the staging folder that nothing else writes, so that it needs no coordination.
     pub async fn put_unique(&self, put: RawRequest) -> Result<ObjectVersion, ObjectError> {
         self.check_shared()?;
         let response = self.send_direct(&put).await?;

@@ -7,7 +7,8 @@
 //!
 //! Every change of such a store passes [`Change::run`], which keeps two more rules for Garage:
 //!
-//! - An interrupted PUT destroys the object that it replaces. So content is staged and copied, unless its key is free.
+//! - An interrupted PUT or copy can destroy the object that it replaces. So unless its key is free, the content is staged
+//!   and copied, and stays available for a [repair](super::repair) until the copy is acknowledged.
 //! - An interrupted change can be on one server only, where reads may or may not find it. So a change is repeated until
 //!   it is acknowledged, even if a lookup shows its result.
 
@@ -27,10 +28,11 @@ use parking_lot::Mutex;
 use tokio::sync::MutexGuard;
 use tokio::time::sleep;
 
-use super::client::{Client, DATA_FOLDER, ObjectError, ObjectVersion, Provider};
+use super::client::{Client, ObjectError, ObjectVersion, Provider};
 use super::coordinator::{KeyGuard, Purpose};
 use super::limits::{BRIEF_RETRY_TIMEOUT, MIN_RESPONSE_TIMEOUT, RETRY_TIMEOUT};
 use super::probe::marker_key;
+use super::repair::Staged;
 use super::request::{Claiming, Condition, RawRequest, RawResponse};
 use super::retry::{Failure, Retry};
 use super::{ClaimError, garage};
@@ -119,6 +121,10 @@ impl Client {
     }
 
     async fn detect_coordination(&self, put: &RawRequest) -> Result<Coordination, ObjectError> {
+        if !self.is_garage.load(Ordering::Relaxed) {
+            self.refuse_distributed_minio(put.retry_timeout).await?;
+        }
+
         let other_version = Condition::Version(String::from(match self.provider {
             Provider::Gcs { .. } => "1",
             Provider::Azure { .. } => "\"0x8D0000000000000\"",
@@ -262,8 +268,12 @@ impl Client {
         drop(change.guard);
         self.cache.forget(&request.key);
 
-        if let Some(staged) = change.staged {
-            self.clean_up(RawRequest::new(Method::DELETE, &staged.key)).await;
+        if let Some(Staged { content, record }) = change.staged {
+            // An attempt that one site has stored may have discarded the old content.
+            let may_need_repair = response.is_err() && change.was_sent && record.is_some();
+            if !may_need_repair {
+                self.remove_staged(record.into_iter().chain([content.key])).await;
+            }
         }
         response
     }
@@ -282,32 +292,35 @@ struct Change<'a, 'b> {
     early_expiry: Option<UnixMillis>,
     /// Whether an attempt may have taken effect.
     was_sent: bool,
-    /// The body of the request as an object in the staging folder.
-    staged: Option<ObjectVersion>,
+    /// What the request writes, as an object in the staging folder.
+    staged: Option<Staged>,
     /// The entity tag that was at the key before the next copy, if that is known.
     earlier_etag: Option<String>,
 }
 
 impl<'a> Change<'a, '_> {
     async fn run(&mut self) -> Result<RawResponse, ObjectError> {
+        // A copy that gets a claim first finds out whether its key is free.
+        let mut may_stage = !self.request.is_copy() || self.request.claiming == Claiming::Never;
+
         loop {
-            if self.needs_free_key() && self.hold_vacancy().await.is_none() {
-                let mut put = self.request.clone();
-                put.key = self.client.staging_key(&format!("{DATA_FOLDER}/{:016x}", random_id()?));
-                put.condition = Condition::Any;
-                let (staged, found) = tokio::join!(self.client.put_unique(put).boxed(), self.etag_at_key().boxed());
+            if may_stage && self.needs_free_key() && self.hold_vacancy().await.is_none() {
+                let (staged, found) = tokio::join!(self.client.stage(self.request).boxed(), self.etag_at_key().boxed());
                 self.staged = Some(staged?);
                 self.earlier_etag = Some(found?);
             }
 
             let expires = self.wait_for_key().await?;
-            self.check().boxed().await?;
+            let is_absent = self.check().boxed().await?;
+            let is_free_for_copy = is_absent && !self.guard.is_shared && self.request.is_copy();
 
-            // It is not held during the wait, because the holder of a claim may be waiting for it.
+            // The vacancy is not held during the wait, because the holder of a claim may be waiting for it.
             let vacancy = self.hold_vacancy().await;
-            if self.needs_free_key() && vacancy.is_none() {
+            if self.needs_free_key() && vacancy.is_none() && !is_free_for_copy {
+                may_stage = true;
                 continue;
             }
+
             let result = self.send(expires).boxed().await;
             drop(vacancy);
 
@@ -326,7 +339,9 @@ impl<'a> Change<'a, '_> {
     /// Returns whether an interruption of the next attempt could destroy an object at the key.
     fn needs_free_key(&self) -> bool {
         let has_blocks = self.request.body.content_length() >= garage::MIN_BLOCK_BYTES;
-        self.request.method == Method::PUT && has_blocks && self.staged.is_none()
+        let is_unsafe = self.request.method == Method::PUT && has_blocks || self.client.may_replace_file(self.request);
+
+        is_unsafe && self.staged.is_none()
     }
 
     async fn hold_vacancy(&self) -> Option<MutexGuard<'a, bool>> {
@@ -408,11 +423,13 @@ impl<'a> Change<'a, '_> {
         self.look_up().await?.map_or(Ok(String::new()), |found| found.etag())
     }
 
-    /// Fails unless the condition holds, or the key has the result of an earlier attempt.
-    async fn check(&self) -> Result<(), ObjectError> {
+    /// Fails unless the condition holds, or the key has the result of an earlier attempt. Returns whether a lookup has
+    /// found nothing at the key.
+    async fn check(&self) -> Result<bool, ObjectError> {
         let request = self.request;
-        if request.condition == Condition::Any && self.before.is_none() {
-            return Ok(());
+        let may_avoid_staging = request.is_copy() && self.needs_free_key() && !self.guard.is_shared;
+        if request.condition == Condition::Any && self.before.is_none() && !may_avoid_staging {
+            return Ok(false);
         }
 
         let current = self.look_up().await?;
@@ -428,7 +445,7 @@ impl<'a> Change<'a, '_> {
 
         let is_delete = request.method == Method::DELETE;
         match (&request.condition, &current) {
-            (_, Some(found)) if self.was_sent && is_result(found) => return Ok(()),
+            (_, Some(found)) if self.was_sent && is_result(found) => return Ok(false),
             (_, None) if is_delete => {
                 // Deleting again could remove another file if there is no claim, or make a delivery look published.
                 let open = self.client.multiparts_before(&request.key, UnixMillis(i64::MAX));
@@ -441,17 +458,20 @@ impl<'a> Change<'a, '_> {
             _ => return Err(ObjectError::Precondition),
         }
 
-        match self.before {
-            Some(before) => before(current.is_some()).await,
-            None => Ok(()),
+        if let Some(before) = self.before {
+            before(current.is_some()).await?;
         }
+        Ok(current.is_none())
     }
 
     /// Makes one attempt, and extends the claim for as long as that takes.
     async fn send(&mut self, expires: UnixMillis) -> Result<RawResponse, Failure> {
         let mut request = self.request.clone();
         if let Some(staged) = &self.staged {
-            request = self.client.with_source(request.body(Vec::new()), staged);
+            request
+                .headers
+                .retain(|(name, _)| !name.starts_with("x-amz-copy-source"));
+            request = self.client.with_source(request.body(Vec::new()), &staged.content);
         }
 
         let transport = &self.client.transport;

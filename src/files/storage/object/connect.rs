@@ -245,6 +245,7 @@ impl Builder<'_> {
             coordination: OnceLock::new(),
             is_separate: Default::default(),
             is_garage: Default::default(),
+            repair: Default::default(),
             space: None,
             cache: Default::default(),
             budget: self.context.budget.clone(),

@@ -28,6 +28,11 @@ pub fn has_sent(response: &RawResponse) -> bool {
     hex::decode(response.header("x-amz-version-id")).is_ok_and(|id| id.len() == 32)
 }
 
+/// Returns whether a read has failed because the content of the current version is gone. Garage has no error code for that.
+pub fn reports_discarded_content(status: StatusCode, response: &RawResponse) -> bool {
+    status == StatusCode::INTERNAL_SERVER_ERROR && response.text().contains("version is deleted")
+}
+
 /// Why there is no usable report. No message contains the token.
 #[explained]
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -54,10 +54,15 @@ impl ProbeTarget for Probe {
         Box::pin(async move {
             let client = self.client().await?;
             client.recheck_endpoints();
-            let prefix = client.staging_key(MARKER_PREFIX);
+
+            let prefix = client.replacements_prefix();
             let query = ListQuery::first(1, &prefix);
             let listed = client.list_with(query, request(Method::GET, "")).await;
-            listed.map_err(|error| not_listed(client, error))?;
+            let records = listed.map_err(|error| not_listed(client, error))?.objects;
+            if !records.is_empty() && !self.connector.is_read_only() {
+                client.start_repair();
+            }
+
             let space = match client.free_space() {
                 Ok(Some(space)) if !self.connector.is_read_only() => space.probe().await,
                 other => other.map(drop),

@@ -13,6 +13,7 @@ use object_store::client::HttpErrorKind;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::client::{Client, ObjectError};
+use super::garage;
 use super::limits::{
     BRIEF_RETRY_TIMEOUT, COPY_TIMEOUT, FAILOVER_TIMEOUT, FIRST_RETRY_DELAY, MAX_RETRY_DELAY, MIN_RESPONSE_TIMEOUT,
     PING_AFTER, RESPONSE_TIMEOUT, RETRY_TIMEOUT,
@@ -263,6 +264,10 @@ impl Client {
 }
 
 fn refusal(status: StatusCode, response: &RawResponse) -> Failure {
+    if garage::reports_discarded_content(status, response) {
+        return Failure::temporary(ObjectError::Discarded);
+    }
+
     let code = error_code(&response.text());
     let is_temporary = matches!(status.as_u16(), 408 | 429 | 500 | 502..=504)
         || matches!(&*code, "ConditionalRequestConflict" | "RequestTimeout");

@@ -36,6 +36,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 pub enum Flavor {
     /// MinIO, for S3.
     Minio,
+    /// MinIO with erasure coding over four drives, which a storage refuses.
+    DistributedMinio,
     /// Garage, for S3 without conditional writes.
     Garage,
     /// Garage 2.2, which a storage refuses.
@@ -93,7 +95,7 @@ pub struct ObjectServer {
 impl ObjectServer {
     /// Returns the server that all tests of this process share, starting it on first use.
     pub fn shared(flavor: Flavor) -> &'static Self {
-        static SERVERS: [OnceLock<ObjectServer>; 6] = [const { OnceLock::new() }; 6];
+        static SERVERS: [OnceLock<ObjectServer>; 7] = [const { OnceLock::new() }; 7];
         SERVERS[flavor as usize].get_or_init(|| Self::start(flavor))
     }
 
@@ -170,10 +172,15 @@ impl ObjectServer {
         command.args(["--pdeathsig", "KILL", "--"]).current_dir(folder.path());
         command.stdin(Stdio::null()).stdout(log.try_clone().unwrap());
         command.stderr(log).env("HOME", folder.path());
+
+        let drives = match flavor {
+            Flavor::DistributedMinio => "data{1...4}",
+            _ => "data",
+        };
         match flavor {
-            Flavor::Minio | Flavor::Unconditional => command
+            Flavor::Minio | Flavor::DistributedMinio | Flavor::Unconditional => command
                 .arg(target.join("test-tools/minio/bin/minio"))
-                .args(["server", "data", "--quiet", "--address", &address.to_string()])
+                .args(["server", drives, "--quiet", "--address", &address.to_string()])
                 .env("MINIO_ROOT_USER", ACCESS_KEY_ID)
                 .env("MINIO_ROOT_PASSWORD", SECRET_ACCESS_KEY)
                 .envs(["MINIO_UPDATE", "MINIO_BROWSER", "MINIO_CALLHOME_ENABLE"].map(|name| (name, "off")))
