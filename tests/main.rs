@@ -1,7 +1,7 @@
 //! System tests: real processes and real clients, driven through the command line, the admin API and the service ports.
 //!
-//! `tests/run` installs the clients and runs these tests as root. Mark a test that is slow or needs a GUI or FUSE with
-//! `#[ignore = "full: <reason>"]`; only `tests/run --full` runs it.
+//! `tests/run` runs those that `tests/parts` lists under `main`, as an ordinary user. `tests/run --part integration` runs the
+//! others as root. Mark a test that is slow or needs a GUI or FUSE with `#[ignore = "full: <reason>"]`; only the full tier runs it.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

@@ -1,6 +1,8 @@
 //! Repository rules that neither the compiler nor clippy can enforce.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::process::Command;
 
 use crate::cluster::secrets::literal_regex;
 use crate::support::repository_root;
@@ -19,6 +21,7 @@ impl Source {
         if self.is_test()
             || name == "testing.rs"
             || self.path.contains("/testing/")
+            || self.path.starts_with("src/files/remote/conformance/")
             || self.path.starts_with("cluster/src/sim/")
         {
             return Vec::new();
@@ -298,7 +301,7 @@ fn each_step_has_its_own_statement() {
 }
 
 fn cargo_metadata() -> serde_json::Value {
-    let mut cargo = std::process::Command::new(env!("CARGO"));
+    let mut cargo = Command::new(env!("CARGO"));
     cargo.args(["metadata", "--format-version=1", "--no-deps", "--offline"]);
     let output = cargo.current_dir(repository_root()).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -422,6 +425,76 @@ fn binary_has_no_injected_bugs() {
     let contains = |text: &str| literal_regex(text.as_bytes()).is_match(&program);
     assert!(contains("publishing the upload"), "the search must find a known string");
     assert!(!contains("ARGOSY_INJECTED_BUG"));
+}
+
+/// `tests/run` selects by name, because libtest cannot select by the reason of an `#[ignore]`.
+#[test]
+fn unit_tests_of_the_full_tier_say_so_in_their_names() {
+    let mut violations = Vec::new();
+    for source in sources(&["src", "cluster", "chaos"], &[".rs"]) {
+        let lines: Vec<_> = source.text.lines().collect();
+        for pair in lines.windows(2) {
+            if pair[0].contains("#[ignore = \"full") != pair[1].contains("_full_tier(") {
+                violations.push(format!("{}: {}", source.path, pair[1].trim()));
+            }
+        }
+    }
+    assert_none(
+        &violations,
+        "`#[ignore = \"full: ...\"]` needs a name that ends in `_full_tier`",
+    );
+}
+
+#[test]
+fn each_filter_of_a_part_selects_a_test() {
+    let output = Command::new(std::env::current_exe().unwrap()).arg("--list").output();
+    let names = String::from_utf8(output.unwrap().stdout).unwrap();
+
+    let parts = std::fs::read_to_string(repository_root().join("tests/parts")).unwrap();
+    let lists = parts.lines().filter_map(|line| match line.split_once('|') {
+        _ if line.starts_with('#') => None,
+        Some((_, filters)) => Some(filters),
+        None => line.strip_prefix(' '),
+    });
+
+    let filters = lists.flat_map(str::split_whitespace);
+    let unused: Vec<_> = filters
+        .filter(|filter| !names.contains(filter))
+        .map(String::from)
+        .collect();
+    assert_none(&unused, "filters in tests/parts that match no test");
+}
+
+/// A library with other features is another build, and so is everything above it.
+#[test]
+fn demo_and_tests_of_one_crate_share_their_build() {
+    let packages = |selection: &[&str]| {
+        let mut command = Command::new(env!("CARGO"));
+        command.args(["tree", "--offline", "--prefix", "none", "--format", "{p} {f}"]);
+        let output = command.args(selection).current_dir(repository_root()).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+
+        let text = String::from_utf8(output.stdout).unwrap().replace(" (*)", "");
+        BTreeSet::from_iter(text.lines().map(String::from))
+    };
+    let workspace = packages(&["--workspace"]);
+
+    for selection in [&["--edges", "no-dev"], &["--package", "argosy-util"]] {
+        let different: Vec<_> = packages(selection).difference(&workspace).cloned().collect();
+        assert_none(
+            &different,
+            "declare features in the root's Cargo.toml, and list libraries in tests/dependencies",
+        );
+    }
+}
+
+#[test]
+fn product_calls_no_test_helper() {
+    let mut users = sources(&["src", "cluster"], &[".rs"]);
+    users.retain(|source| source.product_lines().iter().any(|line| line.contains("testing::")));
+
+    let violations: Vec<_> = users.into_iter().map(|source| source.path).collect();
+    assert_none(&violations, "only tests may use a module `testing`");
 }
 
 #[test]

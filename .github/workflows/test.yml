@@ -22,7 +22,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: rustup component add clippy rustfmt
-      - run: tests/run
+      - run: .ci/run
 
   dependencies:
     runs-on: ubuntu-24.04

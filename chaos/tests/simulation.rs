@@ -42,7 +42,7 @@ fn round_trip_of_300_ms_causes_no_election_and_no_rejection() {
 
 #[test]
 #[ignore = "full: simulates an hour"]
-fn default_timeouts_cause_no_election_at_40_ms_latency() {
+fn default_timeouts_cause_no_election_at_40_ms_latency_full_tier() {
     let (result, _) = run(&Scenario::HighLatency.plan(1));
     assert_eq!(result.unwrap().terms, 1);
 }

@@ -338,7 +338,8 @@ impl Browser {
     /// Frames are skipped, because they contain a user's file or the browser's built-in viewer.
     pub fn accessibility_violations(&mut self) -> Vec<String> {
         let source = super::target_dir().join("axe/axe.min.js");
-        let source = std::fs::read_to_string(source).expect("axe is missing; run `tests/run` to install it");
+        let source =
+            std::fs::read_to_string(source).expect("axe is missing; run `tests/run --part integration` to install it");
         if self.evaluate("typeof axe") == json!("undefined") {
             self.evaluate(&format!("{source}; 1"));
         }

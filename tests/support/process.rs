@@ -38,8 +38,6 @@ pub fn spawn(command: Command) -> io::Result<Child> {
 /// inherit that, and `ssh` then does not exit on SIGINT.
 pub fn command(program: impl AsRef<std::ffi::OsStr>) -> Command {
     let mut command = Command::new("env");
-    // `tests/runner` sets this variable for libtest. It would make Cargo build dependencies again.
-    command.arg("--unset=RUSTC_BOOTSTRAP");
     command.args(["--default-signal", "setpriv", "--pdeathsig", "KILL", "--"]);
     command.arg(program);
     command

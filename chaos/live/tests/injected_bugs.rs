@@ -147,12 +147,10 @@ fn check_in_simulation(bug: Bug) -> Option<String> {
 fn build_binary() -> PathBuf {
     let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let built = Command::new(env!("CARGO"))
-        .args(["build", "--profile", "test", "--quiet", "--workspace"])
+        .args(["build", "--quiet", "--workspace"])
         .args(["--features", "argosy-chaos-live/injected-bugs,argosy/injected-bugs"])
         .args(["--test", "injected_bugs", "--bin", "argosy-injected-bugs"])
         .current_dir(workspace)
-        // `tests/runner` sets this variable for libtest. It would make Cargo build dependencies again.
-        .env_remove("RUSTC_BOOTSTRAP")
         .status();
     assert!(
         built.unwrap().success(),

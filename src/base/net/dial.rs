@@ -503,7 +503,7 @@ mod tests {
 
     #[tokio::test]
     #[ignore = "full: needs microsocks and tinyproxy"]
-    async fn connects_through_real_proxies() {
+    async fn connects_through_real_proxies_full_tier() {
         let (server, server_port) = listen().await;
         tokio::spawn(async move {
             loop {

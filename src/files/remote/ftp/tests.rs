@@ -178,19 +178,19 @@ async fn vsftpd_with_explicit_tls() {
 
 #[tokio::test]
 #[ignore = "full: many transfers"]
-async fn vsftpd_in_all_modes() {
+async fn vsftpd_in_all_modes_full_tier() {
     exercise_all_modes(Program::Vsftpd).await;
 }
 
 #[tokio::test]
 #[ignore = "full: needs ProFTPD"]
-async fn proftpd_in_all_modes() {
+async fn proftpd_in_all_modes_full_tier() {
     exercise_all_modes(Program::Proftpd).await;
 }
 
 #[tokio::test]
 #[ignore = "full: needs libunftp"]
-async fn libunftp_in_all_modes() {
+async fn libunftp_in_all_modes_full_tier() {
     exercise_all_modes(Program::Libunftp).await;
 }
 

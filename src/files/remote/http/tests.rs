@@ -250,7 +250,7 @@ async fn works_with_rclone() {
 
 #[tokio::test]
 #[ignore = "full: needs Apache"]
-async fn works_with_apache() {
+async fn works_with_apache_full_tier() {
     check_real_server(DavProgram::Apache).await;
 }
 

@@ -126,7 +126,7 @@ TLSLog {base}/tls-log\n{}\n",
         let start = Instant::now();
         while TcpStream::connect(("127.0.0.1", port)).is_err() {
             let is_starting = server.child.try_wait().unwrap().is_none() && start.elapsed() < TIMEOUT;
-            assert!(is_starting, "{program:?} did not start; tests/run installs it");
+            assert!(is_starting, "{program:?} did not start; see tests/install.sh");
             std::thread::sleep(Duration::from_millis(10));
         }
         server

@@ -47,7 +47,7 @@ impl DavServer {
                 let log = fs::read_to_string(server.folder.path().join("log")).unwrap();
                 assert!(
                     log.contains("in use"),
-                    "{program:?} exited; tests/run installs it:\n{log}"
+                    "{program:?} exited; see tests/install.sh:\n{log}"
                 );
                 (server, address) = Self::spawn(program, tls);
             }

@@ -1,4 +1,4 @@
-//! Real servers for tests. `tests/run` installs them, so a unit test that starts one needs `#[ignore]`.
+//! Real servers for tests. `tests/run --part integration` installs them, so a unit test that starts one needs `#[ignore]`.
 
 pub mod ftp;
 pub mod http;

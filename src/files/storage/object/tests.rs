@@ -445,7 +445,7 @@ async fn coordinated_store_behaves_like_a_file_system() {
 
 #[tokio::test]
 #[ignore = "full: needs Azurite"]
-async fn azure_behaves_like_a_file_system() {
+async fn azure_behaves_like_a_file_system_full_tier() {
     check_file_system(Flavor::Azurite).await;
 }
 

@@ -349,7 +349,7 @@ mod tests {
 
     #[tokio::test]
     #[ignore = "full: waits 10 s"]
-    async fn threads_of_a_burst_end_under_a_light_load() {
+    async fn threads_of_a_burst_end_under_a_light_load_full_tier() {
         let pool = Pool::new();
         let barrier = Arc::new(std::sync::Barrier::new(MAX_POOL_THREADS));
         let meet = |barrier: Arc<std::sync::Barrier>| pool.start(move || Ok(barrier.wait().is_leader()));

@@ -1,6 +1,6 @@
 //! Real object stores for tests, a relay that injects faults in front of them, and a policy that refuses on request.
 //!
-//! `tests/run` installs MinIO and an outdated Garage, and with `--full` the others, so a test that starts one needs `#[ignore]` unless
+//! `tests/install.sh` installs the servers, so a test that starts one needs `#[ignore]` unless
 //! it is a system test. Everything here blocks, and may be called with or without a runtime.
 
 mod keys;

@@ -109,7 +109,7 @@ impl ObjectServer {
             if server.child.try_wait().unwrap().is_some() {
                 assert!(
                     log.contains("in use"),
-                    "{flavor:?} exited; tests/run installs it:\n{log}"
+                    "{flavor:?} exited; see tests/install.sh:\n{log}"
                 );
                 server = Self::spawn(flavor);
             }

@@ -232,7 +232,7 @@ async fn abor_cancels_wait_for_data_connection() {
 /// Both cases wait for a timeout, so they run concurrently.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "full: waits 20 s for timeouts"]
-async fn session_survives_data_connect_and_handshake_timeouts() {
+async fn session_survives_data_connect_and_handshake_timeouts_full_tier() {
     let never_connects = async {
         let fixture = Fixture::plain();
         let mut client = fixture.alice().await;
@@ -427,7 +427,7 @@ async fn truncates_long_stat_listing() {
 /// The two cases take about 30 seconds each, so they run concurrently.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "full: waits 35 s for timeouts"]
-async fn enforces_reply_timeout_and_port_idle_timeout() {
+async fn enforces_reply_timeout_and_port_idle_timeout_full_tier() {
     let never_reads = async {
         let fixture = Fixture::plain();
         let mut client = fixture.alice().await;

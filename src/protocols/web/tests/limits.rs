@@ -39,7 +39,7 @@ async fn assert_tree_rejected(fixture: &Fixture) {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "full: creates 100,000 files"]
-async fn oversized_tree_is_rejected_but_can_be_paginated() {
+async fn oversized_tree_is_rejected_but_can_be_paginated_full_tier() {
     let fixture = Fixture::new();
     std::fs::create_dir(fixture.file("d")).unwrap();
     for entry in 0..=tree::MAX_ENTRIES {

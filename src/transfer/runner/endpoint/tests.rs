@@ -436,7 +436,7 @@ async fn s3_publishes_once() {
 
 #[tokio::test]
 #[ignore = "full: needs Azurite"]
-async fn azure_publishes_once() {
+async fn azure_publishes_once_full_tier() {
     let bucket = ObjectServer::shared(Flavor::Azurite).bucket();
     check_storage(Fixture::new(bucket.spec()), Probe::Unknown).await;
     assert!(bucket.keys(".argosy").is_empty());
@@ -544,7 +544,7 @@ async fn webdav_publishes_once() {
 
 #[tokio::test]
 #[ignore = "full: copies large files with OpenSSH and vsftpd"]
-async fn interrupted_copy_is_resumed() {
+async fn interrupted_copy_is_resumed_full_tier() {
     let root = tempfile::tempdir().unwrap();
     check_resume(
         &Fixture::posix(&root),

@@ -378,7 +378,7 @@ async fn edits_take_effect_in_a_scanned_folder() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "full: needs MinIO, and makes thousands of requests"]
-async fn edits_take_effect_in_a_bucket() {
+async fn edits_take_effect_in_a_bucket_full_tier() {
     for layer in [Layer::Plain, Layer::Encrypted, Layer::Scanned] {
         check_all(Some(Flavor::Minio), layer, 400).await;
     }
@@ -386,7 +386,7 @@ async fn edits_take_effect_in_a_bucket() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "full: needs Garage, and makes thousands of requests"]
-async fn edits_take_effect_on_garage() {
+async fn edits_take_effect_on_garage_full_tier() {
     for layer in [Layer::Plain, Layer::Encrypted] {
         check_all(Some(Flavor::Garage), layer, 200).await;
     }

@@ -339,7 +339,7 @@ async fn drain_lets_slow_client_finish_download() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "full: makes 200,000 lookups"]
-async fn rejects_glob_that_needs_too_many_lookups() {
+async fn rejects_glob_that_needs_too_many_lookups_full_tier() {
     let fixture = Fixture::new();
     for number in 0..2_000 {
         fixture.write_file(&fixture.storage_path(&number.to_string()), b"", 0o644);

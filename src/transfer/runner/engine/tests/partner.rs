@@ -786,7 +786,7 @@ async fn misbehaving_partner_loses_repeats_and_strands_nothing() {
 
 #[tokio::test(start_paused = true)]
 #[ignore = "full: simulates for a minute"]
-async fn misbehaving_partner_in_every_combination() {
+async fn misbehaving_partner_in_every_combination_full_tier() {
     // Sixty consecutive seeds cover every combination.
     let seeds = std::env::var("ARGOSY_TEST_SEEDS").map_or(60, |seeds| seeds.parse().unwrap());
     for seed in 0..seeds {

@@ -149,7 +149,7 @@ async fn store_refuses_the_request_of_a_paused_node_after_its_claim() {
 
 #[tokio::test]
 #[ignore = "full: needs Garage"]
-async fn an_aborted_delivery_is_not_taken_for_a_published_one() {
+async fn an_aborted_delivery_is_not_taken_for_a_published_one_full_tier() {
     let [node, _] = nodes(Flavor::Garage);
     let request = node.at("file");
     let deliver = async |name: &str| node.backend.publish_temporary(&request, name, true).await;

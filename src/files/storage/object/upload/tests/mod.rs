@@ -505,7 +505,7 @@ async fn coordinated_store_uploads_like_s3() {
 
 #[tokio::test]
 #[ignore = "full: needs Azurite"]
-async fn azure_uploads_like_s3() {
+async fn azure_uploads_like_s3_full_tier() {
     check_publishing(Flavor::Azurite).await;
     check_existing_files(Flavor::Azurite).await;
     check_resuming(Flavor::Azurite).await;
@@ -544,7 +544,7 @@ async fn a_failed_part_fails_the_upload_and_keeps_the_parts_before_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "full: waits for stalled uploads to give up their memory"]
-async fn two_hundred_uploads_share_memory_for_forty_even_if_they_stall() {
+async fn two_hundred_uploads_share_memory_for_forty_even_if_they_stall_full_tier() {
     let [node, _] = &nodes(Flavor::Minio);
     let limit = 40 * 6 * MIB as u64;
     let data = &content(PART + 3000);

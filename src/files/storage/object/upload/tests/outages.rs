@@ -28,7 +28,7 @@ async fn requests_outlast_an_outage() {
 
 #[tokio::test]
 #[ignore = "full: waits until the retries end"]
-async fn a_long_outage_fails_an_upload_once_and_keeps_its_parts() {
+async fn a_long_outage_fails_an_upload_once_and_keeps_its_parts_full_tier() {
     let data = &content(3 * PART);
     let check = async |(flavor, fault)| {
         let [node, other] = nodes(flavor);

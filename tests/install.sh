@@ -1,0 +1,180 @@
+# shellcheck shell=bash disable=SC2154
+# Installs what the tests need. tests/run reads this file, and sets `target`. Tools go into that folder where possible.
+
+# What the part `main` needs from the system, as PROGRAM=DEBIAN_PACKAGE. None of these packages is a service.
+main_programs=(cc=build-essential curl=curl ssh=openssh-client sftp=openssh-client setpriv=util-linux chromium=chromium
+    openssl=openssl /usr/bin/python3=python3)
+
+# Installs the packages of missing programs on Debian, after naming them. Elsewhere, it fails with the names of the programs.
+install_main_programs() {
+    local entry programs=() packages=()
+    for entry in "${main_programs[@]}"; do
+        command -v "${entry%=*}" >/dev/null && continue
+        programs+=("${entry%=*}")
+        packages+=("${entry#*=}")
+    done
+
+    if ! /usr/bin/python3 -c 'import ensurepip' 2>/dev/null; then
+        programs+=("Python's venv module")
+        packages+=(python3-venv)
+    fi
+    [ "${#programs[@]}" -gt 0 ] || return 0
+
+    if ! is_debian; then
+        printf 'error: install the following, and run this again:\n' >&2
+        printf '  %s\n' "${programs[@]}" >&2
+        exit 1
+    fi
+
+    # Chromium needs some session bus. Debian's default for that would bring systemd along.
+    [[ " ${packages[*]} " != *" chromium "* ]] || command -v dbus-daemon >/dev/null || packages+=(dbus-x11)
+    mapfile -t packages < <(missing_packages ca-certificates "${packages[@]}" | sort -u)
+
+    echo "These Debian packages are missing, and will be installed with apt-get as root: ${packages[*]}"
+    require_root
+    prepare "packages" install_packages "${packages[@]}"
+}
+
+is_debian() { grep -qx ID=debian /etc/os-release 2>/dev/null; }
+
+missing_packages() {
+    local package
+    for package in "$@"; do
+        dpkg-query -W -f '${Status}' "$package" 2>/dev/null | grep -q 'ok installed' || echo "$package"
+    done
+}
+
+install_packages() {
+    local missing
+    mapfile -t missing < <(missing_packages "$@")
+    [ "${#missing[@]}" -gt 0 ] || return 0
+
+    tests/runner root apt-get update -qq &&
+        tests/runner root env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${missing[@]}"
+}
+
+# Installs the server packages after the first argument, without starting or enabling the services that it names.
+install_server() {
+    local policy=/usr/sbin/policy-rc.d own_policy='' status=0 service disabled=()
+    for service in $1; do
+        [ -e "/etc/systemd/system/multi-user.target.wants/$service.service" ] ||
+            compgen -G "/etc/rc2.d/S??$service" >/dev/null || disabled+=("$service")
+    done
+    if [ ! -e "$policy" ]; then
+        own_policy=yes
+        tests/runner root sh -c "printf '#!/bin/sh\nexit 101\n' >$policy && chmod 755 $policy"
+    fi
+    install_packages "${@:2}" || status=$?
+    [ -z "$own_policy" ] || tests/runner root rm "$policy"
+    for service in "${disabled[@]}"; do
+        tests/runner root systemctl disable "$service" 2>/dev/null || true
+    done
+    return "$status"
+}
+
+install_rust() {
+    curl --proto '=https' --tlsv1.2 -sSf https://sh.rustup.rs | sh -s -- -y -q --profile minimal -c rustfmt -c clippy
+}
+
+install_python_clients() {
+    local wanted=tests/clients/requirements.txt venv="$target/test-venv"
+    cmp -s "$wanted" "$venv/installed" && return 0
+    rm -rf "$venv"
+    /usr/bin/python3 -m venv "$venv" && "$venv/bin/pip" install -q -r "$wanted" && cp "$wanted" "$venv/installed"
+}
+
+# axe checks the accessibility of web pages.
+install_axe() {
+    local wanted="axe-core@4.14.1" folder="$target/axe"
+    [ "$(cat "$folder/installed" 2>/dev/null)" = "$wanted" ] && return 0
+    # Node.js installed from elsewhere includes npm, and Debian's npm pulls in hundreds of packages.
+    { command -v npm || install_packages npm; } && mkdir -p "$folder" &&
+        (cd "$folder" && npm pack --silent "$wanted" && tar -xzf axe-core-*.tgz --strip-components=1 package/axe.min.js) &&
+        echo "$wanted" >"$folder/installed"
+}
+
+# Installs the npm package NAME@VERSION in test-tools/NAME.
+install_npm_tool() {
+    local wanted="$1" folder="$target/test-tools/${1%@*}"
+    command -v npm || install_packages npm || return
+    [ "$(cat "$folder/installed" 2>/dev/null)" = "$wanted" ] && return 0
+    mkdir -p "$folder" && npm install --silent --no-audit --no-fund --ignore-scripts --prefix "$folder" "$wanted" &&
+        echo "$wanted" >"$folder/installed"
+}
+
+# Installs the conda-forge packages NAME=VERSION after the first argument in test-tools/FIRST.
+install_conda_tool() {
+    local folder="$target/test-tools/$1" wanted="${*:2}"
+    [ "$(cat "$folder/installed" 2>/dev/null)" = "$wanted" ] && return 0
+    RATTLER_CACHE_DIR="$target/test-tools/conda-cache" "$target/test-venv/bin/python" -B \
+        tests/clients/conda_install.py "$folder" "${@:2}" && echo "$wanted" >"$folder/installed"
+}
+
+# Extracts the Debian packages after the first argument into test-tools/FIRST, for servers whose packages conflict.
+extract_packages() {
+    local folder="$target/test-tools/$1" wanted package
+    wanted="${*:2} $(cat /etc/debian_version)"
+    [ "$(cat "$folder/installed" 2>/dev/null)" = "$wanted" ] && return 0
+    mkdir -p "$folder" && tests/runner root apt-get update -qq && (cd "$folder" && apt-get download -qq "${@:2}") || return
+    for package in "$folder"/*.deb; do
+        dpkg -x "$package" "$folder" && rm "$package" || return
+    done
+    echo "$wanted" >"$folder/installed"
+}
+
+install_main_tools() {
+    install_python_clients && install_conda_tool minio minio-server=2025.01.20.14.49.07
+}
+
+install_integration_tools() {
+    install_packages cadaver diffutils gnupg haproxy iproute2 jq lftp libfaketime libnss-wrapper litmus ncftp \
+        openssh-sftp-server gnupg1 libarchive-tools p7zip-full zip \
+        default-jre-headless libbcpkix-java libjsch-java php-cli php-phpseclib3 ruby-net-sftp \
+        oathtool pebble putty-tools rclone ssh-audit sshpass strace unzip wget xz-utils zstd &&
+        install_server rsyslog rsyslog rsyslog-gnutls && install_server slapd slapd ldap-utils &&
+        install_server freeradius freeradius && install_server "clamav-daemon clamav-freshclam" clamav-daemon && install_server ssh openssh-server &&
+        install_packages libwrap0 && extract_packages vsftpd vsftpd && extract_packages oscrypto python3-oscrypto &&
+        install_axe && install_conda_tool garage-2.2 garage=2.2.0 &&
+        # A real OpenID provider. Version 9 does not support the Node.js of Debian 12.
+        install_npm_tool oidc-provider@8.8.1
+}
+
+# No registry has a binary of a supported Garage. The build takes about 17 CPU minutes.
+install_garage() {
+    local wanted=garage@2.5.0 folder="$target/test-tools/garage"
+    [ "$(cat "$folder/installed" 2>/dev/null)" = "$wanted" ] && return 0
+    rm -rf "$folder"
+    env -u CARGO_TARGET_DIR CARGO_PROFILE_RELEASE_OPT_LEVEL=1 CARGO_PROFILE_RELEASE_LTO=off cargo install --locked "$wanted" \
+        --no-default-features --features bundled-libs,metrics,lmdb,sqlite --root "$folder" && echo "$wanted" >"$folder/installed"
+}
+
+install_full_tools() {
+    install_garage && install_packages python3-jinja2 &&
+        install_packages mariadb-client-core mariadb-server-core && install_server postgresql postgresql &&
+        install_server "samba-ad-dc smbd nmbd winbind" samba-ad-dc samba-ad-provision samba-vfs-modules &&
+        install_server c-icap c-icap libc-icap-mod-virus-scan &&
+        install_packages libhiredis0.14 libidn2-0 libmemcached11 libmemcachedutil2 libpcre2-posix3 &&
+        extract_packages proftpd proftpd-core proftpd-mod-crypto &&
+        install_packages davfs2 dbus-daemon filezilla fuse3 gvfs-backends libglib2.0-bin nftables prometheus sshfs xdotool xvfb &&
+        install_packages apache2-bin microsocks python3-boto3 restic tinyproxy-bin && install_conda_tool seaweedfs seaweedfs=4.18 &&
+        install_conda_tool vault vault=2.0.1 &&
+        install_server "glusterd glustereventsd nfs-server rpcbind" e2fsprogs glusterfs-server kmod nfs-kernel-server user-mode-linux &&
+        install_packages adduser buildah crun lintian python3-yaml umoci && extract_packages busybox busybox-static &&
+        install_packages debootstrap dpkg-dev systemd-container && install_npm_tool azurite@3.35.0 &&
+        tests/runner root tests/deployment/install-tools "$target/test-tools" &&
+        install_server containerd containerd containernetworking-plugins rpm runc && install_conda_tool actionlint actionlint=1.7.12 &&
+        install_conda_tool kubernetes kubernetes-{client,node,server}=1.34.3 kubernetes-helm=4.2.0 coredns=1.8.4 etcd=3.4.16 &&
+        install_packages gcc-mingw-w64-x86-64-win32 wine wine64 &&
+        install_conda_tool rust-src "rust-src=$(rustc --version | cut -d ' ' -f 2)" &&
+        cargo build --quiet --locked --manifest-path tests/independent/Cargo.toml --target-dir "$target/independent"
+}
+
+# Extracts a kernel for the virtual machines. Installing it would change what this machine boots.
+install_guest_kernel() {
+    local folder="$target/test-tools/kernel" package
+    [ -e "$folder/vmlinuz" ] && return 0
+    tests/runner root apt-get update -qq || return
+    package="$(apt-cache depends linux-image-cloud-amd64 | awk '$1 == "Depends:" { print $2; exit }')"
+    extract_packages kernel "$package" && /sbin/depmod --basedir "$folder" "${package#linux-image-}" &&
+        ln -s "boot/vmlinuz-${package#linux-image-}" "$folder/vmlinuz"
+}
