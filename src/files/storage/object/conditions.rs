@@ -341,7 +341,7 @@ impl<'a> Change<'a, '_> {
         let has_blocks = self.request.body.content_length() >= garage::MIN_BLOCK_BYTES;
         let is_unsafe = self.request.method == Method::PUT && has_blocks || self.client.may_replace_file(self.request);
 
-        is_unsafe && self.staged.is_none()
+        is_unsafe && self.staged.is_none() && !self.request.is_repair
     }
 
     async fn hold_vacancy(&self) -> Option<MutexGuard<'a, bool>> {

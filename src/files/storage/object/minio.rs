@@ -42,8 +42,14 @@ impl Client {
         let request = request.body(HttpRequestBody::empty()).map_err(|_| malformed())?;
 
         let exchange = self.transport.exchange(endpoint, request, RESPONSE_TIMEOUT, 0).await;
-        let (_, response) = exchange.map_err(|error| ObjectError::connection(&error))?;
+        let (status, response) = exchange.map_err(|error| ObjectError::connection(&error))?;
 
-        Ok(response.header("x-minio-write-quorum").parse().ok())
+        let quorum = response.header("x-minio-write-quorum").parse().ok();
+        let is_unavailable = matches!(status.as_u16(), 429 | 502..=504);
+        if quorum.is_none() && is_unavailable {
+            let code = String::new();
+            return Err(ObjectError::Status { status, code });
+        }
+        Ok(quorum)
     }
 }

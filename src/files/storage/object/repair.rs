@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_util::error::Message;
+use futures_util::future::join_all;
 use http::Method;
 use serde::{Deserialize, Serialize};
 
@@ -20,7 +21,9 @@ const REPAIR_INTERVAL: Duration = Duration::from_secs(15);
 /// Maximum number of records in one examination.
 const MAX_RECORDS: usize = 10_000;
 /// A replacement ends within this time of its record. It cannot have discarded a version that was written later.
-const MAX_REPLACEMENT_TIME: Duration = Duration::from_secs(20 * 60);
+const MAX_REPLACEMENT_TIME: Duration = Duration::from_secs(2 * 60);
+/// Sites that reach each other agree after this time. Garage compares their tables every ten minutes.
+const SYNCHRONIZATION_TIME: Duration = Duration::from_secs(20 * 60);
 
 /// Says which file the staged content of the same name replaces.
 #[derive(Serialize, Deserialize)]
@@ -41,6 +44,15 @@ impl Client {
     /// Returns how the keys of all records start.
     pub fn replacements_prefix(&self) -> String {
         self.staging_key(&format!("{DATA_FOLDER}/replacements/"))
+    }
+
+    /// Returns how the keys of the records for the file `key` start.
+    fn records_prefix(&self, key: &str) -> String {
+        format!("{}{}/", self.replacements_prefix(), self.claim_name(key))
+    }
+
+    fn content_of(&self, record: &ObjectVersion) -> String {
+        self.content_key(record.key.rsplit('/').next().unwrap_or_default())
     }
 
     fn content_key(&self, name: &str) -> String {
@@ -80,7 +92,7 @@ impl Client {
     /// Deletes staged objects, or leaves them to the cleanup if the store is down.
     pub async fn remove_staged(&self, keys: impl IntoIterator<Item = String>) {
         let requests = keys.into_iter().map(|key| RawRequest::new(Method::DELETE, &key));
-        futures_util::future::join_all(requests.map(|request| self.clean_up(request))).await;
+        join_all(requests.map(|request| self.clean_up(request))).await;
     }
 
     /// Returns the key of the record, if `request` needs one.
@@ -97,7 +109,7 @@ impl Client {
         let json = serde_json::to_vec(&Replacement { key, etag })
             .map_err(|error| ObjectError::Request(Message::new(error.to_string())))?;
 
-        let put = RawRequest::new(Method::PUT, &(self.replacements_prefix() + name));
+        let put = RawRequest::new(Method::PUT, &(self.records_prefix(&request.key) + name));
         let put = self.creating(put).body(json).retry_for(request.retry_timeout);
         Ok(Some(self.put_unique(put).await?.key))
     }
@@ -116,11 +128,8 @@ impl Client {
     }
 
     async fn repair_all(&self) -> Result<(), ObjectError> {
-        let records = self.list_below(&self.replacements_prefix(), MAX_RECORDS).await?;
-
-        // Of several replacements of one file, the latest counts.
-        for record in records.iter().rev() {
-            match self.repair(record).await {
+        for record in self.list_below(&self.replacements_prefix(), MAX_RECORDS).await? {
+            match self.examine(&record).await {
                 // The replacement has ended, or the file was changed again.
                 Ok(()) | Err(ObjectError::NotFound | ObjectError::Precondition) => {}
                 Err(error) => tracing::warn!(%error, "failed to complete an interrupted replacement; trying again"),
@@ -129,42 +138,74 @@ impl Client {
         Ok(())
     }
 
-    /// Publishes the content that belongs to `record`, if the content of its file has been discarded.
-    async fn repair(&self, record: &ObjectVersion) -> Result<(), ObjectError> {
-        let json = self.send(RawRequest::new(Method::GET, &record.key)).await?.body;
-        let Ok(Replacement { key, etag }) = serde_json::from_slice(&json) else {
-            return Ok(());
-        };
-        if !key.starts_with(&folder_prefix(&self.prefix)) {
-            return Ok(());
+    /// Repairs the file that `record` names if its content is discarded, and removes a record that is no longer needed.
+    async fn examine(&self, record: &ObjectVersion) -> Result<(), ObjectError> {
+        let Replacement { key, .. } = self.load_replacement(record).await?;
+
+        // The lookup precedes the read, so that a repair replaces no later version than the discarded one.
+        let file = self.head(&key).await?;
+        if let Some(file) = &file
+            && self.is_discarded(file).await?
+        {
+            return self.repair(file).await;
         }
 
-        // The lookup comes first, so that the condition of the copy names no later version than the discarded one.
-        let file = self.head(&key).await?.ok_or(ObjectError::NotFound)?;
-        if file.modified > record.modified + MAX_REPLACEMENT_TIME || !self.is_discarded(&key).await {
-            return Ok(());
+        // While the file is unchanged, a site that is cut off may have the replacement.
+        let is_changed = file.is_none_or(|file| file.modified >= record.modified);
+        if is_changed && self.transport.store_time() > record.modified + SYNCHRONIZATION_TIME {
+            self.remove_staged([self.content_of(record), record.key.clone()]).await;
         }
-
-        let name = record.key.rsplit('/').next().unwrap_or_default();
-        let content = self.head(&self.content_key(name)).await?.ok_or(ObjectError::NotFound)?;
-        if etag.is_some_and(|etag| etag != file.etag) && content.etag != file.etag {
-            return Ok(());
-        }
-
-        let mut put = RawRequest::new(Method::PUT, &key).only_if(&Condition::Version(file.etag));
-        put.modified = Some(file.modified);
-        self.copy(&content, put).await?;
-        tracing::warn!(key, "completed a replacement that had reached only one site");
-
-        self.remove_staged([content.key, record.key.clone()]).await;
         Ok(())
     }
 
-    async fn is_discarded(&self, key: &str) -> bool {
-        // Without a range, Garage starts to respond before it looks for the content.
-        let get = RawRequest::new(Method::GET, key).header("range", "bytes=0-0");
-        let response = self.send(get.retry_for(Duration::ZERO)).await;
+    /// Publishes the latest replacement that can have discarded the content of `file`.
+    async fn repair(&self, file: &ObjectVersion) -> Result<(), ObjectError> {
+        let records = self.list_below(&self.records_prefix(&file.key), MAX_RECORDS).await?;
 
-        matches!(response, Err(ObjectError::Discarded))
+        for record in records.iter().rev() {
+            let Some(content) = self.head(&self.content_of(record)).await? else {
+                continue;
+            };
+
+            // A repeated attempt replaces the result of an earlier one.
+            let Replacement { etag, .. } = self.load_replacement(record).await?;
+            let meets_condition = etag.is_none_or(|etag| etag == file.etag) || content.etag == file.etag;
+            if !meets_condition || file.modified > record.modified + MAX_REPLACEMENT_TIME {
+                continue;
+            }
+
+            let mut put = RawRequest::new(Method::PUT, &file.key).only_if(&Condition::Version(file.etag.clone()));
+            put.modified = Some(file.modified);
+            put.is_repair = true;
+            self.copy(&content, put).await?;
+            tracing::warn!(key = file.key, "completed a replacement that had reached only one site");
+
+            self.remove_staged([content.key, record.key.clone()]).await;
+            break;
+        }
+        Ok(())
+    }
+
+    /// Fails with `NotFound` if the record is gone, or is not one of this storage.
+    async fn load_replacement(&self, record: &ObjectVersion) -> Result<Replacement, ObjectError> {
+        let json = self.send(RawRequest::new(Method::GET, &record.key)).await?.body;
+
+        match serde_json::from_slice::<Replacement>(&json) {
+            Ok(replacement) if replacement.key.starts_with(&folder_prefix(&self.prefix)) => Ok(replacement),
+            _ => Err(ObjectError::NotFound),
+        }
+    }
+
+    async fn is_discarded(&self, file: &ObjectVersion) -> Result<bool, ObjectError> {
+        if file.size == 0 {
+            return Ok(false);
+        }
+
+        // Without a range, Garage starts to respond before it looks for the content.
+        let get = RawRequest::new(Method::GET, &file.key).header("range", "bytes=0-0");
+        match self.send(get.retry_for(Duration::ZERO)).await {
+            Err(ObjectError::Discarded) => Ok(true),
+            response => response.map(|_| false),
+        }
     }
 }

@@ -74,6 +74,8 @@ pub struct RawRequest {
     pub retry_timeout: Duration,
     pub accepts_own_conflict: bool,
     pub doubt: Option<Doubt>,
+    /// Whether it copies content that is already staged as the replacement of `key`.
+    pub is_repair: bool,
     /// Whether it belongs to a probe, which also runs while other requests are refused.
     pub is_probe: bool,
 }
@@ -97,6 +99,7 @@ impl RawRequest {
             retry_timeout: RETRY_TIMEOUT,
             accepts_own_conflict: false,
             doubt: None,
+            is_repair: false,
             is_probe: false,
         }
     }

@@ -275,7 +275,7 @@ async fn check_renames(flavor: Flavor) {
     let replacer = bucket.clone();
     let mut is_copied = false;
     fixture.relay.inject(move |request| {
-        if std::mem::replace(&mut is_copied, is_copy(request)) {
+        if std::mem::replace(&mut is_copied, is_copy(request) && request.target.contains("/p/c")) {
             replacer.put("p/b", b"newer");
         }
         None

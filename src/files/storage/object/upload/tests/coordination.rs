@@ -255,9 +255,11 @@ async fn a_copy_that_the_store_drops_is_repeated() {
     let [node, _] = nodes(Flavor::coordinated());
     node.bucket.put("source", b"new");
     let mut bucket = Some(node.bucket.clone());
+    let mut is_copied = false;
     node.relay.inject(move |request| {
+        is_copied |= is_copy(request);
         bucket
-            .take_if(|_| decides(Flavor::coordinated(), request, "target"))?
+            .take_if(|_| is_copied && decides(Flavor::coordinated(), request, "target"))?
             .delete("target");
         None
     });
