@@ -295,8 +295,6 @@ mod tests {
     use std::io::Cursor;
     use std::process::Command;
 
-    use rand::RngCore;
-
     use super::*;
 
     const LIMITS: ExtractLimits = ExtractLimits {
@@ -360,7 +358,7 @@ mod tests {
 
     fn random(length: usize) -> Vec<u8> {
         let mut bytes = vec![0; length];
-        rand::rngs::OsRng.fill_bytes(&mut bytes);
+        getrandom::fill(&mut bytes).unwrap();
         bytes
     }
 

@@ -1,4 +1,4 @@
-//! Names public-key algorithms, and tells which of them the `pgp` crate can compute with. It parses more than those.
+//! Names public-key algorithms, and tells which of them are supported. The `pgp` crate parses more than those.
 
 use pgp::crypto::ecc_curve::{ECCCurve, ecc_curve_from_oid};
 use pgp::crypto::hash::HashAlgorithm;
@@ -46,7 +46,7 @@ pub(super) fn describe(key: &dyn VerifyingKey) -> String {
 fn curve(key: &dyn VerifyingKey) -> Option<ECCCurve> {
     match key.public_params() {
         PublicParams::ECDSA(parameters) => Some(parameters.curve()),
-        PublicParams::ECDH(parameters) => Some(parameters.curve()),
+        PublicParams::ECDH(parameters) => Some(parameters.curve_params.curve()),
         PublicParams::EdDSALegacy(parameters) => Some(parameters.curve()),
         PublicParams::Unknown { data } if key.algorithm() == PublicKeyAlgorithm::ECDH => {
             let (length, rest) = data.split_first()?;
@@ -66,12 +66,14 @@ pub(super) fn modulus_bits(key: &dyn VerifyingKey) -> Option<usize> {
     Some(usize::from(u16::from_be_bytes(*bytes.first_chunk()?)).next_multiple_of(8))
 }
 
-/// Fails if the library does not implement the algorithm of a key.
+/// Fails if the algorithm of a key is not supported.
 pub(super) fn check_support(key: &dyn VerifyingKey) -> Result<(), KeyError> {
     use ECCCurve::{Curve25519Legacy, Ed25519Legacy, P256, P384, P521};
     let is_supported = match key.public_params() {
         PublicParams::ECDSA(parameters) => parameters.is_supported(),
-        PublicParams::ECDH(parameters) => matches!(parameters.curve(), Curve25519Legacy | P256 | P384 | P521),
+        PublicParams::ECDH(parameters) => {
+            matches!(parameters.curve_params.curve(), Curve25519Legacy | P256 | P384 | P521)
+        }
         PublicParams::EdDSALegacy(parameters) => parameters.curve() == Ed25519Legacy,
         PublicParams::Elgamal(_) | PublicParams::Unknown { .. } => false,
         _ => true,
@@ -96,7 +98,8 @@ pub(super) fn unsupported_hash(key: &dyn VerifyingKey, hash: HashAlgorithm) -> O
     let min_bytes = match key.public_params() {
         PublicParams::EdDSALegacy(_) | PublicParams::Ed25519(_) => 32,
         PublicParams::Ed448(_) => 64,
-        PublicParams::ECDSA(parameters) => parameters.secret_key_length().unwrap_or(0) / 2,
+        // RFC 9580, section 5.2.3.2. No hash is as long as the field of P-521.
+        PublicParams::ECDSA(parameters) => parameters.field_size().unwrap_or(0).min(64),
         _ => 0,
     };
     match hash.digest_size() {

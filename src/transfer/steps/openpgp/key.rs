@@ -23,12 +23,12 @@ use pgp::types::{
     CompressionAlgorithm, DecryptionKey, ExpirationDuration, KeyDetails, KeyVersion, Password, PublicParams, S2kParams,
     SecretParams, SignedUser, SigningKey, StringToKey, Tag, VerifyingKey,
 };
-use rand::rngs::OsRng;
 use zeroize::Zeroizing;
 
 use super::algorithm::{algorithm_name, check_strength, check_support, unsupported_hash};
 use super::armor::{Armor, is_filler};
 use super::signature::normalized;
+use super::system_rng;
 use crate::{TransformError, quote};
 
 /// The expiry of a key that does not expire.
@@ -174,7 +174,7 @@ impl Key {
             .preferred_compression_algorithms(vec![CompressionAlgorithm::ZLIB, CompressionAlgorithm::ZIP].into())
             .subkey(subkey.map_err(invalid)?)
             .build();
-        let mut secret = parameters.map_err(invalid)?.generate(OsRng)?;
+        let mut secret = parameters.map_err(invalid)?.generate(&mut system_rng())?;
 
         // The builder cannot set an expiry, so the user ID is signed again.
         if let Some(valid_for) = valid_for

@@ -8,12 +8,13 @@ mod signature;
 
 use std::io::{self, Read, Write};
 
+use getrandom::SysRng;
+use getrandom::rand_core::UnwrapErr;
 use jiff::Timestamp;
 use pgp::composed::{ArmorOptions, DetachedSignature, Encryption, MessageBuilder};
 use pgp::crypto::sym::SymmetricKeyAlgorithm;
 use pgp::ser::Serialize;
 use pgp::types::{Password, SigningKey};
-use rand::rngs::OsRng;
 
 pub use self::key::{Key, KeyAlgorithm, KeyError, KeyUse, algorithms, is_rsa};
 pub use self::read::{ReadOptions, read_message};
@@ -57,12 +58,12 @@ fn write_message_dyn(
     if options.recipients.is_empty() {
         return finish(builder, output, options.armor);
     }
-    let mut builder = builder.seipd_v1(OsRng, SymmetricKeyAlgorithm::AES256);
+    let mut builder = builder.seipd_v1(&mut system_rng(), SymmetricKeyAlgorithm::AES256);
     for recipient in options.recipients {
         let subkey = recipient.encryption_subkey(options.now);
         let added = match subkey.map_err(|problem| recipient.error(problem))? {
-            Some(subkey) => builder.encrypt_to_key(OsRng, subkey),
-            None => builder.encrypt_to_key(OsRng, &recipient.public),
+            Some(subkey) => builder.encrypt_to_key(&mut system_rng(), subkey),
+            None => builder.encrypt_to_key(&mut system_rng(), &recipient.public),
         };
         added.map_err(|error| recipient.error(error.into()))?;
     }
@@ -75,9 +76,9 @@ fn finish<R: Read, E: Encryption>(
     armor: bool,
 ) -> Result<(), TransformError> {
     let written = if armor {
-        builder.to_armored_writer(OsRng, ArmorOptions::default(), output)
+        builder.to_armored_writer(&mut system_rng(), ArmorOptions::default(), output)
     } else {
-        builder.to_writer(OsRng, output)
+        builder.to_writer(&mut system_rng(), output)
     };
     Ok(written.map_err(io::Error::other)?)
 }
@@ -91,7 +92,8 @@ pub fn write_signature(
     now: Timestamp,
 ) -> Result<(), TransformError> {
     let key: Box<&dyn SigningKey> = Box::new(signer.signing_key(now)?);
-    let signature = DetachedSignature::sign_binary_data(OsRng, &key, &Password::empty(), key.hash_alg(), input);
+    let signature =
+        DetachedSignature::sign_binary_data(&mut system_rng(), &key, &Password::empty(), key.hash_alg(), input);
     let written = signature.and_then(|signature| {
         if armor {
             signature.to_armored_writer(&mut output, ArmorOptions::default())
@@ -100,6 +102,11 @@ pub fn write_signature(
         }
     });
     Ok(written.map_err(io::Error::other)?)
+}
+
+/// Returns the operating system's random source.
+fn system_rng() -> UnwrapErr<SysRng> {
+    UnwrapErr(SysRng)
 }
 
 fn invalid(reason: impl ToString) -> Rejection {

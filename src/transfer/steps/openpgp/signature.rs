@@ -288,7 +288,7 @@ fn with_low_s(signature: &Signature) -> Option<Signature> {
     }
     let (r, s) = k256::ecdsa::Signature::from_slice(&padded)
         .ok()?
-        .normalize_s()?
+        .normalize_s()
         .split_bytes();
     let bytes = SignatureBytes::Mpis(vec![Mpi::from_slice(&r), Mpi::from_slice(&s)]);
     Signature::from_config(signature.config()?.clone(), signature.signed_hash_value()?, bytes).ok()

@@ -7,8 +7,6 @@ use pgp::composed::MessageBuilder;
 use pgp::crypto::aead::{AeadAlgorithm, ChunkSize};
 use pgp::crypto::sym::SymmetricKeyAlgorithm;
 use pgp::types::CompressionAlgorithm;
-use rand::RngCore;
-use rand::rngs::OsRng;
 
 use super::*;
 use crate::Rejection;
@@ -80,7 +78,7 @@ fn generate(name: &str) -> Key {
 
 fn random(length: usize) -> Vec<u8> {
     let mut bytes = vec![0; length];
-    OsRng.fill_bytes(&mut bytes);
+    getrandom::fill(&mut bytes).unwrap();
     bytes
 }
 
@@ -307,12 +305,13 @@ fn protected_private_keys_are_imported() {
 fn modified_and_truncated_messages_never_yield_other_content() {
     let keys = [generate("argosy")];
     let content = b"pay 100 to account 7";
-    let mut compressed = MessageBuilder::from_reader("", &content[..]).seipd_v1(OsRng, SymmetricKeyAlgorithm::AES256);
+    let mut compressed =
+        MessageBuilder::from_reader("", &content[..]).seipd_v1(&mut system_rng(), SymmetricKeyAlgorithm::AES256);
     compressed.compression(CompressionAlgorithm::ZIP);
-    (compressed.encrypt_to_key(OsRng, &keys[0].public.public_subkeys[0])).unwrap();
+    (compressed.encrypt_to_key(&mut system_rng(), &keys[0].public.public_subkeys[0])).unwrap();
     for (message, keys, signers) in [
         (write(content, &keys, None, false).unwrap(), &keys[..], &[][..]),
-        (compressed.to_vec(OsRng).unwrap(), &keys, &[]),
+        (compressed.to_vec(&mut system_rng()).unwrap(), &keys, &[]),
         (write(content, &[], Some(&keys[0]), false).unwrap(), &[], &keys),
     ] {
         assert_eq!(read(&message, keys, signers).unwrap(), content);
@@ -360,13 +359,13 @@ fn text_signatures_of_versions_4_and_6_are_verified_across_chunks() {
             .key_type(KeyType::Ed25519)
             .can_sign(true)
             .primary_user_id("partner".to_owned());
-        let secret = parameters.build().unwrap().generate(OsRng).unwrap();
+        let secret = parameters.build().unwrap().generate(&mut system_rng()).unwrap();
         let keys = [Key::from_private(&secret.to_armored_string(ArmorOptions::default()).unwrap(), "").unwrap()];
         let mut builder = MessageBuilder::from_reader("", content.as_bytes());
         builder
             .sign_text()
             .sign(&secret.primary_key, Password::empty(), secret.primary_key.hash_alg());
-        assert!(read(&builder.to_vec(OsRng).unwrap(), &[], &keys).unwrap() == content.as_bytes());
+        assert!(read(&builder.to_vec(&mut system_rng()).unwrap(), &[], &keys).unwrap() == content.as_bytes());
     }
 }
 
@@ -430,9 +429,10 @@ fn version_2_encryption_is_read() {
     let content = random(100_000);
     let cipher = SymmetricKeyAlgorithm::AES256;
     let mode = AeadAlgorithm::Ocb;
-    let mut builder = MessageBuilder::from_reader("", &content[..]).seipd_v2(OsRng, cipher, mode, ChunkSize::C4MiB);
-    (builder.encrypt_to_key(OsRng, &keys[0].public.public_subkeys[0])).unwrap();
-    assert!(read(&builder.to_vec(OsRng).unwrap(), &keys, &[]).unwrap() == content);
+    let mut builder =
+        MessageBuilder::from_reader("", &content[..]).seipd_v2(&mut system_rng(), cipher, mode, ChunkSize::C4MiB);
+    (builder.encrypt_to_key(&mut system_rng(), &keys[0].public.public_subkeys[0])).unwrap();
+    assert!(read(&builder.to_vec(&mut system_rng()).unwrap(), &keys, &[]).unwrap() == content);
 }
 
 #[test]

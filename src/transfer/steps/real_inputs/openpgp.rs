@@ -28,7 +28,9 @@ key nistp384 sign 'nistp384 encr'
 key nistp521 sign
 key secp256k1 cert 'secp256k1/ecdsa sign' 'secp256k1 encr'
 key ed25519 cert 'brainpoolP256r1/ecdsa sign' 'brainpoolP384r1 encr'
-key brainpoolP256r1 sign
+key brainpoolP384r1 sign
+key brainpoolP512r1 sign
+key nistp256 cert 'brainpoolP512r1/ecdsa sign'
 gpg -a --export-secret-keys rsa2048 > secret.asc
 
 mkdir -m 700 old
@@ -234,11 +236,29 @@ fn signatures() -> Vec<Case> {
             expected: SameAs("plain"),
         },
         Case {
-            name: "signature of a Brainpool subkey",
+            name: "signature of a Brainpool P-256 subkey",
             command: "gpg -s -u ed25519 < plain > input",
             transform: |folder| verify_by(folder, "ed25519"),
+            expected: SameAs("plain"),
+        },
+        Case {
+            name: "signature with Brainpool P-384",
+            command: "gpg -s -u brainpoolP384r1 < plain > input",
+            transform: |folder| verify_by(folder, "brainpoolP384r1"),
+            expected: SameAs("plain"),
+        },
+        Case {
+            name: "modified cleartext with Brainpool P-384",
+            command: "gpg --clearsign -u brainpoolP384r1 < plain | sed s/100/900/ > input",
+            transform: |folder| verify_by(folder, "brainpoolP384r1"),
+            expected: Reason("the signature by pgp-key \"partner\" is not valid for this content"),
+        },
+        Case {
+            name: "signature of a Brainpool P-512 subkey",
+            command: "gpg -s -u nistp256 < plain > input",
+            transform: |folder| verify_by(folder, "nistp256"),
             expected: Reason(
-                "the message is signed by pgp-key \"partner\", which uses ECDSA with the curve brainpoolP256r1, which is not supported; ask its owner for a version 4 key that uses Curve25519, or RSA with 2048 to 4096 bits",
+                "the message is signed by pgp-key \"partner\", which uses ECDSA with the curve brainpoolP512r1, which is not supported; ask its owner for a version 4 key that uses Curve25519, or RSA with 2048 to 4096 bits",
             ),
         },
         Case {
@@ -375,20 +395,26 @@ fn keys() -> Vec<Case> {
             ),
         },
         Case {
-            name: "Brainpool key",
-            command: "cat brainpoolP256r1.asc > input",
+            name: "Brainpool P-512 key",
+            command: "cat brainpoolP512r1.asc > input",
             transform: encrypt,
             expected: Reason(
-                "pgp-key \"partner\" uses ECDSA with the curve brainpoolP256r1, which is not supported; ask its owner for a version 4 key that uses Curve25519, or RSA with 2048 to 4096 bits",
+                "pgp-key \"partner\" uses ECDSA with the curve brainpoolP512r1, which is not supported; ask its owner for a version 4 key that uses Curve25519, or RSA with 2048 to 4096 bits",
             ),
         },
         Case {
-            name: "private Brainpool key",
-            command: "gpg -a --export-secret-keys brainpoolP256r1 > input",
+            name: "private Brainpool P-512 key",
+            command: "gpg -a --export-secret-keys brainpoolP512r1 > input",
             transform: import_private,
             expected: Reason(
-                "pgp-key \"partner\" uses ECDSA with the curve brainpoolP256r1, which is not supported; ask its owner for a version 4 key that uses Curve25519, or RSA with 2048 to 4096 bits",
+                "pgp-key \"partner\" uses ECDSA with the curve brainpoolP512r1, which is not supported; ask its owner for a version 4 key that uses Curve25519, or RSA with 2048 to 4096 bits",
             ),
+        },
+        Case {
+            name: "private Brainpool P-384 key that signs",
+            command: "gpg -a --export-secret-keys brainpoolP384r1 > input",
+            transform: sign,
+            expected: SameAs("plain"),
         },
         Case {
             name: "private key with Brainpool subkeys",
@@ -496,6 +522,22 @@ fn encrypt(folder: &Path) -> Result<Vec<u8>, TransformError> {
         armor: false,
         now: Timestamp::now(),
     };
+    write(folder, options)
+}
+
+/// Signs with the key in `input`, and returns what GnuPG verifies.
+fn sign(folder: &Path) -> Result<Vec<u8>, TransformError> {
+    let options = WriteOptions {
+        recipients: &[],
+        signer: Some(&private(folder, "input")?),
+        armor: false,
+        now: Timestamp::now(),
+    };
+    write(folder, options)
+}
+
+/// Writes `plain` as a message, and returns what GnuPG reads from it.
+fn write(folder: &Path, options: WriteOptions<'_>) -> Result<Vec<u8>, TransformError> {
     write_message(
         File::open(folder.join("plain"))?,
         File::create(folder.join("output"))?,
