@@ -37,7 +37,6 @@ pub mod node;
 pub mod outcome;
 mod peer_address;
 mod raft;
-#[cfg(any(test, feature = "sim"))]
 #[allow(clippy::unwrap_used, clippy::panic, reason = "test support")]
 pub mod sim;
 mod store;

@@ -26,6 +26,8 @@ pub const MAX_JOIN_TOKENS: usize = 1_000;
 pub const SNAPSHOT_SEND_TIMEOUT: Duration = Duration::from_secs(600);
 /// Timeout for bootstrapping a new cluster on its first start.
 pub const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum time that a membership change waits for a new leader to commit its first entry.
+pub const FIRST_COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for one leadership confirmation (ReadIndex) in the Raft core.
 pub const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of log entries in one message to a follower. A new leader finds the end of a follower's log by a

@@ -78,8 +78,8 @@ pub struct VoteRequestV1 {
     pub vote: VoteV1,
     /// Last entry in the candidate's log.
     pub last: Option<LogIdV1>,
-    /// Set if the election is part of a leadership transfer.
-    pub transfer: bool,
+    /// The vote of the leader that requested this election, if it is part of a leadership transfer.
+    pub transfer_from: Option<VoteV1>,
 }
 
 /// Reply to a vote request.

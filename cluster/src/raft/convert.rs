@@ -5,8 +5,8 @@
 use openraft::AsyncRuntime;
 use openraft::entry::{EntryPayload, RaftEntry};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderError, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 
 use super::types::{LeaderId, LogEntry, LogId, Membership, NodeRecord, RaftVote, StoredMembership, TypeConfig};
@@ -113,7 +113,7 @@ pub fn membership_from_wire(stored: &MembershipV1) -> Result<Membership, CodecEr
 }
 
 /// Returns the encoded envelope of an entry. A command payload is already an envelope.
-pub fn payload_to_wire(payload: &EntryPayload<Blob, u64, NodeRecord>) -> Blob {
+pub fn payload_to_wire(payload: &EntryPayload<Blob, Membership>) -> Blob {
     match payload {
         EntryPayload::Blank => Blob(Envelope::Blank.encode()),
         EntryPayload::Membership(membership) => Blob(Envelope::Membership(membership_to_wire(membership)).encode()),
@@ -162,21 +162,17 @@ pub fn append_from_wire<RT: AsyncRuntime>(
     })
 }
 
-pub fn append_reply_to_wire<RT: AsyncRuntime>(reply: &AppendEntriesResponse<TypeConfig<RT>>) -> AppendReplyV1 {
-    match reply {
-        AppendEntriesResponse::Success => AppendReplyV1::Success,
-        AppendEntriesResponse::PartialSuccess(upto) => AppendReplyV1::Partial(opt_log_id_to_wire(upto)),
-        AppendEntriesResponse::Conflict => AppendReplyV1::Conflict,
-        AppendEntriesResponse::HigherVote(vote) => AppendReplyV1::HigherVote(vote_to_wire(vote)),
-    }
-}
-
-pub fn append_reply_from_wire<RT: AsyncRuntime>(reply: &AppendReplyV1) -> AppendEntriesResponse<TypeConfig<RT>> {
-    match reply {
-        AppendReplyV1::Success => AppendEntriesResponse::Success,
-        AppendReplyV1::Partial(upto) => AppendEntriesResponse::PartialSuccess(opt_log_id_from_wire(upto)),
-        AppendReplyV1::Conflict => AppendEntriesResponse::Conflict,
-        AppendReplyV1::HigherVote(vote) => AppendEntriesResponse::HigherVote(vote_from_wire(vote)),
+/// Converts the result of an append that ends with the entry `last`.
+pub fn append_reply_to_wire<RT: AsyncRuntime>(
+    result: &AppendResult<TypeConfig<RT>>,
+    last: Option<LogId>,
+) -> AppendReplyV1 {
+    match result {
+        Ok(accepted) if *accepted == last => AppendReplyV1::Success,
+        Ok(accepted) => AppendReplyV1::Partial(opt_log_id_to_wire(accepted)),
+        // Without the hint, the leader finds the end of the common log by binary search.
+        Err(AppendError::Conflict { log_id: _, hint: _ }) => AppendReplyV1::Conflict,
+        Err(AppendError::HigherVote(vote)) => AppendReplyV1::HigherVote(vote_to_wire(vote)),
     }
 }
 
@@ -184,13 +180,13 @@ pub fn vote_request_to_wire<RT: AsyncRuntime>(request: &VoteRequest<TypeConfig<R
     VoteRequestV1 {
         vote: vote_to_wire(&request.vote),
         last: opt_log_id_to_wire(&request.last_log_id),
-        transfer: request.leadership_transfer,
+        transfer_from: request.leadership_transfer_from.as_ref().map(vote_to_wire),
     }
 }
 
 pub fn vote_request_from_wire<RT: AsyncRuntime>(stored: &VoteRequestV1) -> VoteRequest<TypeConfig<RT>> {
     let mut request = VoteRequest::new(vote_from_wire(&stored.vote), opt_log_id_from_wire(&stored.last));
-    request.leadership_transfer = stored.transfer;
+    request.leadership_transfer_from = stored.transfer_from.as_ref().map(vote_from_wire);
     request
 }
 

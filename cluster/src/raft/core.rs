@@ -351,7 +351,9 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
                 }
 
                 let request = convert::append_from_wire(request).map_err(invalid_message)?;
-                let reply = convert::append_reply_to_wire(&raft.append_entries(request).await.map_err(stopped_error)?);
+                let last = request.last_log_id();
+                let result = raft.append_entries(request).await.map_err(stopped_error)?;
+                let reply = convert::append_reply_to_wire(&result, last);
                 if injected_bugs::is_active(Bug::StaleLeaderAcks)
                     && matches!(reply, crate::envelope::wire::AppendReplyV1::HigherVote(_))
                 {
@@ -466,7 +468,6 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
     }
 
     /// Triggers a background snapshot, regardless of how little has changed since the last one.
-    #[cfg(any(test, feature = "sim"))]
     pub async fn snapshot(&self) -> Result<(), CoreError> {
         let stopped = |reason: String| CoreError::Stopped { reason };
         let force = self.with_machine(|machine| machine.force_next_snapshot());

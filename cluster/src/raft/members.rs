@@ -4,38 +4,47 @@
 
 use std::collections::BTreeSet;
 
+use openraft::metrics::RaftMetrics;
 use openraft::{AsyncRuntime, ChangeMembers};
 
 use super::core::{Core, write_error};
-use super::types::NodeRecord;
+use super::types::{NodeRecord, TypeConfig};
 use super::{CoreError, Role};
+use crate::limits::FIRST_COMMIT_TIMEOUT;
 use crate::{NodeId, StateMachine};
+
+/// What becomes of the voters that lose their vote in a change.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum FormerVoters {
+    /// They stay as learners.
+    Keep,
+    /// They leave the cluster.
+    Remove,
+}
 
 impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
     /// Adds `node` as a learner without waiting for it to catch up. Idempotent.
     pub async fn add_learner(&self, node: NodeId, record: NodeRecord) -> Result<(), CoreError> {
-        let result = self.inner.raft.add_learner(node.0, record, false).await;
-        result.map(drop).map_err(write_error)
+        let change = ChangeMembers::AddNodes([(node.0, record)].into());
+        self.change_membership(change, FormerVoters::Keep).await.map(drop)
     }
 
     /// Replaces the record of a member, and returns the log index of the change once it is committed.
     pub async fn replace_record(&self, node: NodeId, record: NodeRecord) -> Result<u64, CoreError> {
         let change = ChangeMembers::SetNodes([(node.0, record)].into());
-        let result = self.inner.raft.change_membership(change, false).await;
-        result.map(|response| response.log_id.index).map_err(write_error)
+        self.change_membership(change, FormerVoters::Keep).await
     }
 
     /// Promotes a learner to a voter and waits until the change is committed.
     pub async fn promote(&self, node: NodeId) -> Result<(), CoreError> {
-        self.change_membership(ChangeMembers::AddVoterIds(BTreeSet::from([node.0])))
-            .await
+        let change = ChangeMembers::AddVoterIds(BTreeSet::from([node.0]));
+        self.change_membership(change, FormerVoters::Remove).await.map(drop)
     }
 
     /// Demotes a voter to a learner and waits until the change is committed.
     pub async fn demote(&self, node: NodeId) -> Result<(), CoreError> {
         let change = ChangeMembers::RemoveVoters(BTreeSet::from([node.0]));
-        let result = self.inner.raft.change_membership(change, true).await;
-        result.map(drop).map_err(write_error)
+        self.change_membership(change, FormerVoters::Keep).await.map(drop)
     }
 
     /// Completes a membership change that a previous leader left in joint consensus. Until then, a quorum requires a
@@ -48,9 +57,14 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
             .voters
             .difference(&metrics.settled_voters)
             .any(|node| rows.is_permanent_learner(*node));
+        let former_voters = if is_demotion {
+            FormerVoters::Keep
+        } else {
+            FormerVoters::Remove
+        };
+
         let change = ChangeMembers::AddVoterIds(BTreeSet::new());
-        let result = self.inner.raft.change_membership(change, is_demotion).await;
-        result.map(drop).map_err(write_error)
+        self.change_membership(change, former_voters).await.map(drop)
     }
 
     /// Leaves the promotion or demotion of the voter `node` in joint consensus, as if the leader had crashed during the
@@ -78,23 +92,46 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
     pub async fn remove(&self, node: NodeId) -> Result<(), CoreError> {
         let metrics = self.metrics();
         let ids = BTreeSet::from([node.0]);
-        if metrics.voters.contains(&node) {
+        let change = if metrics.voters.contains(&node) {
             if metrics.voters.len() == 1 {
                 return Err(CoreError::Membership {
                     reason: format!("node {node} is the only voter"),
                 });
             }
-            self.change_membership(ChangeMembers::RemoveVoters(ids)).await
+            ChangeMembers::RemoveVoters(ids)
         } else if metrics.members.contains_key(&node) {
-            self.change_membership(ChangeMembers::RemoveNodes(ids)).await
+            ChangeMembers::RemoveNodes(ids)
         } else {
-            Ok(())
-        }
+            return Ok(());
+        };
+
+        self.change_membership(change, FormerVoters::Remove).await.map(drop)
     }
 
-    async fn change_membership(&self, change: ChangeMembers<u64, NodeRecord>) -> Result<(), CoreError> {
-        let result = self.inner.raft.change_membership(change, false).await;
-        result.map(drop).map_err(write_error)
+    /// Makes a change, and returns its log index once it is committed.
+    async fn change_membership(
+        &self,
+        change: ChangeMembers<u64, NodeRecord>,
+        former_voters: FormerVoters,
+    ) -> Result<u64, CoreError> {
+        self.wait_for_first_commit().await;
+
+        let retain = former_voters == FormerVoters::Keep;
+        let result = self.inner.raft.change_membership(change, retain).await;
+        result.map(|response| response.log_id.index).map_err(write_error)
+    }
+
+    /// Waits while this node is a new leader that has not committed its first entry, because openraft rejects a
+    /// membership change until then.
+    async fn wait_for_first_commit(&self) {
+        let is_ready = |raft: &RaftMetrics<TypeConfig<RT>>| {
+            let committed_by = raft.cluster_committed.map(|committed| committed.leader_id);
+            !raft.state.is_leader() || committed_by == Some(raft.vote.leader_id)
+        };
+
+        // After a timeout, the change itself fails with the reason.
+        let wait = self.inner.raft.wait(Some(FIRST_COMMIT_TIMEOUT));
+        let _ = wait.metrics(is_ready, "the first commit of this leader").await;
     }
 
     /// Transfers leadership to `to`, or to the voter with the longest log if `to` is `None`.

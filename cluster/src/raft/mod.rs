@@ -21,7 +21,6 @@ mod index_watch;
 mod injected_bugs;
 pub mod log;
 mod members;
-#[cfg(any(test, feature = "sim"))]
 pub mod memory_log;
 mod metrics;
 mod network;
@@ -41,7 +40,6 @@ use std::time::Duration;
 pub use self::core::{Core, StateParts};
 pub use disk_reserve::DiskReserve;
 pub use fatal::FatalLatch;
-#[cfg(any(test, feature = "sim"))]
 pub use index_watch::IndexWatch;
 pub use network::{AppendStream, CallError, Peer, PeerTransport, ReplyStream, Rpc};
 pub use state::applied_store::{
@@ -190,10 +188,6 @@ pub struct Metrics {
     /// Index of the last entry in the local log.
     pub last_log: u64,
     /// Last log index included in a local snapshot.
-    #[cfg_attr(
-        not(any(test, feature = "sim")),
-        expect(dead_code, reason = "for tests and debuggers")
-    )]
     pub snapshot: u64,
     /// Last index purged from the local log.
     #[cfg_attr(not(test), expect(dead_code, reason = "for tests and debuggers"))]

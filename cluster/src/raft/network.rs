@@ -15,8 +15,8 @@ use futures_util::{Stream, StreamExt};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    VoteResponse,
 };
 use openraft::{AsyncRuntime, RaftNetworkFactory, RaftNetworkV2};
 use parking_lot::Mutex;
@@ -27,7 +27,7 @@ use super::snapshot::{SnapshotData, SnapshotReader};
 use super::timing::PeerLinks;
 use super::types::{NodeRecord, RaftSnapshot, RaftVote, TypeConfig};
 use crate::NodeId;
-use crate::envelope::wire::{AppendReplyV1, Framed, SnapshotHeaderV1, SnapshotReplyV1, TransferReplyV1, VoteReplyV1};
+use crate::envelope::wire::{Framed, SnapshotHeaderV1, SnapshotReplyV1, TransferReplyV1, VoteReplyV1};
 use crate::limits::{APPEND_TIMEOUT, MAX_HEARTBEAT_BYTES, SNAPSHOT_SEND_TIMEOUT};
 use crate::store::format;
 
@@ -209,9 +209,16 @@ impl<RT: AsyncRuntime, T: PeerTransport> RaftNetworkFactory<TypeConfig<RT>> for 
                 id: NodeId(target),
                 record: node.clone(),
             },
+            sends_heartbeats: false,
             snapshot_failure_logged: false,
             runtime: PhantomData,
         }
+    }
+
+    async fn new_heartbeat_client(&mut self, target: u64, node: &NodeRecord) -> Connection<RT, T> {
+        let mut connection = self.new_client(target, node).await;
+        connection.sends_heartbeats = true;
+        connection
     }
 }
 
@@ -220,6 +227,8 @@ pub(super) struct Connection<RT, T> {
     transport: T,
     links: Arc<Mutex<PeerLinks>>,
     peer: Peer,
+    /// True if this client sends only heartbeats.
+    sends_heartbeats: bool,
     /// True once a failed snapshot transfer has been logged.
     snapshot_failure_logged: bool,
     runtime: PhantomData<fn() -> RT>,
@@ -277,13 +286,16 @@ impl<RT: AsyncRuntime, T: PeerTransport> RaftNetworkV2<TypeConfig<RT>> for Conne
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig<RT>>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig<RT>>, RPCError<TypeConfig<RT>>> {
+    ) -> Result<AppendResult<TypeConfig<RT>>, RPCError<TypeConfig<RT>>> {
         // The request size is limited where the entries are read: the log's `limited_get_log_entries` returns at most
         // MAX_APPEND_BYTES at a time.
-        let reply: AppendReplyV1 = self
-            .send_request(Rpc::Append, &convert::append_to_wire(&rpc), &option)
-            .await?;
-        Ok(convert::append_reply_from_wire(&reply))
+        let range = (rpc.prev_log_id, rpc.last_log_id());
+        let request = convert::append_to_wire(&rpc).encode();
+        let timeout = timeout_for_size(request.len(), option.hard_ttl());
+
+        let reply = self.transport.call(&self.peer, Rpc::Append, request, timeout).await;
+        let (result, _) = pipeline::decode_reply(reply, Some(range));
+        result
     }
 
     fn stream_append<'s, S>(
@@ -296,7 +308,14 @@ impl<RT: AsyncRuntime, T: PeerTransport> RaftNetworkV2<TypeConfig<RT>> for Conne
     {
         let applied = self.links.lock().applied(self.peer.id);
         let (appends, in_flight) = pipeline::encode_requests(input, applied);
-        let replies = self.transport.stream_appends(&self.peer, appends, option.hard_ttl());
+        let mut replies = self.transport.stream_appends(&self.peer, appends, option.hard_ttl());
+
+        // openraft sends no heartbeat to a member while one is in flight, and never gives up on it. The transport would
+        // wait for APPEND_TIMEOUT, which is longer than an election timeout.
+        if self.sends_heartbeats {
+            replies = pipeline::with_timeout::<RT>(replies, option.hard_ttl());
+        }
+
         Box::pin(async move { Ok(pipeline::decode_replies(replies, in_flight)) })
     }
 

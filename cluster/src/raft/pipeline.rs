@@ -6,13 +6,14 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt};
 use openraft::AsyncRuntime;
 use openraft::errors::{NetworkError, RPCError};
-use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Semaphore, oneshot};
 
@@ -23,8 +24,7 @@ use crate::envelope::wire::{AppendReplyV1, Framed};
 use crate::limits::MAX_APPENDS_IN_FLIGHT;
 
 /// Stream of append results in the form that openraft expects.
-pub(super) type AppendResults<'s, RT> =
-    BoxStream<'s, Result<StreamAppendResult<TypeConfig<RT>>, RPCError<TypeConfig<RT>>>>;
+pub(super) type AppendResults<'s, RT> = BoxStream<'s, Result<AppendResult<TypeConfig<RT>>, RPCError<TypeConfig<RT>>>>;
 
 /// Appends that were sent but not yet acknowledged. Dropping this value ends the request stream.
 pub(super) struct InFlightAppends {
@@ -63,7 +63,7 @@ where
     let next = move |(mut input, shared): (S, Arc<Shared>)| async move {
         shared.permits.acquire().await.ok()?.forget();
         let mut request = input.next().await?;
-        let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
+        let last = request.last_log_id();
         let mut previous = request.prev_log_id;
 
         let omitted = request.entries.partition_point(|entry| entry.log_id.index < applied);
@@ -86,6 +86,19 @@ where
     (Box::pin(appends), in_flight)
 }
 
+/// Ends `replies` with an error when a reply takes longer than `timeout`.
+pub(super) fn with_timeout<RT: AsyncRuntime>(replies: ReplyStream, timeout: Duration) -> ReplyStream {
+    let next = move |replies: Option<ReplyStream>| async move {
+        let mut replies = replies?;
+        let Ok(reply) = RT::timeout(timeout, replies.next()).await else {
+            let error = CallError::Broken("timed out waiting for a reply".to_owned());
+            return Some((Err(error), None));
+        };
+        Some((reply?, Some(replies)))
+    };
+    Box::pin(futures_util::stream::unfold(Some(replies), next))
+}
+
 /// Converts replies to append results. The stream ends after the first reply that is not a full success.
 pub(super) fn decode_replies<'s, RT: AsyncRuntime>(
     replies: ReplyStream,
@@ -102,14 +115,12 @@ pub(super) fn decode_replies<'s, RT: AsyncRuntime>(
     Box::pin(futures_util::stream::unfold(Some((replies, in_flight)), next))
 }
 
+/// Converts the reply to an append with the given previous and last log ID, and tells whether more appends may follow.
 #[expect(clippy::type_complexity, reason = "the nested result type is required by openraft")]
-fn decode_reply<RT: AsyncRuntime>(
+pub(super) fn decode_reply<RT: AsyncRuntime>(
     reply: Result<Bytes, CallError>,
     range: Option<(Option<LogId>, Option<LogId>)>,
-) -> (
-    Result<StreamAppendResult<TypeConfig<RT>>, RPCError<TypeConfig<RT>>>,
-    bool,
-) {
+) -> (Result<AppendResult<TypeConfig<RT>>, RPCError<TypeConfig<RT>>>, bool) {
     let protocol_error = |reason: &str| RPCError::Network(NetworkError::new(&CallError::Broken(reason.to_owned())));
 
     let reply = match reply.map(|reply| AppendReplyV1::decode(&reply)) {
@@ -131,15 +142,14 @@ fn decode_reply<RT: AsyncRuntime>(
             let upto = upto.as_ref().map(convert::log_id_from_wire);
             (Ok(Ok(upto)), upto == last)
         }
-        (AppendReplyV1::Conflict, Some(previous)) => (Ok(Err(StreamAppendError::Conflict(previous))), false),
+        (AppendReplyV1::Conflict, Some(log_id)) => (Ok(Err(AppendError::Conflict { log_id, hint: None })), false),
         (AppendReplyV1::Conflict, None) => (
             Err(protocol_error("conflict at the start of the log or in omitted entries")),
             false,
         ),
-        (AppendReplyV1::HigherVote(vote), _) => (
-            Ok(Err(StreamAppendError::HigherVote(convert::vote_from_wire(&vote)))),
-            false,
-        ),
+        (AppendReplyV1::HigherVote(vote), _) => {
+            (Ok(Err(AppendError::HigherVote(convert::vote_from_wire(&vote)))), false)
+        }
     }
 }
 
@@ -151,6 +161,14 @@ mod tests {
     use super::*;
     use crate::envelope::wire::AppendV1;
     use crate::raft::types::{LeaderId, LogEntry, RaftVote};
+
+    #[tokio::test(start_paused = true)]
+    async fn reply_that_times_out_ends_stream() {
+        let replies = futures_util::stream::iter([Ok(Bytes::new())]).chain(futures_util::stream::pending());
+        let replies = with_timeout::<TokioRuntime>(replies.boxed(), Duration::from_secs(1));
+        let results: Vec<_> = replies.collect().await;
+        assert!(matches!(results[..], [Ok(_), Err(CallError::Broken(_))]));
+    }
 
     #[tokio::test]
     async fn omits_entries_that_member_has_applied() {

@@ -25,11 +25,11 @@ pub(super) fn raft_config(config: &CoreConfig) -> Result<Config, ConfigError> {
         enable_pre_vote: Some(true),
         // A restarted leader must win a new election, because its state machine may be behind what it had acknowledged.
         enable_leader_restore: Some(false),
-        backoff: format!(
+        backoff: Some(format!(
             "{}ms {}ms ...1s",
             millis(config.heartbeat),
             millis(config.heartbeat * 2)
-        ),
+        )),
         ..Config::default()
     }
     .validate()

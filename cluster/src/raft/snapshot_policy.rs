@@ -38,7 +38,6 @@ impl SnapshotSchedule {
     }
 
     /// Makes the next snapshot due immediately.
-    #[cfg(any(test, feature = "sim"))]
     pub(super) fn force_next(&self) {
         self.last_index.store(0, Ordering::Relaxed);
     }

@@ -7,7 +7,7 @@ use std::marker::PhantomData;
 use std::net::{Ipv4Addr, SocketAddr};
 
 use openraft::impls::{BoxedErrorSource, Entry, EntryPayload, InlineBatch, OneshotResponder, Vote, leader_id_adv};
-use openraft::{AsyncRuntime, RaftTypeConfig};
+use openraft::{AsyncRuntime, ChangeMembers, RaftTypeConfig};
 use serde::{Deserialize, Serialize};
 
 use crate::PeerAddress;
@@ -48,15 +48,15 @@ pub type LogId = openraft::LogId<LeaderId>;
 /// The voters and learners of the cluster.
 pub type Membership = openraft::Membership<u64, NodeRecord>;
 /// A membership with the ID of the log entry that contains it.
-pub type StoredMembership = openraft::StoredMembership<LeaderId, u64, NodeRecord>;
+pub type StoredMembership = openraft::StoredMembership<LeaderId, Membership>;
 /// A log entry.
-pub type LogEntry = Entry<LeaderId, EntryPayload<Blob, u64, NodeRecord>>;
+pub type LogEntry = Entry<LeaderId, EntryPayload<Blob, Membership>>;
 /// A Raft vote.
 pub type RaftVote = Vote<LeaderId>;
 /// Snapshot metadata in openraft's representation.
-pub type SnapshotMeta = openraft::SnapshotMeta<LeaderId, u64, NodeRecord>;
+pub type SnapshotMeta = openraft::SnapshotMeta<LeaderId, Membership>;
 /// A snapshot: metadata and data.
-pub type RaftSnapshot<SD> = openraft::Snapshot<LeaderId, u64, NodeRecord, SD>;
+pub type RaftSnapshot<SD> = openraft::Snapshot<LeaderId, Membership, SD>;
 
 impl<RT: AsyncRuntime> RaftTypeConfig for TypeConfig<RT> {
     type D = Blob;
@@ -66,7 +66,9 @@ impl<RT: AsyncRuntime> RaftTypeConfig for TypeConfig<RT> {
     type Term = u64;
     type LeaderId = LeaderId;
     type Vote = RaftVote;
-    type Payload = EntryPayload<Blob, u64, NodeRecord>;
+    type Membership = Membership;
+    type MembershipEdit = ChangeMembers<u64, NodeRecord>;
+    type Payload = EntryPayload<Blob, Membership>;
     type Entry = LogEntry;
     type AsyncRuntime = RT;
     type Responder<T>

@@ -1,12 +1,49 @@
-//! Per-node monotonic clocks that can run fast or slow to simulate drift.
+//! The true time of a run, and per-node monotonic clocks that can run fast or slow to simulate drift.
 //!
-//! The `scoped` module associates each task with the clock of its node.
+//! True time comes from tokio's paused clock, which jumps to the next timer whenever all tasks wait. The `scoped` module
+//! associates each task with the clock of its node.
 
+use std::cell::Cell;
 use std::ops::{Add, AddAssign, Sub, SubAssign};
 use std::time::Duration;
 
 use openraft_rt::Instant;
-use openraft_rt_sim::SimInstant;
+
+/// How much faster tokio's clock runs than true time. Its timers count milliseconds, and simulated latencies need
+/// microseconds.
+const TOKIO_SPEEDUP: u32 = 1_000;
+
+thread_local! {
+    static RUN_STARTED_AT: Cell<Option<tokio::time::Instant>> = const { Cell::new(None) };
+}
+
+/// Measures true time on this thread until it is dropped.
+pub(super) struct RunTimer(());
+
+impl RunTimer {
+    /// Starts true time at zero. Must be called on the runtime of the run.
+    pub(super) fn start() -> Self {
+        RUN_STARTED_AT.set(Some(tokio::time::Instant::now()));
+        Self(())
+    }
+}
+
+impl Drop for RunTimer {
+    fn drop(&mut self) {
+        RUN_STARTED_AT.set(None);
+    }
+}
+
+/// Returns the true time since the start of the run, or zero outside a run.
+pub(super) fn true_time() -> Duration {
+    let started_at = RUN_STARTED_AT.get();
+    started_at.map_or(Duration::ZERO, |start| start.elapsed() / TOKIO_SPEEDUP)
+}
+
+/// Converts a duration in true time to tokio's clock.
+pub(super) fn tokio_duration(duration: Duration) -> Duration {
+    duration.saturating_mul(TOKIO_SPEEDUP)
+}
 
 /// A clock, defined by its reading at the last rate change and its rate since then.
 #[derive(Debug, Clone, Copy)]
@@ -37,16 +74,14 @@ fn scaled(duration: Duration, numerator: u64, denominator: u64) -> Duration {
 impl Clock {
     /// Returns the current reading, measured from the start of the run.
     fn reading(&self) -> Duration {
-        let elapsed = SimInstant::now()
-            .elapsed_since_start()
-            .saturating_sub(self.rate_changed_at);
+        let elapsed = true_time().saturating_sub(self.rate_changed_at);
         self.base_reading + scaled(elapsed, self.permille, 1_000)
     }
 
     /// Returns a clock that continues from the current reading at `permille` thousandths of the true rate.
     pub(super) fn with_rate(&self, permille: u64) -> Self {
         Self {
-            rate_changed_at: SimInstant::now().elapsed_since_start(),
+            rate_changed_at: true_time(),
             base_reading: self.reading(),
             permille: permille.max(1),
         }
@@ -80,6 +115,14 @@ impl LocalInstant {
 impl Instant for LocalInstant {
     fn now() -> Self {
         Self(EPOCH_OFFSET + super::scoped::TaskScope::clock().reading())
+    }
+
+    fn checked_add(&self, duration: Duration) -> Option<Self> {
+        self.0.checked_add(duration).map(Self)
+    }
+
+    fn checked_sub(&self, duration: Duration) -> Option<Self> {
+        self.0.checked_sub(duration).map(Self)
     }
 }
 

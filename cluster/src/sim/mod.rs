@@ -1,7 +1,9 @@
 //! Deterministic simulation of the consensus core, with virtual time and fault injection.
 //!
-//! Used by this crate's tests and, behind the `sim` feature, by the chaos harness. A [`SimCluster`] provides nodes, a
-//! network and disks. The caller supplies the workload, the faults and the checks. The seed determines the entire run.
+//! Used by this crate's tests and by the chaos harness. A [`SimCluster`] provides nodes, a network and disks. The caller
+//! supplies the workload, the faults and the checks. The seed determines the entire run.
+//!
+//! Raft is instantiated only where a node is added, so this module adds little to the build of the product.
 
 mod client;
 mod clock;
@@ -11,6 +13,7 @@ mod member;
 mod net;
 mod rng;
 mod scoped;
+mod watch;
 
 #[cfg(test)]
 mod divergence;
@@ -26,7 +29,6 @@ mod tests;
 use std::time::Duration;
 
 use openraft::AsyncRuntime;
-use openraft_rt_sim::SimInstant;
 
 pub use client::SimNodeStatus;
 pub use cluster::{SimCluster, SimConfig};
@@ -91,7 +93,7 @@ pub fn run<T>(seed: u64, work: impl Future<Output = Result<T, HarnessError>>) ->
 
 /// Returns the simulated time elapsed since the start of the run.
 pub fn now() -> Duration {
-    SimInstant::try_now().map_or(Duration::ZERO, SimInstant::elapsed_since_start)
+    clock::true_time()
 }
 
 /// Sleeps for `duration` of simulated time.

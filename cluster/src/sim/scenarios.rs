@@ -106,6 +106,20 @@ fn leadership_transfers_within_election_timeout() {
 }
 
 #[test]
+fn new_leader_changes_membership_before_its_first_commit() {
+    scenario(|sim| async move {
+        sim.core(1).unwrap().transfer_leadership(Some(NodeId(3))).await.unwrap();
+        let successor = sim.core(3).unwrap();
+        while successor.metrics().role != Role::Leader {
+            ScopedRuntime::sleep(Duration::from_micros(50)).await;
+        }
+        assert!(!successor.has_committed_in_term());
+
+        successor.remove(NodeId(1)).await.unwrap();
+    });
+}
+
+#[test]
 fn rejoining_node_does_not_disrupt_leader() {
     scenario(|sim| async move {
         let core = sim.core(1).unwrap();

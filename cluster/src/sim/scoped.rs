@@ -1,9 +1,13 @@
-//! Extends openraft's simulated runtime with per-node task scopes.
+//! A deterministic runtime for openraft, with per-node task scopes.
+//!
+//! It is a single-threaded tokio runtime with a paused clock, which polls tasks in the order in which they were woken.
+//! tokio's own random choices cannot be seeded, so simulated code must not use its `select!` or its `watch` channel.
 //!
 //! Every task belongs to the node that spawned it. Killing a node drops all its tasks at their current await points,
 //! which simulates a crash.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
+use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
@@ -12,27 +16,55 @@ use std::time::Duration;
 
 use openraft::AsyncRuntime;
 use openraft::OptionalSend;
-use openraft_rt_sim::SimRuntime;
+use openraft_rt::deterministic_rng::DeterministicRng;
+use openraft_rt_tokio::TokioRuntime;
 use parking_lot::{Mutex, MutexGuard};
 
-use super::clock::{Clock, LocalInstant};
+use super::clock::{Clock, LocalInstant, RunTimer, tokio_duration, true_time};
+use super::watch::OrderedWatch;
+
+/// Maximum true time of a run. It ends a run whose tasks wait for each other.
+const MAX_RUN_TIME: Duration = Duration::from_hours(12);
+/// Maximum number of polls while time does not advance. It ends tasks that wake each other forever.
+const MAX_POLLS_PER_INSTANT: u32 = 100_000;
+
+/// tokio's tasks, timers and channels, with random numbers that follow from a seed.
+type SeededRuntime = DeterministicRng<TokioRuntime>;
 
 /// A simulated runtime that spawns each task in the [`TaskScope`] of its parent.
 #[derive(Debug)]
-pub struct ScopedRuntime(SimRuntime);
+pub struct ScopedRuntime {
+    runtime: tokio::runtime::Runtime,
+    seed: u64,
+}
 
 impl ScopedRuntime {
     /// Creates a runtime whose schedule is determined by `seed`.
     pub fn with_seed(seed: u64) -> Self {
         PANICS.with_borrow_mut(Vec::clear);
         CURRENT_SCOPE.set(None);
-        Self(SimRuntime::with_seed(seed))
+        POLLS.set((Duration::ZERO, 0));
+
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        let runtime = builder.enable_time().start_paused(true).build().unwrap();
+        Self { runtime, seed }
     }
 }
 
 thread_local! {
     static CURRENT_SCOPE: RefCell<Option<TaskScope>> = const { RefCell::new(None) };
     static PANICS: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
+    /// The true time of the last poll, and the number of polls at that time.
+    static POLLS: Cell<(Duration, u32)> = const { Cell::new((Duration::ZERO, 0)) };
+}
+
+/// Counts a poll of a task, and panics if there were too many since time last advanced.
+fn count_poll() {
+    let now = true_time();
+    let (last_polled_at, count) = POLLS.get();
+    let count = if last_polled_at == now { count + 1 } else { 1 };
+    POLLS.set((now, count));
+    assert!(count <= MAX_POLLS_PER_INSTANT, "livelock at {now:?}");
 }
 
 /// Returns the messages of all task panics in this run, including those whose join handle was never awaited.
@@ -99,7 +131,7 @@ impl TaskScope {
     }
 
     /// Spawns a task in this scope.
-    pub fn spawn<F>(&self, future: F) -> <SimRuntime as AsyncRuntime>::JoinHandle<F::Output>
+    pub fn spawn<F>(&self, future: F) -> <SeededRuntime as AsyncRuntime>::JoinHandle<F::Output>
     where
         F: Future + Send + 'static,
         F::Output: Send + 'static,
@@ -116,7 +148,7 @@ impl TaskScope {
             let slot: Weak<dyn Cancel> = Arc::downgrade(&cell) as Weak<dyn Cancel>;
             state.tasks.push(slot);
         }
-        SimRuntime::spawn(ScopedTask {
+        SeededRuntime::spawn(ScopedTask {
             scope: self.clone(),
             cell,
         })
@@ -155,7 +187,10 @@ impl<F: Future> Future for ScopedTask<F> {
         let previous_scope = CURRENT_SCOPE.replace(Some(self.scope.clone()));
         let mut slot = self.cell.0.lock();
         let polled = catch_unwind(AssertUnwindSafe(|| match slot.as_mut() {
-            Some(future) => future.as_mut().poll(context),
+            Some(future) => {
+                count_poll();
+                future.as_mut().poll(context)
+            }
             None => Poll::Pending,
         }));
         if !matches!(polled, Ok(Poll::Pending)) {
@@ -174,31 +209,39 @@ impl<F: Future> Future for ScopedTask<F> {
 }
 
 impl AsyncRuntime for ScopedRuntime {
-    type JoinError = <SimRuntime as AsyncRuntime>::JoinError;
-    type JoinHandle<T: OptionalSend + 'static> = <SimRuntime as AsyncRuntime>::JoinHandle<T>;
-    type Sleep = <SimRuntime as AsyncRuntime>::Sleep;
+    type JoinError = <SeededRuntime as AsyncRuntime>::JoinError;
+    type JoinHandle<T: OptionalSend + 'static> = <SeededRuntime as AsyncRuntime>::JoinHandle<T>;
+    type Sleep = <SeededRuntime as AsyncRuntime>::Sleep;
     type Instant = LocalInstant;
-    type TimeoutError = <SimRuntime as AsyncRuntime>::TimeoutError;
-    type Timeout<R, T: Future<Output = R> + OptionalSend> = <SimRuntime as AsyncRuntime>::Timeout<R, T>;
-    type ThreadLocalRng = <SimRuntime as AsyncRuntime>::ThreadLocalRng;
-    type Mpsc = <SimRuntime as AsyncRuntime>::Mpsc;
-    type Watch = <SimRuntime as AsyncRuntime>::Watch;
-    type Oneshot = <SimRuntime as AsyncRuntime>::Oneshot;
-    type Mutex<T: OptionalSend + 'static> = <SimRuntime as AsyncRuntime>::Mutex<T>;
+    type TimeoutError = <SeededRuntime as AsyncRuntime>::TimeoutError;
+    type Timeout<R, T: Future<Output = R> + OptionalSend> = <SeededRuntime as AsyncRuntime>::Timeout<R, T>;
+    type ThreadLocalRng = <SeededRuntime as AsyncRuntime>::ThreadLocalRng;
+    type Mpsc = <SeededRuntime as AsyncRuntime>::Mpsc;
+    type Watch = OrderedWatch;
+    type Oneshot = <SeededRuntime as AsyncRuntime>::Oneshot;
+    type Mutex<T: OptionalSend + 'static> = <SeededRuntime as AsyncRuntime>::Mutex<T>;
 
     fn spawn<T>(future: T) -> Self::JoinHandle<T::Output>
     where
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        match CURRENT_SCOPE.with_borrow(Clone::clone) {
-            Some(scope) => scope.spawn(future),
-            None => SimRuntime::spawn(future),
-        }
+        let scope = CURRENT_SCOPE.with_borrow(Clone::clone);
+        scope.unwrap_or_default().spawn(future)
+    }
+
+    /// Runs `work` on the calling task, because another thread would finish at an arbitrary simulated time.
+    async fn spawn_blocking<F, T>(work: F) -> io::Result<T>
+    where
+        F: FnOnce() -> T + Send + 'static,
+        T: Send + 'static,
+    {
+        Ok(work())
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {
-        SimRuntime::sleep(TaskScope::clock().true_duration(duration))
+        let duration = TaskScope::clock().true_duration(duration);
+        SeededRuntime::sleep(tokio_duration(duration))
     }
 
     fn sleep_until(deadline: Self::Instant) -> Self::Sleep {
@@ -206,7 +249,8 @@ impl AsyncRuntime for ScopedRuntime {
     }
 
     fn timeout<R, F: Future<Output = R> + OptionalSend>(duration: Duration, future: F) -> Self::Timeout<R, F> {
-        SimRuntime::timeout(TaskScope::clock().true_duration(duration), future)
+        let duration = TaskScope::clock().true_duration(duration);
+        SeededRuntime::timeout(tokio_duration(duration), future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(deadline: Self::Instant, future: F) -> Self::Timeout<R, F> {
@@ -214,21 +258,26 @@ impl AsyncRuntime for ScopedRuntime {
     }
 
     fn is_panic(error: &Self::JoinError) -> bool {
-        SimRuntime::is_panic(error)
+        SeededRuntime::is_panic(error)
     }
 
     fn thread_rng() -> Self::ThreadLocalRng {
-        SimRuntime::thread_rng()
+        SeededRuntime::thread_rng()
     }
 
-    fn new(threads: usize) -> Self {
-        Self(SimRuntime::new(threads))
+    fn new(_threads: usize) -> Self {
+        Self::with_seed(0)
     }
 
     fn block_on<F, T>(&mut self, future: F) -> T
     where
         F: Future<Output = T>,
     {
-        self.0.block_on(future)
+        let run = async {
+            let _timer = RunTimer::start();
+            let output = tokio::time::timeout(tokio_duration(MAX_RUN_TIME), future).await;
+            output.unwrap_or_else(|_| panic!("the run did not end within {MAX_RUN_TIME:?} of simulated time"))
+        };
+        self.runtime.block_on(SeededRuntime::scope(self.seed, run))
     }
 }

@@ -255,7 +255,6 @@ impl<M: StateMachine> Machine<M> {
     }
 
     /// Ensures that the next snapshot Raft requests is written, regardless of how little has changed.
-    #[cfg(any(test, feature = "sim"))]
     pub(in crate::raft) fn force_next_snapshot(&mut self) {
         self.snapshot_schedule.force_next();
     }
