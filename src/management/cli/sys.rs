@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use argosy_util::crypto::{RandomError, random};
 use argosy_util::error::Explain;
+use tempfile::TempPath;
 use zeroize::Zeroizing;
 
 use crate::error::CliError;
@@ -68,7 +69,7 @@ pub fn create_private_dir(path: &Path) -> Result<(), SysError> {
 pub struct AtomicFile {
     /// The temporary file, open for reading and writing.
     pub file: File,
-    temp_path: PathBuf,
+    temp_path: TempPath,
     path: PathBuf,
 }
 
@@ -79,13 +80,20 @@ impl AtomicFile {
     /// could read the content. On Windows, the file inherits the permissions of its directory instead of `mode`.
     #[cfg_attr(not(unix), expect(unused_variables))]
     pub fn create(path: &Path, mode: u32) -> Result<Self, SysError> {
-        let temp_path = parent_dir(path).join(format!(".argosy-{}.new", new_request_id()?));
         let mut options = File::options();
         #[cfg(unix)]
         options.mode(mode);
-        let file = options.read(true).write(true).create_new(true).open(&temp_path);
+        options.read(true).write(true).create_new(true);
+
+        let created = tempfile::Builder::new()
+            .prefix(".argosy-")
+            .suffix(".new")
+            .make_in(parent_dir(path), |temp_path| options.open(temp_path));
+        let created = created.map_err(|error| SysError::Write(path.to_owned(), error))?;
+
+        let (file, temp_path) = created.into_parts();
         Ok(Self {
-            file: file.map_err(|error| SysError::Write(path.to_owned(), error))?,
+            file,
             temp_path,
             path: path.to_owned(),
         })
@@ -102,15 +110,9 @@ impl AtomicFile {
     pub fn commit(self) -> Result<(), SysError> {
         self.file
             .sync_all()
-            .and_then(|()| std::fs::rename(&self.temp_path, &self.path))
+            .and_then(|()| self.temp_path.persist(&self.path).map_err(|failed| failed.error))
             .and_then(|()| sync_dir(parent_dir(&self.path)))
             .map_err(|error| SysError::Write(self.path.clone(), error))
-    }
-}
-
-impl Drop for AtomicFile {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_file(&self.temp_path);
     }
 }
 
