@@ -18,7 +18,7 @@ use argosy_cli::{input, sys};
 use argosy_cluster::BackupContent;
 use argosy_encryption::{KeyError, KeyStore};
 use argosy_model::catalog::tables::migrations::MigrationMode;
-use argosy_model::catalog::{Catalog, Object, View};
+use argosy_model::catalog::{Catalog, HttpUrl, Object, View};
 use argosy_storage::encrypted::{BLOCK_BYTES, Cipher, DecryptError, HEADER_BYTES, Header, Key};
 use argosy_storage::names::{KEYS_FOLDER, is_staging};
 use argosy_storage::object::Unseal;
@@ -41,7 +41,7 @@ pub struct DecryptArgs {
     to: Option<PathBuf>,
     /// Reach Vault at this URL instead of the one in the backup
     #[arg(long, value_name = "URL")]
-    vault_url: Option<String>,
+    vault_url: Option<HttpUrl>,
     /// Read the Vault token from this file instead of from the backup
     #[arg(long, value_name = "FILE")]
     vault_token_file: Option<PathBuf>,
@@ -92,7 +92,8 @@ fn read_keys(args: &DecryptArgs) -> Result<Keys, CliError> {
     let mut view = backup.view.clone();
     for (server, url) in backup.view.vault_servers.values().zip(args.vault_url.iter().cycle()) {
         let mut server = Object::clone(server);
-        server.spec.url = url.trim_end_matches('/').to_owned();
+        server.spec.url = url.clone();
+        server.spec.url.trim_final_slashes();
         view.vault_servers.insert(server.name.clone(), Arc::new(server));
     }
 

@@ -105,7 +105,7 @@ impl LazyConnector {
         Ok(match &spec.backend {
             StorageBackend::Ftp(ftp) => Box::new(FtpConnector {
                 dialer,
-                host: ftp.host.clone(),
+                host: ftp.host.to_string(),
                 port: ftp.port(),
                 tls12: match ftp.security {
                     catalog::FtpSecurity::None => None,
@@ -136,9 +136,7 @@ impl LazyConnector {
 
                 let tls = match self.tls(&http.tls).await {
                     // The node may have no CA certificates.
-                    Err(_) if http.url.to_ascii_lowercase().starts_with("http:") => {
-                        Arc::new(plain_config().map_err(invalid)?)
-                    }
+                    Err(_) if !http.url.is_https() => Arc::new(plain_config().map_err(invalid)?),
                     tls => tls?,
                 };
                 Box::new(HttpConnector::new(dialect, &http.url, &login, tls, dialer)?)

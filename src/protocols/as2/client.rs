@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use argosy_model::catalog::{As2Settings, Kind};
+use argosy_model::catalog::{As2Settings, HttpUrl, Kind};
 use argosy_net::dial::{AddressPolicy, Dialer};
 use argosy_net::http_client::{self, OpenError, Tls};
 use argosy_net::outbound::client_config;
@@ -27,32 +27,21 @@ use crate::{As2, As2Partner, Error, spelling};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_URL_BYTES: usize = 2048;
 
-/// Returns the scheme, the host and the port of a URL without credentials.
-fn origin(url: &Uri) -> Option<(&str, String, u16)> {
-    let scheme = url.scheme_str()?;
-    let authority = url.authority().filter(|authority| !authority.as_str().contains('@'))?;
-    let port = url.port_u16().unwrap_or(if scheme == "https" { 443 } else { 80 });
-    matches!(scheme, "http" | "https").then(|| {
-        (
-            scheme,
-            authority.host().trim_matches(['[', ']']).to_ascii_lowercase(),
-            port,
-        )
-    })
+/// Compares the hosts as they are written, because the dialer resolves that text.
+fn has_same_origin(url: &HttpUrl, other: &HttpUrl) -> bool {
+    url.is_https() == other.is_https() && url.host().eq_ignore_ascii_case(other.host()) && url.port() == other.port()
 }
 
-fn has_origin_of(url: &Uri, other: &str) -> bool {
-    other
-        .parse()
-        .is_ok_and(|other| origin(url).is_some() && origin(url) == origin(&other))
+fn receipt_urls(partner: &As2Settings) -> impl Iterator<Item = HttpUrl> {
+    partner.receive.receipt_urls.iter().filter_map(|url| url.parse().ok())
 }
 
 /// Returns whether an administrator has given exactly this `url`, so that no request has chosen any part of it.
 pub fn is_configured(partner: &As2Settings, url: &str) -> bool {
-    let Ok(url) = url.parse::<Uri>() else { return false };
-    let has_same_target = |known: Uri| known.path() == url.path() && known.query() == url.query();
-    let mut configured = partner.url.iter().chain(&partner.receive.receipt_urls);
-    configured.any(|known| has_origin_of(&url, known) && known.parse().is_ok_and(has_same_target))
+    let Ok(url) = url.parse::<HttpUrl>() else { return false };
+    let has_same_target = |known: &Uri| known.path() == url.uri().path() && known.query() == url.uri().query();
+    let mut configured = partner.url.iter().cloned().chain(receipt_urls(partner));
+    configured.any(|known| has_same_origin(&url, &known) && has_same_target(known.uri()))
 }
 
 /// Returns whether `partner` may have receipts sent to `url`, which its request names.
@@ -65,18 +54,18 @@ pub fn allows_receipts_at(partner: &As2Settings, url: &str) -> bool {
     if has_credentials {
         return is_configured(partner, url);
     }
-    let Ok(url) = url.parse::<Uri>() else { return false };
-    let is_below = |allowed: &String| {
-        let Ok(prefix) = allowed.parse::<Uri>() else {
-            return false;
-        };
-        let rest = url.path().strip_prefix(prefix.path().trim_end_matches('/'));
-        has_origin_of(&url, allowed)
+    let Ok(url) = url.parse::<HttpUrl>() else { return false };
+    let is_below = |allowed: HttpUrl| {
+        let rest = url
+            .uri()
+            .path()
+            .strip_prefix(allowed.uri().path().trim_end_matches('/'));
+        has_same_origin(&url, &allowed)
             && rest.is_some_and(|rest| {
                 rest.is_empty() || rest.starts_with('/') && !rest.contains("..") && !rest.contains(['%', '\\'])
             })
     };
-    partner.url.iter().any(|own| has_origin_of(&url, own)) || partner.receive.receipt_urls.iter().any(is_below)
+    partner.url.iter().any(|own| has_same_origin(&url, own)) || receipt_urls(partner).any(is_below)
 }
 
 /// Returns the headers that every message and receipt has.
@@ -114,11 +103,10 @@ pub struct Reply {
 }
 
 impl As2 {
-    pub(crate) async fn connect(&self, partner: &As2Partner, url: &str) -> Result<Connection, Error> {
+    pub(crate) async fn connect(&self, partner: &As2Partner, url: &HttpUrl) -> Result<Connection, Error> {
         let spec = &partner.spec;
-        let invalid = || Error::Unavailable("the URL is invalid".into());
-        let url: Uri = url.parse().map_err(|_| invalid())?;
-        let (scheme, host, port) = origin(&url).ok_or_else(invalid)?;
+        let host = url.host().to_ascii_lowercase();
+        let port = url.port();
 
         let failed = |reason: &dyn Explain| {
             Error::Unavailable(Message::caused(format_args!("cannot connect to {host}:{port}"), reason))
@@ -136,7 +124,7 @@ impl As2 {
         };
 
         let mut tls = None;
-        if scheme == "https" {
+        if url.is_https() {
             let key = self
                 .unseal(Kind::Partner, &partner.name, spec.tls.client_key.as_ref())
                 .await?;
@@ -161,12 +149,12 @@ impl As2 {
             error => failed(&error.to_string()),
         })?;
 
-        let authority = url.authority().map_or("", |authority| authority.as_str());
-        let target = url.path_and_query().map_or("/", |target| target.as_str());
+        let authority = url.uri().authority().map_or("", |authority| authority.as_str());
+        let target = url.uri().path_and_query().map_or("/", |target| target.as_str());
         let mut request = http_client::request(Method::POST, authority, target).header(header::CONNECTION, "close");
 
         if let Some(user) = spec.username.as_ref()
-            && spec.url.iter().any(|own| has_origin_of(&url, own))
+            && spec.url.iter().any(|own| has_same_origin(url, own))
             && let Some(password) = self
                 .unseal(Kind::Partner, &partner.name, spec.password.as_ref())
                 .await?

@@ -171,7 +171,10 @@ fn request_headers(partner: &As2Settings, message_id: &str, date: String, entity
             "Disposition-Notification-Options",
             (send.receipt == As2Receipt::Signed).then_some(options),
         ),
-        ("Receipt-Delivery-Option", send.receipt_url.clone()),
+        (
+            "Receipt-Delivery-Option",
+            send.receipt_url.as_deref().map(str::to_owned),
+        ),
     ];
 
     headers.0.extend(

@@ -10,6 +10,7 @@ mod tests;
 use argosy_auth::provider::{
     LoginAttempt, LoginCredential, Provider, ProviderError, ProviderFuture, ReasonCode, Trace,
 };
+use argosy_crypto::certificates::pem;
 use argosy_model::catalog::{
     Grant, GrantScope, HttpApiFormat, HttpCredentialType, HttpProvider, IdentityProvider, Mount, Operation, Operations,
     Ref, Storage,
@@ -20,9 +21,7 @@ use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_model::x509::ClientCertificate;
 use argosy_net::outbound::{PooledClient, RequestLimits, check_url, plain_config};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
-use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header};
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use serde::de::DeserializeOwned;
 
 use crate::ProviderContext;
@@ -83,7 +82,6 @@ pub(crate) struct HttpClient {
     spec: HttpProvider,
     clock: Clock,
     client: PooledClient,
-    url: Uri,
     /// `HOST:PORT`, the only part of the URL that messages may contain.
     server: String,
     headers: HeaderMap,
@@ -96,7 +94,7 @@ impl HttpClient {
             timeout: context.spec.timeout.0,
             max_response_bytes: MAX_RESPONSE_BYTES,
         };
-        let client = if spec.is_https() {
+        let client = if spec.url.is_https() {
             PooledClient::new(context.tls_config(&spec.tls)?, limits, spec.allow_private_network)
         } else {
             plain_config().and_then(|tls| PooledClient::private_only(tls, limits))
@@ -121,8 +119,7 @@ impl HttpClient {
             spec: spec.clone(),
             clock: context.clock.clone(),
             client: client.map_err(ProviderError::unavailable)?,
-            url: spec.url.parse().map_err(ProviderError::unavailable)?,
-            server: check_url(&spec.url, spec.allow_private_network).map_err(ProviderError::unavailable)?,
+            server: check_url(spec.url.url(), spec.allow_private_network).map_err(ProviderError::unavailable)?,
             headers,
         })
     }
@@ -145,7 +142,7 @@ impl HttpClient {
         };
         let mut request = http::Request::new(body.to_string().into());
         *request.method_mut() = http::Method::POST;
-        *request.uri_mut() = self.url.clone();
+        *request.uri_mut() = self.spec.url.uri().clone();
         *request.headers_mut() = self.headers.clone();
 
         let response = self.client.send(request).await.map_err(ProviderError::unavailable)?;
@@ -239,7 +236,7 @@ impl Provider for HttpClient {
     fn check<'a>(&'a self, trace: &'a Trace) -> ProviderFuture<'a, ()> {
         let mut request = http::Request::new(bytes::Bytes::new());
         *request.method_mut() = http::Method::HEAD;
-        *request.uri_mut() = self.url.clone();
+        *request.uri_mut() = self.spec.url.uri().clone();
         Box::pin(async move {
             let response = self.client.send(request).await.map_err(ProviderError::unavailable)?;
             trace.step(format_args!(
@@ -313,15 +310,5 @@ fn parse_path(text: &str) -> Result<VirtualPath, ResponseError> {
 }
 
 fn to_pem(certificate: &ClientCertificate) -> String {
-    // 48 bytes are one line of 64 characters.
-    let lines: Vec<_> = certificate
-        .leaf
-        .der()
-        .chunks(48)
-        .map(|chunk| STANDARD.encode(chunk))
-        .collect();
-    format!(
-        "-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n",
-        lines.join("\n")
-    )
+    pem::encode("CERTIFICATE", certificate.leaf.der())
 }

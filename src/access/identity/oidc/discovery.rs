@@ -87,7 +87,7 @@ impl OidcClient {
         let response = self.send(Request::get(&url), String::new()).await?;
         let metadata: Metadata = parse(&format!("discovery endpoint {url}"), &response)?;
 
-        if metadata.issuer != *issuer {
+        if metadata.issuer != issuer.as_str() {
             return Err(ProviderError::unavailable(format!(
                 "the provider's issuer is {}; `issuer` must be exactly the same",
                 quote(&metadata.issuer)

@@ -42,7 +42,7 @@ const RESERVED_HEADERS: [&str; 10] = [
 ];
 
 pub(super) fn validate(spec: &WebhookAction) -> Result<(), FieldError> {
-    check_url(&spec.url, spec.allow_private_network).map_err(|error| match error {
+    check_url(spec.url.url(), spec.allow_private_network).map_err(|error| match error {
         RequestError::Resolve { source, .. } => FieldError::new("url", format!("is not allowed: {source}")),
         _ => FieldError::new("url", "is not a valid URL"),
     })?;
@@ -76,7 +76,7 @@ pub(super) async fn build(spec: &WebhookAction, context: &ActionContext) -> Resu
 
     let [path, headers, signing_secret, key] = secrets.each_ref().map(|text| text.as_ref().map(|text| text.as_str()));
 
-    let tls = if spec.is_https() {
+    let tls = if spec.url.is_https() {
         client_config(&spec.tls, key.map(str::as_bytes))
     } else {
         plain_config()
@@ -90,7 +90,7 @@ pub(super) async fn build(spec: &WebhookAction, context: &ActionContext) -> Resu
 
     Ok(Box::new(Webhook {
         client: client.map_err(ActionError::temporary)?,
-        server: check_url(&spec.url, spec.allow_private_network).map_err(ActionError::temporary)?,
+        server: check_url(spec.url.url(), spec.allow_private_network).map_err(ActionError::temporary)?,
         url: full_url(&spec.url, path.unwrap_or_default()).map_err(ActionError::temporary)?,
         secret_headers: secret_headers(headers.unwrap_or_default()).map_err(ActionError::temporary)?,
         keys: keys.map_err(ActionError::temporary)?.unwrap_or_default(),
@@ -394,7 +394,7 @@ mod tests {
         ] {
             let mut spec: WebhookAction = serde_json::from_value(fields).unwrap();
             if spec.url.is_empty() {
-                spec.url = "https://erp.example.org/".to_owned();
+                spec.url = "https://erp.example.org/".parse().unwrap();
             }
             let error = validate(&spec).unwrap_err();
             assert!(

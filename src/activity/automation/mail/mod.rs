@@ -559,7 +559,7 @@ mod tests {
 
     fn mailer(port: u16, security: SmtpSecurity) -> Mailer {
         let server = SmtpServer {
-            host: "127.0.0.1".to_owned(),
+            host: "127.0.0.1".parse().unwrap(),
             port: Some(port),
             security,
             from: "mft@example.org".to_owned(),

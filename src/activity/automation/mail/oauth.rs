@@ -85,10 +85,10 @@ impl TokenSource {
         };
 
         let fields = [
-            &server.oauth_token_url,
-            &server.oauth_client_id,
-            &server.oauth_scope,
-            &server.username,
+            server.oauth_token_url.as_deref(),
+            server.oauth_client_id.as_deref(),
+            server.oauth_scope.as_deref(),
+            server.username.as_deref(),
         ];
         let key = sha256(json!([fields, sha256(&secret)]).to_string().as_bytes());
 

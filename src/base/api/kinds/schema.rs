@@ -4,8 +4,8 @@ use argosy_model::catalog::ANY;
 use argosy_model::schema::{for_each_node, is_allow_list, is_required, properties};
 use serde_json::{Map, Value, json};
 
-/// The keywords besides `x-flag*` that concern only our own command line and console.
-const CLIENT_KEYWORDS: [&str; 5] = ["x-comma", "x-hidden", "x-hint", "x-label", "x-names"];
+/// The keywords besides `x-flag*` that concern only our own command line, console and validation.
+const CLIENT_KEYWORDS: [&str; 6] = ["x-comma", "x-hidden", "x-hint", "x-host", "x-label", "x-names"];
 
 /// Returns the simplified schemas of a request and of a response, given a resource and its extension's fields.
 pub(super) fn combine(resource: &Value, extra_input: &Value, extra_output: &Value) -> (Value, Value) {

@@ -8,7 +8,7 @@ use smart_default::SmartDefault;
 use crate::catalog::fields::parse_pem;
 use crate::catalog::limits::MAX_TENANT_AS2_MESSAGE_BYTES;
 use crate::catalog::{
-    Account, Certificate, ClientTls, FieldError, Object, Partner, Ref, Rotatable, Secret, View, Violation,
+    Account, Certificate, ClientTls, FieldError, HttpUrl, Object, Partner, Ref, Rotatable, Secret, View, Violation,
 };
 use crate::clock::UnixMillis;
 use crate::ids::Name;
@@ -49,8 +49,8 @@ pub struct As2Settings {
     /// Allow SHA-1, 3DES, RSA keys of 1024 bits and signatures without a time. No other partner may then have the same certificate of ours.
     pub allow_weak_algorithms: bool,
     /// The partner's AS2 URL. Without it, nothing can be sent.
-    #[schemars(length(max = 2048), extend("format" = "http-url", "x-endpoint" = true))]
-    pub url: Option<String>,
+    #[schemars(length(max = 2048), extend("x-endpoint" = true))]
+    pub url: Option<HttpUrl>,
     /// The user name for HTTP authentication at the partner.
     #[schemars(length(min = 1, max = 256))]
     pub username: Option<String>,
@@ -129,8 +129,8 @@ pub struct As2Sending {
     #[default(true)]
     pub verify_digest: bool,
     /// Our own AS2 URL. If it is set, the partner sends the receipt there later, instead of in its response.
-    #[schemars(length(max = 2048), extend("format" = "http-url"))]
-    pub receipt_url: Option<String>,
+    #[schemars(length(max = 2048))]
+    pub receipt_url: Option<HttpUrl>,
     /// How long to wait for an asynchronous receipt before the message is sent again.
     #[default(TimeSpan::mins(10))]
     #[schemars(extend("x-min" = "1s", "x-max" = "1d"))]

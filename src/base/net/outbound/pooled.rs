@@ -237,10 +237,9 @@ impl PooledClient {
 }
 
 /// Checks, without a DNS lookup, that a [`PooledClient`] may use `url`. Returns its `HOST:PORT`.
-pub fn check_url(url: &str, allow_private_network: bool) -> Result<String, RequestError> {
-    let url = Url::parse(url).map_err(|_| RequestError::InvalidUrl)?;
-    let server = server_of(&url)?;
-    match check_host(&url, allow_private_network) {
+pub fn check_url(url: &Url, allow_private_network: bool) -> Result<String, RequestError> {
+    let server = server_of(url)?;
+    match check_host(url, allow_private_network) {
         Ok(()) => Ok(server),
         Err(source) => Err(RequestError::Resolve { server, source }),
     }

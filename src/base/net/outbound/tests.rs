@@ -235,8 +235,8 @@ async fn pooled_client_rejects_private_and_metadata_literals() {
     for (hosts, is_metadata) in [(private, false), (metadata, true)] {
         for host in hosts.split(' ') {
             let url = format!("http://{host}:1/token");
-            assert_eq!(check_url(&url, true).is_err(), is_metadata, "{host}");
-            assert!(check_url(&url, false).is_err(), "{host}");
+            assert_eq!(check_url(&url.parse().unwrap(), true).is_err(), is_metadata, "{host}");
+            assert!(check_url(&url.parse().unwrap(), false).is_err(), "{host}");
             for proxy in [None, Some("http://127.0.0.1:1")] {
                 let error = pooled(is_metadata, proxy).send(get(&url)).await.unwrap_err();
                 assert!(matches!(error, RequestError::Resolve { .. }), "{host}: {error}");
@@ -245,7 +245,7 @@ async fn pooled_client_rejects_private_and_metadata_literals() {
         }
     }
     assert_eq!(
-        check_url("https://erp.example.org/x", false).unwrap(),
+        check_url(&"https://erp.example.org/x".parse().unwrap(), false).unwrap(),
         "erp.example.org:443"
     );
 }

@@ -221,7 +221,7 @@ async fn remote_backend_makes_every_check() {
     for setup in [REMOTE, DIRECT] {
         let server = Sshd::start();
         let mut sftp = SftpStorage {
-            host: "127.0.0.1".to_owned(),
+            host: "127.0.0.1".parse().unwrap(),
             port: Some(server.address.port()),
             host_keys: vec![server.host_key("ed25519")],
             ..SftpStorage::default()

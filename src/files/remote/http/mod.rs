@@ -11,6 +11,7 @@ mod transfer;
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
+use argosy_model::catalog::HttpUrl;
 use argosy_model::clock::UnixMillis;
 use argosy_net::dial::Dialer;
 use argosy_storage::FileType;
@@ -73,17 +74,15 @@ impl HttpConnector {
     /// Creates a connector for the folder at `url`.
     ///
     /// # Errors
-    /// Fails with [`RemoteError::Settings`] if the URL or the login cannot be used in a request.
+    /// Fails with [`RemoteError::Settings`] if the login cannot be used in a request.
     pub fn new(
         dialect: Dialect,
-        url: &str,
+        url: &HttpUrl,
         login: &HttpLogin,
         tls: Arc<ClientConfig>,
         dialer: Dialer,
     ) -> Result<Self, RemoteError> {
         let invalid = |reason: &str| RemoteError::Settings(Message::new(reason));
-        let base = Url::parse(url).ok().filter(location::is_http);
-        let base = base.ok_or_else(|| invalid("`url` must be an http:// or https:// URL without a login"))?;
 
         let (login_method, authorization) = match login {
             HttpLogin::Anonymous if tls.client_auth_cert_resolver.has_certs() => ("client certificate", None),
@@ -107,7 +106,7 @@ impl HttpConnector {
 
         Ok(Self {
             dialect,
-            base,
+            base: url.url().clone(),
             authorization,
             login_method,
             tls,

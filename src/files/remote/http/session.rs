@@ -250,8 +250,9 @@ impl Session {
 }
 
 fn check_public(url: &str) -> Result<(), RemoteError> {
-    let refused = |_| RemoteError::Failed("it redirects to another host with an internal address".into());
-    check_url(url, false).map(drop).map_err(refused)
+    let is_public = Url::parse(url).is_ok_and(|url| check_url(&url, false).is_ok());
+    let refused = || RemoteError::Failed("it redirects to another host with an internal address".into());
+    is_public.then_some(()).ok_or_else(refused)
 }
 
 fn transport_error(error: hyper::Error) -> RemoteError {

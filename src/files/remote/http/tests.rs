@@ -87,7 +87,7 @@ async fn connect(
     login: &HttpLogin,
     tls: Arc<ClientConfig>,
 ) -> Result<Box<dyn Client>, RemoteError> {
-    HttpConnector::new(dialect, url, login, tls, Dialer::direct(TIMEOUT))?
+    HttpConnector::new(dialect, &url.parse().unwrap(), login, tls, Dialer::direct(TIMEOUT))?
         .connect(&unobserved())
         .await
 }
@@ -340,7 +340,13 @@ impl Peer {
     async fn client(&self, dialect: Dialect, identity: &Identity, timeout: Duration) -> HttpClient {
         let url = format!("{}/dav", self.url);
         let login = HttpLogin::Bearer("secret".to_owned().into());
-        let connector = HttpConnector::new(dialect, &url, &login, identity.client(true), Dialer::direct(timeout));
+        let connector = HttpConnector::new(
+            dialect,
+            &url.parse().unwrap(),
+            &login,
+            identity.client(true),
+            Dialer::direct(timeout),
+        );
         HttpClient(Session::open(connector.unwrap(), &unobserved()).await.unwrap())
     }
 }

@@ -184,7 +184,7 @@ impl Builder<'_> {
 
     fn azure(&self, spec: &AzureStorage) -> Result<Client, ObjectError> {
         let public = || format!("https://{}.blob.core.windows.net", spec.account);
-        let endpoint = spec.endpoint.clone().unwrap_or_else(public);
+        let endpoint = spec.endpoint.as_deref().map_or_else(public, str::to_owned);
         let transport = self.transport(&format!("{endpoint}/{}", spec.container), &spec.tls)?;
 
         let builder = match &spec.access_key {

@@ -83,7 +83,7 @@ impl CrlRefresher {
         let sources = if is_leader {
             view.authorities
                 .iter()
-                .filter_map(|(name, authority)| Some((name.clone(), authority.spec.crl_url.clone()?)))
+                .filter_map(|(name, authority)| Some((name.clone(), authority.spec.crl_url.as_ref()?.to_string())))
                 .collect()
         } else {
             Default::default()

@@ -212,7 +212,7 @@ async fn open_account(
         only_return_existing: false,
     };
     let (account, credentials) = builder()
-        .create(&request, settings.directory.clone(), binding.as_ref())
+        .create(&request, settings.directory.to_string(), binding.as_ref())
         .await?;
     attempt.spec.acme_account = Some(attempt.seal(&Zeroizing::new(serde_json::to_vec(&credentials)?))?);
     attempt.commit().await?;

@@ -8,7 +8,7 @@ use std::str::FromStr;
 use argosy_api::Problem;
 use argosy_api::kinds::schema::{keeps_null, rejects_null};
 use argosy_model::catalog::fields::pattern::{Scope, Syntax};
-use argosy_model::catalog::{ANY, Network, Pattern};
+use argosy_model::catalog::{ANY, Host, HttpUrl, Network, Pattern};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
@@ -259,9 +259,12 @@ fn check_string(schema: &Value, text: &str, path: &str, verbatim: bool) -> Resul
         }
         "time-zone" if jiff::tz::TimeZone::get(text).is_err() => invalid("is not a time zone such as Europe/Berlin"),
         "email" if !argosy_util::text::is_email(text) => invalid("must be an e-mail address such as alice@example.org"),
-        "http-url" if !text.parse().is_ok_and(|uri| is_http_url(&uri)) => {
-            invalid("must be an `http://` or `https://` URL without a user name")
-        }
+        "http-url" => HttpUrl::from_str(text)
+            .map(drop)
+            .map_err(|error| Problem::invalid(path, error)),
+        _ if schema["x-host"] == true => Host::from_str(text)
+            .map(drop)
+            .map_err(|error| Problem::invalid(path, error)),
         _ => Ok(()),
     }
 }
@@ -308,13 +311,6 @@ fn foreign_glob(text: &str) -> Option<Message> {
     }
 
     None
-}
-
-/// Credentials in a URL are rejected because every viewer could read them.
-fn is_http_url(uri: &http::Uri) -> bool {
-    let server = uri.authority();
-    let has_host = server.is_some_and(|server| !server.host().is_empty() && !server.as_str().contains('@'));
-    has_host && matches!(uri.scheme_str(), Some("http" | "https"))
 }
 
 fn check_count(count: usize, unit: &str, min: &Value, max: &Value, path: &str) -> Result<(), Problem> {

@@ -35,7 +35,7 @@ async fn list_endpoints(call: Call, ListEndpoints { name, query }: ListEndpoints
             &groups,
             query.host.as_deref().unwrap_or("localhost"),
         ),
-        public_host: view.settings().public_host,
+        public_host: view.settings().public_host.map(|host| host.to_string()),
     })
 }
 

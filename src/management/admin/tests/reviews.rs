@@ -10,7 +10,7 @@ use crate::changes::diff;
 #[rustfmt::skip]
 const TEXTS: &[&str] = &[
     "a", "b", "/a", "/b", "1s", "2s", "1KiB", "2KiB", "10.0.0.1", "10.0.0.2", "01:00", "02:00", "5000-5001", "5000-5002",
-    "2030-01-01T00:00:00Z", "2031-01-01T00:00:00Z", "10.0.0.1:1", "10.0.0.1:2",
+    "2030-01-01T00:00:00Z", "2031-01-01T00:00:00Z", "10.0.0.1:1", "10.0.0.1:2", "https://a", "https://b",
     "0000000000000000000000000000000000000000000000000000000000000000",
     "1111111111111111111111111111111111111111111111111111111111111111",
 ];
@@ -28,6 +28,7 @@ fn candidates(schema: &Value) -> Vec<Value> {
         (Some("boolean"), _) => return vec![json!(false), json!(true)],
         (Some("integer" | "number"), _) => return vec![json!(1), json!(2)],
         (_, Some("path" | "glob")) => "/a",
+        (_, Some("http-url")) => "https://a",
         (_, Some("duration")) => "1s",
         (_, Some("size")) => "1KiB",
         (_, Some("network" | "ip" | "ipv4")) => "10.0.0.1",

@@ -52,7 +52,11 @@ async fn show(ctx: Context) -> Result {
     )?;
 
     let services = Typed::<Service>::all(services)?;
-    let host = settings.spec.public_host.clone().unwrap_or_else(|| browser_host(&ctx));
+    let host = settings
+        .spec
+        .public_host
+        .as_deref()
+        .map_or_else(|| browser_host(&ctx), str::to_owned);
     let mut protocols = Vec::from(PROTOCOLS);
     protocols.retain(|(kind, ..)| services.iter().all(|service| text(service.spec.kind) != *kind));
     let has_mail_server = !ctx.objects(Kind::SmtpServer, 1).await?.is_empty();

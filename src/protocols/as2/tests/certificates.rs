@@ -73,7 +73,7 @@ fn next_certificate_is_used_from_its_date_and_that_of_a_ca_never() {
 #[test]
 fn request_never_chooses_where_credentials_go() {
     let mut anonymous = partner("partner");
-    anonymous.url = Some("https://acme.test/as2".to_owned());
+    anonymous.url = Some("https://acme.test/as2".parse().unwrap());
     anonymous.receive.receipt_urls = vec!["https://mdn.test/mdn".to_owned()];
     let mut with_password = anonymous.clone();
     with_password.password = Some(Secret::new("secret".into()));

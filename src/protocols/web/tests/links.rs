@@ -17,7 +17,7 @@ const NEW_PASSWORD: &str = "new=correct+horse&confirmation=correct+horse";
 
 fn enable_reset(fixture: &Fixture) -> mpsc::Receiver<AccountMail> {
     let mut settings = Settings {
-        public_host: Some("mft.example.org".to_owned()),
+        public_host: Some("mft.example.org".parse().unwrap()),
         ..Settings::default()
     };
     settings.mail.password_reset = true;

@@ -56,8 +56,8 @@ impl Server {
             None => None,
         };
 
-        let [host, database, username] =
-            [&spec.host, &spec.database, &spec.username].map(|text| text.as_deref().unwrap_or_default());
+        let host = spec.host.as_deref().unwrap_or_default();
+        let [database, username] = [&spec.database, &spec.username].map(|text| text.as_deref().unwrap_or_default());
         let options = if spec.driver == DatabaseDriver::Mysql {
             let mut options = MySqlConnectOptions::new()
                 .host(host)

@@ -45,10 +45,6 @@ fn invalid_spec_names_the_field() {
         ("table", json!({"table": ""})),
         ("host", json!({"host": "db.example.org"})),
         ("username", json!({"driver": "mysql", "host": "db", "database": "d"})),
-        (
-            "host",
-            json!({"driver": "postgresql", "host": "/run/postgresql", "database": "d", "username": "u"}),
-        ),
     ] {
         action["type"] = "database".into();
         let mut handler = EventHandler::new(serde_json::from_value(action).unwrap());

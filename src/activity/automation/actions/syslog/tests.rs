@@ -9,7 +9,7 @@ use crate::actions::testing::{HOSTILE_NAME, failed_login};
 
 fn spec(format: SyslogFormat) -> SyslogAction {
     SyslogAction {
-        host: "127.0.0.1".to_owned(),
+        host: "127.0.0.1".parse().unwrap(),
         format,
         ..SyslogAction::default()
     }

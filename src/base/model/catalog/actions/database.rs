@@ -5,8 +5,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
 
-use super::syslog::validate_host;
-use crate::catalog::{ClientTls, FieldError, Secret};
+use crate::catalog::{ClientTls, FieldError, Host, Secret};
 
 /// Inserts each event into a table, which is created if it does not exist.
 #[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
@@ -17,7 +16,7 @@ pub struct DatabaseAction {
     pub driver: DatabaseDriver,
     /// The server's DNS name or IP address.
     #[schemars(length(max = 253), extend("x-endpoint" = true))]
-    pub host: Option<String>,
+    pub host: Option<Host>,
     /// The server's port. The default is 5432 for PostgreSQL and 3306 for MySQL.
     #[schemars(range(min = 1), extend("x-endpoint" = true))]
     pub port: Option<u16>,
@@ -91,7 +90,6 @@ impl DatabaseAction {
             }
         }
 
-        self.host.as_deref().map_or(Ok(()), validate_host)?;
         self.tls.validate().map_err(|error| error.within("tls"))
     }
 }

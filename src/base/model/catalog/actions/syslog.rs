@@ -1,11 +1,10 @@
 //! The `syslog` action.
 
-use rustls_pki_types::ServerName;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
 
-use crate::catalog::{ClientTls, FieldError};
+use crate::catalog::{ClientTls, FieldError, Host};
 use crate::units::ByteSize;
 
 /// Sends each event to a syslog server as an RFC 5424 message.
@@ -15,7 +14,7 @@ use crate::units::ByteSize;
 pub struct SyslogAction {
     /// The server's DNS name or IP address.
     #[schemars(length(max = 253))]
-    pub host: String,
+    pub host: Host,
     /// The server's port. The default is 514, or 6514 with TLS.
     #[schemars(range(min = 1))]
     pub port: Option<u16>,
@@ -105,21 +104,9 @@ impl SyslogAction {
     }
 
     pub(super) fn validate(&self) -> Result<(), FieldError> {
-        validate_host(&self.host)?;
         if self.transport != SyslogTransport::Tls && self.tls != ClientTls::default() {
             return Err(FieldError::new("tls", "has no effect unless `transport` is tls"));
         }
         self.tls.validate().map_err(|error| error.within("tls"))
-    }
-}
-
-/// Checks the field `host`. This also excludes the paths of Unix sockets, which database drivers accept as hosts.
-pub(super) fn validate_host(host: &str) -> Result<(), FieldError> {
-    match ServerName::try_from(host) {
-        Ok(_) => Ok(()),
-        Err(_) => Err(FieldError::new(
-            "host",
-            "must be a DNS name or an IP address, without a port",
-        )),
     }
 }

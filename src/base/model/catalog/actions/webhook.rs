@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
 
 use crate::catalog::limits::MAX_TEMPLATE_CHARS;
-use crate::catalog::{ClientTls, FieldError, Secret};
+use crate::catalog::{ClientTls, FieldError, HttpUrl, Secret};
 use crate::units::TimeSpan;
 
 /// Posts events to an HTTP endpoint.
@@ -15,8 +15,8 @@ use crate::units::TimeSpan;
 #[schemars(extend("required" = ["url"]))]
 pub struct WebhookAction {
     /// The URL to post to.
-    #[schemars(length(max = 2048), extend("format" = "http-url", "x-endpoint" = true))]
-    pub url: String,
+    #[schemars(length(max = 2048), extend("x-endpoint" = true))]
+    pub url: HttpUrl,
     /// A secret path or query that is appended to the URL.
     pub secret_path: Option<Secret>,
     /// Allow private and loopback addresses. Link-local and cloud metadata addresses are never allowed.
@@ -64,13 +64,6 @@ pub enum WebhookFormat {
 }
 
 impl WebhookAction {
-    /// Returns whether the URL uses TLS.
-    pub fn is_https(&self) -> bool {
-        self.url
-            .get(..6)
-            .is_some_and(|scheme| scheme.eq_ignore_ascii_case("https:"))
-    }
-
     pub(super) fn validate(&self) -> Result<(), FieldError> {
         let format = self.template_format;
         if self.template.is_none() && format != WebhookFormat::Json {
@@ -85,7 +78,7 @@ impl WebhookAction {
                 "must be 1, unless the format is `json` or `text`",
             ));
         }
-        if !self.is_https() && self.tls != ClientTls::default() {
+        if !self.url.is_https() && self.tls != ClientTls::default() {
             return Err(FieldError::new("tls", "requires an `https://` URL"));
         }
         self.tls.validate().map_err(|error| error.within("tls"))

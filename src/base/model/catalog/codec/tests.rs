@@ -204,7 +204,7 @@ pub fn one_of_each() -> Vec<Object<Spec>> {
             "clients",
             Spec::Authority(Authority {
                 allow_stale_crl: true,
-                crl_url: Some("http://crl.example.org/ca.crl".to_owned()),
+                crl_url: Some("http://crl.example.org/ca.crl".parse().unwrap()),
                 ..Authority::tls_client(
                     vec![x509::Certificate::from_stored(b"ca")],
                     vec![x509::RevocationList::from_stored(b"crl")],

@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::limits::{MAX_AUTHORITY_KEYS, MAX_REVOKED, MAX_TEXT_BYTES};
-use crate::catalog::{FieldError, KindMetadata, Resource};
+use crate::catalog::{FieldError, HttpUrl, KindMetadata, Resource};
 use crate::clock::UnixMillis;
 use crate::x509::{Certificate, RevocationList};
 
@@ -38,8 +38,8 @@ pub struct Authority {
     /// TLS: accept client certificates even when a CRL is past its next update time.
     pub allow_stale_crl: bool,
     /// TLS: an `http://` or `https://` URL from which the CRL is fetched every hour. CRLs are signed, so plain HTTP is safe.
-    #[schemars(length(max = MAX_TEXT_BYTES), extend("format" = "http-url", "pattern" = "^https?://"))]
-    pub crl_url: Option<String>,
+    #[schemars(length(max = MAX_TEXT_BYTES), extend("pattern" = "^https?://"))]
+    pub crl_url: Option<HttpUrl>,
 }
 
 /// The type of certificate that a CA signs.

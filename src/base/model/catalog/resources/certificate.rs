@@ -7,7 +7,7 @@ use smart_default::SmartDefault;
 
 use crate::catalog::fields::base64_bytes;
 use crate::catalog::limits::{MAX_CERTIFICATE_NAMES, MAX_RENEWAL_MARGIN_MILLIS};
-use crate::catalog::{FieldError, KindMetadata, Partner, Ref, Resource, Rotation, Secret};
+use crate::catalog::{FieldError, HttpUrl, KindMetadata, Partner, Ref, Resource, Rotation, Secret};
 use crate::clock::UnixMillis;
 use crate::ids::Name;
 use crate::units::TimeSpan;
@@ -138,9 +138,9 @@ pub struct Acme {
     #[schemars(extend("x-flag" = false))]
     pub agree_to_terms: bool,
     /// The URL of the CA's ACME directory.
-    #[default("https://acme-v02.api.letsencrypt.org/directory".to_owned())]
-    #[schemars(length(max = 2048), extend("format" = "http-url", "x-endpoint" = true))]
-    pub directory: String,
+    #[default(HttpUrl::from_static("https://acme-v02.api.letsencrypt.org/directory"))]
+    #[schemars(length(max = 2048), extend("x-endpoint" = true))]
+    pub directory: HttpUrl,
     /// E-mail addresses at which the CA can reach you.
     #[schemars(length(max = 10), inner(email))]
     pub contacts: Vec<String>,

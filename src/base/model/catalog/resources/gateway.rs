@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 
-use rustls_pki_types::ServerName;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
 
 use crate::catalog::limits::{MAX_NETWORKS, MAX_OVERRIDES};
-use crate::catalog::{AllowList, FieldError, KindMetadata, Network, PassiveAddress, Resource, Secret, Spec};
+use crate::catalog::{
+    AllowList, FieldError, KindMetadata, Network, PassiveAddress, Resource, Secret, Spec, split_host_port,
+};
 use crate::clock::UnixMillis;
 use crate::ids::Name;
 
@@ -110,11 +111,8 @@ Example, in which the second command runs on the gateway and reads the token:
 impl Gateway {
     /// Returns the host of `address`, without brackets, and its port.
     pub fn endpoint(&self) -> Option<(&str, u16)> {
-        let (host, port) = self.address.rsplit_once(':')?;
-        let bracketed = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
-        let host = bracketed.or(Some(host).filter(|host| !host.contains(':')))?;
-        let port = port.parse().ok().filter(|port| *port != 0)?;
-        ServerName::try_from(host).is_ok().then_some((host, port))
+        let (host, port) = split_host_port(&self.address)?;
+        Some((host, port?))
     }
 
     /// Returns the gateway's public key, once it is enrolled.

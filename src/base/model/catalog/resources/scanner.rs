@@ -1,12 +1,11 @@
 //! The `scanner` resource.
 
-use rustls_pki_types::ServerName;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
 
 use crate::catalog::limits::MAX_TEXT_BYTES;
-use crate::catalog::{FieldError, KindMetadata, Ref, Resource, Script, Storage, TlsTrust};
+use crate::catalog::{FieldError, KindMetadata, Ref, Resource, Script, Storage, TlsTrust, split_host_port};
 use crate::path::VirtualPath;
 use crate::units::{ByteSize, TimeSpan};
 
@@ -152,20 +151,6 @@ impl IcapScanner {
             )
         })
     }
-}
-
-/// Splits `HOST[:PORT]`, where an IPv6 address is in brackets.
-fn split_host_port(text: &str) -> Option<(&str, Option<u16>)> {
-    let (host, port) = match text.rsplit_once(':') {
-        Some((host, port)) if !text.ends_with(']') => (host, Some(port.parse().ok().filter(|port| *port > 0)?)),
-        _ => (text, None),
-    };
-    let host = match host.strip_prefix('[') {
-        Some(address) => address.strip_suffix(']')?,
-        None if host.contains(':') => return None,
-        None => host,
-    };
-    ServerName::try_from(host).is_ok().then_some((host, port))
 }
 
 /// A script.

@@ -1,15 +1,12 @@
 //! The `settings` resource.
 
-use std::net::IpAddr;
-
-use rustls_pki_types::DnsName;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
 
 use crate::catalog::limits::{MAX_FILE_PATTERNS, MAX_NETWORKS, MAX_PASSWORD_HISTORY};
 use crate::catalog::{
-    AllowList, Certificate, FieldError, FilePattern, Kind, KindMetadata, MfaSettings, Network, Ref, Resource,
+    AllowList, Certificate, FieldError, FilePattern, Host, Kind, KindMetadata, MfaSettings, Network, Ref, Resource,
     SmtpServer, TemporaryNames, View,
 };
 use crate::ids::Name;
@@ -24,7 +21,7 @@ pub const SETTINGS_NAME: &str = "cluster";
 pub struct Settings {
     /// The DNS name or IP address by which partners reach the cluster. It appears in connection details and in links.
     #[schemars(length(min = 1, max = 253), extend("x-label" = "Public host name"))]
-    pub public_host: Option<String>,
+    pub public_host: Option<Host>,
     /// The name of your organization, which appears in mail to partners, on the pages of links and in reports.
     #[schemars(length(min = 1, max = 100))]
     pub organization: Option<String>,
@@ -212,9 +209,9 @@ pub struct Throttle {
 impl Settings {
     /// Names a sender to people outside: `anna at Example Corp`. Either part may be missing.
     pub fn introduce(&self, sender: &str) -> String {
-        match self.organization.as_ref().or(self.public_host.as_ref()) {
+        match self.organization.as_deref().or(self.public_host.as_deref()) {
             None => sender.to_owned(),
-            Some(organization) if sender.is_empty() => organization.clone(),
+            Some(organization) if sender.is_empty() => organization.to_owned(),
             Some(organization) => format!("{sender} at {organization}"),
         }
     }
@@ -247,11 +244,6 @@ impl Resource for Settings {
     };
 
     fn validate(&mut self) -> Result<(), FieldError> {
-        let is_host = |host: &str| host.parse::<IpAddr>().is_ok() || DnsName::try_from(host).is_ok();
-        if !self.public_host.as_deref().is_none_or(is_host) {
-            let reason = "must be a DNS name or an IP address, without a scheme or port";
-            return Err(FieldError::new("public_host", reason));
-        }
         if self.mail.password_reset && self.public_host.is_none() {
             let reason = "requires `public_host`";
             return Err(FieldError::new("mail.password_reset", reason));

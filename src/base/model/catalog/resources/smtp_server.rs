@@ -1,13 +1,11 @@
 //! The `smtp-server` resource.
 
-use std::net::IpAddr;
-
 use argosy_util::error::Message;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
 
-use crate::catalog::{ClientTls, FieldError, KindMetadata, Resource, Secret};
+use crate::catalog::{ClientTls, FieldError, Host, HttpUrl, KindMetadata, Resource, Secret};
 
 /// A mail server through which the cluster sends e-mail.
 #[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
@@ -16,7 +14,7 @@ use crate::catalog::{ClientTls, FieldError, KindMetadata, Resource, Secret};
 pub struct SmtpServer {
     /// The server's DNS name or IP address.
     #[schemars(length(min = 1, max = 253), extend("x-endpoint" = true))]
-    pub host: String,
+    pub host: Host,
     /// The TCP port. The default is 587 for `starttls`, 465 for `tls` and 25 for `none`.
     #[schemars(range(min = 1), extend("x-endpoint" = true))]
     pub port: Option<u16>,
@@ -35,8 +33,8 @@ pub struct SmtpServer {
     /// The password for authentication.
     pub password: Option<Secret>,
     /// The token endpoint of OAuth 2.0. With it, `username` logs in with XOAUTH2 instead of a password.
-    #[schemars(length(max = 2048), extend("format" = "http-url", "x-endpoint" = true))]
-    pub oauth_token_url: Option<String>,
+    #[schemars(length(max = 2048), extend("x-endpoint" = true))]
+    pub oauth_token_url: Option<HttpUrl>,
     /// The ID of the application, for the client credentials grant of Microsoft 365.
     #[schemars(length(min = 1, max = 254))]
     pub oauth_client_id: Option<String>,
@@ -168,12 +166,6 @@ Example:
     };
 
     fn validate(&mut self) -> Result<(), FieldError> {
-        if self.host.parse::<IpAddr>().is_err() && rustls_pki_types::DnsName::try_from(self.host.as_str()).is_err() {
-            return Err(FieldError::new(
-                "host",
-                "must be a DNS name or an IP address, without a port",
-            ));
-        }
         if !self.from.is_ascii() {
             return Err(FieldError::new(
                 "from",

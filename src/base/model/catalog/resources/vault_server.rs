@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
 
-use crate::catalog::{ClientTls, FieldError, KindMetadata, Resource, Secret};
+use crate::catalog::{ClientTls, FieldError, HttpUrl, KindMetadata, Resource, Secret};
 
 /// A server of HashiCorp Vault or OpenBao, whose transit engine wraps storage keys. A node needs it when it starts.
 #[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
@@ -12,8 +12,8 @@ use crate::catalog::{ClientTls, FieldError, KindMetadata, Resource, Secret};
 #[schemars(extend("required" = ["url"]))]
 pub struct VaultServer {
     /// The address, such as `https://vault.example.org:8200`. Plain HTTP works only within a private network.
-    #[schemars(length(max = 2048), extend("format" = "http-url", "x-endpoint" = true))]
-    pub url: String,
+    #[schemars(length(max = 2048), extend("x-endpoint" = true))]
+    pub url: HttpUrl,
     /// A token that may encrypt and decrypt with the transit key. The nodes renew it. A Vault proxy needs none.
     pub access_token: Option<Secret>,
     /// The path of the transit engine, after that of its namespace if it has one.
@@ -47,7 +47,7 @@ Examples:
     };
 
     fn validate(&mut self) -> Result<(), FieldError> {
-        self.url.truncate(self.url.trim_end_matches('/').len());
+        self.url.trim_final_slashes();
         self.mount = self.mount.trim_matches('/').to_owned();
         self.tls.validate().map_err(|error| error.within("tls"))
     }

@@ -14,7 +14,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn spec(port: u16, pin: &str) -> SftpStorage {
     let mut spec = SftpStorage {
-        host: "127.0.0.1".to_owned(),
+        host: "127.0.0.1".parse().unwrap(),
         port: Some(port),
         host_keys: vec![pin.to_owned()],
         ..SftpStorage::default()

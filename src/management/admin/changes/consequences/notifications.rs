@@ -154,7 +154,7 @@ fn recipients(handler: &EventHandler) -> &[String] {
 
 fn is_clear(handler: &EventHandler) -> bool {
     match &handler.action {
-        ActionSpec::Webhook(webhook) => !webhook.is_https(),
+        ActionSpec::Webhook(webhook) => !webhook.url.is_https(),
         ActionSpec::Syslog(syslog) => syslog.transport != SyslogTransport::Tls,
         _ => false,
     }

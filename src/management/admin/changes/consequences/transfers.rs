@@ -364,7 +364,7 @@ impl Report<'_> {
             loses(&old.certificates, &new.certificates) || (old.signer().is_some() && old.signer() != new.signer());
         let loses_theirs = loses(&old.verifying_certificates(), &new.verifying_certificates());
         let loses_proof = old.send.receipt == As2Receipt::Signed && new.send.receipt != As2Receipt::Signed;
-        let [was_clear, is_clear] = [old, new].map(|as2| as2.url.as_deref().map(is_plain_http));
+        let [was_clear, is_clear] = [old, new].map(|as2| as2.url.as_ref().map(|url| !url.is_https()));
 
         if old.url.is_some() && new.url.is_some() && old.url != new.url {
             self.say(
@@ -523,15 +523,10 @@ fn pins(storage: &SftpStorage) -> Vec<String> {
     storage.host_keys.iter().map(fingerprint).collect()
 }
 
-fn is_plain_http(url: &str) -> bool {
-    url.to_ascii_lowercase().starts_with("http:")
-}
-
 /// Returns whether the connection to a storage is not encrypted.
 pub fn is_clear(storage: &Storage) -> bool {
     match &storage.backend {
         StorageBackend::Ftp(ftp) => ftp.security == FtpSecurity::None,
-        StorageBackend::Webdav(http) | StorageBackend::Http(http) => is_plain_http(&http.url),
-        _ => storage.location().endpoint.is_some_and(is_plain_http),
+        _ => storage.location().endpoint.is_some_and(|url| !url.is_https()),
     }
 }

@@ -55,7 +55,7 @@ fn new_owner(user: &str) -> Transaction {
 
 fn provider(issuer: &str, role: Option<AdminRole>) -> Spec {
     let mut provider = IdentityProvider::new(ProviderSource::Oidc(OidcProvider {
-        issuer: issuer.to_owned(),
+        issuer: issuer.parse().unwrap(),
         ..OidcProvider::default()
     }));
     provider.group_mappings.extend(role.map(|role| GroupMapping {

@@ -6,7 +6,7 @@ use crate::x509::testing::{Issuer, anchor, crl_revoking, issuer};
 fn partners(issuers: [&Issuer; 2], crls: &[&RevocationList]) -> Authority {
     let crls = crls.iter().copied().cloned().collect();
     Authority {
-        crl_url: Some("http://crl.example.org/ca.crl".to_owned()),
+        crl_url: Some("http://crl.example.org/ca.crl".parse().unwrap()),
         ..Authority::tls_client(issuers.map(anchor).to_vec(), crls)
     }
 }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
 
 use crate::catalog::limits::MAX_MOUNTS;
-use crate::catalog::{ClientTls, FieldError, Mount, Ref, Secret, Storage};
+use crate::catalog::{ClientTls, FieldError, HttpUrl, Mount, Ref, Secret, Storage};
 use crate::path::VirtualPath;
 
 /// An HTTP service that decides each login.
@@ -15,8 +15,8 @@ use crate::path::VirtualPath;
 #[schemars(extend("required" = ["url"]))]
 pub struct HttpProvider {
     /// The URL to post credentials to. An `http://` URL must lead to a private or loopback address.
-    #[schemars(length(max = 2048), extend("format" = "http-url", "x-endpoint" = true))]
-    pub url: String,
+    #[schemars(length(max = 2048), extend("x-endpoint" = true))]
+    pub url: HttpUrl,
     /// Allow private and loopback addresses. Link-local and cloud metadata addresses are never allowed.
     pub allow_private_network: bool,
     /// The format of requests and responses.
@@ -73,13 +73,6 @@ pub struct AllowedFolder {
 }
 
 impl HttpProvider {
-    /// Returns whether the URL uses TLS.
-    pub fn is_https(&self) -> bool {
-        self.url
-            .get(..6)
-            .is_some_and(|scheme| scheme.eq_ignore_ascii_case("https:"))
-    }
-
     /// Returns whether a response may contain `mount`.
     pub fn allows(&self, mount: &Mount) -> bool {
         let mut allowed = self.allowed_folders.iter();
@@ -88,7 +81,7 @@ impl HttpProvider {
 
     /// Checks the rules that the schema cannot express.
     pub(super) fn validate(&mut self) -> Result<(), FieldError> {
-        if !self.is_https() && !self.allow_private_network {
+        if !self.url.is_https() && !self.allow_private_network {
             let reason = Message::hinted(
                 "would carry passwords unencrypted",
                 "use `https://`, or set `allow_private_network` to true for a service on this machine or a private \
@@ -96,7 +89,7 @@ impl HttpProvider {
             );
             return Err(FieldError::new("url", reason));
         }
-        if !self.is_https() && self.tls != ClientTls::default() {
+        if !self.url.is_https() && self.tls != ClientTls::default() {
             return Err(FieldError::new("tls", "requires an `https://` URL"));
         }
         let needs_path = self.api_format == HttpApiFormat::Sftpplus;

@@ -1,14 +1,13 @@
 //! The identity provider of the type `ldap`.
 
 use std::fmt;
-use std::net::{IpAddr, Ipv6Addr};
 
 use argosy_util::error::Message;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::fields::USERNAME_PLACEHOLDER;
-use crate::catalog::{ClientTls, FieldError, Secret};
+use crate::catalog::{ClientTls, FieldError, Secret, is_loopback_host, split_host_port};
 
 const MAX_DN_CHARS: usize = 1_024;
 
@@ -92,25 +91,18 @@ pub enum LdapTransport {
 impl LdapServer {
     fn parse(url: &str, start_tls: Option<bool>) -> Option<Self> {
         let (scheme, authority) = url.strip_suffix('/').unwrap_or(url).split_once("://")?;
-        let (host, port) = match authority.rsplit_once(':') {
-            Some((host, port)) if !authority.ends_with(']') => {
-                (host, Some(port.parse().ok().filter(|port| *port != 0)?))
-            }
-            _ => (authority, None),
-        };
-        let host = match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
-            Some(address) => address.parse::<Ipv6Addr>().ok()?.to_string(),
-            None => is_word(host, "-._").then(|| host.to_owned())?,
-        };
-        let is_loopback = host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback());
+        let (host, port) = split_host_port(authority)?;
         let (transport, default_port) = match scheme {
             "ldaps" => (LdapTransport::Tls, 636),
-            "ldap" if start_tls.unwrap_or(!is_loopback) => (LdapTransport::StartTls, 389),
+            "ldap" if start_tls.unwrap_or(!is_loopback_host(host)) => (LdapTransport::StartTls, 389),
             "ldap" => (LdapTransport::Plain, 389),
             _ => return None,
         };
-        let port = port.unwrap_or(default_port);
-        Some(Self { host, port, transport })
+        Some(Self {
+            host: host.to_owned(),
+            port: port.unwrap_or(default_port),
+            transport,
+        })
     }
 }
 

@@ -106,12 +106,12 @@ impl Default for ProviderSource {
 
 impl ProviderSource {
     /// Returns the URLs or addresses of the servers that decide who a user is.
-    pub fn servers(&self) -> &[String] {
+    pub fn servers(&self) -> Vec<String> {
         match self {
-            Self::Ldap(ldap) => &ldap.servers,
-            Self::Http(http) => std::slice::from_ref(&http.url),
-            Self::Oidc(oidc) => std::slice::from_ref(&oidc.issuer),
-            Self::Radius(radius) => &radius.servers,
+            Self::Ldap(ldap) => ldap.servers.clone(),
+            Self::Http(http) => vec![http.url.to_string()],
+            Self::Oidc(oidc) => vec![oidc.issuer.to_string()],
+            Self::Radius(radius) => radius.servers.clone(),
         }
     }
 

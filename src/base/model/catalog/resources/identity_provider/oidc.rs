@@ -1,12 +1,10 @@
 //! The identity provider of the type `oidc`.
 
-use std::net::IpAddr;
-
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
 
-use crate::catalog::{FieldError, Secret, TlsTrust};
+use crate::catalog::{FieldError, HttpUrl, Secret, TlsTrust, is_loopback_host};
 
 /// An OpenID Connect provider, for single sign-on.
 #[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
@@ -14,8 +12,8 @@ use crate::catalog::{FieldError, Secret, TlsTrust};
 #[schemars(extend("required" = ["issuer", "client_id"]))]
 pub struct OidcProvider {
     /// The provider's issuer URL, exactly as its metadata has it.
-    #[schemars(length(max = 2048), extend("format" = "http-url", "x-endpoint" = true))]
-    pub issuer: String,
+    #[schemars(length(max = 2048), extend("x-endpoint" = true))]
+    pub issuer: HttpUrl,
     /// The ID of the application that is registered with the provider.
     #[schemars(length(min = 1, max = 256))]
     pub client_id: String,
@@ -50,7 +48,8 @@ impl OidcProvider {
 
     /// Checks the rules that the schema cannot express.
     pub(super) fn validate(&mut self) -> Result<(), FieldError> {
-        if !self.is_https() && !is_loopback_url(&self.issuer) {
+        let is_loopback = self.issuer.starts_with("http://") && is_loopback_host(self.issuer.host());
+        if !self.is_https() && !is_loopback {
             let reason = "must start with `https://`, unless the provider has a loopback address";
             return Err(FieldError::new("issuer", reason));
         }
@@ -63,16 +62,6 @@ impl OidcProvider {
         }
         self.tls.validate().map_err(|error| error.within("tls"))
     }
-}
-
-fn is_loopback_url(url: &str) -> bool {
-    let authority = url.strip_prefix("http://").and_then(|rest| rest.split('/').next());
-    let authority = authority.unwrap_or_default();
-    let with_port = authority
-        .rsplit_once(':')
-        .filter(|(_, port)| port.parse::<u16>().is_ok());
-    let host = with_port.map_or(authority, |(host, _)| host).trim_matches(['[', ']']);
-    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
 }
 
 #[cfg(test)]
@@ -88,11 +77,11 @@ mod tests {
             ("http://localhost:8080", true),
             ("http://10.0.0.1", false),
             ("http://localhost.example.org", false),
-            ("http://localhost:80@example.org", false),
+            ("http://0x7f.1", false),
             ("https://login.example.org/.well-known/openid-configuration", false),
         ] {
             let mut spec = OidcProvider {
-                issuer: issuer.to_owned(),
+                issuer: issuer.parse().unwrap(),
                 ..OidcProvider::default()
             };
             assert_eq!(spec.validate().is_ok(), is_valid, "{issuer}");

@@ -1,12 +1,12 @@
 //! The identity provider of the type `radius`.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
 
-use crate::catalog::{FieldError, Secret};
+use crate::catalog::{FieldError, Secret, split_host_port};
 
 const DEFAULT_PORT: u16 = 1812;
 
@@ -63,17 +63,11 @@ pub enum RadiusGroupAttribute {
 
 /// Splits `HOST[:PORT]`.
 fn parse_server(text: &str) -> Option<(String, u16)> {
-    if let Ok(address) = text.parse::<SocketAddr>() {
-        return Some((address.ip().to_string(), address.port()));
-    }
     if let Ok(address) = text.trim_matches(['[', ']']).parse::<IpAddr>() {
         return Some((address.to_string(), DEFAULT_PORT));
     }
-    let (host, port) = match text.split_once(':') {
-        Some((host, port)) => (host, port.parse().ok()?),
-        None => (text, DEFAULT_PORT),
-    };
-    is_dns_name(host).then(|| (host.to_owned(), port))
+    let (host, port) = split_host_port(text)?;
+    Some((host.to_owned(), port.unwrap_or(DEFAULT_PORT)))
 }
 
 fn is_dns_name(text: &str) -> bool {
@@ -84,7 +78,7 @@ impl RadiusProvider {
     /// Returns the host and the port of each server.
     pub fn addresses(&self) -> Result<Vec<(String, u16)>, FieldError> {
         let parse = |(index, text): (usize, &String)| {
-            let address = parse_server(text).filter(|(_, port)| *port != 0);
+            let address = parse_server(text);
             address.ok_or_else(|| FieldError::new(format!("servers[{index}]"), "must be `HOST` or `HOST:PORT`"))
         };
         self.servers.iter().enumerate().map(parse).collect()

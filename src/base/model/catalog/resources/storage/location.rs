@@ -1,9 +1,10 @@
 //! Where the files of a storage are, and which spellings name the same place.
 
 use std::fmt;
-use std::net::Ipv6Addr;
 
 use serde::Serialize;
+
+use crate::catalog::{Host, HttpUrl, normalize_host};
 
 /// Where the files of a storage are. Running uploads and downloads are aborted when it changes, and only then.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -11,9 +12,9 @@ pub struct StorageLocation<'a> {
     /// The value of the field `type`.
     pub type_name: &'static str,
     /// The URL of the service, unless it is the provider's default, or that of a WebDAV or HTTP server.
-    pub endpoint: Option<&'a str>,
+    pub endpoint: Option<&'a HttpUrl>,
     /// The host and port of an SFTP or FTP server.
-    pub server: Option<(&'a str, u16)>,
+    pub server: Option<(&'a Host, u16)>,
     /// The Azure storage account, or the user name on a remote server. Empty for other types.
     pub account: &'a str,
     /// The bucket or container. Empty for other types.
@@ -28,17 +29,15 @@ impl<'a> StorageLocation<'a> {
         if let Some((host, port)) = self.server {
             return Some(format!("{}:{port}", normalize_host(host)));
         }
-        let (_, authority) = scheme_and_authority(self.endpoint?);
-        Some(authority)
+        self.endpoint.map(HttpUrl::normalized_authority)
     }
 
     /// Returns the normalized address of the server or bucket, without a path. Empty for the local file system.
     pub(crate) fn origin(self) -> String {
-        let mut origin = Self { path: "", ..self };
-        if let Some((server, _)) = self.server_url() {
-            origin.endpoint = Some(server);
+        match self.server_url() {
+            Some(url) => format!("{}/", normalize_origin(url)),
+            None => Self { path: "", ..self }.to_string(),
         }
-        origin.to_string()
     }
 
     /// Returns whether both reach one [origin](Self::origin) as the same user, so that their paths can be compared.
@@ -48,15 +47,14 @@ impl<'a> StorageLocation<'a> {
 
     /// Returns the names of the folders from the [origin](Self::origin) to the root.
     pub(crate) fn root_names(self) -> impl Iterator<Item = &'a [u8]> {
-        let (_, url_path) = self.server_url().unwrap_or_default();
+        let url_path = self.server_url().map_or("", |url| url.uri().path());
         let names = url_path.split('/').chain(self.path.split('/'));
         names.filter(|name| !name.is_empty()).map(str::as_bytes)
     }
 
-    /// Splits the URL of a WebDAV or HTTP server, which can contain any part of the path to the root.
-    fn server_url(self) -> Option<(&'a str, &'a str)> {
-        let url = self.endpoint?;
-        self.bucket.is_empty().then(|| split_url(url))
+    /// Returns the URL of a WebDAV or HTTP server, which can contain any part of the path to the root.
+    fn server_url(self) -> Option<&'a HttpUrl> {
+        self.endpoint.filter(|_| self.bucket.is_empty())
     }
 
     /// Returns whether this is a prefix below that of `outer`, in the same bucket.
@@ -91,40 +89,11 @@ impl fmt::Display for StorageLocation<'_> {
     }
 }
 
-/// Splits `url` before its path.
-fn split_url(url: &str) -> (&str, &str) {
-    match url.match_indices('/').nth(2) {
-        Some((index, _)) => url.split_at(index),
-        None => (url, ""),
-    }
-}
-
-/// Returns a DNS name in lower case and without a final dot, or an IPv6 address in the form of RFC 5952.
-fn normalize_host(host: &str) -> String {
-    match host.trim_matches(['[', ']']).parse::<Ipv6Addr>() {
-        Ok(address) => format!("[{address}]"),
-        Err(_) => host.trim_end_matches('.').to_ascii_lowercase(),
-    }
-}
-
 /// Returns the scheme and authority of `url`, normalized as in RFC 3986, sections 6.2.2.1 and 6.2.3.
-fn scheme_and_authority(url: &str) -> (String, String) {
-    let (start, _) = split_url(url);
-    let (scheme, authority) = start.split_once("://").unwrap_or(("", start));
-    let scheme = scheme.to_ascii_lowercase();
-    let (host, port) = match authority.rsplit_once(':') {
-        Some((host, port)) if !authority.ends_with(']') => (host, port.trim_start_matches('0')),
-        _ => (authority, ""),
-    };
-    let host = normalize_host(host);
-    match (scheme.as_str(), port) {
-        (_, "") | ("http", "80") | ("https", "443") => (scheme, host),
-        _ => (scheme, format!("{host}:{port}")),
-    }
+fn normalize_origin(url: &HttpUrl) -> String {
+    format!("{}://{}", url.url().scheme(), url.normalized_authority())
 }
 
-fn normalize_url(url: &str) -> String {
-    let (scheme, authority) = scheme_and_authority(url);
-    let (_, path) = split_url(url);
-    format!("{scheme}://{authority}{path}")
+fn normalize_url(url: &HttpUrl) -> String {
+    normalize_origin(url) + url.uri().path().trim_end_matches('/')
 }

@@ -317,14 +317,14 @@ impl Storage {
             StorageBackend::Http(http) => ("http", Some(&http.url), user, "", &http.remote.root),
         };
         let server = match &self.backend {
-            StorageBackend::Sftp(sftp) => Some((&*sftp.host, sftp.port())),
-            StorageBackend::Ftp(ftp) => Some((&*ftp.host, ftp.port())),
+            StorageBackend::Sftp(sftp) => Some((&sftp.host, sftp.port())),
+            StorageBackend::Ftp(ftp) => Some((&ftp.host, ftp.port())),
             _ => None,
         };
 
         StorageLocation {
             type_name,
-            endpoint: endpoint.map(String::as_str),
+            endpoint,
             server,
             account,
             bucket,

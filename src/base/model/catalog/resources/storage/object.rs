@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
 
 use super::DEFAULT_RESERVE;
-use crate::catalog::{FieldError, Secret, TlsTrust};
+use crate::catalog::{FieldError, HttpUrl, Secret, TlsTrust};
 use crate::ids::Name;
 use crate::units::ByteSize;
 
@@ -41,13 +41,13 @@ pub struct S3Storage {
     #[schemars(length(max = MAX_PREFIX_CHARS))]
     pub prefix: String,
     /// The URL of the service, if it is not the provider's public one.
-    #[schemars(length(max = 2048), extend("format" = "http-url", "x-endpoint" = true))]
-    pub endpoint: Option<String>,
+    #[schemars(length(max = 2048), extend("x-endpoint" = true))]
+    pub endpoint: Option<HttpUrl>,
     /// The URL that each node prefers to `endpoint`, by the name of the node. A node whose URL fails uses the others. All
     /// of them must lead to the same data.
     #[schemars(extend("maxProperties" = 32, "additionalProperties" = {"type": "string", "format": "http-url", "maxLength": 2048}))]
     #[schemars(extend("x-endpoint" = true))]
-    pub node_endpoints: BTreeMap<String, String>,
+    pub node_endpoints: BTreeMap<String, HttpUrl>,
     /// Instead of a key, use the credentials that each node gets from its environment variables or its cloud platform.
     #[schemars(extend("x-label" = "Use the node's own cloud credentials"))]
     pub ambient_credentials: bool,
@@ -75,7 +75,7 @@ pub struct GarageAdmin {
         )
     )]
     #[schemars(extend("x-endpoint" = true))]
-    pub admin_endpoints: Vec<String>,
+    pub admin_endpoints: Vec<HttpUrl>,
     /// A token for Garage's admin API with the scope `GetClusterStatus`.
     pub admin_token: Option<Secret>,
 }
@@ -129,8 +129,8 @@ pub struct AzureStorage {
     #[schemars(length(max = MAX_PREFIX_CHARS))]
     pub prefix: String,
     /// The URL of the service, if it is not the provider's public one.
-    #[schemars(length(max = 2048), extend("format" = "http-url", "x-endpoint" = true))]
-    pub endpoint: Option<String>,
+    #[schemars(length(max = 2048), extend("x-endpoint" = true))]
+    pub endpoint: Option<HttpUrl>,
     /// Instead of a key, use the credentials that each node gets from its environment variables or its cloud platform.
     #[schemars(extend("x-label" = "Use the node's own cloud credentials"))]
     pub ambient_credentials: bool,
@@ -153,8 +153,8 @@ pub struct GcsStorage {
     #[schemars(length(max = MAX_PREFIX_CHARS))]
     pub prefix: String,
     /// The URL of the service, if it is not the provider's public one.
-    #[schemars(length(max = 2048), extend("format" = "http-url", "x-endpoint" = true))]
-    pub endpoint: Option<String>,
+    #[schemars(length(max = 2048), extend("x-endpoint" = true))]
+    pub endpoint: Option<HttpUrl>,
     /// Instead of a key, use the credentials that each node gets from its environment variables or its cloud platform.
     #[schemars(extend("x-label" = "Use the node's own cloud credentials"))]
     pub ambient_credentials: bool,
@@ -258,19 +258,19 @@ fn normalize_prefix(prefix: &mut String) -> Result<(), FieldError> {
     Ok(())
 }
 
-fn normalize_endpoint(endpoint: &mut Option<String>, tls: &TlsTrust) -> Result<(), FieldError> {
+fn normalize_endpoint(endpoint: &mut Option<HttpUrl>, tls: &TlsTrust) -> Result<(), FieldError> {
     if let Some(url) = endpoint {
         normalize_url("endpoint", url, tls)?;
     }
     tls.validate().map_err(|error| error.within("tls"))
 }
 
-fn normalize_url(field: &str, url: &mut String, tls: &TlsTrust) -> Result<(), FieldError> {
+fn normalize_url(field: &str, url: &mut HttpUrl, tls: &TlsTrust) -> Result<(), FieldError> {
     if url.contains(['?', '#']) {
         return Err(FieldError::new(field, "must not have a query or a fragment"));
     }
-    url.truncate(url.trim_end_matches('/').len());
-    if url.to_ascii_lowercase().starts_with("http:") && *tls != TlsTrust::default() {
+    url.trim_final_slashes();
+    if !url.is_https() && *tls != TlsTrust::default() {
         return Err(FieldError::new("tls", "requires an `https://` endpoint"));
     }
     Ok(())

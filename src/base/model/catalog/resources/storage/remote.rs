@@ -1,7 +1,5 @@
 //! The storages of the types `sftp`, `ftp`, `webdav` and `http`, whose files are on another server.
 
-use std::net::IpAddr;
-
 use argosy_util::crypto::sha256;
 use argosy_util::error::Message;
 use aws_lc_rs::digest::SHA256;
@@ -11,7 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
 
-use crate::catalog::{ClientTls, FieldError, Secret};
+use crate::catalog::{ClientTls, FieldError, Host, HttpUrl, Secret, split_host_port};
 use crate::ids::Name;
 use crate::units::TimeSpan;
 
@@ -73,7 +71,7 @@ pub struct RemoteSettings {
 pub struct SftpStorage {
     /// The server's DNS name or IP address.
     #[schemars(length(min = 1, max = 253), extend("x-endpoint" = true))]
-    pub host: String,
+    pub host: Host,
     /// The TCP port. The default is 22 for SFTP, 21 for FTP and 990 for FTP with implicit TLS.
     #[schemars(range(min = 1), extend("x-endpoint" = true))]
     pub port: Option<u16>,
@@ -102,7 +100,7 @@ pub struct SftpStorage {
 pub struct FtpStorage {
     /// The server's DNS name or IP address.
     #[schemars(length(min = 1, max = 253), extend("x-endpoint" = true))]
-    pub host: String,
+    pub host: Host,
     /// The TCP port. The default is 22 for SFTP, 21 for FTP and 990 for FTP with implicit TLS.
     #[schemars(range(min = 1), extend("x-endpoint" = true))]
     pub port: Option<u16>,
@@ -142,8 +140,8 @@ pub enum FtpSecurity {
 #[schemars(extend("required" = ["url"]))]
 pub struct HttpStorage {
     /// The URL of the folder on the server.
-    #[schemars(length(max = 2048), extend("format" = "http-url", "x-endpoint" = true))]
-    pub url: String,
+    #[schemars(length(max = 2048), extend("x-endpoint" = true))]
+    pub url: HttpUrl,
     /// A bearer token to send instead of a user name and password.
     pub bearer_token: Option<Secret>,
     /// The CAs that verify the server, and a client certificate.
@@ -198,14 +196,12 @@ impl RemoteSettings {
                 return None;
             }
 
-            let (host, port) = address.trim_end_matches('/').rsplit_once(':')?;
-            let host = host.trim_start_matches('[').trim_end_matches(']');
-            let port = port.parse().ok().filter(|port| *port != 0)?;
-            is_host(host).then_some(ProxyAddress {
+            let (host, port) = split_host_port(address.trim_end_matches('/'))?;
+            Some(ProxyAddress {
                 protocol,
                 username,
                 host,
-                port,
+                port: port?,
             })
         }
 
@@ -251,7 +247,6 @@ impl SftpStorage {
     }
 
     pub(super) fn validate(&mut self) -> Result<(), FieldError> {
-        check_host(&self.host)?;
         if self.remote.username.is_none() {
             return Err(FieldError::new("username", "is missing"));
         }
@@ -292,7 +287,6 @@ impl FtpStorage {
     }
 
     pub(super) fn validate(&mut self) -> Result<(), FieldError> {
-        check_host(&self.host)?;
         if self.security == FtpSecurity::None && self.tls != ClientTls::default() {
             return Err(FieldError::new("tls", "has no effect with `security: none`"));
         }
@@ -306,8 +300,8 @@ impl HttpStorage {
         if self.url.contains(['?', '#']) {
             return Err(FieldError::new("url", "must not have a query or a fragment"));
         }
-        self.url.truncate(self.url.trim_end_matches('/').len());
-        if self.url.to_ascii_lowercase().starts_with("http:") && self.tls != ClientTls::default() {
+        self.url.trim_final_slashes();
+        if !self.url.is_https() && self.tls != ClientTls::default() {
             return Err(FieldError::new("tls", "requires an `https://` URL"));
         }
         if self.bearer_token.is_some() && self.remote.username.is_some() {
@@ -318,15 +312,4 @@ impl HttpStorage {
         self.remote.root = self.remote.root.trim_start_matches('/').to_owned();
         self.remote.validate()
     }
-}
-
-fn is_host(host: &str) -> bool {
-    host.parse::<IpAddr>().is_ok() || rustls_pki_types::DnsName::try_from(host).is_ok()
-}
-
-fn check_host(host: &str) -> Result<(), FieldError> {
-    let reason = "must be a DNS name or an IP address, without a port";
-    is_host(host)
-        .then_some(())
-        .ok_or_else(|| FieldError::new("host", reason))
 }

@@ -667,7 +667,9 @@ impl<'a> Builder<'a> {
             }
             None => {
                 let settings = self.view.settings();
-                let owner = settings.organization.or(settings.public_host);
+                let owner = settings
+                    .organization
+                    .or(settings.public_host.map(|host| host.to_string()));
                 let user_id = owner.unwrap_or_else(|| "Argosy".to_owned());
                 self.create(Kind::PgpKey, "-ours", json!({ "user_id": user_id }))?
             }
