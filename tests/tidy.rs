@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::Command;
+use std::sync::LazyLock;
 
 use crate::cluster::secrets::literal_regex;
 use crate::support::repository_root;
@@ -205,6 +206,70 @@ fn debug_output_is_not_used_as_data() {
         }
     }
     assert_none(&violations, "`Debug` output that is hashed or stored");
+}
+
+/// Returns the calls of log macros in `code` whose message may not be a constant.
+fn variable_log_messages(code: &str) -> Vec<&str> {
+    static PATTERNS: LazyLock<[regex::bytes::Regex; 4]> = LazyLock::new(|| {
+        let call = r"\b(info|warn|error|event)!\s*[(\[{]";
+        let token = r#"(?s)"(?:[^"\\]|\\.)*"|'\\?.'|[(\[{}\]),]"#;
+        let literal = r#"(?s)^"(?:[^"\\{]|\\.)*"$"#;
+        let field = r"^([%?]?[\w.]+$|[\w.]+ =\s)";
+        let compile = |pattern| regex::bytes::RegexBuilder::new(pattern).unicode(false).build().unwrap();
+        [call, token, literal, field].map(compile)
+    });
+    let [call, token, literal, field] = &*PATTERNS;
+
+    let mut found = Vec::new();
+    for opening in call.find_iter(code.as_bytes()) {
+        let rest = &code[opening.end()..];
+        let mut arguments = Vec::new();
+        let mut start = 0;
+        let mut depth = 1;
+        for next in token.find_iter(rest.as_bytes()) {
+            match next.as_bytes() {
+                b"(" | b"[" | b"{" => depth += 1,
+                b")" | b"]" | b"}" => depth -= 1,
+                _ => {}
+            }
+            if depth == 0 || depth == 1 && next.as_bytes() == b"," {
+                arguments.push(rest[start..next.start()].trim());
+                start = next.end();
+            }
+            if depth == 0 {
+                break;
+            }
+        }
+        arguments.retain(|argument| !argument.is_empty());
+
+        let message = arguments.pop().unwrap_or_default();
+        let is_field = |argument: &&str| {
+            let name = argument.trim_start_matches(['%', '?']).split(' ').next();
+            field.is_match(argument.as_bytes()) && name != Some("message")
+        };
+        if !literal.is_match(message.as_bytes()) || !arguments.iter().all(is_field) {
+            found.push(&code[opening.start()..opening.end() + start]);
+        }
+    }
+    found
+}
+
+/// A support bundle shows the messages of our log records unfiltered, and masks their fields. It has no debug records.
+#[test]
+fn log_messages_are_constants() {
+    let examples = r#"warn!(%a, b = f(c, ")"), "ok",) warn!("{a}") info!("a {}", "b") error!(%message, "a") error!(a)"#;
+    assert_eq!(variable_log_messages(examples).len(), 4);
+
+    let mut violations = Vec::new();
+    for source in sources(&["src", "cluster/src"], &[".rs"]) {
+        let code = source.product_lines().join("\n");
+        let calls = variable_log_messages(&code).into_iter();
+        violations.extend(calls.map(|call| format!("{}: {call}", source.path)));
+    }
+    assert_none(
+        &violations,
+        "log messages must be plain literals; put values into fields other than `message`",
+    );
 }
 
 /// Code that searches, splits or rewrites a message. It is recognized by the usual names and by our separators.

@@ -5,13 +5,12 @@ use std::fmt::Debug;
 use std::io::{self, Write};
 use std::sync::LazyLock;
 
-use argosy_server::recent_log;
+use argosy_server::recent_log::{self, Record};
 use argosy_util::text::truncate;
 use serde_json::{Value, json};
 use tracing::field::{Field, Visit};
-use tracing::{Event, Level, Metadata, Subscriber};
-use tracing_subscriber::fmt::format::{DefaultFields, JsonFields};
-use tracing_subscriber::fmt::{FormattedFields, MakeWriter};
+use tracing::{Event, Level, Metadata, Subscriber, span};
+use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::layer::{Context, Layer};
 use tracing_subscriber::registry::LookupSpan;
 
@@ -100,14 +99,23 @@ pub fn report_panics() {
             text += &format!("\n{backtrace}");
         }
         print(Level::ERROR, &text);
-        let message = truncate(panic.payload_as_str().unwrap_or_default(), MAX_FIELD_CHARS);
-        let location = panic.location().map(ToString::to_string);
-        recent_log::add(
-            Level::ERROR,
-            "panic",
-            "",
-            &json!({ "message": message, "panic_location": location }),
-        );
+
+        // A payload of the type `&'static str` is a constant. Any other was formatted from values.
+        let mut fields = match panic.payload().downcast_ref::<&'static str>() {
+            Some(message) => json!({ "message": message }),
+            None => {
+                let payload = truncate(panic.payload_as_str().unwrap_or_default(), MAX_FIELD_CHARS);
+                json!({ "message": "thread panicked", "payload": payload })
+            }
+        };
+        fields["panic_location"] = panic.location().map(ToString::to_string).into();
+        recent_log::add(&Record {
+            level: Level::ERROR,
+            source: "panic".to_owned(),
+            is_own: true,
+            spans: Vec::new(),
+            fields,
+        });
     }));
 }
 
@@ -115,41 +123,75 @@ pub fn report_panics() {
 pub struct MemoryLayer;
 
 impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for MemoryLayer {
+    fn on_new_span(&self, attributes: &span::Attributes<'_>, id: &span::Id, context: Context<'_, S>) {
+        if is_own(attributes.metadata())
+            && let Some(span) = context.span(id)
+        {
+            let mut fields = Fields(json!({}));
+            attributes.record(&mut fields);
+            span.extensions_mut().insert(fields);
+        }
+    }
+
+    fn on_record(&self, id: &span::Id, values: &span::Record<'_>, context: Context<'_, S>) {
+        let Some(span) = context.span(id) else { return };
+        let mut extensions = span.extensions_mut();
+        if let Some(fields) = extensions.get_mut::<Fields>() {
+            values.record(fields);
+        }
+    }
+
     fn on_event(&self, event: &Event<'_>, context: Context<'_, S>) {
         let metadata = event.metadata();
         if matches!(*metadata.level(), Level::DEBUG | Level::TRACE) {
             return;
         }
 
-        let mut spans = String::new();
+        let mut spans = Vec::new();
         for span in context
             .event_scope(event)
             .into_iter()
             .flat_map(|scope| scope.from_root())
         {
             let extensions = span.extensions();
-            if let Some(text) = extensions.get::<FormattedFields<DefaultFields>>() {
-                spans += &format!("{}{{{}}}: ", span.name(), text.fields);
-            } else if let Some(object) = extensions.get::<FormattedFields<JsonFields>>() {
-                spans += &format!("{}{}: ", span.name(), object.fields);
+            if let Some(fields) = extensions.get::<Fields>() {
+                spans.push(json!({ "name": span.name(), "fields": fields.0 }));
             }
         }
 
         let mut fields = Fields(json!({}));
         event.record(&mut fields);
-        recent_log::add(
-            *metadata.level(),
-            metadata.target(),
-            &truncate(&spans, MAX_FIELD_CHARS),
-            &fields.0,
-        );
+        recent_log::add(&Record {
+            level: *metadata.level(),
+            source: format!("{}:{}", metadata.target(), metadata.line().unwrap_or_default()),
+            is_own: is_own(metadata),
+            spans,
+            fields: fields.0,
+        });
     }
 }
 
-/// The fields of a record as a JSON object.
+/// Returns whether a record or a span is from one of Argosy's crates.
+fn is_own(metadata: &Metadata<'_>) -> bool {
+    metadata.target().starts_with("argosy_")
+}
+
+/// The fields of a record or a span as a JSON object. Numbers and booleans keep their types, so a bundle can show them.
 struct Fields(Value);
 
 impl Visit for Fields {
+    fn record_bool(&mut self, field: &Field, value: bool) {
+        self.0[field.name()] = value.into();
+    }
+
+    fn record_f64(&mut self, field: &Field, value: f64) {
+        self.0[field.name()] = value.into();
+    }
+
+    fn record_i64(&mut self, field: &Field, value: i64) {
+        self.0[field.name()] = value.into();
+    }
+
     fn record_u64(&mut self, field: &Field, value: u64) {
         self.0[field.name()] = value.into();
     }
@@ -193,12 +235,22 @@ mod tests {
             .with_ansi(false)
             .with_writer(io::sink);
         tracing::subscriber::with_default(builder.finish().with(MemoryLayer), || {
-            let _span = tracing::error_span!("job", id = 1).entered();
-            tracing::warn!(term = 7_u64, "kept");
+            let job = tracing::error_span!("job", id = 1, state = tracing::field::Empty).entered();
+            job.record("state", "new");
+            let _library = tracing::error_span!(target: "library", "call").entered();
+            tracing::warn!(term = 7_u64, drained = true, "kept");
+            tracing::warn!(target: "library", "also kept");
             tracing::debug!("dropped");
         });
-        let last: Value = serde_json::from_str(recent_log::records().last().unwrap()).unwrap();
-        assert_eq!(last["spans"], "job{id=1}: ");
-        assert_eq!(last["fields"], json!({ "message": "kept", "term": 7 }));
+
+        let records = recent_log::records();
+        let [own, library] = [2, 1].map(|age| serde_json::from_str::<Value>(&records[records.len() - age]).unwrap());
+        assert_eq!(
+            own["spans"],
+            json!([{ "name": "job", "fields": { "id": 1, "state": "new" } }])
+        );
+        assert_eq!(own["fields"], json!({ "message": "kept", "term": 7, "drained": true }));
+        assert_eq!(own["is_own"], true);
+        assert_eq!(library["is_own"], false);
     }
 }

@@ -33,10 +33,30 @@ impl Records {
     }
 }
 
-/// Adds a record, and drops the oldest ones if there is no room. `fields` is an object that includes the `message`.
-pub fn add(level: Level, target: &str, spans: &str, fields: &Value) {
-    let time = Clock::system().now();
-    let record = json!({ "time": time, "level": level.as_str(), "target": target, "spans": spans, "fields": fields });
+/// A log record whose values are still separate from its constant parts, so that a bundle can mask them.
+pub struct Record {
+    /// The severity.
+    pub level: Level,
+    /// The module and the line that wrote it.
+    pub source: String,
+    /// Whether Argosy wrote it and not a library. Only then is the message known to be a constant.
+    pub is_own: bool,
+    /// Argosy's own spans, outermost first. Each is an object with a `name` and `fields`.
+    pub spans: Vec<Value>,
+    /// An object that includes the `message`.
+    pub fields: Value,
+}
+
+/// Adds a record, and drops the oldest ones if there is no room.
+pub fn add(record: &Record) {
+    let record = json!({
+        "time": Clock::system().now(),
+        "level": record.level.as_str(),
+        "source": record.source,
+        "is_own": record.is_own,
+        "spans": record.spans,
+        "fields": record.fields,
+    });
     let record = record.to_string();
     RECORDS.lock().push(record);
 }

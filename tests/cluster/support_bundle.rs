@@ -44,6 +44,12 @@ fn bundle_is_anonymized_and_needs_no_quorum() {
     let (_, anonymized) = unpacked(&cluster, &["--anonymize"]);
     assert_eq!(anonymized.len(), plain.len());
     assert!(plain["nodes/n2/log.txt"].contains("node started"));
+    let log = &anonymized["nodes/node#1/log.txt"];
+    assert!(
+        log.contains("node started") && log.contains(r#"node="node#1""#),
+        "{log}"
+    );
+    assert!(anonymized["doctor.json"].contains("disk-space"));
     assert!(plain["nodes/n2/metrics.txt"].contains("# TYPE argosy_"));
     let address = cluster.nodes[1].socket_addr(0).ip().to_string();
     for name in ["zenith", "zelda", "corp.test", "n2", &address] {

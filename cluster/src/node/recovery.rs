@@ -233,8 +233,12 @@ impl<M: StateMachine> Node<M> {
         match error {
             Some(CallError::Rejected { status: SUPERSEDED, .. }) => {
                 let is_new = self.superseded_by.lock().replace(peer).is_none();
-                if is_new && let Some(reason) = self.superseded_reason() {
-                    tracing::error!("{reason}");
+                if is_new && let Some(name) = self.core.cluster_rows().node_name(peer.0) {
+                    tracing::error!(
+                        node = %name,
+                        "a peer was recovered and started a new epoch without this node; stop this node, and join it \
+                         again with an empty data directory"
+                    );
                 }
             }
             Some(_) => {}

@@ -63,7 +63,9 @@ impl Clocks {
             self.compare(&node).await;
             let warning = self.skew_warning();
             match &warning {
-                Some(warning) if !logged => tracing::error!("{warning}"),
+                Some(warning) if !logged => {
+                    tracing::error!(offset_ms = self.offset_millis(), warning, "clock skew detected")
+                }
                 None if logged => tracing::info!("clock skew resolved"),
                 Some(_) | None => {}
             }

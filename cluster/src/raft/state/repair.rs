@@ -389,7 +389,12 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
 fn log_verdict_change(previous: &StateVerdict, current: &StateVerdict) {
     match current {
         StateVerdict::NoMajority { index } if !matches!(previous, StateVerdict::NoMajority { .. }) => {
-            tracing::error!("{}", no_majority_message(*index));
+            tracing::error!(
+                index = *index,
+                "node states differ and no majority agrees; changes are blocked and nothing is wiped. Compare \
+                 state_hash in the status of each node, then remove the diverged nodes and rejoin them with an empty \
+                 data directory, or create a new cluster and apply an export to it"
+            );
         }
         StateVerdict::Minority(minority) if !matches!(previous, StateVerdict::Minority(_)) => tracing::error!(
             index = minority.index,

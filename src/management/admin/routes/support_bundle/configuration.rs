@@ -7,7 +7,7 @@ use argosy_model::catalog::{ANY, Kind, View};
 use argosy_model::schema::{member, variant};
 use serde_json::{Map, Value, json};
 
-use super::filter::{TextFilter, is_enum_value};
+use super::filter::{NEUTRAL_FORMATS, TextFilter, is_enum_value};
 use crate::dto;
 
 const MAX_OBJECTS_PER_KIND: usize = 1000;
@@ -15,11 +15,8 @@ const OMITTED: &str = "(omitted)";
 
 /// Kinds that are only counted. A ban can name what a client sent as its user name, which may be a password.
 const COUNTED_KINDS: &[Kind] = &[Kind::Ban, Kind::JoinToken];
-/// Kinds that are named after people or companies.
-const PERSONAL_KINDS: &[Kind] = &[Kind::Account, Kind::Administrator, Kind::Partner, Kind::Tenant];
 
-/// Formats and fields whose values identify nothing.
-const NEUTRAL_FORMATS: &[&str] = &["date-time", "duration", "size", "time-zone"];
+/// Fields whose values identify nothing, besides those with a neutral format.
 const NEUTRAL_FIELDS: &[&str] = &[
     "algorithm",
     "cipher_suites",
@@ -80,9 +77,7 @@ const SERVER_FIELDS: &[&str] = &[
 pub(super) fn describe(view: &View, filter: &mut TextFilter) -> Value {
     for kind in Kind::ALL.into_iter().filter(|kind| !COUNTED_KINDS.contains(kind)) {
         for name in view.objects(kind).names(None) {
-            if PERSONAL_KINDS.contains(&kind) || !TextFilter::is_vocabulary(name) {
-                filter.add_name(kind.as_str(), name);
-            }
+            filter.add_name(kind.as_str(), name);
         }
     }
 

@@ -1,27 +1,38 @@
-//! Decides which words of a text a bundle may contain.
+//! Keeps or replaces each text in a bundle according to the [`Class`] of its field.
 //!
-//! Errors quote scripts, servers and clients, so no list of secrets could be complete. Instead, a word is kept only if it
-//! is in the vocabulary of Argosy's own messages, or is a quantity or a time. Unless the bundle is anonymized, addresses and
-//! the names in the configuration are kept too. Each other word gets a numbered placeholder, the same in all files.
+//! Errors quote scripts, servers and clients, so the look of a text never shows that it is safe. Free text is kept only if
+//! it equals something that the bundle contains anyway, such as the name of an object. Any other text is replaced as a
+//! whole by a numbered placeholder, the same in all files.
 
 use std::collections::{HashMap, HashSet};
+use std::io;
 use std::net::IpAddr;
 use std::sync::LazyLock;
 
+use argosy_model::catalog::Kind;
 use argosy_model::schema::{member, variant};
 use argosy_util::text::replace_hidden;
+use ipnet::IpNet;
 use serde_json::{Map, Value};
 
-/// Words in lower case. A test adds those of new messages.
-pub(super) static VOCABULARY: LazyLock<HashSet<&str>> =
-    LazyLock::new(|| include_str!("vocabulary.txt").lines().collect());
+use super::fields::{self, Class, Classify};
 
-/// The longest number that is kept, which is enough for a port. A longer one may be a one-time code or a customer number.
-const MAX_DIGITS: usize = 5;
-const UNITS: &str = "% ns µs ms s m h d B KiB MiB GiB TiB";
+/// Formats of a schema whose values identify nothing.
+pub(super) const NEUTRAL_FORMATS: &[&str] = &["date-time", "duration", "size", "time-zone"];
+/// The parts of subjects and URLs that identify nothing, besides the kinds of objects.
+const NEUTRAL_PARTS: &[&str] = &["http", "https", "job", "ldap", "ldaps", "node", "socks5"];
+/// The characters between the parts of a path, a pattern or a URL.
+const SEPARATORS: [char; 4] = ['/', '*', '[', ']'];
+
+/// The highest error number of Linux, `EHWPOISON`.
+const MAX_ERRNO: i32 = 133;
+/// The description of each error of the operating system.
+static OS_ERRORS: LazyLock<Vec<String>> = LazyLock::new(|| {
+    let errors = (1..=MAX_ERRNO).map(io::Error::from_raw_os_error);
+    errors.map(|error| error.to_string()).collect()
+});
 
 /// The state of filtering one bundle.
-#[derive(Default)]
 pub(super) struct TextFilter {
     anonymize: bool,
     allowed: HashSet<String>,
@@ -30,126 +41,161 @@ pub(super) struct TextFilter {
 
 impl TextFilter {
     pub fn new(anonymize: bool) -> Self {
+        let mut allowed = HashSet::from([String::new()]);
+        allowed.extend(Kind::ALL.map(|kind| kind.to_string()));
+        allowed.extend(NEUTRAL_PARTS.iter().copied().map(str::to_owned));
         Self {
             anonymize,
-            ..Self::default()
+            allowed,
+            placeholders: HashMap::new(),
         }
     }
 
-    /// Returns whether `word` is in the vocabulary, or is an identifier or the name of a file of Argosy made of such words.
-    pub fn is_vocabulary(word: &str) -> bool {
-        let stem = word.strip_suffix(".md").or(word.strip_suffix(".toml")).unwrap_or(word);
-        stem.split(['-', '_'])
-            .all(|part| part.is_empty() || is_listed(part) || is_camel_case(part))
-    }
-
-    /// Keeps the words of `text` wherever they occur.
+    /// Keeps `text` wherever it is a whole value, unless it is also a name that is replaced.
     pub fn allow(&mut self, text: &str) {
-        self.allowed.extend(words(text).map(str::to_owned));
+        let is_replaced = self.anonymize && self.placeholders.contains_key(text);
+        if !is_replaced {
+            self.allowed.insert(text.to_owned());
+        }
     }
 
-    /// Adds the name of an object. An anonymized bundle replaces it even if it is a number or in the vocabulary.
+    /// Adds the name of an object, which an anonymized bundle replaces by a placeholder that shows its kind.
     pub fn add_name(&mut self, kind: &str, name: &str) {
-        if !self.anonymize {
-            self.allow(name);
-            return;
-        }
-        for word in words(name) {
-            self.placeholder(kind, word);
-        }
-    }
-
-    /// Filters a name, path or address that is known not to be a secret.
-    pub fn identifier(&mut self, text: &str) -> String {
         if self.anonymize {
-            return self.text(text);
+            self.allowed.remove(name);
+            self.placeholder(kind, name);
+        } else {
+            self.allow(name);
         }
-        self.allow(text);
-        text.to_owned()
     }
 
-    /// Filters text that can contain anything.
-    pub fn text(&mut self, text: &str) -> String {
+    /// Filters a name, path or address that is known not to be a secret. An anonymized bundle keeps its structure.
+    pub fn identifier(&mut self, text: &str) -> String {
+        if !self.anonymize {
+            self.allow(text);
+            return text.to_owned();
+        }
+        if let Some(placeholder) = self.placeholders.get(text) {
+            return placeholder.clone();
+        }
+        if let Ok(network) = text.parse::<IpNet>() {
+            return format!("{}/{}", self.address(network.addr()), network.prefix_len());
+        }
+
         let mut filtered = String::new();
-        for piece in text.split_inclusive(is_separator) {
-            let token = piece.trim_end_matches(is_separator);
-            // An IPv6 address can end with a colon.
-            let token = if token.parse::<IpAddr>().is_ok() {
-                token
-            } else {
-                token.trim_end_matches(['.', ':'])
-            };
-            if token.parse::<IpAddr>().is_ok() || is_time(token) {
-                filtered += &self.word(token);
-            } else {
-                filtered += &self.words_with_colons(token);
-            }
-            filtered += &piece[token.len()..];
+        for piece in text.split_inclusive(SEPARATORS) {
+            let part = piece.trim_end_matches(SEPARATORS);
+            filtered += &self.part_with_port(part);
+            filtered += &piece[part.len()..];
         }
         filtered
     }
 
-    fn words_with_colons(&mut self, token: &str) -> String {
-        // This is a fingerprint or a part of an address, whose groups can look like numbers or words.
-        if token.matches(':').count() > 1
-            && token
-                .bytes()
-                .all(|byte| byte.is_ascii_hexdigit() || b":%".contains(&byte))
+    /// Anonymizes a part of an identifier, except for the port after a host and the colon after a scheme.
+    fn part_with_port(&mut self, part: &str) -> String {
+        if part.parse::<IpAddr>().is_err()
+            && let Some((host, port)) = part.rsplit_once(':')
+            && (port.is_empty() || port.parse::<u16>().is_ok())
         {
-            return self.placeholder("word", token);
+            return format!("{}:{port}", self.part(host));
         }
-        let parts: Vec<_> = token.split(':').map(|word| self.word(word)).collect();
-        parts.join(":")
+        self.part(part)
     }
 
-    fn word(&mut self, word: &str) -> String {
-        let placeholder = self.placeholders.get(word);
-        let is_replaced_name = self.anonymize && placeholder.is_some();
-        if self.allowed.contains(word) && !is_replaced_name {
-            return word.to_owned();
+    fn part(&mut self, part: &str) -> String {
+        match part.parse() {
+            Ok(address) => self.address(address),
+            Err(_) if self.allowed.contains(part) => part.to_owned(),
+            Err(_) => self.placeholder("name", part),
         }
-        if let Some(placeholder) = placeholder {
-            return placeholder.clone();
+    }
+
+    fn address(&mut self, address: IpAddr) -> String {
+        if address.is_unspecified() {
+            return address.to_string();
         }
-        match word.parse::<IpAddr>() {
-            Ok(address) if self.anonymize && !address.is_unspecified() => {
-                self.placeholder("address", &address.to_canonical().to_string())
-            }
-            Ok(_) => word.to_owned(),
-            Err(_) if Self::is_vocabulary(word) || is_quantity(word) || is_time(word) => word.to_owned(),
-            Err(_) => self.placeholder("word", word),
+        self.placeholder("address", &address.to_canonical().to_string())
+    }
+
+    /// Filters text that can contain anything.
+    ///
+    /// If the text quotes an error of the operating system, that follows the placeholder. It is taken from
+    /// [`OS_ERRORS`], so nothing is copied from the text.
+    pub fn text(&mut self, text: &str) -> String {
+        if self.allowed.contains(text) {
+            return text.to_owned();
+        }
+        let placeholder = self.placeholder("text", text);
+        match OS_ERRORS.iter().find(|description| text.contains(description.as_str())) {
+            Some(description) => format!("{placeholder}: {description}"),
+            None => placeholder,
         }
     }
 
     /// The number is a counter, because a hash would let a reader test guesses.
-    fn placeholder(&mut self, kind: &str, word: &str) -> String {
+    fn placeholder(&mut self, kind: &str, text: &str) -> String {
         let number = self.placeholders.len() + 1;
-        let entry = self.placeholders.entry(word.to_owned());
+        let entry = self.placeholders.entry(text.to_owned());
         entry.or_insert_with(|| format!("{kind}#{number}")).clone()
     }
 
-    /// Applies `filter` to every key and string in `value` that `schema` does not fix.
-    pub fn json(&mut self, schema: &Value, value: &Value, filter: fn(&mut Self, &str) -> String) -> Value {
-        let schema = variant(schema, value);
+    fn string(&mut self, class: Class, text: &str) -> String {
+        match class {
+            Class::Code => text.to_owned(),
+            Class::Identifier => self.identifier(text),
+            Class::Text => self.text(text),
+        }
+    }
+
+    /// Filters the value of a field that has no schema. Numbers and booleans are kept.
+    fn value(&mut self, class: Class, value: &Value) -> Value {
         match value {
-            Value::String(text) if !is_enum_value(schema, value) => filter(self, text).into(),
+            Value::Null | Value::Bool(_) | Value::Number(_) => value.clone(),
+            Value::String(text) => self.string(class, text).into(),
+            Value::Array(items) => items.iter().map(|item| self.value(class, item)).collect(),
+            Value::Object(_) => self.text(&value.to_string()).into(),
+        }
+    }
+
+    /// Filters the values of an object whose keys are constants of the program.
+    pub fn object(&mut self, object: &Value, classify: Classify) -> Value {
+        let mut filtered = Map::new();
+        for (name, value) in members(object) {
+            filtered.insert(name.clone(), self.value(classify(name), value));
+        }
+        Value::Object(filtered)
+    }
+
+    /// Filters every key and string in `value` that `schema` does not fix.
+    ///
+    /// `classify` receives the path of a field, such as `nodes.storages.state`, which has no indexes and no keys of maps.
+    pub fn response(&mut self, schema: &Value, value: &Value, classify: Classify) -> Value {
+        self.response_part(schema, "", value, classify)
+    }
+
+    fn response_part(&mut self, schema: &Value, path: &str, value: &Value, classify: Classify) -> Value {
+        let schema = variant(schema, value);
+        let format = schema["format"].as_str().unwrap_or_default();
+        match value {
+            Value::String(_) if is_enum_value(schema, value) || NEUTRAL_FORMATS.contains(&format) => value.clone(),
             Value::Array(items) => items
                 .iter()
-                .map(|item| self.json(&schema["items"], item, filter))
+                .map(|item| self.response_part(&schema["items"], path, item, classify))
                 .collect(),
             Value::Object(members) => {
                 let mut filtered = Map::new();
                 for (name, inner) in members {
-                    let is_field = schema["properties"].get(name).is_some();
-                    let key = if is_field { name.clone() } else { filter(self, name) };
-                    filtered.insert(
-                        key,
-                        self.json(member(schema, name).unwrap_or(&Value::Null), inner, filter),
-                    );
+                    let inner_schema = member(schema, name).unwrap_or(&Value::Null);
+                    if schema["properties"].get(name).is_some() {
+                        let path = format!("{path}.{name}");
+                        filtered.insert(name.clone(), self.response_part(inner_schema, &path, inner, classify));
+                    } else {
+                        filtered.insert(self.text(name), self.response_part(inner_schema, path, inner, classify));
+                    }
                 }
                 Value::Object(filtered)
             }
-            _ => value.clone(),
+            _ => self.value(classify(path.trim_start_matches('.')), value),
         }
     }
 
@@ -159,12 +205,12 @@ impl TextFilter {
         for line in metrics.lines() {
             let mut rest = line;
             while !line.starts_with('#')
-                && let Some((before, after)) = rest.split_once('"')
+                && let Some((before, after)) = rest.split_once("=\"")
             {
+                let label = before.rsplit(['{', ',']).next().unwrap_or_default();
                 let (value, tail) = split_at_closing_quote(after);
-                let is_bucket = before.ends_with("{le=") || before.ends_with(",le=");
-                let value = if is_bucket { value.to_owned() } else { self.text(value) };
-                filtered += &format!("{before}\"{value}\"");
+                let value = self.string(fields::metric_label(label), value);
+                filtered += &format!("{before}=\"{value}\"");
                 rest = tail;
             }
             filtered += rest;
@@ -176,72 +222,41 @@ impl TextFilter {
     /// Formats a record of [`NodePart::log`](super::NodePart::log) as one line.
     pub fn log_record(&mut self, record: &str) -> String {
         let record: Value = serde_json::from_str(record).unwrap_or_default();
-        let [time, level, target, spans] =
-            ["time", "level", "target", "spans"].map(|name| record[name].as_str().unwrap_or_default());
-        let fields = &record["fields"];
-        // The path is first, because the other fields can repeat it.
-        let path = self.identifier(fields["path"].as_str().unwrap_or_default());
-        let message = self.text(fields["message"].as_str().unwrap_or_default());
-        let mut line = format!("{time} {level} {}{target}: {message}", self.text(spans));
-        for (name, value) in fields.as_object().into_iter().flatten() {
-            let value = match name.as_str() {
-                "message" => continue,
-                "path" => Value::from(path.as_str()),
-                "panic_location" => value.clone(),
-                _ => self.json(&Value::Null, value, Self::text),
-            };
+        let [time, level, source] = ["time", "level", "source"].map(|name| record[name].as_str().unwrap_or_default());
+        let mut line = format!("{time} {level} ");
+
+        for span in record["spans"].as_array().into_iter().flatten() {
+            let span_name = span["name"].as_str().unwrap_or_default();
+            let mut pairs = Vec::new();
+            for (name, value) in members(&span["fields"]) {
+                let class = fields::own_log(&format!("{span_name}.{name}"));
+                pairs.push(format!("{name}={}", self.value(class, value)));
+            }
+            line += &format!("{span_name}{{{}}}: ", pairs.join(" "));
+        }
+
+        let classify: Classify = if record["is_own"] == true {
+            fields::own_log
+        } else {
+            fields::library_log
+        };
+        let values = self.object(&record["fields"], classify);
+        line += &format!("{source}: {}", values["message"].as_str().unwrap_or_default());
+        for (name, value) in members(&values).filter(|(name, _)| *name != "message") {
             line += &format!(" {name}={value}");
         }
+
         replace_hidden(&line, |hidden| hidden.escape_default().collect()) + "\n"
     }
+}
+
+fn members(object: &Value) -> impl Iterator<Item = (&String, &Value)> {
+    object.as_object().into_iter().flatten()
 }
 
 /// Returns whether `schema` lists `value` as one of its constants.
 pub(super) fn is_enum_value(schema: &Value, value: &Value) -> bool {
     schema["const"] == *value || schema["enum"].as_array().is_some_and(|values| values.contains(value))
-}
-
-/// Other punctuation belongs to a word, so that a host, an e-mail address or a password is replaced as a whole.
-fn is_separator(character: char) -> bool {
-    character.is_whitespace() || "\"'`()[]{}<>,;=/\\*".contains(character)
-}
-
-fn words(text: &str) -> impl Iterator<Item = &str> {
-    let parts = text.split(|character: char| character == ':' || is_separator(character));
-    parts
-        .map(|part| part.trim_end_matches('.'))
-        .filter(|word| !word.is_empty())
-}
-
-fn is_listed(word: &str) -> bool {
-    VOCABULARY.contains(word.to_ascii_lowercase().as_str())
-}
-
-/// Accepts the error codes of libraries and servers, such as `NoSuchBucket`.
-fn is_camel_case(mut word: &str) -> bool {
-    while let Some(start) = word.rfind(|character: char| character.is_ascii_uppercase()) {
-        let (rest, last) = word.split_at(start);
-        if last.len() < 2 || !is_listed(last) {
-            return false;
-        }
-        word = rest;
-    }
-    word.is_empty()
-}
-
-/// Accepts short numbers with optional units, such as `-3`, `1.5MiB`, `1h30m` and `0.1.0`.
-fn is_quantity(word: &str) -> bool {
-    let word = word.strip_prefix('-').unwrap_or(word);
-    let is_unit = |part: &str| part.is_empty() || part == "." || UNITS.split(' ').any(|unit| unit == part);
-    word.starts_with(|character: char| character.is_ascii_digit())
-        && word.bytes().filter(u8::is_ascii_digit).count() <= MAX_DIGITS
-        && word.split(|character: char| character.is_ascii_digit()).all(is_unit)
-}
-
-/// Accepts a date or a timestamp of RFC 3339.
-fn is_time(word: &str) -> bool {
-    word.as_bytes().get(4) == Some(&b'-')
-        && (word.parse::<jiff::Timestamp>().is_ok() || word.parse::<jiff::civil::Date>().is_ok())
 }
 
 /// Returns the text before and after the first quote that no backslash escapes.

@@ -1,8 +1,10 @@
 //! `POST /api/v1/support-bundles`: a ZIP file for a bug report. Works without a quorum.
 //!
-//! Nothing is included unless a rule allows it: [`configuration`] has the rules for fields, and [`filter`] those for text.
+//! Nothing is included unless a rule allows it: [`configuration`] has the rules for the objects, and [`fields`] those for
+//! the other files. [`filter`] replaces text accordingly.
 
 mod configuration;
+mod fields;
 mod filter;
 #[cfg(test)]
 mod tests;
@@ -53,7 +55,7 @@ pub struct NodePart {
     pub state: Value,
     /// The metrics in the Prometheus text format.
     pub metrics: String,
-    /// The latest log records, each a JSON object with `time`, `level`, `target`, `spans` and `fields`.
+    /// The latest log records, each a JSON object with `time`, `level`, `source`, `is_own`, `spans` and `fields`.
     pub log: Vec<String>,
 }
 
@@ -125,13 +127,10 @@ impl Content {
     /// Returns the path and the filtered text of each file.
     fn files(&self, anonymize: bool) -> Vec<(String, String)> {
         let mut filter = TextFilter::new(anonymize);
-        for MemberResponse { id, member, result } in &self.members {
+        for MemberResponse { id, member, .. } in &self.members {
             filter.add_name("node", &member.name);
             filter.identifier(&member.peer_address.to_string());
             filter.allow(&id.to_string());
-            if let Ok(part) = result {
-                filter.allow(&part.version);
-            }
         }
 
         // The configuration is first, because it determines which names the other files may contain.
@@ -153,9 +152,9 @@ impl Content {
             }
         }
 
-        let status = filter.json(&(GetStatus::declaration().response)(), &self.status, TextFilter::text);
+        let status = filter.response(&(GetStatus::declaration().response)(), &self.status, fields::status);
         files.push(json_file("status.json", &status));
-        let findings = filter.json(&(RunDoctor::declaration().response)(), &self.findings, TextFilter::text);
+        let findings = filter.response(&(RunDoctor::declaration().response)(), &self.findings, fields::doctor);
         files.push(json_file("doctor.json", &findings));
 
         let manifest = json!({
@@ -173,8 +172,8 @@ impl Content {
 
 impl NodePart {
     fn files(&self, folder: &str, filter: &mut TextFilter) -> [(String, String); 4] {
-        let configuration = filter.json(&Value::Null, &self.configuration, TextFilter::identifier);
-        let state = filter.json(&Value::Null, &self.state, TextFilter::text);
+        let configuration = filter.object(&self.configuration, fields::node_configuration);
+        let state = filter.object(&self.state, fields::node_state);
         let log: String = self.log.iter().map(|record| filter.log_record(record)).collect();
         [
             json_file(&format!("{folder}/configuration.json"), &configuration),
