@@ -265,13 +265,17 @@ pub fn warn_of_missing_keys(view: &View) -> bool {
 
     for name in &unaware {
         output::warn(format!(
-            "storage {name} was encrypted after this backup, so clients and transfers would get those files as ciphertext, and new files would not be encrypted. The node starts drained: restore a newer backup. If there is none, run `argosy storage set {name} --encryption-enabled true`, which cannot be undone, before `argosy node undrain` and `argosy node job resume`"
+            "storage {name} was encrypted after this backup, so clients and transfers would get those files as \
+             ciphertext, and new files would not be encrypted. The node starts drained: restore a newer backup. If \
+             there is none, run `argosy storage set {name} --encryption-enabled true`, which cannot be undone, \
+             before `argosy node undrain` and `argosy node job resume`"
         ));
     }
 
     for name in view.storages.keys().filter(|name| view.is_encrypted(name)) {
         output::warn(format!(
-            "storage {name} is checked for files with newer keys once jobs are resumed; see `argosy storage encryption {name}`"
+            "storage {name} is checked for files with newer keys once jobs are resumed; see \
+             `argosy storage encryption {name}`"
         ));
     }
 

@@ -68,7 +68,8 @@ pub fn run(global: &GlobalArgs, command: GatewayCommand) -> Result<(), CliError>
                 "has already used this token"
             };
             let message = format!(
-                "The gateway in {} {state}. Start or restart it with `argosy gateway serve` or the unit argosy-gateway.",
+                "The gateway in {} {state}. Start or restart it with `argosy gateway serve` or the unit \
+                 argosy-gateway.",
                 data.display()
             );
             output::print_message(global.output, &message, &json!({ "data": data, "changed": changed }))
@@ -77,8 +78,10 @@ pub fn run(global: &GlobalArgs, command: GatewayCommand) -> Result<(), CliError>
 }
 
 fn missing_token(message: String) -> CliError {
-    CliError::usage(message)
-        .with_hint("on a node, run `argosy gateway create`, or `argosy gateway rotate` for an existing gateway; pass the token with --token-stdin or --token-file FILE")
+    CliError::usage(message).with_hint(
+        "on a node, run `argosy gateway create`, or `argosy gateway rotate` for an existing gateway; pass the token \
+         with --token-stdin or --token-file FILE",
+    )
 }
 
 fn read_token(global: &GlobalArgs, args: &TokenArgs) -> Result<Option<Token>, CliError> {

@@ -218,8 +218,8 @@ pub fn run(data: &Path, args: &InitArgs, passphrase: Option<Passphrase>, format:
     if let Some(fingerprint) = &authority {
         message += &format!("authority: {fingerprint}\n");
     }
-    message += "The token will not be shown again. For remote commands, pass the fingerprint above to --ca. To start the node, \
-         run:\n";
+    message += "The token will not be shown again. For remote commands, pass the fingerprint above to --ca. To \
+        start the node, run:\n";
     message += &format!("  {}", start_command(&config.data_dir));
     message += &format!("\nThen open the console with this link, which works once within {LINK_LIFETIME}:\n  {url}");
 

@@ -283,7 +283,8 @@ fn report(
     }
 
     let files = if operation == "restore" {
-        "This backup has no files. Restore those that `argosy status` reports as missing; see docs/operations/backup.md."
+        "This backup has no files. Restore those that `argosy status` reports as missing; see \
+         docs/operations/backup.md."
     } else {
         "Check that the storages work. Garage needs its own recovery; see docs/operations/garage.md."
     };

@@ -21,7 +21,8 @@ pub fn hooks(
     metrics.on_scrape("object_store_memory", move |samples| {
         samples.gauge(
             "argosy_object_store_memory_bytes",
-            "Memory that the buffers for object stores and SSH uploads have reserved, out of the setting object_store_memory.",
+            "Memory that the buffers for object stores and SSH uploads have reserved, out of the setting \
+             object_store_memory.",
             &[],
             measured.used() as f64,
         );

@@ -89,8 +89,8 @@ impl Applicant {
                     return ReplyV1::Voted;
                 }
                 ReplyV1::Refused(
-                    "it has let an earlier machine with this address create the cluster; start that machine, or, if it is \
-                     gone, delete the data directories of the other nodes, which are still empty"
+                    "it has let an earlier machine with this address create the cluster; start that machine, or, if \
+                     it is gone, delete the data directories of the other nodes, which are still empty"
                         .to_owned(),
                 )
             }

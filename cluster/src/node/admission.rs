@@ -45,7 +45,8 @@ impl<M: StateMachine> Node<M> {
             .try_acquire()
             .map_err(|_| "it is admitting another node")?;
         self.linearize(limits::TOKEN_LOOKUP_TIMEOUT).await.map_err(|_| {
-            "it has no quorum; start the other nodes, or, if most have lost their data, run `argosy node recover` on this peer"
+            "it has no quorum; start the other nodes, or, if most have lost their data, run `argosy node recover` \
+             on this peer"
         })?;
         if let Some(former) = former {
             if self.is_running(former).await {
@@ -53,7 +54,11 @@ impl<M: StateMachine> Node<M> {
                     "node {former} has the same name or address, and is running; stop it, or choose another name"
                 ));
             }
-            tracing::warn!(%from, %former, "an empty node with the bootstrap secret replaces a node that does not answer");
+            tracing::warn!(
+                %from,
+                %former,
+                "an empty node with the bootstrap secret replaces a node that does not answer"
+            );
         }
         (admission.admit)(former).await
     }

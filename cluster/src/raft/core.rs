@@ -489,7 +489,10 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
             .raft
             .with_state_machine(|machine: &mut Machine<M>| Box::pin(async move { machine.close() }));
         if let Err(error) = close.await {
-            tracing::warn!(%error, "failed to close the applied state; it will be rebuilt from the snapshot and log at the next start");
+            tracing::warn!(
+                %error,
+                "failed to close the applied state; it will be rebuilt from the snapshot and log at the next start"
+            );
         }
         if let Err(error) = self.inner.raft.shutdown().await {
             tracing::warn!(?error, "failed to shut down Raft cleanly");

@@ -80,7 +80,8 @@ pub(crate) async fn listen(
     let bind_error = |e: std::io::Error| {
         let hint = match e.kind() {
             std::io::ErrorKind::AddrNotAvailable => {
-                "; if this machine's address has changed, put the new one in argosy.toml, or run the change_address playbook"
+                "; if this machine's address has changed, put the new one in argosy.toml, or run the change_address \
+                 playbook"
             }
             _ => "",
         };

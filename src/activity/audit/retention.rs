@@ -228,7 +228,8 @@ impl Retention {
                 if limit == "max_size" {
                     this.early_expiries.add(1);
                     let text = format!(
-                        "events up to {} were deleted before `audit.max_age`; raise `audit.max_size` or free disk space",
+                        "events up to {} were deleted before `audit.max_age`; raise `audit.max_size` or free disk \
+                         space",
                         time.to_rfc3339()
                     );
                     this.node.journal.set_warning(AuditWarning::EarlyExpiry, Some(text));

@@ -133,7 +133,8 @@ impl Counters {
             ),
             throttled: metrics.counter(
                 "argosy_audit_throttled_operations_total",
-                "Operations that were delayed or refused because an account, tenant or administrator had used up its audit budget.",
+                "Operations that were delayed or refused because an account, tenant or administrator had used up \
+                 its audit budget.",
             ),
             events_dropped: metrics.counter(
                 "argosy_journal_dropped_events_total",

@@ -132,7 +132,10 @@ impl Filter {
         let is_repeated = match name {
             "since" | "until" => {
                 let time = parse_time(value, name == "until", now, zone).ok_or_else(|| {
-                    invalid("must be a time (2027-01-31T12:00:00Z), a date (2027-01-31, today) or a duration before now (7d)")
+                    invalid(
+                        "must be a time (2027-01-31T12:00:00Z), a date (2027-01-31, today) or a duration before now \
+                         (7d)",
+                    )
                 })?;
                 let bound = if name == "since" {
                     &mut self.since

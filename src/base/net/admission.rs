@@ -132,7 +132,11 @@ impl Admission {
                     tracing::warn!(%service, %from, "dropped a connection that did not close before the drain deadline")
                 }
                 Err(_) => {
-                    tracing::error!(%service, %from, "panic while serving a connection; other connections are not affected")
+                    tracing::error!(
+                        %service,
+                        %from,
+                        "panic while serving a connection; other connections are not affected"
+                    )
                 }
             }
         };

@@ -153,8 +153,8 @@ impl Clocks {
         if skew > MAX_CLOCK_SKEW_MILLIS {
             let seconds = (skew + 500) / 1000;
             return Some(format!(
-                "clock: this machine is {seconds} s {direction} the other nodes, so the node uses their time; correct the \
-                clock, or restart the node if the clock is correct and the other nodes are down"
+                "clock: this machine is {seconds} s {direction} the other nodes, so the node uses their time; \
+                 correct the clock, or restart the node if the clock is correct and the other nodes are down"
             ));
         }
         let lower_bound = self.cluster.now_lower_bound();

@@ -82,8 +82,8 @@ impl ClockJumpDetector {
         if i128::from(advance_millis) > i128::try_from(max_advance.as_millis()).unwrap_or(i128::MAX) {
             if self.jumped_at.is_none() {
                 tracing::warn!(
-                    "the clock jumped forward; correct it if it is wrong; expired partial uploads are not removed until \
-                    it is set back or three days have passed"
+                    "the clock jumped forward; correct it if it is wrong; expired partial uploads are not removed \
+                     until it is set back or three days have passed"
                 );
             }
             let since = *self.jumped_at.get_or_insert(at);

@@ -321,7 +321,8 @@ impl StorageProbes {
             for cause in [Unreachable, Unwritable, NotShared, ClockSkew, Full] {
                 samples.gauge(
                     "argosy_storage_probe_failed",
-                    "1 if the latest probe found the storage in the state unreachable, unwritable, not-shared, clock-skew or full.",
+                    "1 if the latest probe found the storage in the state unreachable, unwritable, not-shared, \
+                     clock-skew or full.",
                     &[("cause", cause.as_str()), ("storage", name.as_str())],
                     entry.result.as_ref().is_some_and(|result| result.state == cause),
                 );

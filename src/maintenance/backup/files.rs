@@ -123,7 +123,8 @@ pub fn report_metrics(samples: &mut Samples, view: &View, now: UnixMillis) {
     for (name, backup) in view.operational.storage_files.backups() {
         samples.gauge(
             "argosy_file_backup_age_seconds",
-            "Time since the last successful backup of the storage's files, or since the first attempt if there is none.",
+            "Time since the last successful backup of the storage's files, or since the first attempt if there is \
+             none.",
             &[("storage", name.as_str())],
             (now.0 - backup.since.0).max(0) as f64 / 1000.0,
         );

@@ -257,9 +257,10 @@ impl Builder {
 
     async fn volume(&mut self) -> Result<(), SearchError> {
         self.begin(
-            "partner type received received_bytes delivered downloaded downloaded_bytes rejected failures still_failed",
-            "Files from no partner count for their account, or for the storage on which a transfer found them. Delivered \
-             files count for both ends. Failures include files that were delivered later.",
+            "partner type received received_bytes delivered downloaded downloaded_bytes rejected failures \
+             still_failed",
+            "Files from no partner count for their account, or for the storage on which a transfer found them. \
+             Delivered files count for both ends. Failures include files that were delivered later.",
         );
 
         let volumes = self.volumes(self.request.period.clone()).await?;

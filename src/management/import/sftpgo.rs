@@ -27,9 +27,9 @@ const SECONDARY_GROUP: u8 = 2;
 const MEMBERSHIP_GROUP: u8 = 3;
 /// Counters, timestamps and options of SFTPGo's own operation.
 const IRRELEVANT: &str = "id created_at updated_at last_login first_download first_upload last_password_change \
-    last_quota_update used_quota_size used_quota_files used_upload_data_transfer used_download_data_transfer has_password \
-    expires_in disable_fs_checks external_auth_cache_time user_type default_shares_expiration max_shares_expiration \
-    custom1 custom_placeholders";
+    last_quota_update used_quota_size used_quota_files used_upload_data_transfer used_download_data_transfer \
+    has_password expires_in disable_fs_checks external_auth_cache_time user_type default_shares_expiration \
+    max_shares_expiration custom1 custom_placeholders";
 /// Settings that do not restrict access. They are reported, but do not disable the account.
 const NOT_RESTRICTING: &str = "uid gid role additional_info additional_emails tls_username tls_certs \
     recovery_codes oidc_custom_fields password_strength password_policy";
@@ -43,11 +43,12 @@ const OTHER_PROVIDERS: &str =
     "s3config gcsconfig azblobconfig cryptconfig sftpconfig ftpconfig httpconfig redacted-secret";
 const LOGIN_METHODS: &str = "publickey password password-over-SSH keyboard-interactive publickey+password \
     publickey+keyboard-interactive TLSCertificate TLSCertificate+password";
-const PERMISSIONS: &str = "list download upload overwrite delete delete_files delete_dirs create_dirs rename rename_files \
-    rename_dirs create_symlinks chmod chown chtimes copy";
+const PERMISSIONS: &str = "list download upload overwrite delete delete_files delete_dirs create_dirs rename \
+    rename_files rename_dirs create_symlinks chmod chown chtimes copy";
 /// The values of `web_client` that do not limit the account's access to files.
-const WEB_CLIENT_FEATURES: &str = "tls-cert-change-disabled mfa-disabled api-key-auth-change-disabled info-change-disabled \
-    password-reset-disabled shares-disabled shares-without-password-disabled shares-require-email-auth wopi-disabled";
+const WEB_CLIENT_FEATURES: &str = "tls-cert-change-disabled mfa-disabled api-key-auth-change-disabled \
+    info-change-disabled password-reset-disabled shares-disabled shares-without-password-disabled \
+    shares-require-email-auth wopi-disabled";
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -661,7 +662,8 @@ fn add_limits(account: &mut Account, layers: &[Layer<'_>]) {
     ] {
         if restrictions.contains_key(field) {
             let advice = format!(
-                "now limits all sessions of the account together; raise `restrictions.{field}` if it transfers in parallel"
+                "now limits all sessions of the account together; raise `restrictions.{field}` if it transfers in \
+                 parallel"
             );
             account.report(Effect::Note, setting, advice);
         }

@@ -76,7 +76,8 @@ pub enum Refusal {
     ReusedEnvelope,
     #[error("the message has unexpected data outside its signed content")]
     #[hint(
-        "the headers must be ASCII or UTF-8, and a signature with extra fields must be in base64, unless AES-GCM is used"
+        "the headers must be ASCII or UTF-8, and a signature with extra fields must be in base64, unless AES-GCM is \
+         used"
     )]
     UncheckedData,
     #[error("the binary signature includes a certificate that cannot be checked")]

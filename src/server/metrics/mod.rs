@@ -104,7 +104,8 @@ pub fn cluster(samples: &mut Samples, status: &ClusterStatus) {
         let name = name_of(id);
         samples.gauge(
             "argosy_peer_reachable",
-            "1 if the member responded to this node's last probe. Every node probes every other member once per second.",
+            "1 if the member responded to this node's last probe. Every node probes every other member once per \
+             second.",
             &[("peer", &name)],
             link.reachable,
         );

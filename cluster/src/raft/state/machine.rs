@@ -176,7 +176,10 @@ impl<M: StateMachine> Machine<M> {
     pub(in crate::raft) fn close(&mut self) {
         let head = self.replica().head();
         if let Err(error) = self.applied.close(&head) {
-            tracing::warn!(%error, "failed to persist the applied state; it will be rebuilt from the snapshot and log at the next start");
+            tracing::warn!(
+                %error,
+                "failed to persist the applied state; it will be rebuilt from the snapshot and log at the next start"
+            );
         }
     }
 

@@ -204,7 +204,8 @@ impl Authenticator {
         }
 
         let body = format!(
-            "Your code for the link from {} is:\n\n{code}\n\nIt works for {CODE_MINUTES} minutes. If you did not ask for it, ignore this message.\n",
+            "Your code for the link from {} is:\n\n{code}\n\nIt works for {CODE_MINUTES} minutes. If you did not \
+             ask for it, ignore this message.\n",
             share.account
         );
 

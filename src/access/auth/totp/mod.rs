@@ -82,7 +82,8 @@ pub enum TotpError {
     #[error("a second factor is required, and a temporary credential cannot enroll one")]
     TemporaryCredential,
     #[error(
-        "a user whose name differs only in case has a second factor; set its `subject`, or have an HTTP service return `username`"
+        "a user whose name differs only in case has a second factor; set its `subject`, or have an HTTP service \
+         return `username`"
     )]
     OtherSpelling,
     #[error("the user has already enrolled")]
@@ -146,7 +147,8 @@ impl SecondFactors {
             node: node.clone(),
             checks: node.metrics.counter_vec(
                 "argosy_totp_checks_total",
-                "Checks of one-time codes and recovery codes, by result: accepted, accepted-without-quorum, recovered, wrong, used or failed.",
+                "Checks of one-time codes and recovery codes, by result: accepted, accepted-without-quorum, \
+                 recovered, wrong, used or failed.",
                 ["result"],
             ),
             used: Mutex::new(BoundedMap::new(MAX_REMEMBERED_CODES)),

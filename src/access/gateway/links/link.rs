@@ -36,7 +36,8 @@ pub(super) enum LinkError {
     #[error("the connection to the gateway failed: {}", excerpt(&describe(.0), MAX_TEXT_CHARS))]
     Io(#[source] io::Error),
     #[error(
-        "the program at this address does not have the gateway's identity or token; check the address, or get a new token with `argosy gateway rotate`"
+        "the program at this address does not have the gateway's identity or token; check the address, or get a new \
+         token with `argosy gateway rotate`"
     )]
     OtherIdentity,
     #[error("the gateway has no valid token; get a new one with `argosy gateway rotate`")]

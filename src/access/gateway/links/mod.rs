@@ -178,7 +178,8 @@ impl Links {
         for (name, report) in &reports {
             samples.gauge(
                 "argosy_gateway_connected",
-                "1 if this node is connected to the gateway. Disabled gateways, and those that were never enrolled, are left out.",
+                "1 if this node is connected to the gateway. Disabled gateways, and those that were never enrolled, \
+                 are left out.",
                 &[("gateway", name.as_str())],
                 report.error.is_none(),
             );

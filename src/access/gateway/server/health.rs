@@ -47,7 +47,8 @@ impl GatewayMetrics {
             ),
             rejected: registry.counter_vec(
                 "argosy_gateway_rejected_total",
-                "On a gateway: clients that reached no node or were evicted, by reason (banned, connections, connections-per-address, evicted, no-node or source).",
+                "On a gateway: clients that reached no node or were evicted, by reason (banned, connections, \
+                 connections-per-address, evicted, no-node or source).",
                 ["reason", "service"],
             ),
             inbound: bytes.with(["inbound"]),

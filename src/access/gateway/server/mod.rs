@@ -168,7 +168,13 @@ impl Server {
                     Err(error) => {
                         if let Some(suppressed) = this.log_limiter.try_acquire() {
                             let error = describe(&error);
-                            tracing::warn!(%from, %error, suppressed, "refused a connection on the port for nodes; if it is from a node, this gateway may need a new token: check `argosy status` there");
+                            tracing::warn!(
+                                %from,
+                                %error,
+                                suppressed,
+                                "refused a connection on the port for nodes; if it is from a node, this gateway may \
+                                 need a new token: check `argosy status` there"
+                            );
                         }
                     }
                 }

@@ -317,7 +317,8 @@ fn signing_keys(text: &str) -> Result<Vec<hmac::Key>, FieldError> {
     let keys: Option<Vec<_>> = text.split_ascii_whitespace().map(key).collect();
     keys.filter(|keys| !keys.is_empty()).ok_or_else(|| {
         let reason = format!(
-            "must be `whsec_` and at least {MIN_SIGNING_KEY_BYTES} bytes in base64; generate them with `openssl rand -base64 32`"
+            "must be `whsec_` and at least {MIN_SIGNING_KEY_BYTES} bytes in base64; generate them with \
+             `openssl rand -base64 32`"
         );
         FieldError::new("signing_secret", reason)
     })

@@ -44,7 +44,8 @@ pub enum Pkcs12Error {
     #[error("is protected by a certificate instead of a password, which is not supported")]
     PublicKeyMode,
     #[error(
-        "needs too many iterations to derive its keys; the limits are 1000000 per key and {MAX_PKCS12_ITERATIONS} in total"
+        "needs too many iterations to derive its keys; the limits are 1000000 per key and {MAX_PKCS12_ITERATIONS} \
+         in total"
     )]
     TooManyIterations,
     #[error("has more than {MAX_PKCS12_PARTS} parts")]

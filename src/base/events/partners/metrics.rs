@@ -62,7 +62,8 @@ impl Totals {
         ] {
             samples.counter(
                 "argosy_partner_files_total",
-                "Files that a partner sent or that were pulled from it (in), and that it downloaded or that were delivered to it (out).",
+                "Files that a partner sent or that were pulled from it (in), and that it downloaded or that were \
+                 delivered to it (out).",
                 &[("direction", direction), ("partner", partner)],
                 files,
             );

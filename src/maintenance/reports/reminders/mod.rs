@@ -416,7 +416,13 @@ impl Reminders {
             .map(|reminder| reminder.finding.clone())
             .collect();
         let more = due.len() - status.findings.len();
-        status.findings.extend((more > 0).then(|| Finding::about("report", "credentials", format!("{more} more credentials expire soon or quotas are nearly full; see `argosy report credentials` and `argosy account quota list`"))));
+        if more > 0 {
+            let message = format!(
+                "{more} more credentials expire soon or quotas are nearly full; see `argosy report credentials` \
+                 and `argosy account quota list`"
+            );
+            status.findings.push(Finding::about("report", "credentials", message));
+        }
         status.counts.values_mut().for_each(|count| *count = 0);
         for reminder in due {
             *status.counts.entry(reminder.kind).or_default() += 1;

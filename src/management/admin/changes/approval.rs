@@ -108,7 +108,8 @@ pub(super) async fn announce_request(api: &Arc<AdminApi>, caller: &Caller, id: u
     };
 
     let body = format!(
-        "{} asks for approval of a change to {}.\n\n{}Review it until {} under \"Approvals\" in the console, or with:\n\n    argosy change-request show {id}\n",
+        "{} asks for approval of a change to {}.\n\n{}Review it until {} under \"Approvals\" in the console, or \
+         with:\n\n    argosy change-request show {id}\n",
         request.requested_by,
         describe(&view, &request, request.requested_at).subject(),
         quote(&request.reason),

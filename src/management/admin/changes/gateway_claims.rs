@@ -128,7 +128,8 @@ fn warning(key: &ObjectKey, old: Option<&Route<'_>>, route: &Route<'_>) -> Optio
     }
     let (exposed, network) = first_exposed(old, route)?;
     Some(format!(
-        "if gateway `{}` is compromised, it could claim an address in a trusted private network, such as {network} of {exposed}; {ADVICE}",
+        "if gateway `{}` is compromised, it could claim an address in a trusted private network, such as {network} \
+         of {exposed}; {ADVICE}",
         route.gateway.name
     ))
 }

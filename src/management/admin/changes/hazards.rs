@@ -30,12 +30,15 @@ pub fn of_views([before, after]: [&Arc<View>; 2], changed: &[ObjectKey]) -> Vec<
         let specific = match key.kind {
             Kind::Account => inherited(before, after, key),
             // For an existing storage, this is among the consequences.
-            Kind::Storage if after.is_encrypted(&key.name) && !before.contains(key.kind, &key.name) => Some(vec![
-"encryption cannot be turned off again; other programs cannot read or add files, and the files are lost if the cluster and its backups are".to_owned()]),
+            Kind::Storage if after.is_encrypted(&key.name) && !before.contains(key.kind, &key.name) => {
+                let warning = "encryption cannot be turned off again; other programs cannot read or add files, and \
+                    the files are lost if the cluster and its backups are";
+                Some(vec![warning.to_owned()])
+            }
             Kind::Storage => exposure(before, after, key),
             Kind::Tenant => Some(Vec::from_iter(closed_metrics(before, key.kind).map(str::to_owned))),
             Kind::IdentityProvider => trusted_servers(before, after, key),
-Kind::Transfer => competitors(after, key),
+            Kind::Transfer => competitors(after, key),
             Kind::Settings => Some(Vec::from_iter(trusted_approvers(before, after))),
             _ => None,
         };
@@ -126,7 +129,8 @@ pub fn used_by_providers(view: &View, changed: &[ObjectKey]) -> Vec<Hazard> {
 pub fn closed_metrics(before: &View, kind: Kind) -> Option<&'static str> {
     let is_first = kind == Kind::Tenant && before.tenants.is_empty();
     (is_first && before.settings().metrics_networks.allows_every_address()).then_some(
-        "with tenants, `/metrics` needs the API token of a viewer of the whole cluster, unless the metrics networks of the settings include your monitoring",
+        "with tenants, `/metrics` needs the API token of a viewer of the whole cluster, unless the metrics networks \
+         of the settings include your monitoring",
     )
 }
 
@@ -290,7 +294,8 @@ fn competitors(view: &View, key: &ObjectKey) -> Option<Vec<String>> {
         .filter(|other| other.name != key.name && competes(&other.spec));
     let warning = |name| {
         format!(
-            "transfer `{name}` may take the same files, and one of the two can remove a file before the other has it; use one transfer with several destinations"
+            "transfer `{name}` may take the same files, and one of the two can remove a file before the other has \
+             it; use one transfer with several destinations"
         )
     };
 
@@ -402,8 +407,16 @@ pub async fn scripts(api: &AdminApi, view: &View, changed: &[ObjectKey]) -> Vec<
     }
 
     let hazards = needs.into_iter().map(|(key, script, is_for_scans)| {
-let consequence = if is_for_scans { ", so every scan of an upload fails there" } else { "" };
-(key.clone(), format!("{nodes} will not run the script `{script}`{consequence}; set `enable_scripts = true` in argosy.toml there and restart"))
-});
+        let consequence = if is_for_scans {
+            ", so every scan of an upload fails there"
+        } else {
+            ""
+        };
+        let warning = format!(
+            "{nodes} will not run the script `{script}`{consequence}; set `enable_scripts = true` in argosy.toml \
+             there and restart"
+        );
+        (key.clone(), warning)
+    });
     hazards.collect()
 }

@@ -90,7 +90,10 @@ pub(super) fn second_factors(facts: &Facts, found: &mut Findings) {
             found.warn(
                 None,
                 &summary,
-                &format!("have them add one in their profile in the console, or with `argosy administrator totp enroll {name}`"),
+                &format!(
+                    "have them add one in their profile in the console, or with \
+                     `argosy administrator totp enroll {name}`"
+                ),
             );
         }
     }

@@ -100,7 +100,8 @@ pub(super) fn warnings(
             .filter(|node| members.iter().all(|response| response.member.name != **node))
         {
             let message = format!(
-                "gateway {name} has a weight for {node}, which is not a node; correct it with `argosy gateway set {name} --weight {node}=none`"
+                "gateway {name} has a weight for {node}, which is not a node; correct it with \
+                 `argosy gateway set {name} --weight {node}=none`"
             );
             warnings.push(Finding::about(Kind::Gateway, name, message));
         }
@@ -117,7 +118,8 @@ pub(super) fn warnings(
     for (kind, name, used) in services.chain(storages) {
         for gateway in used.iter().filter(|gateway| !view.gateways.contains_key(*gateway)) {
             let message = format!(
-                "{kind} {name} uses gateway {gateway}, which has been deleted; create it again, or change the list with `argosy {} set {name} --gateway`",
+                "{kind} {name} uses gateway {gateway}, which has been deleted; create it again, or change the list \
+                 with `argosy {} set {name} --gateway`",
                 kind.command()
             );
             warnings.push(Finding::about(kind, name, message));

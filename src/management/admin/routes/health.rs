@@ -65,7 +65,8 @@ fn may_be_tenant(call: &Call<Origin>) -> bool {
 async fn require_cluster_token(call: &Call<Origin>) -> Result<(), Problem> {
     let refusal = |code| {
         Problem::new(code, "the metrics name the objects of all tenants").with_hint(
-            "send the API token of a viewer of the whole cluster, or set `metrics_networks` to the network of your monitoring",
+            "send the API token of a viewer of the whole cluster, or set `metrics_networks` to the network of your \
+             monitoring",
         )
     };
     let credential = parse_bearer(&call.head.headers);

@@ -33,8 +33,8 @@ pub(super) fn routes() -> Vec<Route> {
 fn add_hint(target: &RollbackTarget, mut problem: Problem) -> Problem {
     let is_reference = matches!(problem.code, ProblemCode::InUse | ProblemCode::MissingReference);
     if !target.with_credentials && is_reference && problem.members.object.is_some() {
-        *problem.hint.get_or_insert_default() += ", or also roll back credentials (`with_credentials`, --with-credentials), or select only the \
-             objects that can be rolled back (`objects`, --object)";
+        *problem.hint.get_or_insert_default() += ", or also roll back credentials (`with_credentials`, \
+            --with-credentials), or select only the objects that can be rolled back (`objects`, --object)";
     }
     problem
 }

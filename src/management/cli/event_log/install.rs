@@ -87,8 +87,8 @@ async fn check_token(client: &Client) -> Result<(), CliError> {
             "the service needs an API token with the role `auditor`, but this is a {credential} with the role `{role}`"
         ))
         .with_hint(
-            "run `argosy administrator create event-log --role auditor` and `argosy administrator token create event-log \
-             --administrator event-log`",
+            "run `argosy administrator create event-log --role auditor` and \
+             `argosy administrator token create event-log --administrator event-log`",
         ));
     }
     if let Some(time) = caller.expires_at {

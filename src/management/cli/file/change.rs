@@ -178,8 +178,8 @@ impl Run for ChangeCommand {
 
         if in_doubt > 0 {
             output::warn(format!(
-                "--all leaves out {} in doubt; ask the partner about each one that `argosy transfer status` lists, then \
-                 name it to retry or skip it",
+                "--all leaves out {} in doubt; ask the partner about each one that `argosy transfer status` lists, \
+                 then name it to retry or skip it",
                 plural(in_doubt, "file")
             ));
         }

@@ -9,9 +9,9 @@ use argosy_model::schema::is_required;
 use serde_json::{Value, json};
 
 /// The main fields of objects that several kinds contain, in order.
-const SHARED_FIELDS: &str = "home.storage home.folder home.grants home.quota_size mounts.path mounts.storage mounts.folder mounts.grants quarantine.storage \
-    quarantine.folder \
-    grants.path grants.allow hours.days hours.from hours.to hours.time_zone partner";
+const SHARED_FIELDS: &str = "home.storage home.folder home.grants home.quota_size mounts.path mounts.storage \
+    mounts.folder mounts.grants quarantine.storage quarantine.folder grants.path grants.allow hours.days hours.from \
+    hours.to hours.time_zone partner";
 
 /// Returns the paths of the main fields of a kind, in order and without list indexes. The other fields of their objects
 /// are folded away unless they are required. An object without a main field shows all its fields.
@@ -25,9 +25,9 @@ fn main_fields(kind: Kind, spec: &Value) -> &'static str {
              access_key_id secret_access_key access_key service_account_key scanner encryption encryption.enabled"
         }
         (Kind::Transfer, _) => {
-            "source source.storage source.path source.include source.recursive destinations destinations.storage destinations.as2_partner \
-             destinations.path destinations.overwrite trigger trigger.cron steps after archive archive.storage \
-             archive.path"
+            "source source.storage source.path source.include source.recursive destinations destinations.storage \
+             destinations.as2_partner destinations.path destinations.overwrite trigger trigger.cron steps after \
+             archive archive.storage archive.path"
         }
         (Kind::Partner, _) => {
             "company contacts contacts.name contacts.email contacts.purpose contacts.notify notes enabled \
@@ -41,10 +41,9 @@ fn main_fields(kind: Kind, spec: &Value) -> &'static str {
             "host port security from from_name username password oauth_token_url oauth_client_id oauth_client_secret"
         }
         (Kind::EventHandler, _) => {
-            "action filter filter.events filter.accounts action.smtp_server action.to action.to_account action.url action.allow_private_network \
-             action.script \
-             action.driver action.host action.port action.transport action.format action.database action.username \
-             action.password action.stdout enabled"
+            "action filter filter.events filter.accounts action.smtp_server action.to action.to_account action.url \
+             action.allow_private_network action.script action.driver action.host action.port action.transport \
+             action.format action.database action.username action.password action.stdout enabled"
         }
         (Kind::Account, _) => "description email groups expires_at enabled keys.key",
         (Kind::Group, _) => "description mounts",
@@ -54,12 +53,14 @@ fn main_fields(kind: Kind, spec: &Value) -> &'static str {
             "type port tls tls.certificates ftp ftp.passive_address ftp.passive_ports enabled"
         }
         (Kind::Service, "https") => {
-            "type port tls tls.certificates enabled http.brand_name http.brand_color http.brand_logo http.web_client http.webdav http.as2"
+            "type port tls tls.certificates enabled http.brand_name http.brand_color http.brand_logo \
+             http.web_client http.webdav http.as2"
         }
         (Kind::Service, _) => "type port enabled",
         (Kind::IdentityProvider, _) => {
-            "preset servers shared_secret second_factor domain base_dn bind_dn bind_password url issuer client_id client_secret display_name allow_private_network home \
-             groups group_mappings group_mappings.external group_mappings.groups group_mappings.admin_role enabled"
+            "preset servers shared_secret second_factor domain base_dn bind_dn bind_password url issuer client_id \
+             client_secret display_name allow_private_network home groups group_mappings group_mappings.external \
+             group_mappings.groups group_mappings.admin_role enabled"
         }
         (Kind::Certificate, _) => {
             "acme acme.names acme.contacts acme.agree_to_terms self_signed self_signed.names pkcs12 pkcs12_password"

@@ -277,7 +277,8 @@ async fn change_one(ctx: Context, Path(name): Path<String>) -> Result {
         "reset-second-factor" => {
             let factor = super::account_activity::second_factor(&ctx, &name).await?;
             let mut change = Change::new(format!("Reset the second factor of {name}"), credentials_url);
-            change.notice = "The password alone is then enough to log in or enroll another app. Make sure that the request is genuine.";
+            change.notice = "The password alone is then enough to log in or enroll another app. Make sure that the \
+                request is genuine.";
             change.delete(Kind::Totp, factor.name.as_str(), factor.revision);
             change.verb = "Reset";
             return review::respond(&ctx, &change).await;

@@ -27,8 +27,8 @@ use super::handler::{ConnectionHandler, Notification};
 const KEYBOARD_INTERACTIVE: &str = "keyboard-interactive";
 const CODE_PROMPT: &str = "One-time code: ";
 /// The failure reason recorded for an abandoned login.
-const ABANDONED_REASON: &str = "the connection closed before the login was complete; host certificates and certificates that are \
-                   expired or not yet valid are ignored";
+const ABANDONED_REASON: &str = "the connection closed before the login was complete; host certificates and \
+    certificates that are expired or not yet valid are ignored";
 
 /// Builds a keyboard-interactive request whose responses are not echoed.
 fn hidden_prompts(instructions: String, prompts: &[&'static str]) -> Auth {

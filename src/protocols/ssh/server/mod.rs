@@ -110,8 +110,8 @@ impl PreparedConfig {
         if hides_ed25519(&config) {
             tracing::warn!(
                 service = %settings.name,
-                "the Ed25519 host key has no certificate but another host key has one, so OpenSSH clients that know only \
-                the Ed25519 key cannot connect; get a certificate for it too"
+                "the Ed25519 host key has no certificate but another host key has one, so OpenSSH clients that know \
+                 only the Ed25519 key cannot connect; get a certificate for it too"
             );
         }
 

@@ -32,8 +32,8 @@ use crate::session_cache::SessionGuard;
 use crate::uri::decode;
 use crate::web_session;
 
-const DESCRIPTION: &str = "Lets an account manage its own tokens, SSH keys, password and sessions. Tokens grant access to files only \
-     and are not accepted here. Errors are problem details (RFC 9457) with a stable `code`.";
+const DESCRIPTION: &str = "Lets an account manage its own tokens, SSH keys, password and sessions. Tokens grant \
+    access to files only and are not accepted here. Errors are problem details (RFC 9457) with a stable `code`.";
 
 type Handler = for<'a> fn(&'a Call<'a>, &'a mut Incoming) -> BoxFuture<'a, Result<Response, ErrorResponse>>;
 

@@ -48,8 +48,8 @@ pub fn write_active_lock(lock: &Lock, root: &str, now: UnixMillis, out: &mut Str
     // The owner was serialized from parsed XML, so it is well-formed and declares its own namespaces.
     out.push_str(&lock.owner);
     out.push_str(&format!(
-        "<D:timeout>Second-{remaining}</D:timeout><D:locktoken><D:href>{}</D:href></D:locktoken><D:lockroot><D:href>{root}\
-         </D:href></D:lockroot></D:activelock>",
+        "<D:timeout>Second-{remaining}</D:timeout><D:locktoken><D:href>{}</D:href></D:locktoken>\
+         <D:lockroot><D:href>{root}</D:href></D:lockroot></D:activelock>",
         format_token(lock.token)
     ));
 }

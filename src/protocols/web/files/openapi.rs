@@ -24,9 +24,9 @@ const OCTET_STREAM: &str = "application/octet-stream";
 const TREE: &str = "/tree/{path}";
 const UPLOAD: &str = "/uploads/{id}";
 
-const DESCRIPTION: &str = "Access to an account's files, available on every node. Errors are returned as problem details (RFC 9457) \
-     with a stable `code`. `{path}` is the full path of a file or folder, percent-encoded except for its slashes. \
-     An empty path refers to the root folder.";
+const DESCRIPTION: &str = "Access to an account's files, available on every node. Errors are returned as problem \
+    details (RFC 9457) with a stable `code`. `{path}` is the full path of a file or folder, percent-encoded except \
+    for its slashes. An empty path refers to the root folder.";
 
 /// Serves the document.
 pub(super) fn handle(method: &Method) -> Response {

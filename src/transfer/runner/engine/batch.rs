@@ -374,8 +374,8 @@ impl TransferRun {
         let is_abandoned = batch.is_archive && !self.queue.has_record(batch.key());
         // A file has changed. The others are found again, unless their server has given them out for the only time.
         if batch.storage != *config.source_storage() {
-            let reason = "the source was changed during this batch; files that their server has given out for the only time \
-                          remain in .argosy-undelivered";
+            let reason = "the source was changed during this batch; files that their server has given out for the \
+                only time remain in .argosy-undelivered";
             self.record_loss(&batch.storage, batch.path.clone(), 0, reason.to_owned());
         } else if is_abandoned && let Some(rest) = super::task::rescue_batch(self, config, &batch).await? {
             self.store_batch(rest).await?;

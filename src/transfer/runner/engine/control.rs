@@ -26,7 +26,8 @@ fn missing_source(config: &Config) -> String {
     let storage = config.source_storage();
     let path = &config.spec.source.path;
     format!(
-        "the source folder {storage}:{path} does not exist, and counts as empty; its path starts at the root of the storage"
+        "the source folder {storage}:{path} does not exist, and counts as empty; its path starts at the root of the \
+         storage"
     )
 }
 

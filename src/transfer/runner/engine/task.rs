@@ -87,8 +87,8 @@ pub(super) fn run(
 fn report_salvaged(run: &TransferRun, config: &Config) {
     for Salvaged { source, size, copy } in run.endpoints.take_salvaged() {
         let reason = format!(
-            "the file was replaced or removed before it was delivered, or did not have its reported size; the download is in \
-             {copy}; {}; {}",
+            "the file was replaced or removed before it was delivered, or did not have its reported size; the \
+             download is in {copy}; {}; {}",
             Restriction::ReadOnce.hint(),
             Restriction::WrongSizes.hint()
         );
@@ -98,7 +98,8 @@ fn report_salvaged(run: &TransferRun, config: &Config) {
 
 fn loop_reason(output: &StoragePath) -> String {
     format!(
-        "the transfer itself has written this file as {output}, which is in its source; change one of the folders, and move the file away"
+        "the transfer itself has written this file as {output}, which is in its source; change one of the folders, \
+         and move the file away"
     )
 }
 

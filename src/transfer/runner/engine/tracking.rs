@@ -367,7 +367,8 @@ impl TransferRun {
 
         refuse(Message::hinted(
             "no copy of the file remains unchanged in the source or the archive",
-            "ask its sender for it, and keep files with `after: archive`, which needs a folder in `archive` for more than 14 days",
+            "ask its sender for it, and keep files with `after: archive`, which needs a folder in `archive` for \
+             more than 14 days",
         ))
     }
 }

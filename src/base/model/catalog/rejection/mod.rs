@@ -146,7 +146,8 @@ pub enum Denial {
     #[error("ban `{ban}` also applies to the admin API, so only an owner may set or change it")]
     AdministratorBan { ban: Name },
     #[error(
-        "only an owner may add, change or remove the AS2 settings of partner `{partner}`, or move them to or from a tenant"
+        "only an owner may add, change or remove the AS2 settings of partner `{partner}`, or move them to or from a \
+         tenant"
     )]
     As2ByOperator { partner: Name },
     #[error("a session cannot change its own second factor this way")]
@@ -421,7 +422,8 @@ pub enum Violation {
          be renewed automatically"
     )]
     #[hint(
-        "create one with `argosy certificate create NAME --self-signed --name HOST --algorithm rsa-3072 --auto-renew false`"
+        "create one with `argosy certificate create NAME --self-signed --name HOST --algorithm rsa-3072 \
+         --auto-renew false`"
     )]
     As2Certificate { certificate: Name, partner: Name },
     #[error(
@@ -429,7 +431,8 @@ pub enum Violation {
          ours with another"
     )]
     #[hint(
-        "create one with `argosy certificate create NAME --self-signed --name HOST --algorithm rsa-3072 --auto-renew false`"
+        "create one with `argosy certificate create NAME --self-signed --name HOST --algorithm rsa-3072 \
+         --auto-renew false`"
     )]
     As2SharedKey,
     #[error("transfer `{transfer}` sends to partner `{partner}`, which must therefore have AS2 settings")]

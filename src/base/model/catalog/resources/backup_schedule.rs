@@ -63,7 +63,8 @@ impl Resource for BackupSchedule {
             ("NEXT RUN", "status.next_run"),
             ("ERROR", "status.error"),
         ],
-        example: "Example:\n  argosy backup schedule create daily --storage backups --backup-passphrase-file passphrase.txt",
+        example: "Example:\n  argosy backup schedule create daily --storage backups --backup-passphrase-file \
+            passphrase.txt",
         ..KindMetadata::new("backup-schedule", "backup-schedules", "Manage scheduled backups")
     };
 }

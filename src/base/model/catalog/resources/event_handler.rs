@@ -120,8 +120,13 @@ impl Resource for EventHandler {
         ],
         example: "\
 Example:
-  argosy event-handler create erp --event file-arrived --path '**/*.csv' --type webhook --url https://erp.example.org/hook",
-        ..KindMetadata::new("event-handler", "event-handlers", "Manage the handlers that send events to other systems")
+  argosy event-handler create erp --event file-arrived --path '**/*.csv' --type webhook \
+  --url https://erp.example.org/hook",
+        ..KindMetadata::new(
+            "event-handler",
+            "event-handlers",
+            "Manage the handlers that send events to other systems",
+        )
     };
 
     fn tenant(&self) -> Option<&Name> {
@@ -154,7 +159,8 @@ Example:
             _ => Vec::new(),
         };
         if let Some((field, _)) = templates.into_iter().find(|(_, text)| !is_plain_template(text)) {
-            let reason = "can have only variables, comparisons, `if` and simple filters, because the handler belongs to a tenant";
+            let reason = "can have only variables, comparisons, `if` and simple filters, because the handler \
+                belongs to a tenant";
             return Err(FieldError::new(field, reason).within("action"));
         }
 

@@ -154,10 +154,10 @@ impl Resource for SmtpServer {
             ("USERNAME", "spec.username"),
             ("FROM", "spec.from"),
         ],
-        example:
-            "\
+        example: "\
 Example:
-  argosy settings smtp-server create mail --host smtp.example.org --from mft@example.org --username mft --password-file smtp.txt",
+  argosy settings smtp-server create mail --host smtp.example.org --from mft@example.org --username mft \
+  --password-file smtp.txt",
         ..KindMetadata::new(
             "smtp-server",
             "smtp-servers",

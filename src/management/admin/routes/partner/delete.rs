@@ -98,7 +98,8 @@ fn prepare(call: &Call, name: &Name, deletes_files: bool) -> Result<(Transaction
     if let Some(rejection) = Rejection::in_use(&key, &mut deletion.blockers.into_iter()) {
         let problem = propose::rejection_to_problem(call, &call.caller, &rejection, &transaction);
         return Err(problem.with_hint(
-            "delete or change each of them first; a transfer or an expected file goes with the partner if you set its `partner`",
+            "delete or change each of them first; a transfer or an expected file goes with the partner if you set \
+             its `partner`",
         ));
     }
 

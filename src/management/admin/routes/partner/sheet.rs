@@ -198,7 +198,8 @@ impl Writer<'_> {
             services.retain(|(_, service)| service.admits(Some(account), &groups));
         }
         if services.is_empty() {
-            let warning = "the partner cannot reach us, because no service receives AS2; an owner must enable an HTTPS service with AS2";
+            let warning = "the partner cannot reach us, because no service receives AS2; an owner must enable an \
+                HTTPS service with AS2";
             self.sheet.warnings.push(warning.to_owned());
         } else if services.iter().any(|(_, service)| service.kind.is_tls()) {
             services.retain(|(_, service)| service.kind.is_tls());

@@ -656,7 +656,8 @@ async fn save(ctx: &Context, state: &FormState, spec: Value) -> Result {
         && !ctx.form.has("confirm")
         && trial::run(ctx, kind, name, spec.clone()).await?.report.error.is_some()
     {
-        change.notice = "This scanner has just failed its test, so the uploads that it checks may fail. To see why, choose Cancel and then Test.";
+        change.notice = "This scanner has just failed its test, so the uploads that it checks may fail. To see why, \
+            choose Cancel and then Test.";
     }
 
     change.put(kind, name, spec, state.revision);

@@ -297,7 +297,8 @@ impl Files {
         }
         if config.max_record_bytes.is_some_and(|max| self.record_bytes >= max) {
             return Some(
-                "the records of kept and failed files take the transfer's part of the tenant's budget; remove such files from the source",
+                "the records of kept and failed files take the transfer's part of the tenant's budget; remove such \
+                 files from the source",
             );
         }
         let reason = "the records of kept and failed files take 1GiB; remove such files from the source";

@@ -393,16 +393,22 @@ impl Resource for Transfer {
             ("PENDING", "status.pending"),
             ("FAILED", "status.failed"),
             ("IN-DOUBT", "status.in_doubt"),
-("TODAY", "status.history.delivered_today"),
-("LAST DELIVERY", "status.history.last_delivery"),
-("NEXT RUN", "status.next_run"),
+            ("TODAY", "status.history.delivered_today"),
+            ("LAST DELIVERY", "status.history.last_delivery"),
+            ("NEXT RUN", "status.next_run"),
         ],
         example: "\
 Examples:
   argosy transfer create dispatch-pdfs --from files:/inbox --include '*.pdf' --to files:/outbox --after archive
-  argosy transfer create orders --from partner:/out --to files:/orders --cron '0 6 * * MON-FRI' --time-zone Europe/Berlin
-  argosy transfer create clean-up --mode retention --from files:/archive --recursive true --min-age 90d --after delete",
-        ..KindMetadata::new("transfer", "transfers", "Manage the transfers that push, pull and dispatch files")
+  argosy transfer create orders --from partner:/out --to files:/orders --cron '0 6 * * MON-FRI' \
+  --time-zone Europe/Berlin
+  argosy transfer create clean-up --mode retention --from files:/archive --recursive true --min-age 90d \
+  --after delete",
+        ..KindMetadata::new(
+            "transfer",
+            "transfers",
+            "Manage the transfers that push, pull and dispatch files",
+        )
     };
 
     fn partner(&self) -> Option<&Name> {
