@@ -80,14 +80,15 @@ impl<M: StateMachine> Node<M> {
             }
 
             if metrics.voters.is_empty() {
-                // The node has just started, or has joined and not yet received the membership.
+                // The node knows no voters: it has just started, or has joined and not yet received the membership.
                 if started.elapsed() >= limits::UNKNOWN_CLUSTER_TIMEOUT {
                     return Err(NoLeaderError::UnknownCluster);
                 }
             } else if last_probe.is_none_or(|probed_at| probed_at.elapsed() >= limits::PING_TIMEOUT) {
                 last_probe = Some(Instant::now());
                 let voters = metrics.voters.iter().copied().collect();
-                // A ping to a dead node runs until its timeout, and an election may end before that.
+                // Wait for a new leader while probing, because a ping to a dead node runs until its timeout, and an
+                // election may end before that.
                 let found = tokio::select! {
                     found = self.probe(&voters) => found?,
                     leader = self.wait_for_new_leader(metrics.leader) => Some(leader),

@@ -68,7 +68,8 @@ impl<M: StateMachine> Node<M> {
             ApplyResult::App { revision, outcome } => {
                 let outcome = M::decode_outcome(&outcome.0)
                     .map_err(|e| unknown(format!("the command was applied, but its outcome is unreadable: {e}")))?;
-                // The command is committed either way. A timeout only means that it becomes visible here later.
+                // A timeout of this wait is ignored. The command is committed either way, and only becomes visible here
+                // later.
                 let _ = self.wait_applied(revision, deadline).await;
                 Ok(Committed { revision, outcome })
             }

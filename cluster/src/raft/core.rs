@@ -219,7 +219,8 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
         if let Some(result) = self.result_without_quorum(&envelope) {
             return Ok(result);
         }
-        // openraft makes the same check, but only once its longer lease has expired.
+        // Refuse the proposal at once if this leader has no quorum. openraft makes the same check, but only once its
+        // longer lease has expired.
         let status = self.status();
         if status.role == Role::Leader && !status.quorum {
             return Err(no_quorum_error());

@@ -129,7 +129,7 @@ impl OpContext {
     pub(super) fn emit_arrival(&self, mut event: FileOperation, route: ArrivalRoute, source: Option<&VirtualPath>) {
         event.verb = FileVerb::Arrived;
         if route != ArrivalRoute::Upload {
-            // The event of the edit or copy has counted them.
+            // The arrival counts no bytes, because the event of the edit or copy has counted them.
             event.bytes = 0;
         }
         event.details.via = Some(route);

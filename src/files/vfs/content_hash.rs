@@ -192,7 +192,7 @@ impl ReadBack {
 
     /// Finishes a hash that took too long for `event`, and records it as `file-hashed`.
     async fn finish(mut self, inner: &Inner, mut event: FileOperation) {
-        // The account may be deleted meanwhile.
+        // Look up the account's ID now, because the account may be deleted while the file is hashed.
         let account = (inner.view)().accounts.get(&event.account).map(|account| account.id);
         let mut attempts = 1;
         loop {
@@ -204,7 +204,8 @@ impl ReadBack {
                     return inner.journal.record_for(account, Event::FileOperation(event));
                 }
                 Progress::Unfinished => {}
-                // Many clients set the times of a file as soon as they have renamed it.
+                // Hash a touched file again, because many clients set the times of a file as soon as they have renamed
+                // it.
                 Progress::Touched if attempts < MAX_ATTEMPTS => attempts += 1,
                 Progress::Touched | Progress::Failed => {
                     return tracing::debug!(path = %event.path, "not hashing a file that has changed or cannot be read");

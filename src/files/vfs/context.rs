@@ -168,7 +168,8 @@ impl OpContext {
 
     /// Returns the backend of the path's storage and the request to send to it.
     pub(super) fn request(&self, mounted: MountedPath) -> (Arc<dyn Backend>, Request) {
-        // A later account of the same name must not find the partial uploads of this one.
+        // The owner of staged uploads includes the object ID, so that a later account of the same name does not find
+        // the partial uploads of this one.
         let id = self.session.object_id(&(self.inner.view)()).unwrap_or_default();
         let caller = Caller {
             owner: staging_owner(self.session.account_id(), id),
@@ -472,7 +473,8 @@ pub(super) fn locate_in_mount(view: &View, mount: &Mount, path: &VirtualPath) ->
         ))));
     }
 
-    // A server that runs Windows would resolve such a name to a file that has other grants.
+    // Check the names on a remote storage, because a server that runs Windows would resolve some of them to a file that
+    // has other grants.
     if storage.spec.is_remote() {
         check_names(&storage.spec, path.components().skip(mount.path.components().count()))?;
     }

@@ -132,7 +132,7 @@ impl Endpoint {
 
     /// Makes sure that a file that a lookup has not found stays absent. Fails with `Busy` if a file is there.
     pub async fn confirm_absence(&self, path: &VirtualPath) -> Result<(), VfsError> {
-        // Nothing can have been removed from such a storage.
+        // A read-only storage needs no confirmation, because nothing can have been removed from it.
         if self.storage().spec.read_only {
             return Ok(());
         }

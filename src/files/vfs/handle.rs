@@ -222,7 +222,7 @@ impl OpenFile {
     pub async fn has_stored(&self, mut offset: u64, mut data: &[u8]) -> Result<bool, VfsError> {
         let file = self.inner();
         file.check_permission(file.write_permission.as_ref())?;
-        // The account may not be allowed to read a published file.
+        // Compare only with a staged upload, because the account may not be allowed to read a published file.
         if file.kind == FileKind::Edit || file.file.state() != FileState::Staged {
             return Ok(false);
         }
@@ -326,7 +326,7 @@ impl OpenFile {
         }
 
         self.is_committed.store(true, Ordering::SeqCst);
-        // This remains if the future is dropped.
+        // Store a failure in advance, which remains if this future is dropped.
         *successor = Successor::Failed(VfsError::Io("a sync of the file was interrupted".into()));
         let path = file.location().mounted.path;
         if let Err(error) = file.context.inner.acknowledge(file.commit().await).await {
@@ -336,7 +336,7 @@ impl OpenFile {
 
         *successor = Successor::Unopened(Some(path));
         drop(file);
-        // An open file follows a rename. The next call reports a failure.
+        // Open the successor now, because only an open file follows a rename. If that fails, the next call reports it.
         let _ = self.open_successor(&mut successor).boxed().await;
         Ok(())
     }

@@ -169,7 +169,7 @@ impl OpenFileInner {
             }
         };
 
-        // A call that yielded to the scheduler before it has joined the queue could be overtaken by a later one.
+        // Join the queue without a cooperative yield, during which a later call could overtake this one.
         let (_queue_guard, charge) = tokio::task::unconstrained(admitted).await?;
         self.check_permission(Some(permission))?;
         Ok(charge)

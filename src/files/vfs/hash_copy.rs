@@ -270,7 +270,7 @@ impl HashJob {
                 }
             }
 
-            // A backend that reads ahead may never make this task wait.
+            // Yield explicitly, because a backend that reads ahead may never make this task wait.
             tokio::task::yield_now().await;
         }
 

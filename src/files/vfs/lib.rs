@@ -610,7 +610,7 @@ impl Vfs {
             return Ok(false);
         }
         match self.rename(session, from, to, overwrite).await {
-            // The storage consists of several file systems.
+            // A rename can also cross file systems within one storage.
             Err(VfsError::CrossesStorages) => Ok(false),
             result => result.map(|()| true),
         }
@@ -731,7 +731,7 @@ impl Vfs {
                         context.request(context.locate_entry(Operation::Links, &link, VfsError::Exists)?);
                     check_new_name(&request.mounted)?;
 
-                    // Writing through the link can create its target.
+                    // Check the target's name too, because writing through the link can create its target.
                     let path = VirtualPath::parse(&text).unwrap_or_default();
                     check_new_name(&MountedPath {
                         path,
@@ -782,7 +782,8 @@ impl Vfs {
             return Err(VfsError::Exists);
         }
         check_new_name(&link)?;
-        // One name could be moved to a folder without a scanner, and be written there.
+        // Refuse a hard link in a scanned folder. One of its names could be moved to a folder without a scanner, and be
+        // written there.
         if !context.scanners(&link)?.is_empty() {
             let reason = Message::hinted(
                 "hard links cannot be created in a folder that is scanned for viruses",

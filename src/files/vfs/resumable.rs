@@ -210,7 +210,7 @@ async fn find(context: &OpContext, id: u128) -> Result<(Arc<dyn Backend>, Reques
         match backend.has_resumable(&request, id).await {
             Ok(true) => return Ok((backend, request)),
             Ok(false) => {}
-            // A failing storage must not hide an upload on another one.
+            // Go on after an error, so that a failing storage does not hide an upload on another one.
             Err(error) => last_error = error,
         }
     }

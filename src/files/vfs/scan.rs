@@ -127,7 +127,7 @@ impl Vfs {
         if let Some(mounted) = context.locate(from)? {
             context.publish_own_edits(&mounted).await?;
         }
-        // This hides the client's unfinished uploads, which must not be copied in part.
+        // The VFS for requests hides the client's unfinished uploads, which must not be copied in part.
         let vfs = &self.for_requests();
         let source = vfs.attributes(session, from, false).await?;
         if source.partial || !matches!(source.file_type, FileType::File | FileType::Folder) {

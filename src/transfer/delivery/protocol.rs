@@ -158,7 +158,7 @@ impl<R: Records<D::Handle>, S: Source, D: Destinations> Protocol<'_, R, S, D> {
             let attempts = record.attempts;
 
             if fault.kind == FaultKind::Outage || fault.kind != FaultKind::Permanent && attempts < self.max_attempts {
-                // A long outage must not fill the log with identical records.
+                // An unchanged record is not saved, so that a long outage does not fill the log with identical records.
                 if record != saved {
                     self.save(&mut record).await?;
                 }
@@ -187,7 +187,7 @@ impl<R: Records<D::Handle>, S: Source, D: Destinations> Protocol<'_, R, S, D> {
         if record.is_put_back
             && let Ok(Location::Aside(name)) = self.locate(record).await
         {
-            // After a failure, a sweep tries again.
+            // A failure to put the file back is ignored, because a later sweep tries again.
             let _ = self.source.put_back(&name).await;
         }
         Ok(())
@@ -484,7 +484,8 @@ impl<R: Records<D::Handle>, S: Source, D: Destinations> Protocol<'_, R, S, D> {
                     SetAside::Moved(name) => match self.source.version(Some(&name)).await? {
                         Some(found) if found == version => name,
                         Some(_) => {
-                            // A successor may have delivered that file already, so only the current owner may put it back.
+                            // The file that was moved aside is another version, which a successor may have delivered
+                            // already. Saving the record first ensures that only the current owner puts it back.
                             self.save(record).await?;
                             self.source.put_back(&name).await?;
                             continue;

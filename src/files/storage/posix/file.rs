@@ -413,7 +413,8 @@ impl PosixFile {
     /// Changes attributes. For the session's own upload, the write permission is enough. Runs on the pool.
     pub(super) fn set_attributes(&self, change: &AttributeChange) -> Result<(), StorageError> {
         self.try_set_attributes(change).inspect_err(|error| {
-            // Without its size, a replacement would be applied as an edit and keep the end of the old file.
+            // A failed resize marks the upload as incomplete. Without its size, a replacement would be applied as an
+            // edit and keep the end of the old file.
             if change.size.is_some() && self.has_deferred_changes() {
                 self.mark_incomplete(error);
             }
@@ -467,7 +468,7 @@ impl PosixFile {
         if let Some(error) = self.stored_error().clone() {
             return Err(error);
         }
-        // The client expects an edit to survive a crash from now on.
+        // Apply a staged rewrite first, because the client expects an edit to survive a crash from now on.
         self.apply_rewrite()?;
         if self.has_changed() {
             self.check_linked()?;
@@ -497,7 +498,7 @@ impl PosixFile {
         // A copy is never staged as a rewrite, because applying it would repeat the work outside the bulk threads.
         self.start_edit_at(target_offset)?;
 
-        // The data of a kernel copy would bypass the upload's hash.
+        // Decline a kernel copy if the upload is hashed, because its data would bypass the hash.
         if self.append || self.upload_hash().is_some() {
             return Ok(None);
         }
@@ -597,7 +598,8 @@ impl PosixFile {
         }
         self.apply_rewrite()?;
         if let Some(staged) = self.upload() {
-            // The limit may have been lowered since, and the data retained from an interrupted upload may exceed it.
+            // Check the size limit again. It may have been lowered since the writes, and the data retained from an
+            // interrupted upload may exceed it.
             let allowed = self.context.caller.policy.check_upload_size(self.attributes()?.size);
             allowed.inspect_err(|error| staged.fail(error))?;
             return Ok(Committed::Published(Box::new(staged.commit(&self.context)?)));

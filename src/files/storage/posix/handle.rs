@@ -264,7 +264,7 @@ impl File for PosixHandle {
             record.unchecked_from = unchecked_from;
             if record != locked.record {
                 staged.check_not_taken_over(&staged.read())?;
-                // This transfers the lock to the new record.
+                // Writing the new record also transfers the lock to it.
                 let file = resume_record::write(staged.folder(), resumable.id, &record)?;
                 *locked = LockedRecord { file, record };
             }

@@ -77,7 +77,7 @@ fn open_resolved(
         context.caller.authorize_lookup(options.operation(), &resolved.path)?;
     }
     if options.write {
-        // A file would be hidden in listings by the virtual folder that leads to a mount.
+        // Refuse to write at a name that leads to a mount, because that virtual folder would hide the file in listings.
         context.caller.check_not_mount(&resolved, StorageError::IsFolder)?;
     }
 

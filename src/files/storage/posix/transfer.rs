@@ -122,7 +122,8 @@ impl TemporaryFile {
             let _ = rustix::fs::fadvise(&self.file, start, NonZeroU64::new(end - start), Advice::DontNeed);
         }
         if is_last {
-            // Otherwise the file could be gone after a power failure, and count as published.
+            // Sync the folder after the last write. Otherwise the file could be gone after a power failure, and count
+            // as published.
             context.sync_folder(storage, &self.folder)
         } else {
             check_reserve(&self.folder, storage.settings().reserve.0)
@@ -285,7 +286,8 @@ impl TransferBackend for PosixBackend {
             match stat_uncached(&folder, name.as_bytes()) {
                 Ok(_) => Ok(TemporaryState::Present),
                 Err(Errno::NOENT) => {
-                    // The process that published it may have ended before it made that durable.
+                    // Sync the target's folder, because the process that published the file may have ended before it
+                    // made that durable.
                     match context.resolve(mounted, false).and_then(|to| context.sync_parent(&to)) {
                         Err(error) if error.is_storage_failure() => Err(error),
                         _ => Ok(TemporaryState::Consumed),
@@ -308,7 +310,7 @@ impl TransferBackend for PosixBackend {
                 rename_once((&folder, name.as_bytes()), (to.parent_fd()?, to.name()))
             };
             renamed.map_err(|errno| map_errno("publishing the file", errno))?;
-            // Any other error would say that nothing was published.
+            // Report a failed sync as `Io`, because any other error would say that nothing was published.
             let synced = context.sync_parent(&to);
             synced.map_err(|error| StorageError::Io(error.explain()))
         })

@@ -102,7 +102,7 @@ impl WriteQueue {
             if !file.write_queue.continue_batch() {
                 guard.file = None;
             }
-            // The write has been applied even if the caller is no longer waiting.
+            // A failed send is ignored: the write has been applied even if the caller is no longer waiting.
             let _ = result_sender.send(result);
         }
 

@@ -240,7 +240,7 @@ impl Draft {
         let mut attempts = 1;
         let file = loop {
             match backend.open(&request, &OpenOptions::reading()).await {
-                // The file was replaced while its header was read.
+                // Open the file again if it was replaced while its header was read.
                 Err(VfsError::Busy(_)) if attempts < MAX_ATTEMPTS => attempts += 1,
                 opened => break opened?,
             }
@@ -268,7 +268,8 @@ impl Draft {
             self.context.check_active()?;
             match file.read_bulk(offset, FILL_BYTES as usize).await {
                 Ok(_) => tokio::task::yield_now().await,
-                // Another version has just been published, so its writer has read or replaced the rest.
+                // Stop verifying if another version has just been published, because its writer has read or replaced
+                // the rest.
                 Err(VfsError::Busy(_)) => break,
                 Err(error) => return Err(error),
             }
@@ -306,7 +307,7 @@ impl Draft {
 
     /// Publishes the changes if they cannot be combined with one that uses `positioning`.
     async fn switch_to(&mut self, positioning: Positioning) -> Result<(), VfsError> {
-        // Writing the same ranges again must not occupy the storage without bound.
+        // Limit the length of the log, so that writing the same ranges again does not occupy the storage without bound.
         let max_log_bytes = self.size().saturating_mul(2).saturating_add(SMALL_EDIT_BYTES);
         let is_log_full = self.log.as_ref().is_some_and(|log| log.length > max_log_bytes);
         if self.changes.positioning != positioning || self.changes.is_full() || is_log_full {
@@ -385,7 +386,8 @@ impl Draft {
                     ..super::replacing()
                 };
                 let file = backend.open(&request, &options).await?;
-                // Unless the writes turn out to replace the file, a copy will need this space.
+                // Announce the file's full size. Unless the writes turn out to replace the file, a copy will need this
+                // space.
                 file.expect_size(self.size()).await?;
                 Scratch { file, length: 0 }
             }
@@ -403,7 +405,7 @@ impl Draft {
                     ..super::replacing()
                 };
                 let file = self.create_transient(&self.location(), &options).await?;
-                // The copy will need this space.
+                // Announce the file's full size, because the copy that applies the log will need this space.
                 file.expect_size(self.size()).await?;
                 Scratch { file, length: 0 }
             }
@@ -486,7 +488,8 @@ impl Draft {
             };
 
             match resize.await {
-                // Without its size, a replacement would be applied as an edit and keep the end of the old file.
+                // A failed resize fails the whole draft. Without its size, a replacement would be applied as an edit
+                // and keep the end of the old file.
                 result if self.prefix.is_some() => self.require(result)?,
                 result => result?,
             }
@@ -590,7 +593,7 @@ impl Draft {
             };
 
             match read.await {
-                // An object store no longer has the version that was opened.
+                // Reopen the base if an object store no longer has the version that was opened.
                 Err(VfsError::Busy(_)) if attempts < MAX_ATTEMPTS => self.close_base(),
                 result => return result,
             }

@@ -107,7 +107,7 @@ impl Edit {
     {
         let draft = self.draft.clone();
         finish_on_drop(async move {
-            // A cooperative yield before the lock is requested could change the order of writes.
+            // Request the lock without a cooperative yield, which could change the order of writes.
             let mut draft = tokio::task::unconstrained(draft.lock()).await;
             let result = call(&mut draft).await;
             draft.report();

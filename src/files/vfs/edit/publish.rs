@@ -139,7 +139,8 @@ impl Draft {
         };
         let is_whole = self.size() == prefix.length && self.changes.piece(self.base.size, 0..prefix.length) == whole;
         let is_in_place = prefix.file.open_result().location.path == location.path;
-        // Only a copy can be made again if another client extends the file at the last moment.
+        // Publish a small edit as a copy, because only a copy can be made again if another client extends the file at
+        // the last moment.
         let prefers_copy = !self.changes.is_replacement() && !self.is_remote() && prefix.length <= SMALL_EDIT_BYTES;
         let prefix = self.prefix.take_if(|_| is_whole && is_in_place && !prefers_copy)?;
         Some(prefix.file)
@@ -182,7 +183,8 @@ impl Draft {
         match self.commit_file(&*copy, is_unchanged).await {
             Ok(published) => Ok(Attempt::Published(published)),
             Err(error @ (VfsError::Exists | VfsError::Busy(_))) => Ok(Attempt::Failed(error)),
-            // The copy may have been published, and another attempt would repeat an append.
+            // Do not retry after any other error. The copy may have been published, and another attempt would repeat an
+            // append.
             Err(error) => Err(error),
         }
     }
@@ -233,7 +235,8 @@ impl Draft {
                 file.set_precondition(precondition)?;
             } else if let Some(size) = self.cutting_size() {
                 let (backend, _) = self.own_request(&self.location());
-                // Without a quorum, nobody can edit the file.
+                // The precondition guards against concurrent edits. It is not needed without a quorum, when nobody can
+                // edit the file.
                 if backend.check_conditions_available().await.is_ok() {
                     file.set_precondition(Box::new(move |current| {
                         current.is_none_or(|current| !size.conflicts_with(current))

@@ -257,7 +257,8 @@ impl OpenFileInner {
     fn upload_event(&self, verb: FileVerb, closing: &Closing, error: Option<&VfsError>) -> FileOperation {
         let mut event = self.context.describe_resolved(verb, &closing.location, error);
         event.bytes = self.bytes_transferred().1;
-        // A refused upload is a file of its own, and an interrupted one is none yet.
+        // Only a refused upload gets a tracking ID here. It is a file of its own, while an interrupted upload is none
+        // yet.
         event.details.tracking = error.and_then(|_| self.context.new_tracking());
         event
     }
@@ -303,7 +304,7 @@ impl OpenFileInner {
 
         let source = self.io_state.copied_from.get();
         let route = source.map_or(route, |_| ArrivalRoute::Copy);
-        // The arrival is the only event of an ordinary upload.
+        // Emit this event only for the other routes, because the arrival is the only event of an ordinary upload.
         if route != ArrivalRoute::Upload {
             context.emit(event.clone());
         }

@@ -139,7 +139,7 @@ impl OpenFileInner {
             .await?
             .is_none_or(is_covered)
         {
-            // Without a quorum, the file is published like any other upload.
+            // The precondition needs a quorum. Without one, the file is published like any other upload.
             let backend = self.context.inner.backend(&self.mounted().storage);
             if backend.check_conditions_available().await.is_ok() {
                 self.file.set_precondition(Box::new(move |current| {
@@ -150,7 +150,8 @@ impl OpenFileInner {
             if size > MAX_READ_BYTES as u64 {
                 return Ok(Prepared::Large);
             }
-            // A bucket can read a sparse upload only once it has filled the holes.
+            // An upload that cannot be read back counts as large. A bucket can read a sparse upload only once it has
+            // filled the holes.
             return Ok(match self.file.read_at(0, size as usize).await {
                 Ok(content) => Prepared::Small(content.into()),
                 Err(VfsError::Unsupported(_)) => Prepared::Large,

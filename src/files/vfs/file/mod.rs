@@ -158,7 +158,7 @@ impl OpenFileInner {
             _hold: pending_download.as_ref().and_then(PendingDownload::hold_earlier),
             pending_download,
             is_reading_partial: false,
-            // The data of an interrupted upload is incomplete and has not been scanned.
+            // A resumed upload cannot be read, because its data is incomplete and has not been scanned.
             read_permission: (info.granted.read() && !info.is_resumed).then(|| CachedPermission::new(Operation::Read)),
             write_permission: info.granted.write().map(CachedPermission::new),
             file,
@@ -264,7 +264,8 @@ impl OpenFileInner {
     /// Changes attributes. For the session's own upload, the write permission is enough.
     pub(super) async fn set_attributes(&self, change: &AttributeChange) -> Result<(), VfsError> {
         self.check_attributes(change).inspect_err(|error| {
-            // Without its size, a replacement would be applied as an edit and keep the end of the old file.
+            // A failed resize fails the whole upload. Without its size, a replacement would be applied as an edit and
+            // keep the end of the old file.
             if change.size.is_some() && self.file.state() == FileState::Undecided {
                 self.file.fail(error);
             }
@@ -332,7 +333,8 @@ impl OpenFileInner {
     pub(super) fn check_write(&self, offset: u64, length: usize) -> Result<(), VfsError> {
         let result = self.check_permission(self.write_permission.as_ref());
         result.inspect_err(|error| self.mark_incomplete(error))?;
-        // The commit would be refused, and some clients drop the error of a close.
+        // Fail the write already if the storage would refuse the commit, because some clients drop the error of a
+        // close.
         self.context.inner.posix.check_not_refused(&self.mounted().storage)?;
         if length > MAX_WRITE_BYTES {
             return Err(VfsError::Limit(Message::new(format!(

@@ -54,7 +54,7 @@ fn transaction(changes: impl IntoIterator<Item = (StoragePath, QuotaOp)>) -> Tra
 
 /// Sends this node's reports. After `stop`, returns its reservations once all sessions have ended.
 pub async fn report_usage(node: NodeHandle, vfs: Vfs, registry: Arc<Registry>, stop: StopSignal) {
-    // This is separate, so that a storage that hangs does not hold up the reports.
+    // Orphans are counted in a separate loop, so that a storage that hangs does not hold up the reports.
     let count_orphans = async {
         loop {
             sleep(REPORT_INTERVAL).await;

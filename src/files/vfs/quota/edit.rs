@@ -34,7 +34,7 @@ impl EditQuota {
         replaced: Option<u64>,
         size: u64,
     ) -> Result<(), VfsError> {
-        // The file was renamed, or the quota was changed.
+        // Start a new charge if other quotas apply now, because the file was renamed or a quota was changed.
         if *self.charge.targets() != self.context.quota_targets(location) {
             *self = Self::new(&self.context, location);
         }

@@ -87,7 +87,7 @@ impl OpenFileInner {
     /// Reserves what the file needs after `growth`. The next change is admitted once the result has been dropped.
     pub(crate) async fn admit(&self, growth: Growth) -> Result<Option<MutexGuard<'_, Progress>>, VfsError> {
         let Some(quota) = &self.quota else { return Ok(None) };
-        // A cooperative yield before the lock is requested could change the order of writes.
+        // Request the lock without a cooperative yield, which could change the order of writes.
         let mut progress = tokio::task::unconstrained(quota.progress.lock()).await;
         if let Some(error) = &progress.refusal {
             return Err(error.clone());
@@ -139,7 +139,7 @@ impl OpenFileInner {
         let charge = match &self.quota {
             Some(quota) if *quota.charge.targets() == targets => &quota.charge,
             None if targets.is_empty() => return self.file.commit().await,
-            // The upload was renamed, or the quota was changed.
+            // Other quotas apply now, because the upload was renamed or a quota was changed. Replace the charge.
             previous => {
                 if let Some(previous) = previous {
                     previous.charge.settle(&Targets::new(), None);
@@ -175,7 +175,8 @@ impl OpenFileInner {
                     attributes.as_ref().map(|attributes| attributes.size),
                 );
             }
-            // The file may have been published before the storage failed.
+            // After an I/O error the usage is unknown, because the file may have been published before the storage
+            // failed.
             Err(VfsError::Io(_)) => charge.settle(charge.targets(), None),
             Err(_) => self.settle_in_place(state, None),
         }

@@ -132,7 +132,8 @@ impl OpContext {
     /// Removes the account's oldest unfinished uploads on the storage of `mounted`, until they would fit into its quotas
     /// there. An account that can write somewhere on that storage without a quota keeps them all.
     pub(crate) async fn trim_partials(&self, mounted: &MountedPath) {
-        // The session may have ended, and a token's scope does not matter.
+        // Use the account's own access and not the session's: the session may have ended, and a token's scope does not
+        // matter.
         let view = (self.inner.view)();
         let Ok(account) = self.session.effective_account(&view) else {
             return;
@@ -194,7 +195,7 @@ impl OpContext {
 
         let races = self.check_races(&[&from, &to]);
         let result = rename.await;
-        // A rename that has failed may have left copies.
+        // Finish the check for races whatever the result, because a rename that has failed may have left copies.
         if let Some(races) = races {
             races.finish();
         }
@@ -212,7 +213,7 @@ impl OpContext {
                     attributes => file_amount(attributes.as_ref().and_then(file_size)),
                 });
             }
-            // The storage may have moved some of the files.
+            // After an I/O error the change in usage is unknown, because the storage may have moved some of the files.
             Err(VfsError::Io(_)) => {}
             Err(_) => return result,
         }
@@ -251,7 +252,7 @@ impl OpContext {
         let before = Amount::bytes(self.published_size(&location).await?.unwrap_or(0));
         self.hold(&charge, Amount::bytes(size) - before).await?;
         apply.await?;
-        // The change may have applied to the client's own upload instead.
+        // Measure the published file again, because the resize may have applied to the client's own upload instead.
         let after = self.published_size(&location).await.ok().flatten();
         charge.settle(charge.targets(), after.map(|after| Amount::bytes(after) - before));
         Ok(())

@@ -35,7 +35,7 @@ pub struct EnforcementTarget {
 /// A partner's server that was not there `before` is left out if we log in with a key, which the partner has yet to authorize.
 pub fn affected_objects(before: &View, view: &View, transaction: &Transaction) -> BTreeSet<String> {
     let puts = transaction.puts.iter().map(|(name, spec)| (spec.kind(), name));
-    // Includes the objects that an applied file lists but does not change.
+    // The preconditions add the objects that an applied file lists but does not change.
     let expected = transaction.expected.iter().map(|(key, _)| key);
     let others = transaction.deletes.iter().chain(expected);
     let mut objects: BTreeSet<_> = puts.chain(others.map(|key| (key.kind, &key.name))).collect();
@@ -138,7 +138,8 @@ fn evaluate(report: &EnforcementReport, target: &EnforcementTarget) -> Enforceme
     if target.objects.iter().any(concerns_gateways) {
         for (name, gateway) in &report.gateways {
             let is_changed = target.objects.contains(&format!("gateway/{name}"));
-            // The token of a new gateway is in the response, so it cannot be running yet.
+            // Wait for a changed gateway only if it is enrolled. The token of a new gateway is in the response, so it
+            // cannot be running yet.
             let is_needed = if is_changed {
                 gateway.enrolled
             } else {

@@ -206,7 +206,7 @@ async fn catalog_changed(api: &Arc<AdminApi>, caller: &Caller, applied: &Applied
     let records = records.iter();
     let first = records.clone().next().map(|(_, record)| record);
     let mut justification = first.map(|record| record.justification.clone()).unwrap_or_default();
-    // A purge changes no object.
+    // Take the justification of a purge from its transaction, because a purge changes no object and has no record.
     if first.is_none() && !applied.transaction.partner_files.is_empty() {
         justification = applied.justification.clone();
         justification.emergency_override =
@@ -221,7 +221,7 @@ async fn catalog_changed(api: &Arc<AdminApi>, caller: &Caller, applied: &Applied
         approval::announce_override(api, caller, revision, &objects);
     }
 
-    // Of a large change, only some records were read.
+    // These versions can be incomplete, because only some records of a large change were read.
     let versions = records
         .clone()
         .flat_map(|(_, record)| record.before.iter().chain(&record.after));
@@ -317,7 +317,7 @@ fn list_objects(api: &AdminApi, transaction: &Transaction, revision: u64) -> Vec
 fn describe(record: &Record) -> Value {
     let [before, after] = [&record.before, &record.after].map(|object| object.as_ref().map(|object| &object.spec));
     let mut change = diff::between(record.key.clone(), before, after);
-    // The space of an event is kept for what is now in effect.
+    // List no fields of a deleted object, to keep the space of the event for what is now in effect.
     if after.is_none() {
         change.fields.clear();
     }

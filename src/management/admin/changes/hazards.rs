@@ -29,7 +29,7 @@ pub fn of_views([before, after]: [&Arc<View>; 2], changed: &[ObjectKey]) -> Vec<
     for key in changed {
         let specific = match key.kind {
             Kind::Account => inherited(before, after, key),
-            // For an existing storage, this is among the consequences.
+            // Only a new storage gets this warning. For an existing one, it is among the consequences.
             Kind::Storage if after.is_encrypted(&key.name) && !before.contains(key.kind, &key.name) => {
                 let warning = "encryption cannot be turned off again; other programs cannot read or add files, and \
                     the files are lost if the cluster and its backups are";

@@ -254,13 +254,14 @@ fn tenants_of(view: &View, record: &Record) -> TenantSet {
     let mut tenants: TenantSet = versions.filter_map(|object| object.spec.tenant().cloned()).collect();
     tenants.extend(view.tenant_of(key));
     if key.kind == Kind::Tenant && record.before.is_none() {
-        // The objects that stay need their tenant.
+        // The creation of a tenant is left out together with its objects, because the objects that stay need their
+        // tenant.
         tenants.insert(key.name.clone());
     } else if key.kind == Kind::Totp
         && let Some(owner) = TotpOwner::parse(key.name.as_str())
         && !owner.is_administrator
     {
-        // Its account may have been deleted.
+        // Find the tenant of a second factor by the prefix of its name, because its account may have been deleted.
         tenants.extend(view.prefix_owner(owner.parent().name.as_str()).cloned());
     }
     tenants
@@ -301,7 +302,8 @@ pub async fn changed_since(
             let mut versions = recorded.flat_map(|changed| changed.original.iter().chain(&changed.deleted));
             let is_own = view.tenant_of(key).as_ref() == Some(tenant)
                 || versions.any(|object| object.spec.tenant() == Some(tenant));
-            // Nothing tells whose it was, if the record of its deletion has been dropped.
+            // An object counts as changed if the record of its deletion has been dropped, because nothing then tells
+            // whose it was.
             let is_unknown = view.revision_of(key).is_none() && !changes.objects.contains_key(key);
             (is_own || is_unknown) && view.revision_of(key).is_none_or(|last| last > revision)
         };

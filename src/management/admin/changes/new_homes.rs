@@ -32,7 +32,8 @@ impl NewHomes {
         for (name, spec) in &transaction.puts {
             let Spec::Account(account) = spec else { continue };
             let Some(home) = &account.home else { continue };
-            // The partner's own files are being moved back.
+            // Do not check the home of a restored partner's account, because the partner's own files are being moved
+            // back.
             if restores_partners && account.partner.is_some() {
                 continue;
             }
@@ -84,7 +85,7 @@ async fn warn_of_files(api: &AdminApi, account: &ObjectKey, home: &StoragePath, 
             "the home {home} already has files, which the account gets; if they are not meant for it, move them or \
              choose another home"
         ),
-        // The cause can describe a storage that is not the tenant's.
+        // The warning omits the cause, which can describe a storage that is not the tenant's.
         Err(_) => format!("the home {home} could not be checked; make sure that it has no files of an earlier account"),
     };
     Some((account.clone(), warning))

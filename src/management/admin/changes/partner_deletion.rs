@@ -172,7 +172,7 @@ impl Builder<'_> {
         for handler in view.event_handlers.values() {
             let key = ObjectKey::new(Kind::EventHandler, &handler.name);
             if handler.spec.tenant.is_some() && handler.spec.tenant != self.partner.spec.tenant {
-                // It gets no event of the partner, whichever names it lists.
+                // A handler of another tenant gets no event of the partner, whichever names its filter lists.
                 continue;
             }
 
@@ -225,7 +225,8 @@ impl Builder<'_> {
                 continue;
             };
             match &mut object.spec {
-                // The users of a disabled partner's server would connect to it again.
+                // A storage is released only from an enabled partner. Otherwise its users would connect to the disabled
+                // partner's server again.
                 Spec::Storage(storage) if self.partner.spec.enabled => storage.partner = None,
                 Spec::PgpKey(pgp_key) => pgp_key.partner = None,
                 Spec::Certificate(certificate) => certificate.partner = None,

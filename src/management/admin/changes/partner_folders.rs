@@ -141,7 +141,7 @@ async fn warn_of_files(api: &AdminApi, folder: &StoragePath, user: &ObjectKey, d
     };
 
     let is_account = user.kind == Kind::Account;
-    // These two are examined by themselves.
+    // An account's `inbox` and `outbox` do not count as content here, because they are examined by themselves.
     let is_other_folder = |name: &str| is_account && !matches!(name, "inbox" | "outbox");
     let mut entries = listing.entries.iter();
     if !entries.any(|entry| entry.size.is_some() || is_other_folder(&entry.name)) {

@@ -147,10 +147,11 @@ pub async fn review(api: &AdminApi, caller: &Caller, transaction: Transaction) -
         add_warnings(&mut plan, hazards::used_by_providers(&api.node.view(), &changed));
     }
 
-    // A tenant may not see the cluster's mail server.
+    // Skip the warnings about undeliverable mail for a tenant if the cluster has a mail server, which the tenant may
+    // not see.
     if caller.tenants().is_none() || api.node.view().mail_server().is_none() {
         let mut found = super::undeliverable::hazards(&after, &changed);
-        // The loss of the last mail server is among the consequences.
+        // Drop the warning about the mail server itself, because the loss of the last one is among the consequences.
         found.retain(|(key, _)| key.kind != Kind::SmtpServer);
         add_warnings(&mut plan, found);
     }

@@ -55,7 +55,8 @@ impl RequestFingerprint {
                 .any(|window| window == needle)
         };
 
-        // A field name can be disguised with JSON `\u` escapes.
+        // Use a plain hash only for a body without secrets. A body with JSON `\u` escapes may have one, because they
+        // can disguise a field name.
         let has_secret_field = dto::secret_field_names().iter().any(|name| contains(name.as_bytes()));
         if !contains(b"password") && !has_secret_field && !contains(b"\\u") {
             let body_hash = sha256(&text);
@@ -140,7 +141,8 @@ pub async fn commit(api: &Arc<AdminApi>, caller: &Caller, transaction: Transacti
 /// Rejects a transaction that would harm the cluster or lock out the caller. Runs before the catalog validates it.
 pub async fn check_safety(api: &AdminApi, caller: &Caller, transaction: &Transaction) -> Result<(), Problem> {
     check_feature_level(api, transaction)?;
-    // The catalog rejects whatever these checks concern, and their errors would describe the cluster.
+    // Skip these checks for an administrator of tenants. The catalog rejects whatever they concern, and their errors
+    // would describe the cluster.
     if caller.tenants().is_some() {
         return Ok(());
     }
@@ -187,7 +189,8 @@ async fn propose(
         if !budgets::is_exempt(api, caller, &transaction) {
             return Err(over_budget);
         }
-        // With an ID that was used before, the change would have no effect and could be repeated without limit.
+        // Give a change that exceeds the budget a new request ID. With an ID that was used before, it would have no
+        // effect and could be repeated without limit.
         request.id = random().map(RequestId).map_err(Problem::internal)?;
     }
 

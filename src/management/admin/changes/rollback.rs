@@ -111,7 +111,8 @@ fn without_old_credentials(old: &Spec, current: Option<&Spec>) -> Option<Rollbac
 
     if !pointers.is_empty() {
         spec = spec.kind().deserialize_spec(&value).ok()?;
-        // A transfer would go on running, although its archives need the passwords.
+        // Do not restore a transfer without its secrets. It would go on running, although its archives need the
+        // passwords.
         if matches!(spec, Spec::Transfer(_)) && (spec.secrets().len() < old.secrets().len() || spec.validate().is_err())
         {
             return None;

@@ -260,7 +260,8 @@ impl TransferRun {
         scan.is_truncated = false;
         scan.needs_follow_up = false;
 
-        // An earlier version could keep a file from being recorded as delivered.
+        // Leave out of the archive each file whose earlier version is still open, because that version could keep it
+        // from being recorded as delivered.
         if config.spec.batch.zip.is_some() {
             let queue = &self.queue;
             let state = |file: &SourceFile| queue.state(FileKey::new(config.source_storage(), &file.path));
@@ -372,7 +373,8 @@ impl TransferRun {
         };
 
         let is_abandoned = batch.is_archive && !self.queue.has_record(batch.key());
-        // A file has changed. The others are found again, unless their server has given them out for the only time.
+        // An archive is abandoned when one of its files has changed. A scan finds the other files again, unless their
+        // server has given them out for the only time.
         if batch.storage != *config.source_storage() {
             let reason = "the source was changed during this batch; files that their server has given out for the \
                 only time remain in .argosy-undelivered";
@@ -395,7 +397,7 @@ impl TransferRun {
             self.batches.delivered.lock().clear();
         }
 
-        // This finds that the batch is gone, and drops its record.
+        // The resumed task finds that the batch is gone, and drops its record.
         self.queue.push(batch.key(), Work::Resume);
         Ok(true)
     }

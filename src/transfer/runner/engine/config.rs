@@ -158,7 +158,8 @@ impl Config {
             has_dated_folder: spec.source.path != configured.source.path,
         };
         let selector = Selector::new(&spec, &view, source.caller().clone(), context)?;
-        // A copy holds a connection throughout, and one must remain for listing, renaming and deleting.
+        // Allow fewer parallel copies than connections. A copy holds a connection throughout, and one must remain for
+        // listing, renaming and deleting.
         let connections = endpoints
             .values()
             .filter_map(|endpoint| endpoint.capabilities().max_connections);
@@ -173,7 +174,7 @@ impl Config {
             .storages()
             .find_map(|name| run.endpoint(&view, name)?.caller().encryption());
         let own = Vec::from_iter(spec.storages().chain(view.storages.keys()).filter(is_own));
-        // The only copy of a file must not be stored in plain text either.
+        // If one of the transfer's storages is encrypted, choose an encrypted storage for the only copy of a file too.
         let copy_storage = own
             .into_iter()
             .find(|name| encryption.is_none() || view.is_encrypted(name))

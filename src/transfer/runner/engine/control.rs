@@ -41,7 +41,8 @@ impl TransferRun {
             };
         };
 
-        // In the order in which a file passes through them, so that it is not missed on its way.
+        // Read the requests, the scans and the queue in the order in which a file passes through them, so that the
+        // report does not miss a file on its way.
         let wants_run = self.requests.contains(Request::Run);
         let scans = self.status.scans();
         let files = self.queue.report(&config);
@@ -65,7 +66,7 @@ impl TransferRun {
     /// Carries out an administrator's request. Changes that have been queued take effect even if the future is dropped.
     pub async fn execute(&self, command: TransferCommand) -> Result<TransferReply, TransferError> {
         let config = self.config.lock().clone().ok_or(TransferError::NotRunning)?;
-        // The request must see an edit that preceded it.
+        // Refuse the request while the configuration is outdated, because a request must see an edit that preceded it.
         if config.revisions != super::config::revisions(&(self.node.views)(), &self.name) {
             return Err(TransferError::NotRunning);
         }
@@ -182,7 +183,8 @@ impl TransferRun {
                 continue;
             };
 
-            // The record may be from before the transfer, or the folder, changed its tenant.
+            // Hide the records of files in other tenants. Such a record may be from before the transfer, or the folder,
+            // changed its tenant.
             let location = StoragePath::new(&row.file.storage, &row.file.path);
             if visible
                 .as_ref()
@@ -223,7 +225,7 @@ impl TransferRun {
                 count += u64::from(reply.await.is_ok());
             }
         }
-        // A file that was forgotten, or a newer version that waited for this one, is found by a scan.
+        // Request a scan, which finds a file that was forgotten, or a newer version that waited for this one.
         if config.spec.trigger.is_continuous() {
             self.request_scan();
         }
@@ -241,7 +243,7 @@ impl TransferRun {
             return Ok(self.queue.keys(|state| action.applies_to_all(state), None, usize::MAX));
         }
 
-        // A file that is between two attempts may be in one at this moment.
+        // Treat an active file as retrying, because a file that is being retried may be in an attempt at this moment.
         let as_waiting = |state| {
             if state == FileState::Active {
                 FileState::Retrying
@@ -257,7 +259,7 @@ impl TransferRun {
         };
 
         let find = |path: VirtualPath| {
-            // The record may be from before an edit of the source.
+            // Look for the path on every storage, because its record may be from before an edit of the source.
             let storages = std::iter::once(config.source_storage()).chain(view.storages.keys());
             let key = storages
                 .flat_map(|storage| [FileKey::new(storage, &path), FileKey::of_resend(storage, &path)])

@@ -323,7 +323,8 @@ impl Ledger {
 #[async_trait]
 impl JobState for Ledger {
     async fn load(&self, key: &str) -> Result<Option<Value>, StateError> {
-        // An edit of the transfer cancels its schedule, whose last change may still be queued.
+        // Wait for the queued writes before reading. An edit of the transfer cancels its schedule, whose last change
+        // may still be queued.
         self.write(None).await?;
         self.read(key).await
     }

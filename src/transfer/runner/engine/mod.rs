@@ -185,11 +185,11 @@ impl TransferRun {
     }
 
     async fn follow_configuration(self: &Arc<Self>) -> Result<(), StateError> {
-        // Most transfers have no such folder.
+        // A failure to remove expired downloads is ignored, because most transfers have no folder for them.
         let _ = self.endpoints.remove_expired_downloads().await;
         self.load_state().await?;
         let mut needed = Some(self.load_records().await?);
-        // Files in flight outlive an edit.
+        // The tasks are kept outside the loop, because files in flight outlive an edit of the configuration.
         let mut tasks = JoinSet::new();
         while let Some(config) = Config::load(self).await?.map(Arc::new) {
             self.load_batch().await?;
@@ -270,7 +270,8 @@ impl TransferRun {
         self.status.set_scanning(false);
         self.status.set_source_missing(false);
         let arrivals = self.queue.reconfigure(config);
-        // No request would find out that such an outage has ended.
+        // End the outages of dependencies whose partner is disabled, because no request would find out that such an
+        // outage has ended.
         self.queue
             .end_outages(|dependency| self.check_partners(config, dependency).is_err(), || {});
         let previous = self.config.lock().replace(config.clone());
@@ -312,7 +313,7 @@ impl TransferRun {
         };
 
         let finish = async {
-            // The second scan takes what the first has found unstable.
+            // Scan twice, because the second scan takes the files that the first has found unstable.
             let is_continuous = config.spec.trigger.is_continuous() && !config.spec.paused;
             for pause in [Duration::ZERO, config.spec.source.stable_for.0] {
                 if is_continuous {

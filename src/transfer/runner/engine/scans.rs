@@ -58,7 +58,7 @@ impl TransferRun {
                 timetable.request_scan();
             }
 
-            // In this order, because a task asks for a follow-up before it ends.
+            // Read the load before taking the request, because a task asks for a follow-up before it ends.
             let load = self.queue.load();
             if self.requests.take(Request::FollowUp) {
                 timetable.request_follow_up();
@@ -81,7 +81,7 @@ impl TransferRun {
                 self.status.begin_run(self.node.clock.now());
             }
 
-            // The next configuration continues the run.
+            // Do not scan with an outdated configuration. The next configuration continues the run.
             if !config.spec.trigger.is_continuous() && config.is_outdated(self.node.clock.now()) {
                 return std::future::pending().await;
             }
@@ -134,7 +134,7 @@ impl TransferRun {
                 if !queue.has_record(key) && !queue.is_active(key) {
                     scan.waiting.add(aside, "gets its name back once that is free");
                 }
-                // Each sweep would postpone the file's next attempt.
+                // Do not sweep a file that waits for a retry, because each sweep would postpone its next attempt.
                 if queue.retry_at(key).is_none() {
                     queue.push(key, Work::Sweep(path, id));
                 }

@@ -74,7 +74,8 @@ pub(super) fn run(
         run.queue.finish(key, delay);
 
         let load = run.queue.load();
-        // The files that met an outage may have failed or been withdrawn, and then nothing would notice its end.
+        // End the outages once no file is left. The files that met an outage may have failed or been withdrawn, and
+        // then nothing would notice its end.
         if load.active == 0 && load.retrying == 0 && load.queued == 0 {
             run.end_outages(|dependency| *dependency != Dependency::Scan);
         }
@@ -167,7 +168,7 @@ impl<'a> Task<'a> {
         let configured = self.config.endpoints.get(&details.storage).cloned();
         let Some(endpoint) = configured.or_else(|| self.run.endpoint(&(self.run.node.views)(), &details.storage))
         else {
-            // The source was edited, and the previous storage has since been deleted.
+            // Drop the record, because the source was edited and the record's storage has since been deleted.
             self.run.save_file(self.key, None).await?;
             self.run.endpoints.release_names(&record);
             return Ok(None);
@@ -221,7 +222,7 @@ impl<'a> Task<'a> {
             && (storage.listings == Listings::Coarse
                 || self.run.lookups_differ.load(Ordering::Relaxed)
                 || self.run.queue.was_unstable(self.key, listed));
-        // Reading the file checks it too.
+        // Skip the lookup where opening is cheap, because reading the file checks its version too.
         if storage.cheap_open && !is_coarse && !self.config.spec.has_batches() {
             return Ok(as_listed);
         }
@@ -229,7 +230,7 @@ impl<'a> Task<'a> {
         let found = match find(endpoint, &file.path, file.version).await {
             Ok(Some(found)) => found,
             Ok(None) => return Ok(Lookup::Missing),
-            // The attempt will fail and report it.
+            // If the lookup fails, go on with the listed version. The attempt will meet the same error and report it.
             Err(_) => return Ok(as_listed),
         };
 
@@ -293,12 +294,13 @@ impl<'a> Task<'a> {
                 file.version = version;
                 listed
             }
-            // A server of a store that has missed a deletion lists the file until it has caught up.
+            // A file that is missing from one of our own storages is no failure. A server of an object store that has
+            // missed a deletion lists the file until it has caught up.
             Lookup::Missing if !self.config.source_endpoint()?.is_remote() => return Ok(Duration::ZERO),
             Lookup::Missing | Lookup::Different => return self.count_change(as_listed).await,
         };
 
-        // The file may have been written again since it was listed.
+        // Check the age again, because the file may have been written since it was listed.
         if !self.config.selector.is_old_enough(&file) {
             return Ok(Duration::ZERO);
         }
@@ -344,7 +346,8 @@ impl<'a> Task<'a> {
         let queue = &self.run.queue;
         let retry = &self.config.spec.retry;
 
-        // The next version is announced as well.
+        // Do not count a change of an announced file, because its next version is announced as well. A file with a
+        // record has its attempts counted there.
         if file.is_announced || queue.has_record(self.key) {
             return Ok(Duration::ZERO);
         }
@@ -353,7 +356,7 @@ impl<'a> Task<'a> {
             return Ok(Duration::ZERO);
         };
 
-        // Files do change, and one change is no failure.
+        // The first change of a file is normal, so it only requests another scan and is not reported as a failure.
         if attempts == 1 {
             self.run.request_scan();
             return Ok(Duration::ZERO);

@@ -73,7 +73,8 @@ impl TransferRun {
             tokio::time::sleep(POLL_INTERVAL).await;
         };
 
-        // Only its version tells a found file from the previous one, because another program has put both there.
+        // Derive the tracking ID of a found file from its version. Nothing else tells it from the previous file,
+        // because another program has put both there.
         let derived = Tracking::derive(
             file.arrived,
             format!("{}/{}", location.storage, file.fingerprint()).as_bytes(),
@@ -85,7 +86,8 @@ impl TransferRun {
             })
         {
             let mut tracking = placed?.tracking;
-            // The event that put the file here lacks the sender if it belongs to a tenant that must not learn it.
+            // Ask the tracker for a missing sender. The event that put the file here lacks the sender if it belongs to
+            // a tenant that must not learn it.
             if tracking.sender.is_none()
                 && config.uses_sender()
                 && let Some(tracked) = self.node.tracker.file(&tracking.id).await
@@ -93,7 +95,8 @@ impl TransferRun {
                 tracking = tracked.tracking();
             }
 
-            // The sender can become a part of a file's name.
+            // Replace a sender that the tenant must not learn by a pseudonym, because the sender can become a part of a
+            // file's name.
             if let Some(tenant) = &config.spec.tenant {
                 let pseudonym = pseudonym(&tracking);
                 tracking.limit_to(tenant.name(), &(self.node.views)());
@@ -178,7 +181,7 @@ impl TransferRun {
             ));
         }
 
-        // Nothing is queued unless everything can be.
+        // Plan every resend before queuing any, so that nothing is queued unless everything can be.
         let mut orders = BTreeMap::new();
         for deliveries in by_source.values() {
             let order = self
@@ -252,7 +255,8 @@ impl TransferRun {
         let mut event = self.describe(source.location.clone(), source.size, Some(&tracking));
         event.resend = true;
 
-        // The file may also have copies that this transfer's tenant must not read.
+        // Consider only the copies within this transfer's tenant. The file may have others that the tenant must not
+        // read.
         let view = (self.node.views)();
         let tenant = view.tenant_of(&ObjectKey::new(Kind::Transfer, &self.name));
         let visible = tenant.map(|tenant| view.for_tenants(&[tenant].into()));
@@ -284,7 +288,7 @@ impl TransferRun {
                 continue;
             };
 
-            // A second record would deliver the file twice, so this one gets new attempts.
+            // Give the existing record new attempts, because a second record would deliver the file twice.
             let open = file
                 .deliveries
                 .iter()

@@ -74,7 +74,7 @@ pub(super) struct Requests {
 impl Requests {
     pub(super) fn add(&self, request: Request) {
         self.pending.lock()[request as usize] = true;
-        // A follow-up waits until no file is in flight.
+        // A follow-up does not wake the engine, because it waits until no file is in flight.
         if !matches!(request, Request::FollowUp) {
             self.wake();
         }

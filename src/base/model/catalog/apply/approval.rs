@@ -199,7 +199,8 @@ fn reviewed_objects(view: &View, command: &Command) -> Vec<(ObjectKey, Precondit
             .map(state),
     );
 
-    // A tenant only sets limits, which are checked again. A certificate is renewed by the cluster.
+    // References to tenants and certificates are not followed. A tenant only sets limits, which are checked again, and
+    // a certificate is renewed by the cluster.
     let is_relevant = |key: &ObjectKey| !matches!(key.kind, Kind::Tenant | Kind::Certificate);
     let mut pending = Vec::from_iter(references.filter(is_relevant));
     while let Some(key) = pending.pop() {
@@ -221,7 +222,7 @@ fn reviewed_objects(view: &View, command: &Command) -> Vec<(ObjectKey, Precondit
 pub(super) fn issuer(view: &View, command: &Command) -> Option<Person> {
     let is_person = match command.actor {
         Actor::Administrator { .. } | Actor::Session(_) => true,
-        // Every cluster is set up through the local socket.
+        // The local socket counts as a person only once approval is on, because every cluster is set up through it.
         Actor::Root { .. } => command.transaction.approval.is_from_socket && view.approval_settings().is_some(),
         Actor::Account { .. } => false,
     };
@@ -238,7 +239,7 @@ pub(super) fn check_approvers(
     if before.approval_settings().is_some() || prepared.next.approval_settings().is_none() {
         return Ok(());
     }
-    // The same change may create the owners.
+    // Look for approvers in the state after the change, because the same change may create the owners.
     let mut next = prepared.next.clone();
     record_issuers(before, &mut next, &prepared.touched, person, command);
     let has_external_owners = next
@@ -334,13 +335,15 @@ pub(super) fn record_issuers(
                 if new.password.is_none() || old.password == new.password {
                     false
                 } else if is_change_by_holder(before, &key.name, person, command) {
-                    // Under approval this proves nothing, because an issuer may have signed in to make the change.
+                    // A password that its holder changes is no longer known to its issuer. Under approval the change
+                    // proves nothing, because an issuer may have signed in to make it.
                     if !has_approval {
                         changed_row = next.change_requests.reclassify(key, Issuance::Known, Issuance::SetUp);
                     }
                     false
                 } else {
-                    // A rollback or an export can restore a password that the holder had replaced.
+                    // Earlier issuers count as knowing the password again, because a rollback or an export can restore
+                    // one that the holder had replaced.
                     changed_row = next.change_requests.reclassify(key, Issuance::SetUp, Issuance::Known);
                     true
                 }
@@ -349,7 +352,8 @@ pub(super) fn record_issuers(
                 old.secret_hash != new.secret_hash || old.administrator != new.administrator
             }
             (Some(Spec::IdentityProvider(old)), Some(Spec::IdentityProvider(new))) => {
-                // Approving a role does not vouch for a server that one person has chosen earlier.
+                // Whoever set up the provider counts as its issuer again when it grants more roles. Approving a role
+                // does not vouch for a server that one person has chosen earlier.
                 if has_approval && new.grants_roles_beyond(&old) {
                     changed_row = next.change_requests.reclassify(key, Issuance::SetUp, Issuance::Known);
                 }

@@ -243,7 +243,7 @@ pub(super) fn check_account_tables(view: &View, command: &Command) -> Result<(),
         }
     }
 
-    // An entry that has already expired only starts a purge.
+    // Check the budget only for locks that are still valid. One that has already expired only starts a purge.
     for operation in &command.transaction.ephemeral_ops {
         if let EphemeralOp::Acquire(lock) = operation
             && command.at < lock.until

@@ -317,7 +317,8 @@ impl Catalog {
                 key,
             };
 
-            // The only such change that an administrator of tenants can make is a new password.
+            // A change to an administrator by an administrator of tenants counts as self-service, because it can only
+            // be a new password.
             let class = if record.key.kind == Kind::Administrator && budgets::actor_tenants(before, command).is_some() {
                 RetentionClass::SelfService
             } else {
@@ -376,7 +377,8 @@ fn prepare(view: &View, revision: u64, command: &EncodedCommand, author: &str) -
     delete_invalid_join_tokens(view, &mut next, command.at, &mut touched);
     delete_orphaned_totps(&mut next, &mut touched);
 
-    // First, because the errors of the other rules tell which objects exist outside the tenant.
+    // Check the tenant's boundary first, because the errors of the other rules tell which objects exist outside the
+    // tenant.
     rules::tenants::check(view, &next, &touched)?;
     authorize_result(view, &next, command)?;
     if !budgets::is_below_owner(view, command) {
@@ -614,7 +616,7 @@ fn change_operational(
         }
     }
 
-    // Those of external users end with their provider, and when it can no longer tell who has left.
+    // The share links of external users end with their provider, and when it can no longer tell who has left.
     for key in touched.keys().filter(|key| key.kind == Kind::IdentityProvider) {
         let can_look_up = |view: &View| {
             view.identity_providers
@@ -637,7 +639,7 @@ fn change_operational(
     changes.extend(super::tables::suspensions::follow(before, next, touched, command.at));
 
     for operation in &command.transaction.operational {
-        // The storage was deleted after the change was proposed.
+        // Skip an operation on a storage that was deleted after the change was proposed.
         if matches!(operation, OperationalOp::Files { storage, .. } if !next.storages.contains_key(storage)) {
             continue;
         }
@@ -873,7 +875,8 @@ fn authorize_result(before: &View, next: &View, command: &Command) -> Result<(),
             name: name.clone(),
         };
 
-        // Any other change could let the operator log in, or widen the access. Disabling an account cannot.
+        // Allow no change other than disabling an account. Any other could let the operator log in, or widen the
+        // access.
         let mut allowed = before.object(&key).map(|object| object.spec);
         if let (Some(Spec::Account(old)), Spec::Account(new)) = (&mut allowed, spec) {
             old.enabled &= new.enabled;
@@ -898,7 +901,7 @@ fn authorize_account(view: &View, id: &AccountId, transaction: &Transaction, at:
         None => current.as_ref().map(|object| view.is_account_enabled(&object.spec)),
     };
 
-    // A session that is signed out while its account is disabled must not return when the account is enabled.
+    // Allow a disabled account to sign out, because that session must not return when the account is enabled.
     let is_sign_out = matches!(transaction.ephemeral_ops[..], [super::EphemeralOp::SignOut { .. }]);
     match enabled {
         None => return Err(Denial::ActorDeleted { key }),

@@ -242,7 +242,7 @@ fn follow_request(
             }
         }
 
-        // The rollback may not restore the objects that used them.
+        // Remember the folders as the partner's, because the rollback may not restore the objects that used them.
         let folders = removal.folders.iter().map(|removed| removed.folder.clone());
         changes.push(remember(next, &removal.partner, folders.collect()));
     }
@@ -268,7 +268,7 @@ fn check_successors(before: &View, next: &View, revision: u64, touched: &Touched
         let is_new = put.object.id.first_revision() == revision;
         let partner = put.object.spec.partner();
 
-        // An object that joins a partner gives it all its folders.
+        // Ignore the old version of an object that joins a partner, because it gives the partner all its folders.
         let old = before
             .object(key)
             .filter(|old| partner.is_none() || old.spec.partner() == partner);
@@ -373,7 +373,8 @@ fn follow_former_folders(before: &View, next: &mut View, touched: &Touched, chan
             .map(|put| partner_folders::of_object(next, &partner, &put.object));
         for folder in partner_folders::of_object(before, &partner, &old) {
             let is_kept = current.iter().flatten().any(|kept| kept.location == folder.location);
-            // A folder without the partner's name may have been mounted by mistake.
+            // A folder that an edit drops is remembered only if it has the partner's name. Any other may have been
+            // mounted by mistake.
             let is_own = put.is_none() || is_named_after(before, &folder.location, &partner);
             if folder.ownership.is_some() && is_own && !is_kept {
                 given_up.entry(partner.clone()).or_default().push(folder);

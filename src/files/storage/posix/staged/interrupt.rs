@@ -64,7 +64,8 @@ impl StagedUpload {
             };
             match synced {
                 Ok(()) => self.rename_staged(&state.name, &retained),
-                // After a failed truncate or sync, it is unknown which data reached the storage.
+                // Remove the upload after a failed truncate or sync, because it is unknown which data reached the
+                // storage.
                 Err(error) => remove().and(Err(error)),
             }
         } else {

@@ -306,7 +306,7 @@ impl StagedUpload {
             .and_then(|root| root.open_folder(parent));
         if let Ok(folder) = folder {
             let from = state.name.to_bytes();
-            // The link may already exist.
+            // A failure to link is ignored, because the link may already exist.
             let _ = rustix::fs::linkat(&self.folder, &from, &folder, name, AtFlags::empty());
         }
         drop(state);

@@ -33,7 +33,7 @@ pub(super) fn record(staged: &OwnedFd, target: &ResolvedPath) {
 fn store(staged: &OwnedFd, value: &[u8]) -> rustix::io::Result<()> {
     let set = || rustix::fs::fsetxattr(staged, ORIGINAL_XATTR, value, XattrFlags::empty());
     match set() {
-        // The replacement of a read-only file is read-only too.
+        // The replacement of a read-only file is read-only too, so it is made writable below to set the attribute.
         Err(Errno::ACCESS) => {}
         result => return result,
     }

@@ -113,7 +113,8 @@ pub(super) fn newest(folder: &OwnedFd, target: Target) -> Result<Option<StagedFi
         let names = names_in(folder, |name| !name.rewrite && name.target.matches(target))?;
         let count = names.len();
         let files = stat_all(folder, names);
-        // Otherwise a file has just been renamed, which happens when its upload is interrupted.
+        // List again unless every name was found. A missing file has just been renamed, which happens when its upload
+        // is interrupted.
         if files.len() == count {
             return Ok(files.into_iter().max_by_key(|staged| staged.metadata.ctime));
         }
@@ -239,7 +240,7 @@ pub(crate) fn trim(context: &OpContext, mounted: &MountedPath, max_bytes: u64) -
         if super::resume_record::may_be_marked(&folder, name.target) {
             continue;
         }
-        // An upload that has been resumed in the meantime has another name.
+        // Removing by name is safe, because an upload that has been resumed in the meantime has another name.
         let _ = rustix::fs::unlinkat(&folder, name.to_bytes(), AtFlags::empty());
     }
 
@@ -342,7 +343,7 @@ fn take_over_target(
         };
         let (file, contiguous_len) = match claim(context, &resolved, &folder, &staged, &new_name) {
             Ok(file) => file,
-            // Another session was faster.
+            // Another session took the upload over first, so look again.
             Err(StorageError::TakenOver) => continue,
             Err(error) => return Err(error),
         };
@@ -379,7 +380,7 @@ fn claim(
             if let Stage::Failed(error) = &state.stage
                 && !holder.can_resume_after(error)
             {
-                // Its writer removes the file on close.
+                // The upload has failed and cannot be resumed. Its writer removes the file on close.
                 return Err(error.clone());
             }
 

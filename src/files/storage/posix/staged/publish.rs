@@ -58,7 +58,8 @@ impl StagedUpload {
         context.caller.authorize_publish(&state.location)?;
         let root = context.posix.open_verified_root(&state.location.mounted.storage)?;
 
-        // Since the upload started, its name may have become the short name of another file.
+        // Check for aliases again, because the upload's name may have become the short name of another file since it
+        // started.
         context
             .posix
             .check_aliases(&root, &state.location.mounted.storage, &state.rel)?;
@@ -100,7 +101,8 @@ impl StagedUpload {
             None
         };
 
-        // The fsync and the lock may have taken a long time. Permissions may have changed, and the target may be gone.
+        // Authorize again, because the fsync and the lock may have taken a long time. Permissions may have changed, and
+        // the target may be gone.
         let may_replace = context.caller.authorize_publish(&state.location)?;
         let current = if own_reservation {
             stat_uncached(&folder, name).ok()
@@ -126,7 +128,8 @@ impl StagedUpload {
         context.posix.faults.check(FaultPoint::Replace)?;
         let staged_name = state.name.to_bytes();
         if state.replaced.is_some() {
-            // Doing this after the rename would change the version tag of a visible file.
+            // Remove the attribute that identifies the original now. After the rename, that would change the version
+            // tag of a visible file.
             super::original::forget(&self.file);
         }
 

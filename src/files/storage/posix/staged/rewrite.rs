@@ -86,7 +86,8 @@ impl OpenRewrite {
         if read_attributes(self.original())?.links > 0 {
             return Ok(());
         }
-        // A migration may have replaced it with an encrypted file.
+        // Do not follow the replacement on an encrypted storage, where a migration may have replaced the original with
+        // an encrypted file.
         let current = context.caller.policy.locate(&state.location.path)?;
         if current.is_none_or(|current| current.storage.spec.encryption.enabled) {
             return Err(StorageError::deleted_while_open());
@@ -251,7 +252,8 @@ impl StagedUpload {
             progress.record_size(size, self.contiguous_len());
             if progress.state() == FileState::Staged {
                 if size == 0 {
-                    // A file that was deleted has nothing to lose.
+                    // A failure to follow the replacement is ignored, because a file that was deleted has nothing to
+                    // lose.
                     let _ = rewrite.follow_replacement(context, &state);
                     rewrite.record_early_size(size)?;
                 }

@@ -222,7 +222,8 @@ impl QuotaAccounting {
         }
 
         state.folders.retain(|folder, local| {
-            // The worker was restarted, and the outcome of this report is unknown.
+            // A report that is still marked as sent requires a scan: the worker was restarted, and the report's outcome
+            // is unknown.
             local.needs_scan |= local.sent.take().is_some();
             local.needs_scan |= is_shared(folder) && std::mem::take(&mut local.may_have_raced);
             local.refresh(&view, folder);
@@ -349,7 +350,8 @@ impl QuotaAccounting {
             local.changed_since.get_or_insert(view.revision);
             local.needs_scan |= change.is_none();
             local.active_at = now;
-            // Other nodes wait for this node's deletions only if they know that it is active.
+            // Report at once if this node has no reservation. Other nodes wait for its deletions only if they know that
+            // it is active.
             if (local.known.as_ref()).is_some_and(|known| !known.reservations.contains_key(&self.holder)) {
                 self.report_due.notify_one();
             }
@@ -406,7 +408,8 @@ impl QuotaAccounting {
 
         local.demand = local.demand.max(need);
         let free = room - local.reserved_by_others(self.holder, now);
-        // Otherwise the regular reports claim what the other nodes return.
+        // Report at once if there is unreserved room to claim. Otherwise the regular reports claim what the other nodes
+        // return.
         if need.fits(free) && local.sent.is_none() {
             self.report_due.notify_one();
         }
@@ -535,7 +538,8 @@ impl Charge {
                     let is_first = local.refused_at.is_none_or(|at| elapsed(at, now) >= EVENT_INTERVAL);
                     if is_first {
                         local.refused_at = Some(now);
-                        // A client that keeps retrying would postpone the scan that may correct the usage.
+                        // Request the pending scan now, because a client that keeps retrying would postpone the scan
+                        // that may correct the usage.
                         local.needs_scan |= local
                             .known
                             .as_ref()

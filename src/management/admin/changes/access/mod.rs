@@ -84,7 +84,7 @@ impl Findings {
         }
         let entries = self.users.into_iter();
         let mut changes = Vec::from_iter(entries.map(|(change, users)| AccessChange { users, ..change }));
-        // An exception must not be overlooked behind what happens to many.
+        // Sort the changes so that an exception is not overlooked behind what happens to many.
         changes.sort_by_cached_key(|change| {
             (
                 !widens(&change.effects),

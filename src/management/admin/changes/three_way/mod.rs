@@ -183,7 +183,8 @@ impl<'a> Run<'a> {
 
         let mut trial = None;
         let wanted = match &applied {
-            // The file need not be valid any more: its key may have been retired, for example.
+            // Reuse the applied version of an unchanged file, which need not be valid any more: its key may have been
+            // retired, for example.
             Some(applied) if is_unchanged => applied.clone(),
             _ => {
                 let built = dto::build(key, file.without_logins(), path, self.context)?;
@@ -314,7 +315,7 @@ impl<'a> Run<'a> {
             secrets,
         };
 
-        // A move to another tenant shortens the stored records.
+        // Write the record again if the object moves to another tenant, because the move shortens the stored records.
         let stays = self.context.view.tenant_of(key).as_ref() == spec.tenant();
         if !(stays
             && self

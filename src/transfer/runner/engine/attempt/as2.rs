@@ -83,7 +83,7 @@ impl Attempt<'_> {
                 return Ok(written);
             }
 
-            // Other files are sent while this one waits for its receipt.
+            // Give up the slot, so that other files are sent while this one waits for its receipt.
             self.yield_slot();
             as2.wait(&file).await.map_err(|error| fault(partner, error))?;
             if as2.doubt(&file).is_some() {

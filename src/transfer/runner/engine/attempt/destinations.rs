@@ -145,7 +145,7 @@ impl Attempt<'_> {
         let modified = self.file.version.modified;
         Ok(Destination {
             source: (!self.is_batch()).then_some(&self.source),
-            // A file in the default archive is deleted later.
+            // The default archive counts as deleting the source, because its files are deleted later.
             deletes_source: (self.config.spec.after == AfterDelivery::Delete
                 || self.config.spec.uses_default_archive())
                 && self.resend().is_none(),
@@ -274,7 +274,8 @@ impl Attempt<'_> {
             return Ok(vec![OutputFile { name, content }]);
         }
 
-        // These run once for all destinations, but a file that has moved can be read under its other name.
+        // The common steps run once for all destinations, so their result is cached. `Changed` is not cached, because a
+        // file that has moved can be read under its other name.
         let run_steps = || async move {
             match self.run_common_steps(content).boxed().await {
                 Err(fault) if fault.kind == FaultKind::Changed => Err(fault),
@@ -393,7 +394,8 @@ impl Attempt<'_> {
         let OutputFile { name, content } = self.output_file(number)?;
         let target = self.file_target(route, number, &name)?;
 
-        // A record has two handles for each destination and eight more at most.
+        // Limit the target to its share of the record, which has two handles for each destination and at most eight
+        // more.
         if json_length(&target) > MAX_HANDLE_PATH_BYTES / (2 * self.config.routes.len() + 8) {
             let message = Message::hinted("the path at the destination is too long", "rename the file");
             return Err(Fault::new(FaultKind::Permanent, message));
@@ -501,9 +503,10 @@ impl Destinations for Attempt<'_> {
             marker => self.reserve_marker(route, &marker).boxed().await,
         };
         match self.watch(Dependency::Destination(key.to_owned()), &route.storage, reserved) {
-            // Every file that is recorded as being written under its final name is in doubt after a crash.
+            // Wait for a slot before a direct write is recorded, because every file that is recorded as being written
+            // under its final name is in doubt after a crash.
             Ok(Some(handle)) if handle.is_direct() => self.slot.take().await.map(|()| Some(handle)),
-            // A file that has been withdrawn is not worth retrying.
+            // A failure counts as a change if the source file is gone, because a withdrawn file is not worth retrying.
             Err(fault) if fault.kind == FaultKind::Failed && self.version(None).await == Ok(None) => {
                 Err(Fault::new(FaultKind::Changed, fault))
             }

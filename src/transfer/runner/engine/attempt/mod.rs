@@ -102,7 +102,7 @@ impl<'a> Attempt<'a> {
 
         if let Some(address) = &details.copy {
             let mut place = source::copy_place(run, config, &file, address);
-            // The copy of a skipped file belongs to the operator.
+            // Do not look for the copy of a skipped file, because that copy belongs to the operator.
             place.may_exist = earlier
                 .as_ref()
                 .is_some_and(|record| record.hold != Some(Hold::Skipped));
@@ -132,7 +132,7 @@ impl<'a> Attempt<'a> {
         details.tracking = member.tracking.clone();
         details.copy = member.copy.clone();
         let mut attempt = Self::new(run, config, endpoint.clone(), member.file.clone(), details, None);
-        // An attempt at the archive may have made the copy.
+        // Tell the source where the member's copy would be, because an earlier attempt at the archive may have made it.
         if let Some(address) = &member.copy {
             attempt
                 .source

@@ -33,7 +33,8 @@ impl Attempt<'_> {
     pub async fn start(&self) -> Result<Outcome, Fenced> {
         let version = encode_version(self.file.version);
         self.show();
-        // Only a record tells a successor where the only copy is.
+        // Save a record before a remote file is downloaded, because only a record tells a successor where the only copy
+        // is.
         if self.is_file() && self.source.endpoint().is_remote() {
             self.save(Some(&Record::new(&version))).await?;
         }
@@ -76,7 +77,8 @@ impl Attempt<'_> {
         if !may_be_same || self.is_unchanged().await != Ok(true) {
             return Ok(false);
         }
-        // An only copy says nothing about the file that has its name now.
+        // Adopt the listing only if the source itself was confirmed. The only copy of a download says nothing about the
+        // file that has its name now.
         let Some(found) = self.source.confirmed() else {
             return Ok(false);
         };
@@ -100,7 +102,8 @@ impl Attempt<'_> {
             let has_progress = record.has_progress();
             let outcome = self.protocol().resume(record).await?;
 
-            // Its server may have deleted it after the download, and an earlier run may have had the only copy.
+            // A failed file that has left a remote source may be lost: its server may have deleted it after the
+            // download, and an earlier run may have had the only copy.
             let is_remote_source = self.source.endpoint().is_remote() && self.is_file();
             if has_failed
                 && is_remote_source
@@ -115,12 +118,13 @@ impl Attempt<'_> {
 
         self.source.secure_download().boxed().await;
         let is_source = self.source.endpoint().storage().name == *self.config.source_storage();
-        // The file may be from an earlier date, and its only copy is in no listing.
+        // A file still counts as selected if it may be from an earlier date, or if we have its only copy, which is in
+        // no listing.
         let is_selected = is_source && (self.config.dated.is_some() || self.config.selector.watches(&self.file.path))
             || !self.is_file()
             || self.source.copies().has_only_copy().boxed().await != Ok(false);
         if !record.has_progress() && !is_selected {
-            // An edit has deselected the file.
+            // An edit of the transfer has deselected the file, so drop its record.
             self.protocol().skip(record).boxed().await?;
             self.save(None).await?;
             return Ok(Duration::ZERO);
@@ -171,7 +175,8 @@ impl Attempt<'_> {
             }
             Outcome::Held(_) => {
                 self.source.secure_download().await;
-                // The sender must be able to withdraw or correct a file that has failed.
+                // Do not let our copy stand in for the source, because the sender must be able to withdraw or correct a
+                // file that has failed.
                 self.source.copies().retain_download().await;
                 let _ = self.source.remove_redundant_copy().await;
             }
@@ -205,7 +210,8 @@ impl Attempt<'_> {
             }
             Outcome::Gone { incomplete: false } if self.is_batch() => {}
             Outcome::Gone { incomplete: false } => {
-                // An outdated listing is no news, but a file that leaves after it was tried is.
+                // Report the departure of a file that was tried. One that was gone before that only shows that the
+                // listing was outdated.
                 let was_tried = earlier.is_some_and(|record| record.error.is_some())
                     || self.source.copies().was_opened()
                     || self.slot.progress.copied.load(Ordering::Relaxed) > 0;
@@ -228,7 +234,7 @@ impl Attempt<'_> {
                 }
             }
             Outcome::Retry { attempts, .. } if self.slot.was_refused() => {
-                // A file that had not begun is selected again, by the new configuration.
+                // Drop the record of a file that had not begun, so that the new configuration selects it again.
                 let has_begun = self.slot.progress.size.load(Ordering::Relaxed) > 0 || attempts > 0;
                 let may_have_copy =
                     earlier.is_some() && self.source.endpoint().is_remote() || self.source.copies().was_opened();

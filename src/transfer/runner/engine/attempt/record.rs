@@ -109,7 +109,8 @@ impl Attempt<'_> {
     /// Returns what is stored for `record`.
     fn row(&self, record: &Record<Handle>) -> FileRow {
         let mut file = self.record.details.lock().clone();
-        // Otherwise a new time cannot be distinguished from a new file with the same content.
+        // Store the hash if the file may get a new time. Without the hash, a new time cannot be distinguished from a
+        // new file with the same content.
         let may_be_retimed = self.source.endpoint().capabilities().file_ids
             || matches!(record.stage, Stage::Delivered | Stage::Rejected)
             || file.is_announced && record.stage == Stage::Sending;
@@ -127,7 +128,7 @@ impl Attempt<'_> {
 
 impl Records<Handle> for Attempt<'_> {
     async fn save(&self, record: Option<&Record<Handle>>) -> Result<(), Fenced> {
-        // No scan finds the source of a resend, so there is nothing to remember.
+        // Drop the `Kept` record of a resend. No scan finds the source of a resend, so there is nothing to remember.
         let record = record.filter(|record| record.stage != Stage::Kept || self.resend().is_none());
         let stage = record.map(|record| record.stage);
         if stage == Some(Stage::Delivered) && self.record.stage() != stage && self.is_file() {

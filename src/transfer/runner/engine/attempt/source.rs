@@ -153,7 +153,8 @@ impl Source for Attempt<'_> {
         }
         let version = self.source.version(aside).boxed().await?;
 
-        // The record is about to be dropped, so a file that came back would be delivered again.
+        // Confirm that a missing source is really gone. Its record is about to be dropped, so a file that came back
+        // would be delivered again.
         if version.is_none()
             && !matches!(self.disposal, Ok(Disposal::Keep))
             && self.record.committed().is_some_and(|record| record.has_progress())
@@ -183,7 +184,7 @@ impl Source for Attempt<'_> {
         } else {
             self.disposal.as_ref().map_err(Fault::clone)?
         };
-        // A move to another storage is a copy.
+        // Archiving on another storage copies the content, so it needs a slot.
         if let Disposal::Archive(endpoint, _) = disposal
             && endpoint.storage().name != *self.config.source_storage()
         {
@@ -230,7 +231,8 @@ impl Source for Attempt<'_> {
         self.outputs.clear();
         let has_deferred = self.run.queue.linger(self.key);
 
-        // A new version must not wait, or the next could replace it.
+        // Stop lingering when a new version of the file appears. If that version had to wait, the next one could
+        // replace it.
         while tokio::time::timeout_at(until, has_deferred.notified()).await.is_ok()
             && self.is_unchanged().boxed().await != Ok(false)
         {}

@@ -392,7 +392,8 @@ impl Files {
 
         due.or_else(|| {
             let key = self.missing.pop()?;
-            // An edit can leave many records outside the source folder. Each is looked up only once.
+            // Mark the record as unlisted, so that it is looked up only once. An edit can leave many records outside
+            // the source folder.
             self.records.entry(key).and_modify(|entry| entry.seen = UNLISTED);
             Some((key, Work::Resume))
         })
