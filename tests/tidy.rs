@@ -80,7 +80,7 @@ fn is_identifier(character: char) -> bool {
 /// Folders, the paths that their code must not use, and the reason. Crate boundaries enforce the other layering rules.
 const FORBIDDEN: &[(&[&str], &[&str], &str)] = &[
     (
-        &["src/base/model/catalog"],
+        &["src/base/model/catalog", "src/base/catalog"],
         &["std::fs", "tokio::", "SystemTime", "std::net::Tcp", "HashMap", "rand"],
         "the state machine is deterministic and performs no I/O",
     ),
@@ -450,6 +450,25 @@ fn remote_commands_depend_on_no_server_code() {
         }
     }
     assert_none(&violations, "the remote commands must build without the server");
+}
+
+/// An edit to a rule of the catalog rebuilds every crate that depends on it.
+#[test]
+fn features_do_not_depend_on_the_state_machine() {
+    let allowed = ["argosy-admin", "argosy-server", "argosy-node-cli", "argosy-chaos-live"];
+    let mut violations = Vec::new();
+    for package in cargo_metadata()["packages"].as_array().unwrap() {
+        let name = package["name"].as_str().unwrap();
+        for dependency in package["dependencies"].as_array().unwrap() {
+            if dependency["name"] == "argosy-catalog" && dependency["kind"] != "dev" && !allowed.contains(&name) {
+                violations.push(name.to_owned());
+            }
+        }
+    }
+    assert_none(
+        &violations,
+        "`argosy-catalog` may only be a dev-dependency of these crates",
+    );
 }
 
 #[test]

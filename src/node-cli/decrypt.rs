@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use argosy_catalog::Catalog;
 use argosy_cli::backup::BackupFileArgs;
 use argosy_cli::error::CliError;
 use argosy_cli::output::{self, Format};
@@ -18,7 +19,7 @@ use argosy_cli::{input, sys};
 use argosy_cluster::BackupContent;
 use argosy_encryption::{KeyError, KeyStore};
 use argosy_model::catalog::tables::migrations::MigrationMode;
-use argosy_model::catalog::{Catalog, HttpUrl, Object, View};
+use argosy_model::catalog::{HttpUrl, Object, View};
 use argosy_storage::encrypted::{BLOCK_BYTES, Cipher, DecryptError, HEADER_BYTES, Header, Key};
 use argosy_storage::names::{KEYS_FOLDER, is_staging};
 use argosy_storage::object::Unseal;

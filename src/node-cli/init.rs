@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use argosy_admin::routes::login::link::Link;
 use argosy_api::limits::LINK_LIFETIME;
+use argosy_catalog::Catalog;
 use argosy_cli::client::trust;
 use argosy_cli::error::{CliError, Exit};
 use argosy_cli::output::{self, Format};
@@ -17,8 +18,8 @@ use argosy_cli::{parse, sys};
 use argosy_cluster::{Cluster, InitOptions, Passphrase, PeerAddress, RequestId, StartOptions};
 use argosy_crypto::host_key::{HostKeyAlgorithm, KeyPair, generate_host_key};
 use argosy_model::catalog::{
-    Actor, AdminRole, Administrator, AllowList, ApiToken, Catalog, Command, HostKey, Kind, Outcome, SETTINGS_NAME,
-    Secret, Service, Settings, Spec, Transaction,
+    Actor, AdminRole, Administrator, AllowList, ApiToken, Command, HostKey, Kind, Outcome, SETTINGS_NAME, Secret,
+    Service, Settings, Spec, Transaction,
 };
 use argosy_model::clock::Clock;
 use argosy_model::ids::Name;

@@ -3,11 +3,11 @@
 
 use std::path::Path;
 
+use argosy_catalog::Catalog;
 use argosy_cli::error::CliError;
 use argosy_cli::output::{self, Format};
 use argosy_cli::sys;
 use argosy_cluster::{Cluster, JoinOptions, NodeId, Passphrase};
-use argosy_model::catalog::Catalog;
 use argosy_server::config::NodeConfig;
 use serde_json::json;
 

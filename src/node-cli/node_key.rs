@@ -3,11 +3,11 @@
 
 use std::path::{Path, PathBuf};
 
+use argosy_catalog::Catalog;
 use argosy_cli::error::CliError;
 use argosy_cli::input;
 use argosy_cli::output::{self, Format};
 use argosy_cluster::{Cluster, Passphrase};
-use argosy_model::catalog::Catalog;
 use clap::{Args, Subcommand};
 use serde_json::json;
 

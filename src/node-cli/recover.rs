@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::path::Path;
 
+use argosy_catalog::Catalog;
 use argosy_cli::backup::BackupFileArgs;
 use argosy_cli::error::{CliError, Exit};
 use argosy_cli::output::{self, Format};
@@ -12,9 +13,7 @@ use argosy_events::{Event, Journal};
 use argosy_model::catalog::limits::MAX_OPERATIONAL_OPS;
 use argosy_model::catalog::tables::migrations::{MigrationMode, MigrationOp};
 use argosy_model::catalog::tables::storage_files::FilesOp;
-use argosy_model::catalog::{
-    Catalog, Command, Kind, ObjectKey, OperationalOp, Outcome, Transaction, View, codec, history,
-};
+use argosy_model::catalog::{Command, Kind, ObjectKey, OperationalOp, Outcome, Transaction, View, codec, history};
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::ids::Name;
 use argosy_server::config::NodeConfig;

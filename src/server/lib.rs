@@ -24,10 +24,10 @@ pub(crate) mod workers;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use argosy_catalog::Catalog;
 use argosy_cluster::{Admission, Cluster, Passphrase, StartOptions};
 use argosy_events::metrics::Metrics;
 use argosy_events::{Event, Journal, JournalStore};
-use argosy_model::catalog::Catalog;
 use argosy_node::NodeHandle;
 use argosy_node::clock_skew::Clocks;
 use argosy_session::CloseReason;

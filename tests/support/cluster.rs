@@ -347,7 +347,7 @@ impl Cluster {
             .assert_ok();
         let passphrase = argosy_cluster::Passphrase::new(BACKUP_PASSPHRASE.as_bytes().to_vec().into()).unwrap();
         let file = std::fs::File::open(self.back_up("key.backup")).unwrap();
-        let backup = argosy_cluster::BackupContent::<argosy_model::catalog::Catalog>::read(file, &passphrase).unwrap();
+        let backup = argosy_cluster::BackupContent::<argosy_catalog::Catalog>::read(file, &passphrase).unwrap();
         self.codec = Codec::from_backup(&backup.view, storage, |context, sealed| backup.unseal(context, sealed));
     }
 

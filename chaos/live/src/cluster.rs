@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
+use argosy_catalog::Catalog;
 use argosy_cluster::harness_error;
 use argosy_cluster::sim::HarnessError;
 use argosy_cluster::{BackupContent, Passphrase};
-use argosy_model::catalog::Catalog;
 use argosy_storage::testing::Codec;
 use parking_lot::{Mutex, MutexGuard};
 use rustix::process::{Pid, Signal, kill_process};

@@ -92,6 +92,7 @@ impl AccountWriter for NodeHandle {
 mod tests {
     use std::time::Duration;
 
+    use argosy_catalog::Catalog;
     use argosy_events::Journal;
     use argosy_model::catalog::Account;
     use argosy_model::clock::Clock;
@@ -104,7 +105,7 @@ mod tests {
     #[tokio::test]
     async fn records_outcome_after_client_disconnects() {
         let events = tempfile::tempdir().unwrap();
-        let mut writer = FakeCluster::new().handle(Clock::system());
+        let mut writer = FakeCluster::new(Catalog::default()).handle(Clock::system());
         writer.journal = Journal::open(events.path(), "n", Clock::system()).unwrap();
         // The account does not exist, so the change is rejected.
         let change = CredentialChange {

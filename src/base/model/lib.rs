@@ -1,6 +1,6 @@
-//! IDs, paths, resource definitions, the catalog state machine and permission checks.
+//! IDs, paths, resource definitions, the view of the catalog and permission checks.
 //!
-//! [`catalog`] defines the replicated configuration and publishes it as immutable views. [`access`] decides what an
+//! [`catalog`] defines the replicated configuration and its immutable views. [`access`] decides what an
 //! account may do under a view. Neither performs I/O, reads a clock or draws random numbers.
 
 pub mod access;

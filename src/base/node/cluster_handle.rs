@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use argosy_cluster::{
     Backup, BackupError, CaError, Cluster, ClusterCertificates, ClusterStatus, Committed, IssuedJoinToken, NodeError,
-    NodeId, Passphrase, PeerError, ProposeError, ReadError, RequestId, Row, RowQuery,
+    NodeId, Passphrase, PeerError, ProposeError, ReadError, RequestId, Row, RowQuery, StateMachine,
 };
-use argosy_model::catalog::{Catalog, Command, Outcome, View};
+use argosy_model::catalog::{Command, EncodedCommand, Outcome, View};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
@@ -62,7 +62,11 @@ pub trait ClusterHandle: Send + Sync + 'static {
     fn rotate_node_key(&self, node: NodeId) -> BoxFuture<'_, Result<[u8; 32], NodeError>>;
 }
 
-impl ClusterHandle for Cluster<Catalog> {
+// Generic, so that this crate and the features above it do not depend on the rules of the catalog.
+impl<M> ClusterHandle for Cluster<M>
+where
+    M: StateMachine<Command = EncodedCommand, Outcome = Outcome, View = View>,
+{
     fn propose_request(
         &self,
         request: RequestId,

@@ -4,7 +4,9 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use argosy_cluster::{Committed, ProposeError, ReadError, RequestId};
-use argosy_model::catalog::{Actor, Catalog, Command, Denial, OperationalOp, Outcome, Rejection, Transaction, View};
+use argosy_model::catalog::{
+    Actor, Command, Denial, EncodedCommand, OperationalOp, Outcome, Rejection, Transaction, View,
+};
 
 use crate::{NodeHandle, local_user};
 
@@ -96,14 +98,9 @@ impl Proposal<'_> {
         self
     }
 
-    /// Returns the outcome that the change would have on `view`.
-    pub fn dry_run(self, view: &View) -> Outcome {
-        Catalog::dry_run(view, &self.command.encode())
-    }
-
-    /// See [`Catalog::implied_deletes`].
-    pub fn implied_deletes(self, view: &View) -> Vec<argosy_model::catalog::ObjectKey> {
-        Catalog::implied_deletes(view, &self.command.encode())
+    /// Returns the command that would be proposed, for a dry run.
+    pub fn into_command(self) -> EncodedCommand {
+        self.command.encode()
     }
 
     /// Proposes the change and returns its outcome. A node that is behind may not have applied it yet.

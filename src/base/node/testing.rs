@@ -1,4 +1,4 @@
-//! An in-process fake cluster for tests. It runs the real catalog, and its members can be made unreachable.
+//! An in-process fake cluster for tests. It runs a real state machine, and its members can be made unreachable.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -6,12 +6,14 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
 use argosy_cluster::{
-    ApplyContext, ClusterStatus, Committed, IssuedJoinToken, Member, NodeError, NodeId, PeerError, PeerService,
-    ProposeError, ReadError, RequestId, Row, RowQuery, StateMachine,
+    Applied, ApplyContext, ClusterStatus, Committed, IssuedJoinToken, Member, NodeError, NodeId, PeerError,
+    PeerService, ProposeError, ReadError, RequestId, Row, RowQuery, StateMachine,
 };
 use argosy_events::Journal;
 use argosy_events::metrics::Metrics;
-use argosy_model::catalog::{Catalog, Command, JobId, OperationalOp, Outcome, View, ViewSource, history};
+use argosy_model::catalog::{
+    Command, EncodedCommand, JobId, OperationalOp, Outcome, View, ViewSource, feature_level, history,
+};
 use argosy_model::clock::Clock;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -40,9 +42,31 @@ pub async fn lease(node: &NodeHandle, job: JobId) -> Lease {
     Lease::acquire(&context, &job, token).await.unwrap()
 }
 
+/// The state machine of a [`FakeCluster`], as a trait object.
+trait State: Send {
+    fn apply(&mut self, context: ApplyContext, command: &Command) -> Applied<Outcome>;
+    fn view(&self, revision: u64) -> Arc<View>;
+}
+
+impl<M> State for M
+where
+    M: StateMachine<Command = EncodedCommand, Outcome = Outcome, View = View>,
+{
+    fn apply(&mut self, context: ApplyContext, command: &Command) -> Applied<Outcome> {
+        // As in a real cluster, what is applied is decoded from the log.
+        let command = M::decode_command(&M::encode_command(&command.clone().encode())).unwrap();
+        StateMachine::apply(self, context, &command)
+    }
+
+    fn view(&self, revision: u64) -> Arc<View> {
+        Arc::new(StateMachine::view(self, revision))
+    }
+}
+
 /// A fake cluster that applies proposals immediately and can inject faults.
 pub struct FakeCluster {
-    state: Mutex<(Catalog, u64)>,
+    /// The state machine, unless the test makes the views, and the last applied revision.
+    state: Mutex<(Option<Box<dyn State>>, u64)>,
     requests: Mutex<HashMap<RequestId, RecordedRequest>>,
     /// If false, every proposal and linearizable read fails.
     pub quorum: AtomicBool,
@@ -77,14 +101,14 @@ pub struct FakeCluster {
 }
 
 impl FakeCluster {
-    /// Creates a cluster with an empty catalog, in which node-1 leads and node-2 is unreachable.
-    pub fn new() -> Arc<Self> {
-        Self::build(None)
+    /// Creates a cluster that runs `catalog`, in which node-1 leads and node-2 is unreachable.
+    pub fn new(catalog: impl StateMachine<Command = EncodedCommand, Outcome = Outcome, View = View>) -> Arc<Self> {
+        Self::build(Some(Box::new(catalog)), None)
     }
 
     /// Creates a cluster whose views the test makes. It has no quorum, so it accepts no change.
     pub fn with_views(views: ViewSource) -> Arc<Self> {
-        Self::build(Some(views))
+        Self::build(None, Some(views))
     }
 
     /// Returns a handle of node-1, whose journal only counts events.
@@ -98,7 +122,7 @@ impl FakeCluster {
         }
     }
 
-    fn build(views: Option<ViewSource>) -> Arc<Self> {
+    fn build(catalog: Option<Box<dyn State>>, views: Option<ViewSource>) -> Arc<Self> {
         let member = |name: &str| Member {
             name: name.to_owned(),
             peer_address: std::net::SocketAddr::from(([127, 0, 0, 1], 7400)).into(),
@@ -107,7 +131,7 @@ impl FakeCluster {
             permanent_learner: false,
         };
         Arc::new(Self {
-            state: Mutex::new((Catalog::default(), 0)),
+            state: Mutex::new((catalog, 0)),
             requests: Mutex::default(),
             quorum: AtomicBool::new(views.is_none()),
             views,
@@ -119,7 +143,7 @@ impl FakeCluster {
             removal_gate: tokio::sync::Mutex::default(),
             data_key: 1.into(),
             oldest_data_key: 1.into(),
-            feature_level: Catalog::MAX_FEATURE_LEVEL.into(),
+            feature_level: feature_level::NEWEST.into(),
             peers: Mutex::default(),
             revisions: tokio::sync::watch::Sender::new(0),
             rows: Mutex::default(),
@@ -149,8 +173,6 @@ impl FakeCluster {
                 Err(ProposeError::RequestReused { request })
             };
         }
-        // As in a real cluster, what is applied is decoded from the log.
-        let command = Catalog::decode_command(&Catalog::encode_command(&command.clone().encode())).unwrap();
         let mut state = self.state.lock();
         state.1 += 1;
         let revision = state.1;
@@ -158,7 +180,7 @@ impl FakeCluster {
             revision,
             feature_level: self.feature_level.load(Ordering::SeqCst),
         };
-        let argosy_cluster::Applied { outcome, changes } = state.0.apply(context, &command);
+        let Applied { outcome, changes } = state.0.as_mut().unwrap().apply(context, command);
         let mut rows = self.rows.lock();
         for change in changes {
             match change.value {
@@ -224,7 +246,7 @@ impl ClusterHandle for FakeCluster {
             return views();
         }
         let state = self.state.lock();
-        Arc::new(state.0.view(state.1))
+        state.0.as_ref().unwrap().view(state.1)
     }
 
     fn revisions(&self) -> tokio::sync::watch::Receiver<u64> {

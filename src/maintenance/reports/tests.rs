@@ -6,6 +6,7 @@ use std::time::Duration;
 use argosy_api::files::AccountFilter;
 use argosy_api::reports::{Report, ReportName};
 use argosy_audit::{AuditIndex, Search};
+use argosy_catalog::Catalog;
 use argosy_events::filter::Filter;
 use argosy_events::{Journal, JournalId, JournalStore, Record};
 use argosy_model::catalog::{Kind, ObjectKey, Transaction};
@@ -42,7 +43,7 @@ pub(crate) struct Fixture {
 impl Fixture {
     pub(crate) fn new() -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let cluster = FakeCluster::new();
+        let cluster = FakeCluster::new(Catalog::default());
         let mut node = cluster.handle(Clock::fixed(NOW));
         node.journal = Journal::open(&folder.path().join("events"), "node-1", node.clock.clone()).unwrap();
         let store = JournalStore::open(&node.journal, &folder.path().join("journals")).unwrap();

@@ -6,6 +6,7 @@ use argosy_auth::lockout::bans::BanIndex;
 use argosy_auth::{Authenticator, AuthenticatorDeps};
 use argosy_automation::scan::Scanners;
 use argosy_automation::script::ScriptPolicy;
+use argosy_catalog::Catalog;
 use argosy_cluster::NodeId;
 use argosy_events::metrics::Metrics;
 use argosy_model::clock::{Clock, UnixMillis};
@@ -59,12 +60,12 @@ pub struct TestResponse {
 impl TestNode {
     /// Creates node-1 of a two-node cluster in which node-2 is unreachable.
     pub fn new() -> Self {
-        Self::with_cluster(FakeCluster::new(), None)
+        Self::with_cluster(FakeCluster::new(Catalog::default()), None)
     }
 
     /// Creates such a node with access to `files`.
     pub fn with_files(files: Arc<dyn crate::AccountFiles>) -> Self {
-        Self::with_cluster(FakeCluster::new(), Some(files))
+        Self::with_cluster(FakeCluster::new(Catalog::default()), Some(files))
     }
 
     /// Returns a new node with the same catalog but an empty log of recent changes.

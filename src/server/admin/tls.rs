@@ -6,9 +6,9 @@
 use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
+use argosy_catalog::Catalog;
 use argosy_cluster::{Cluster, ClusterCertificates};
 use argosy_events::metrics::Samples;
-use argosy_model::catalog::Catalog;
 use argosy_net::tls::{Identity, TlsConfigError};
 use parking_lot::Mutex;
 use rustls::ServerConfig;

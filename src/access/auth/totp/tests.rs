@@ -1,5 +1,6 @@
 use std::sync::atomic::Ordering;
 
+use argosy_catalog::Catalog;
 use argosy_model::catalog::{Account, Group, MfaProtocol, MfaRule, Service, Settings, Spec};
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::units::TimeSpan;
@@ -63,7 +64,7 @@ impl Store {
 
 impl Fixture {
     async fn new(account: Account) -> Self {
-        let store = Store(FakeCluster::new());
+        let store = Store(FakeCluster::new(Catalog::default()));
         let clock = Clock::fixed(START);
         store.put("staff", Group::default());
         store.put("alice", account);

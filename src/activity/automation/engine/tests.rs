@@ -4,9 +4,9 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
 
+use argosy_catalog::testing::LocalCatalog;
 use argosy_model::catalog::limits::MAX_DEAD_LETTERS;
 use argosy_model::catalog::tables::handler_cursors::DeadLetter;
-use argosy_model::catalog::testing::LocalCatalog;
 use argosy_model::catalog::{Kind, ObjectKey, Transaction};
 use argosy_model::clock::UnixMillis;
 use serde_json::{Value, json};

@@ -6,7 +6,7 @@
 use argosy_util::crypto::sha256;
 use serde::{Deserialize, Serialize};
 
-use super::apply::actor_rights;
+use super::actor_rights;
 use super::{
     Actor, Administrator, Denial, EphemeralOp, ProviderSource, RevokedSession, Rights, Spec, TotpId, TotpOwner,
     Transaction, View,
@@ -198,7 +198,7 @@ impl AdminSession {
     }
 
     /// Returns whether `transaction` changes nothing but the user's own password.
-    pub(super) fn changes_own_password(&self, view: &View, transaction: &Transaction) -> bool {
+    pub fn changes_own_password(&self, view: &View, transaction: &Transaction) -> bool {
         let (AdminUser::Local { name, .. }, [(_, Spec::Administrator(new))]) = (&self.user, &transaction.puts[..])
         else {
             return false;

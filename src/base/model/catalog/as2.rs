@@ -7,9 +7,7 @@ use smart_default::SmartDefault;
 
 use crate::catalog::fields::parse_pem;
 use crate::catalog::limits::MAX_TENANT_AS2_MESSAGE_BYTES;
-use crate::catalog::{
-    Account, Certificate, ClientTls, FieldError, HttpUrl, Object, Partner, Ref, Rotatable, Secret, View, Violation,
-};
+use crate::catalog::{Account, Certificate, ClientTls, FieldError, HttpUrl, Object, Partner, Ref, Secret, View};
 use crate::clock::UnixMillis;
 use crate::ids::Name;
 use crate::path::VirtualPath;
@@ -255,7 +253,7 @@ impl As2Settings {
     ///
     /// Without a signature, it could have their recorded messages decrypted into its folder. With SHA-1, it could have us
     /// sign one half of a collision.
-    fn needs_own_key(&self) -> bool {
+    pub fn needs_own_key(&self) -> bool {
         self.allow_weak_algorithms || self.receive.account.is_some() && !self.receive.require_signature
     }
 
@@ -461,57 +459,4 @@ impl View {
         let partners = self.partners.values();
         partners.filter_map(|partner| Some((&**partner, partner.spec.as2.as_ref()?)))
     }
-}
-
-/// Checks that every partner to which a transfer sends has AS2 settings.
-pub(crate) fn check_as2_destinations(view: &View) -> Result<(), Violation> {
-    for transfer in view.transfers.values() {
-        for destination in &transfer.spec.destinations {
-            if let Some(partner) = destination.as2_partner.as_deref()
-                && view.as2_settings(partner).is_none()
-            {
-                return Err(Violation::NoAs2Settings {
-                    transfer: transfer.name.clone(),
-                    partner: partner.clone(),
-                });
-            }
-        }
-    }
-    Ok(())
-}
-
-/// Checks that a message identifies one partner, that our certificates are fit for AS2, and that no partner weakens another.
-pub(crate) fn check_as2_partners(view: &View) -> Result<(), Violation> {
-    let mut names = std::collections::BTreeSet::new();
-    let mut first_users = std::collections::BTreeMap::new();
-    for (partner, spec) in view.partners_with_as2() {
-        if !names.insert((&spec.local_name, &spec.partner_name)) {
-            return Err(Violation::As2NamesTaken);
-        }
-
-        for (name, certificate) in spec
-            .certificates
-            .iter()
-            .chain(&spec.signing_certificate)
-            .filter_map(|name| view.certificates.get(name.name()))
-            .flat_map(|object| std::iter::repeat(&object.name).zip(object.spec.versions()))
-        {
-            let leaf = certificate.issued.as_ref().and_then(|issued| issued.chain.first());
-            if !leaf.is_some_and(|leaf| matches!(key_kind(leaf), KeyKind::Rsa(_))) || certificate.renews_at().is_some()
-            {
-                return Err(Violation::As2Certificate {
-                    certificate: name.clone(),
-                    partner: partner.name.clone(),
-                });
-            }
-
-            let key = leaf.and_then(x509::Certificate::metadata).map(|leaf| &leaf.spki);
-            let (first, first_spec) = *first_users.entry(key).or_insert((partner, spec));
-            if first.name != partner.name && (first_spec.needs_own_key() || spec.needs_own_key()) {
-                return Err(Violation::As2SharedKey);
-            }
-        }
-    }
-
-    Ok(())
 }

@@ -1,4 +1,4 @@
-//! How much of the cluster's shared resources a tenant can use. `apply::budgets` enforces what is replicated.
+//! How much of the cluster's shared resources a tenant can use. `argosy-catalog` enforces what is replicated.
 
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
@@ -84,7 +84,7 @@ impl View {
     }
 
     /// Returns what counts towards the limit of operators on stored size.
-    pub(super) fn central_bytes(&self) -> usize {
+    pub fn central_bytes(&self) -> usize {
         self.accounts.central_bytes() + self.tenant_sizes.central_total
     }
 
@@ -99,7 +99,7 @@ impl View {
 }
 
 /// Returns what the patterns of an object count in the budgets of its tenant.
-pub(super) fn pattern_bytes(spec: &Spec) -> usize {
+pub fn pattern_bytes(spec: &Spec) -> usize {
     let of_source = |syntax: Syntax, source: Option<&str>| source.map_or(0, |source| syntax.charged_bytes(source));
     match spec {
         Spec::Account(account) => {
@@ -171,7 +171,7 @@ impl TenantSizes {
     }
 
     /// Records an object whose row has a length of `bytes`.
-    pub(super) fn set(&mut self, key: &ObjectKey, spec: &Spec, bytes: usize) {
+    pub fn set(&mut self, key: &ObjectKey, spec: &Spec, bytes: usize) {
         self.remove(key);
         if let Some(tenant) = spec.tenant() {
             let bytes = (bytes + pattern_bytes(spec)).max(MIN_TENANT_OBJECT_BYTES);
@@ -183,7 +183,8 @@ impl TenantSizes {
         }
     }
 
-    pub(super) fn remove(&mut self, key: &ObjectKey) {
+    /// Forgets the size of a deleted object.
+    pub fn remove(&mut self, key: &ObjectKey) {
         self.central_total -= self.central.remove(key).unwrap_or(0);
         if let Some((tenant, bytes)) = self.objects.remove(key) {
             let rest = self.totals.remove(&tenant).unwrap_or(0).saturating_sub(bytes);

@@ -1,14 +1,9 @@
-//! Rules about the folders that mounts may reach: other users' homes, backups, quarantines and restricted storages.
+//! Compares the folders that mounts reach with other users' homes, backups and other storages.
 //!
 //! Only storages of the same tenant, or of none, can overlap. A tenant can name any server and user without having
 //! access, and could otherwise discover or block the storages and folders of others.
 
-use std::collections::BTreeSet;
-
-use super::{
-    Account, BanTarget, Group, Kind, Mount, ObjectKey, Spec, Storage, StorageLocation, StoragePath, TotpOwner, View,
-    inherit,
-};
+use super::{Kind, Mount, ObjectKey, Spec, StorageLocation, StoragePath, View};
 use crate::ids::Name;
 use crate::path::{VirtualPath, fold_case, windows};
 
@@ -38,13 +33,13 @@ pub(crate) fn path_key(storage: &Name, path: &VirtualPath) -> Vec<u8> {
 }
 
 /// Returns whether the folder of `outer` is or contains that of `inner`.
-pub(crate) fn contains(outer: &Mount, inner: &Mount) -> bool {
+pub fn contains(outer: &Mount, inner: &Mount) -> bool {
     outer.storage == inner.storage && key(inner).starts_with(&key(outer))
 }
 
 /// Where the folder of a mount is, seen from another folder.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Overlap {
+pub enum Overlap {
     /// The mount is or contains the folder.
     Contains,
     /// The mount is below the folder.
@@ -53,7 +48,7 @@ pub(crate) enum Overlap {
 
 /// Returns how `mount`, for some user, overlaps `folder` on `storage`. The mount may use another storage whose root is
 /// above or below that of `storage`.
-pub(crate) fn overlap(view: &View, mount: &Mount, storage: &Name, folder: &VirtualPath) -> Option<Overlap> {
+pub fn overlap(view: &View, mount: &Mount, storage: &Name, folder: &VirtualPath) -> Option<Overlap> {
     compare(view, [(mount.storage.name(), &mount.folder), (storage, folder)])
 }
 
@@ -101,7 +96,7 @@ pub fn physical_key(view: &View, folder: &StoragePath) -> Option<Vec<u8>> {
 
 /// Returns `mount`, followed by the folders of other storages that hold the same files. For a storage whose root is below the
 /// folder, that is the root. The folders of other storages are case-folded.
-pub(crate) fn aliases(view: &View, mount: &Mount) -> Vec<Mount> {
+pub fn aliases(view: &View, mount: &Mount) -> Vec<Mount> {
     let mut found = vec![mount.clone()];
     let Some(own) = view.storages.get(mount.storage.name()) else {
         return found;
@@ -140,7 +135,7 @@ fn translate(folder: &VirtualPath, from: StorageLocation<'_>, to: StorageLocatio
 }
 
 /// Returns the folders that `spec` itself mounts, or that its transfer uses. Placeholders are not expanded.
-pub(crate) fn own_locations(spec: &Spec) -> Vec<StoragePath> {
+pub fn own_locations(spec: &Spec) -> Vec<StoragePath> {
     match spec {
         Spec::Transfer(transfer) => transfer.locations().collect(),
         _ => own_mounts(spec).map(Mount::location).collect(),
@@ -176,7 +171,7 @@ fn home_on_same_storage(view: &View, mount: &Mount, owner: &ObjectKey) -> Option
 }
 
 /// Returns a backup schedule whose files `mount` reaches.
-pub(crate) fn backups_in<'a>(view: &'a View, mount: &Mount) -> Option<&'a Name> {
+pub fn backups_in<'a>(view: &'a View, mount: &Mount) -> Option<&'a Name> {
     let found = view.backup_schedules.values().find(|schedule| {
         overlap(view, mount, schedule.spec.storage.name(), &schedule.spec.folder) == Some(Overlap::Contains)
     });
@@ -192,98 +187,4 @@ pub fn own_mounts(spec: &Spec) -> impl Iterator<Item = &Mount> {
         _ => (None, &[]),
     };
     home.into_iter().chain(mounts)
-}
-
-/// Returns the backup schedule or restricted storage that the account, group or identity provider `name` reaches, also
-/// through its groups. `is_for_tenants` tells whether the administrator who asks is limited to tenants.
-pub(crate) fn restricted_target(view: &View, name: &Name, spec: &Spec, is_for_tenants: bool) -> Option<ObjectKey> {
-    let groups = match spec {
-        Spec::Account(Account { groups, .. }) | Spec::Group(Group { groups, .. }) => {
-            inherit::groups_from(view, groups.iter()).unwrap_or_default()
-        }
-        Spec::IdentityProvider(provider) => provider.possible_groups(view),
-        _ => return None,
-    };
-
-    let inherited = groups.iter().flat_map(|group| &group.spec.mounts);
-    let inherited = inherited.filter_map(|mount| match spec {
-        Spec::Account(_) => mount.for_user(name),
-        _ => Some(mount.clone()),
-    });
-
-    let tenant = if is_for_tenants {
-        spec.tenant().and_then(|name| Some(&view.tenants.get(name)?.spec))
-    } else {
-        None
-    };
-
-    own_mounts(spec).cloned().chain(inherited).find_map(|mount| {
-        let reaches = |name: &Name, storage: &Storage| {
-            // An owner has given this folder to the tenant.
-            let is_granted = tenant.is_some_and(|tenant| tenant.folders.iter().any(|folder| folder.storage == *name));
-            storage.restricted && !is_granted && overlap(view, &mount, name, &VirtualPath::root()).is_some()
-        };
-
-        let (kind, name) = match view
-            .storages
-            .values()
-            .find(|storage| reaches(&storage.name, &storage.spec))
-        {
-            Some(storage) => (Kind::Storage, storage.name.clone()),
-            None => (Kind::BackupSchedule, backups_in(view, &mount)?.clone()),
-        };
-        Some(ObjectKey { kind, name })
-    })
-}
-
-/// Returns an object that reaches restricted files and whose access depends on one of the `changed` groups,
-/// second factors or bans, together with what it reaches.
-pub(crate) fn restricted_dependent(
-    view: &View,
-    changed: impl Iterator<Item = ObjectKey>,
-    is_for_tenants: bool,
-) -> Option<(ObjectKey, ObjectKey)> {
-    if view.backup_schedules.is_empty() && !view.storages.values().any(|storage| storage.spec.restricted) {
-        return None;
-    }
-
-    let mut pending: Vec<_> = changed.collect();
-    let mut seen = BTreeSet::new();
-    while let Some(key) = pending.pop() {
-        let dependents: Vec<ObjectKey> = match key.kind {
-            Kind::Group => view.referrers(&key).collect(),
-            Kind::Totp => TotpOwner::parse(key.name.as_str())
-                .iter()
-                .map(TotpOwner::parent)
-                .collect(),
-            Kind::Ban => match view
-                .bans
-                .get(&key.name)
-                .filter(|ban| !ban.spec.automatic)
-                .map(|ban| &ban.spec.target)
-            {
-                Some(BanTarget::Account(name)) => vec![ObjectKey {
-                    kind: Kind::Account,
-                    name: name.clone(),
-                }],
-                _ => continue,
-            },
-            _ => continue,
-        };
-
-        for dependent in dependents
-            .into_iter()
-            .filter(|dependent| seen.insert(dependent.clone()))
-        {
-            let object = view.object(&dependent);
-            if let Some(target) =
-                object.and_then(|object| restricted_target(view, &object.name, &object.spec, is_for_tenants))
-            {
-                return Some((dependent, target));
-            }
-            pending.push(dependent);
-        }
-    }
-
-    None
 }

@@ -1,11 +1,11 @@
 //! The replicated configuration: resource definitions, the commands that change them, and the view that readers use.
 //!
-//! This module does no I/O and reads no clock. The cluster crate replicates it, and `admin` exposes it as an API.
+//! This module does no I/O and reads no clock. `argosy-catalog` applies the commands, and `admin` exposes them as an API.
 
 pub mod account_store;
 pub mod actions;
+mod actor_rights;
 mod admin_session;
-pub mod apply;
 mod as2;
 mod budget;
 pub mod codec;
@@ -25,7 +25,6 @@ pub mod rejection;
 pub mod resource;
 mod resources;
 mod rotation;
-pub mod rules;
 mod storage_path;
 pub mod tables;
 mod tenancy;
@@ -35,8 +34,8 @@ pub mod tombstones;
 pub mod view;
 
 pub use account_store::Accounts;
+pub use actor_rights::actor_rights;
 pub use admin_session::{AdminSession, AdminUser};
-pub use apply::Catalog;
 pub use as2::*;
 pub use budget::{Budget, TenantSizes};
 pub use codec::EncodedCommand;

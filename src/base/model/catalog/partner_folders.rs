@@ -67,7 +67,7 @@ pub struct FolderPlan {
 }
 
 /// Returns the folder of a tenant that contains `location`, or else the root of its storage.
-pub(crate) fn base_of(view: &View, location: &StoragePath) -> VirtualPath {
+pub fn base_of(view: &View, location: &StoragePath) -> VirtualPath {
     let mut bases = view.tenants.values().flat_map(|tenant| tenant.spec.locations());
     let base = bases.find(|base| location.is_within(base));
     base.map(|base| base.path).unwrap_or_default()
@@ -142,7 +142,7 @@ fn personal_folders(view: &View, object: &Object<Spec>) -> Vec<StoragePath> {
 }
 
 /// Returns every folder that `object` names.
-pub(crate) fn locations(view: &View, object: &Object<Spec>) -> Vec<StoragePath> {
+pub fn locations(view: &View, object: &Object<Spec>) -> Vec<StoragePath> {
     match &object.spec {
         Spec::Storage(_) => vec![StoragePath::new(&object.name, &VirtualPath::root())],
         Spec::Tenant(tenant) => tenant.locations().collect(),
@@ -164,7 +164,7 @@ pub(crate) fn locations(view: &View, object: &Object<Spec>) -> Vec<StoragePath> 
 }
 
 /// Returns the folders of an account or a transfer of `partner`.
-pub(crate) fn of_object(view: &View, partner: &Name, object: &Object<Spec>) -> Vec<PartnerFolder> {
+pub fn of_object(view: &View, partner: &Name, object: &Object<Spec>) -> Vec<PartnerFolder> {
     let mut found = Vec::new();
     let mut add = |location: StoragePath, ownership: Option<Ownership>| {
         // A mount can name the default archive or the files of other deleted partners, although it never opens them.
@@ -326,7 +326,7 @@ impl<'a> FolderUsers<'a> {
     }
 
     /// Returns an object that uses `folder` or a part of it. One that merely reaches it from above does not count.
-    pub(crate) fn user_of(&self, folder: &PartnerFolder) -> Option<ObjectKey> {
+    pub fn user_of(&self, folder: &PartnerFolder) -> Option<ObjectKey> {
         let location = &folder.location;
         let place = physical_key(self.view, location)?;
         let homes = self.homes_near(location);
@@ -346,7 +346,7 @@ impl<'a> FolderUsers<'a> {
     }
 
     /// Returns why no job can change the files of `location`, which was valid in `before`.
-    pub(crate) fn storage_obstacle(&self, before: &View, location: &StoragePath) -> Option<StayReason> {
+    pub fn storage_obstacle(&self, before: &View, location: &StoragePath) -> Option<StayReason> {
         let old = before.storages.get(&location.storage).map(|storage| &storage.spec);
         let new = self.view.storages.get(&location.storage).map(|storage| &storage.spec);
         if old.is_some_and(|old| old.is_remote() || old.partner.is_some()) {

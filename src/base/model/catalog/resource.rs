@@ -302,7 +302,8 @@ macro_rules! registry {
                 }
             }
 
-            pub(super) fn objects_mut(&mut self, kind: Kind) -> &mut dyn ObjectStore {
+            /// Returns the objects of one kind, to change them without any check.
+            pub fn objects_mut(&mut self, kind: Kind) -> &mut dyn ObjectStore {
                 match kind {
                     $(Kind::$type => &mut self.$field,)*
                 }

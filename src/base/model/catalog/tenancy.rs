@@ -1,6 +1,6 @@
 //! What an administrator who is limited to tenants may do and see.
 //!
-//! `rules::tenants` keeps a tenant's objects within its boundary, for every administrator.
+//! `rules::tenants` in `argosy-catalog` keeps a tenant's objects within its boundary, for every administrator.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

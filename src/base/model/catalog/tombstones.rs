@@ -40,7 +40,7 @@ impl Tombstones {
     }
 
     /// Records a deletion at the newest revision.
-    pub(super) fn add(&mut self, revision: u64, key: ObjectKey) {
+    pub fn add(&mut self, revision: u64, key: ObjectKey) {
         self.entries.push_back((revision, key));
         while self.entries.len() > MAX_TOMBSTONES {
             if let Some((evicted, _)) = self.entries.pop_front() {
@@ -50,7 +50,7 @@ impl Tombstones {
     }
 
     /// Records a deletion in `tenant`. At the limit, the tenant with the most deletions loses its oldest.
-    pub(super) fn add_of_tenant(&mut self, tenant: Name, key: ObjectKey) {
+    pub fn add_of_tenant(&mut self, tenant: Name, key: ObjectKey) {
         self.of_tenants.entry(tenant).or_default().push_back(key);
         if self.of_tenants.values().map(Vector::len).sum::<usize>() <= MAX_TOMBSTONES {
             return;

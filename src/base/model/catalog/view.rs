@@ -208,6 +208,21 @@ impl View {
         Ok(())
     }
 
+    /// Iterates over the objects that refer to `key`.
+    pub fn referrers<'a>(&'a self, key: &'a ObjectKey) -> impl Iterator<Item = ObjectKey> + 'a {
+        let kinds = Kind::ALL
+            .into_iter()
+            .filter(|kind| kind.referenced_kinds().contains(&key.kind));
+        kinds.flat_map(|kind| {
+            let candidates = self.objects(kind).mentioning(key.name.as_str());
+            let found = candidates.filter(|object| object.spec.references().contains(key));
+            found.map(move |object| ObjectKey {
+                kind,
+                name: object.name,
+            })
+        })
+    }
+
     /// Returns whether any object refers to the storage `name`.
     pub fn uses_storage(&self, name: &Name) -> bool {
         self.referrers(&ObjectKey {

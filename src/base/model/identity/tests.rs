@@ -3,10 +3,7 @@ use serde_json::{Value, json};
 use super::*;
 use crate::access::{Access, Decision};
 use crate::catalog::testing::object;
-use crate::catalog::{
-    Actor, AdminRole, Catalog, Command, Group, Operation, Outcome, Rejection, Resource, Storage, Totp, TotpOwner,
-    Transaction, Violation,
-};
+use crate::catalog::{AdminRole, Group, Operation, Resource, Storage, Totp, TotpOwner};
 use crate::path::VirtualPath;
 
 fn name(text: &str) -> Name {
@@ -195,48 +192,6 @@ fn local_names_are_found_in_any_case() {
     for (removed, remains) in [("absent", true), ("Åsa", true), ("Åsa", true), ("ÅSA", false)] {
         view.accounts.remove(removed);
         assert_eq!(view.accounts.contains_ignoring_case("åSa"), remains, "{removed}");
-    }
-}
-
-#[test]
-fn providers_cannot_share_folders() {
-    let view = view(provider(
-        "ldap",
-        json!({ "home": home("/users/a-{username}"), "groups": ["staff"] }),
-    ));
-    for (fields, is_shared) in [
-        (json!({ "home": home("/users/a-{username}") }), true),
-        (json!({ "home": home("/USERS/{username}") }), true),
-        (json!({ "home": home("/users/a-b/{username}") }), true),
-        (json!({ "home": home("/{username}") }), true),
-        (json!({ "home": home("/out/{username}/in") }), true),
-        (
-            json!({ "group_mappings": [{ "external": "x", "groups": ["staff"] }] }),
-            true,
-        ),
-        (json!({ "home": home("/users/b-{username}") }), false),
-        (
-            json!({ "home": home("/portal/{username}"), "groups": ["everyone"] }),
-            false,
-        ),
-    ] {
-        let command = Command {
-            actor: Actor::Root {
-                node: "test".to_owned(),
-                user: None,
-            },
-            from: None,
-            at: UnixMillis(0),
-            transaction: Transaction {
-                puts: vec![(name("portal"), provider("http", fields.clone()).into())],
-                ..Transaction::default()
-            },
-        };
-        match Catalog::dry_run(&view, &command.encode()) {
-            Outcome::Rejected(Rejection::Invalid(Violation::SharedFolderTemplate { .. })) if is_shared => {}
-            Outcome::Applied if !is_shared => {}
-            outcome => panic!("{fields}: {outcome:?}"),
-        }
     }
 }
 

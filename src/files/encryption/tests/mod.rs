@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use argosy_catalog::Catalog;
 use argosy_cluster::NodeId;
 use argosy_model::catalog::tables::migrations::{Migration, MigrationMode, MigrationOp, MigrationProgress};
 use argosy_model::catalog::{
@@ -61,7 +62,7 @@ struct Fixture {
 impl Fixture {
     fn new() -> Self {
         Faults::skip_fsync();
-        let cluster = FakeCluster::new();
+        let cluster = FakeCluster::new(Catalog::default());
         let node = cluster.handle(Clock::system());
         let keyring = new_keyring(&node);
         let hooks = VfsHooks {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use argosy_api::Problem;
 use argosy_api::changes::{Action, Changed, Plan, Planned};
+use argosy_catalog::Catalog;
 use argosy_model::catalog::{ApprovalOptions, Kind, Object, ObjectKey, Outcome, Spec, Transaction, View};
 use argosy_model::clock::UnixMillis;
 use argosy_util::crypto::sha256;
@@ -83,9 +84,8 @@ pub async fn preview(api: &AdminApi, caller: &Caller, mut transaction: Transacti
     };
     let view = api.node.view();
     let proposal = api.node.propose(transaction.clone());
-    let outcome = proposal
-        .by(caller.actor.clone(), caller.origin.address())
-        .dry_run(&view);
+    let proposal = proposal.by(caller.actor.clone(), caller.origin.address());
+    let outcome = Catalog::dry_run(&view, &proposal.into_command());
     if let Outcome::Rejected(rejection) = &outcome {
         return Err(propose::rejection_to_problem(api, caller, rejection, &transaction));
     }
@@ -186,7 +186,8 @@ pub async fn review(api: &AdminApi, caller: &Caller, transaction: Transaction) -
 fn with_implied_deletes(api: &AdminApi, caller: &Caller, mut transaction: Transaction) -> Plan {
     let view = api.node.view();
     let proposal = api.node.propose(transaction.clone());
-    let mut implied = proposal.by(caller.actor.clone(), None).implied_deletes(&view);
+    let command = proposal.by(caller.actor.clone(), None).into_command();
+    let mut implied = Catalog::implied_deletes(&view, &command);
     let visible = caller.visible(view);
     implied.retain(|key| visible.contains(key.kind, &key.name));
     transaction.deletes.extend(implied);

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use argosy_api::changes::{Changed, NewSecret};
 use argosy_api::{Problem, ProblemCode};
+use argosy_catalog::rules::{self, ProposalError};
 use argosy_cluster::{Committed, RequestId};
 use argosy_crypto::gateway::Token;
-use argosy_model::catalog::rules::ProposalError;
 use argosy_model::catalog::tables::operational::OperationalOp;
 use argosy_model::catalog::{
-    Kind, ObjectKey, Outcome, Precondition, Rejection, Spec, Transaction, View, codec, feature_level, rules,
+    Kind, ObjectKey, Outcome, Precondition, Rejection, Spec, Transaction, View, codec, feature_level,
 };
 use argosy_util::crypto::{random, sha256};
 use futures_util::FutureExt;

@@ -3,7 +3,7 @@
 use std::fmt::Display;
 
 use argosy_api::Problem;
-use argosy_model::catalog::apply::actor_rights;
+use argosy_model::catalog::actor_rights;
 use argosy_model::catalog::{Actor, AdminRole, Rights};
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};

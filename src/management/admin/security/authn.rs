@@ -11,7 +11,7 @@ use argosy_api::{Problem, ProblemCode};
 use argosy_crypto::TOKEN_PREFIX;
 use argosy_events::party::{self, Party};
 use argosy_events::{AdminRequest, Allowance, Event, EventOutcome, ReasonCode, Requester};
-use argosy_model::catalog::apply::actor_rights;
+use argosy_model::catalog::actor_rights;
 use argosy_model::catalog::{
     Actor, AdminRole, ApiToken, ApprovalOptions, Denial, Kind, Memo, ObjectMap, Rights, TenantSet, View,
 };

@@ -11,6 +11,7 @@ use argosy_api::operation::{Declaration, Requirement};
 use argosy_api::transfers::PauseTransfer;
 use argosy_api::usage::CloseSession;
 use argosy_api::{Operation, Problem, ProblemCode};
+use argosy_catalog::Catalog;
 use argosy_events::Allowance;
 use argosy_events::party::{self, Party, SharedLimit, SharedPermit};
 use argosy_model::catalog::tables::shares::ShareOp;
@@ -203,10 +204,8 @@ pub(crate) fn is_exempt(api: &AdminApi, caller: &Caller, transaction: &Transacti
     let view = api.node.view();
     let succeeds = || {
         let proposal = api.node.propose(transaction.clone());
-        proposal
-            .by(caller.actor.clone(), caller.origin.address())
-            .dry_run(&view)
-            == Outcome::Applied
+        let proposal = proposal.by(caller.actor.clone(), caller.origin.address());
+        Catalog::dry_run(&view, &proposal.into_command()) == Outcome::Applied
     };
 
     let parts = transaction.puts.len() + transaction.deletes.len() + transaction.operational.len();

@@ -76,7 +76,7 @@ impl Accounts {
     }
 
     /// Iterates over the other accounts whose names can be mistaken for `name`.
-    pub(crate) fn confusable_with<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Name> {
+    pub fn confusable_with<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Name> {
         let hash = skeleton_hash(name);
         let same_hash = self
             .skeletons
@@ -110,7 +110,7 @@ impl Accounts {
     }
 
     /// Returns an account whose home is below the folder of `mount`, ignoring case.
-    pub(crate) fn with_home_below(&self, mount: &Mount) -> Option<&Name> {
+    pub fn with_home_below(&self, mount: &Mount) -> Option<&Name> {
         let key = folders::key(mount);
         let first: Box<[u8]> = [&key[..], &[0]].concat().into();
         let (home, name) = self.homes.range((first, None)..).next()?;
@@ -228,7 +228,7 @@ impl Accounts {
     }
 
     /// Yields the first account for each distinct list of groups. Skips accounts that have none.
-    pub(super) fn distinct_by_membership(&self) -> impl Iterator<Item = Arc<Object<Account>>> {
+    pub fn distinct_by_membership(&self) -> impl Iterator<Item = Arc<Object<Account>>> {
         let mut visited = BTreeSet::new();
         let rows = self.rows.keys().filter(move |row| {
             let memberships = codec::memberships(&row.0);

@@ -29,7 +29,7 @@ fn error(subject: &'static str, reason: impl ToString) -> CodecError {
 }
 
 /// Encodes a value as the version byte followed by JSON.
-pub(super) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
+pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     let mut bytes = vec![VERSION];
     // Writing plain data to a vector cannot fail, and truncated output would be rejected by the decoder.
     let _ = serde_json::to_writer(&mut bytes, value);
@@ -37,7 +37,7 @@ pub(super) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
 }
 
 /// Reverses [`encode`].
-pub(super) fn decode<'a, T: Deserialize<'a>>(subject: &'static str, bytes: &'a [u8]) -> Result<T, CodecError> {
+pub fn decode<'a, T: Deserialize<'a>>(subject: &'static str, bytes: &'a [u8]) -> Result<T, CodecError> {
     serde_json::from_slice(strip_version(subject, bytes)?).map_err(|cause| error(subject, cause))
 }
 
@@ -127,20 +127,21 @@ impl Command {
 
 impl EncodedCommand {
     /// Iterates over the puts, each with its encoded spec.
-    pub(super) fn puts(&self) -> impl Iterator<Item = (&Name, &Spec, &RawValue)> {
+    pub fn puts(&self) -> impl Iterator<Item = (&Name, &Spec, &RawValue)> {
         let puts = self.transaction.puts.iter().zip(&self.specs);
         puts.map(|((name, spec), encoded)| (name, spec, &**encoded))
     }
 
     /// Returns the same changes as a command of the administrator who gave `approval`.
-    pub(super) fn on_behalf_of(mut self, approval: &Command) -> Self {
+    pub fn on_behalf_of(mut self, approval: &Command) -> Self {
         self.command.actor = approval.actor.clone();
         self.command.from = approval.from;
         self.command.at = approval.at;
         self
     }
 
-    pub(super) fn to_bytes(&self) -> Vec<u8> {
+    /// Encodes the command for the log.
+    pub fn to_bytes(&self) -> Vec<u8> {
         let puts = self.puts().map(|(name, spec, encoded)| StoredPut {
             kind: spec.kind(),
             name: name.clone(),
@@ -152,7 +153,8 @@ impl EncodedCommand {
         })
     }
 
-    pub(super) fn from_bytes(bytes: &[u8]) -> Result<Self, CodecError> {
+    /// Decodes the output of [`Self::to_bytes`].
+    pub fn from_bytes(bytes: &[u8]) -> Result<Self, CodecError> {
         let StoredCommand::<Command> { mut command, puts } = decode("command", bytes)?;
         let mut specs = Vec::with_capacity(puts.len());
         for put in puts {
@@ -200,7 +202,7 @@ pub fn parse_row_key(bytes: &[u8]) -> Result<ObjectKey, CodecError> {
 }
 
 /// Builds the row of `object` from its already encoded spec.
-pub(super) fn encode_row<T>(object: &Object<T>, spec: &RawValue) -> Arc<[u8]> {
+pub fn encode_row<T>(object: &Object<T>, spec: &RawValue) -> Arc<[u8]> {
     let header = RowHeader {
         name: object.name.as_str(),
         id: object.id,
@@ -300,7 +302,7 @@ impl<'a> StoredVersion<'a> {
 }
 
 /// Encodes a history row. The specs are copied from the object's rows `before` and `after` the change.
-pub(super) fn encode_record(record: &Record, before: Option<&[u8]>, after: Option<&[u8]>) -> Vec<u8> {
+pub fn encode_record(record: &Record, before: Option<&[u8]>, after: Option<&[u8]>) -> Vec<u8> {
     encode(&StoredRecord {
         revision: record.revision,
         actor: record.actor.clone(),

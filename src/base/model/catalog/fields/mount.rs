@@ -82,7 +82,7 @@ impl Mount {
 
     /// Returns whether some user's folder of this template can be, contain or lie within some user's folder of `other`.
     /// Case is ignored.
-    pub(crate) fn template_overlaps(&self, other: &Self) -> bool {
+    pub fn template_overlaps(&self, other: &Self) -> bool {
         let mut pairs = self.folder.components().zip(other.folder.components());
         self.storage == other.storage && pairs.all(|(left, right)| Self::may_equal(left, right))
     }

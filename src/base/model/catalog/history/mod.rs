@@ -9,7 +9,7 @@ use std::net::IpAddr;
 
 use argosy_state_machine::Change;
 
-pub(super) use self::tenants::ChargedRevision;
+pub use self::tenants::ChargedRevision;
 pub use self::tenants::TenantHistory;
 use super::{Actor, Authority, Command, Justification, Object, ObjectKey, Spec, limits};
 use crate::clock::UnixMillis;
@@ -38,7 +38,7 @@ pub struct Record {
 
 /// The retention rule that applies to a history row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum RetentionClass {
+pub enum RetentionClass {
     /// Any change that is in none of the other classes.
     Regular,
     /// A user changed their own credentials or second factor.
@@ -51,11 +51,7 @@ pub(super) enum RetentionClass {
 
 impl Record {
     /// Returns the retention class of this row. `requested_deletes` are the objects that `command` explicitly deletes.
-    pub(super) fn retention_class(
-        &self,
-        command: &Command,
-        requested_deletes: &BTreeSet<&ObjectKey>,
-    ) -> RetentionClass {
+    pub fn retention_class(&self, command: &Command, requested_deletes: &BTreeSet<&ObjectKey>) -> RetentionClass {
         let is_self_service = match &command.actor {
             Actor::Account { .. } => true,
             // A node changes a second factor in the name of its owner.
@@ -140,7 +136,7 @@ pub fn parse_row_key(key: &[u8]) -> Option<(u64, u32)> {
 }
 
 /// The first row index of the changes that would be regular, but are retained by [`TenantHistory`].
-pub(super) const FIRST_TENANT_INDEX: u32 = 1 << 29;
+pub const FIRST_TENANT_INDEX: u32 = 1 << 29;
 /// The first row index of [`RetentionClass::SelfService`] rows. The lower bits are a hash of the object's name, because
 /// a node that starts reads only the keys of the history.
 const FIRST_SELF_SERVICE_INDEX: u32 = 1 << 30;
@@ -156,7 +152,7 @@ const CRL_REFRESH_INDEX: u32 = u32::MAX;
 /// row replaces the previous one unless the CA had another change in between. Of a user's own changes, only the
 /// latest are retained.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct HistoryRetention {
+pub struct HistoryRetention {
     /// The number of regular rows in each revision.
     revisions: BTreeMap<u64, u32>,
     max_revisions: usize,
@@ -193,7 +189,7 @@ impl HistoryRetention {
     }
 
     /// Registers a row that was loaded from the store.
-    pub(super) fn restore(&mut self, revision: u64, index: u32) {
+    pub fn restore(&mut self, revision: u64, index: u32) {
         if index == CRL_REFRESH_INDEX {
             self.crl_refreshes.insert(revision);
         } else if index >= FIRST_BAN_INDEX {
@@ -207,7 +203,7 @@ impl HistoryRetention {
     }
 
     /// Registers a record of the newest revision, and returns the key of its row.
-    pub(super) fn add(&mut self, record: &Record, class: RetentionClass) -> Vec<u8> {
+    pub fn add(&mut self, record: &Record, class: RetentionClass) -> Vec<u8> {
         let revision = record.revision;
         let index = match class {
             RetentionClass::Regular => {
@@ -298,7 +294,7 @@ impl HistoryRetention {
     }
 
     /// Returns the revision of the latest change, or 0 if there is none.
-    pub(super) fn latest_revision(&self) -> u64 {
+    pub fn latest_revision(&self) -> u64 {
         let last_regular = self.revisions.last_key_value().map(|(revision, _)| *revision);
         let last_ban = self.ban_rows.last().map(|(revision, _)| *revision);
         last_regular
@@ -309,7 +305,7 @@ impl HistoryRetention {
     }
 
     /// Returns the revision after which no automatic-ban row has been dropped because of their limit.
-    pub(super) fn bans_complete_after(&self) -> u64 {
+    pub fn bans_complete_after(&self) -> u64 {
         let is_full = self.ban_rows.len() >= self.max_ban_rows;
         let first = if is_full { self.ban_rows.first() } else { None };
         first.map_or(0, |(revision, _)| *revision)

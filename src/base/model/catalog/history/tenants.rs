@@ -15,7 +15,7 @@ use crate::ids::Name;
 
 /// The history rows of one revision. This is stored, because a node that starts reads only the keys of the history.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::catalog) struct ChargedRevision {
+pub struct ChargedRevision {
     indexes: Vec<u32>,
     /// The size of the rows by tenant. Empty if the revision counts for the operators of the cluster.
     bytes: BTreeMap<Name, usize>,
@@ -28,7 +28,7 @@ impl Row for ChargedRevision {
 
 impl ChargedRevision {
     /// Adds a history row about an object of `tenants`. There are two if it has moved.
-    pub(in crate::catalog) fn add(&mut self, tenants: impl IntoIterator<Item = Name>, record: &Record, row: &Change) {
+    pub fn add(&mut self, tenants: impl IntoIterator<Item = Name>, record: &Record, row: &Change) {
         // Reading the row compiles its patterns.
         let versions = record.before.iter().chain(&record.after);
         let patterns: usize = versions.map(|object| pattern_bytes(&object.spec)).sum();
@@ -105,12 +105,12 @@ impl TenantHistory {
     }
 
     /// Returns the latest revision, or 0 if there is none.
-    pub(in crate::catalog) fn latest_revision(&self) -> u64 {
+    pub fn latest_revision(&self) -> u64 {
         self.revisions.get_max().map_or(0, |(revision, _)| *revision)
     }
 
     /// Loads a stored row. Returns `false` if it belongs to another table.
-    pub(in crate::catalog) fn restore(&mut self, key: &[u8], row: &[u8]) -> Result<bool, CodecError> {
+    pub fn restore(&mut self, key: &[u8], row: &[u8]) -> Result<bool, CodecError> {
         let Some((revision, charged)) = ChargedRevision::decode(key, row)? else {
             return Ok(self.dropped.restore(key, row)? || self.dropped_of_operators.restore(key, row)?);
         };
@@ -120,7 +120,7 @@ impl TenantHistory {
 
     /// Prunes the whole history, and adds the newest revision if it has `charged` rows. That one is always retained.
     /// A row can occur more than once in the result.
-    pub(in crate::catalog) fn advance(
+    pub fn advance(
         &mut self,
         retention: &mut HistoryRetention,
         view: &View,

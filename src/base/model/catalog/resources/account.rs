@@ -386,3 +386,29 @@ impl CertificateRule {
         Ok(())
     }
 }
+
+impl Account {
+    /// Returns whether `new` differs at most by being disabled or by lacking credentials.
+    pub fn only_loses_access_in(&self, new: &Account) -> bool {
+        let mut revoked = Account {
+            enabled: self.enabled && new.enabled,
+            keys: retained(&self.keys, &new.keys),
+            certificates: retained(&self.certificates, &new.certificates),
+            principals: retained(&self.principals, &new.principals),
+            tokens: retained(&self.tokens, &new.tokens),
+            temporary_credentials: retained(&self.temporary_credentials, &new.temporary_credentials),
+            invitation: new.invitation.as_ref().and(self.invitation.clone()),
+            ..self.clone()
+        };
+        if self.password.is_some() && new.password.is_none() {
+            revoked.password = None;
+            revoked.password_state = new.password_state.clone();
+        }
+        *new == revoked
+    }
+}
+
+/// Returns the entries of `old` that are still in `new`.
+fn retained<T: Clone + PartialEq>(old: &[T], new: &[T]) -> Vec<T> {
+    old.iter().filter(|entry| new.contains(entry)).cloned().collect()
+}

@@ -126,7 +126,7 @@ impl Ban {
     /// Returns the automatic bans to evict because there are too many: those that expire first, except the ones that
     /// `revision` created. Of the bans for gateways and the others, the more numerous go first, so that neither can
     /// displace the other.
-    pub(crate) fn excess(bans: &ObjectMap<Self>, revision: u64) -> Vec<Name> {
+    pub fn excess(bans: &ObjectMap<Self>, revision: u64) -> Vec<Name> {
         if bans.len() <= MAX_AUTOMATIC_BANS {
             return Vec::new();
         }

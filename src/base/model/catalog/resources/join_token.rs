@@ -6,7 +6,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::apply::actor_rights;
+use crate::catalog::actor_rights;
 use crate::catalog::{Actor, KindMetadata, Resource, View};
 use crate::clock::UnixMillis;
 use crate::ids::{Name, NameError};

@@ -108,3 +108,13 @@ Examples:
         Ok(())
     }
 }
+
+impl Partner {
+    /// Returns whether `new` is disabled, and otherwise the same.
+    pub fn is_only_disabled_in(&self, new: &Self) -> bool {
+        *new == Self {
+            enabled: false,
+            ..self.clone()
+        }
+    }
+}

@@ -281,7 +281,7 @@ impl As2Messages {
     }
 
     /// Returns whether a message of `partner` is remembered.
-    pub(crate) fn has_any_of(&self, partner: &Name) -> bool {
+    pub fn has_any_of(&self, partner: &Name) -> bool {
         self.by_age.get(partner).is_some_and(|rows| !rows.is_empty())
     }
 
@@ -362,7 +362,7 @@ impl As2Messages {
     }
 
     /// If the selected partners have more than `max` rows together, forgets the oldest of the one that has most.
-    pub(crate) fn trim(&mut self, max: usize, is_selected: impl Fn(&Name) -> bool, changes: &mut Vec<Change>) {
+    pub fn trim(&mut self, max: usize, is_selected: impl Fn(&Name) -> bool, changes: &mut Vec<Change>) {
         if self.all.len() <= max {
             return;
         }
@@ -410,7 +410,7 @@ impl As2Messages {
     }
 
     /// Merges the oldest rows of the deleted partners of `tenant` into one that applies to all its partners.
-    pub(crate) fn merge_deleted(&mut self, tenant: &Name, exists: impl Fn(&Name) -> bool, changes: &mut Vec<Change>) {
+    pub fn merge_deleted(&mut self, tenant: &Name, exists: impl Fn(&Name) -> bool, changes: &mut Vec<Change>) {
         let mut deleted = Vec::new();
         for (name, sender) in self.senders.iter() {
             if tenant_prefix(name) == Some(tenant.as_str()) && !exists(name) {

@@ -27,12 +27,12 @@ pub struct ChangeRequests {
 
 impl ChangeRequests {
     /// Loads a stored row. Returns `false` if it belongs to another table.
-    pub(crate) fn restore(&mut self, key: &[u8], row: &[u8]) -> Result<bool, CodecError> {
+    pub fn restore(&mut self, key: &[u8], row: &[u8]) -> Result<bool, CodecError> {
         Ok(self.all.restore(key, row)? || self.issuers.restore(key, row)?)
     }
 
     /// Records that `person` has created the administrator, token or provider `key`, or has set its secret or server.
-    pub(crate) fn add_issuer(&mut self, key: &ObjectKey, person: &Person, issuance: Issuance) -> Change {
+    pub fn add_issuer(&mut self, key: &ObjectKey, person: &Person, issuance: Issuance) -> Change {
         let mut issuers = self.issuers_of(key);
         for (alias, inherited) in &person.issuers.0 {
             issuers.add(alias, issuance.min(*inherited));
@@ -44,7 +44,7 @@ impl ChangeRequests {
     }
 
     /// Moves the issuers of `key` from one level of trust to another. Returns the row if it has changed.
-    pub(crate) fn reclassify(&mut self, key: &ObjectKey, from: Issuance, to: Issuance) -> Option<Change> {
+    pub fn reclassify(&mut self, key: &ObjectKey, from: Issuance, to: Issuance) -> Option<Change> {
         let mut issuers = self.issuers_of(key);
         let mut is_changed = false;
         for issuance in issuers.0.values_mut() {
@@ -57,7 +57,7 @@ impl ChangeRequests {
     }
 
     /// Forgets the issuers of an object that has been deleted.
-    pub(crate) fn remove_issuers(&mut self, key: &ObjectKey) -> Option<Change> {
+    pub fn remove_issuers(&mut self, key: &ObjectKey) -> Option<Change> {
         let key = Issuers::key(key);
         self.issuers.contains_key(&key).then(|| self.issuers.delete(&key))
     }
@@ -70,7 +70,7 @@ impl ChangeRequests {
 /// How a credential was issued, from the most to the least trusted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum Issuance {
+pub enum Issuance {
     /// The server of a provider was chosen in a change that needed approval.
     Reviewed,
     /// Before approval was turned on, the issuer chose the server of a provider, created an administrator without a
@@ -112,7 +112,7 @@ impl Issuers {
 
 impl Actor {
     /// Returns the administrator, token and provider from which the actor has its rights.
-    pub(crate) fn credential_objects(&self) -> Vec<ObjectKey> {
+    pub fn credential_objects(&self) -> Vec<ObjectKey> {
         match self {
             Self::Root { .. } | Self::Account { .. } => Vec::new(),
             Self::Administrator { name, token, .. } => vec![
@@ -222,7 +222,7 @@ impl Person {
     }
 
     /// Returns whether both may be the same person, or one has issued the other's credential.
-    pub(crate) fn is_related_to(&self, other: &Self) -> bool {
+    pub fn is_related_to(&self, other: &Self) -> bool {
         // A user who maintains the servers of her own provider has not thereby issued her colleagues' credentials.
         let are_colleagues = self.provider.is_some() && self.provider == other.provider;
         let has_issued = !are_colleagues && (self.issuers.includes(other) || other.issuers.includes(self));
@@ -305,13 +305,13 @@ pub struct ChangeRequest {
     #[serde(default, skip_serializing_if = "TenantSet::is_empty")]
     pub charged_to: TenantSet,
     /// The state as it was last stored. See [`Self::state`].
-    pub(crate) stored_state: RequestState,
+    pub stored_state: RequestState,
     /// The decision, if there is one.
     pub verdict: Option<Verdict>,
     /// The objects that were reviewed, as they must still be.
-    pub(crate) reviewed: Vec<(ObjectKey, Precondition)>,
+    pub reviewed: Vec<(ObjectKey, Precondition)>,
     /// The encoded command, with its secrets sealed. It is emptied when the request is closed.
-    pub(crate) command: String,
+    pub command: String,
 }
 
 impl Row for ChangeRequest {
@@ -356,7 +356,7 @@ impl ChangeRequest {
     }
 
     /// Returns the request in a final state, without its content.
-    pub(crate) fn close(&self, stored_state: RequestState, verdict: Option<Verdict>) -> Self {
+    pub fn close(&self, stored_state: RequestState, verdict: Option<Verdict>) -> Self {
         Self {
             stored_state,
             verdict,

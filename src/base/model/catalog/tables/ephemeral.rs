@@ -160,12 +160,12 @@ impl EphemeralState {
     }
 
     /// Returns all locks, including expired ones.
-    pub(crate) fn all_locks(&self) -> &Table<Lock, Arc<Lock>> {
+    pub fn all_locks(&self) -> &Table<Lock, Arc<Lock>> {
         &self.locks
     }
 
     /// Returns all revoked web sessions.
-    pub(crate) fn all_revoked_sessions(&self) -> &Table<RevokedSession> {
+    pub fn all_revoked_sessions(&self) -> &Table<RevokedSession> {
         &self.revoked_sessions
     }
 
@@ -183,7 +183,7 @@ impl EphemeralState {
 
     /// Revokes all web sessions of `account` that expire up to `until`, and removes cutoffs that have passed by `now`.
     /// If its provider has no room for another cutoff, this applies to all users of the provider.
-    pub(crate) fn sign_out_until(&mut self, account: &AccountId, until: UnixMillis, now: UnixMillis) -> Vec<Change> {
+    pub fn sign_out_until(&mut self, account: &AccountId, until: UnixMillis, now: UnixMillis) -> Vec<Change> {
         let passed = self.cutoffs.iter().filter(|(_, cutoff)| cutoff.0 <= now);
         let passed: Vec<String> = passed.take(PURGE_BATCH_SIZE).map(|(key, _)| key.clone()).collect();
         let mut key = account.to_string();
@@ -208,7 +208,7 @@ impl EphemeralState {
     }
 
     /// Removes the cutoff of a deleted account. Its sessions are bound to its object ID, so they remain invalid.
-    pub(crate) fn remove_cutoff(&mut self, account: &Name) -> Option<Change> {
+    pub fn remove_cutoff(&mut self, account: &Name) -> Option<Change> {
         let key = account.to_string();
         self.cutoffs.contains_key(&key).then(|| self.cutoffs.delete(&key))
     }
@@ -367,21 +367,21 @@ impl EphemeralState {
     }
 
     /// Removes up to `max` entries that have expired by `now`, and returns the changed rows.
-    pub(crate) fn purge_expired(&mut self, now: UnixMillis, max: usize) -> Vec<Change> {
+    pub fn purge_expired(&mut self, now: UnixMillis, max: usize) -> Vec<Change> {
         let expired = self.by_expiry.iter().take_while(|(until, _)| *until <= now);
         let expired: Vec<EphemeralKey> = expired.take(max).map(|(_, key)| *key).collect();
         expired.into_iter().map(|key| self.remove(key)).collect()
     }
 
     /// Releases all locks of the accounts that were deleted, and returns the changed rows.
-    pub(crate) fn release_all(&mut self, is_deleted: impl Fn(&AccountId) -> bool) -> Vec<Change> {
+    pub fn release_all(&mut self, is_deleted: impl Fn(&AccountId) -> bool) -> Vec<Change> {
         let account_locks = self.locks.values().filter(|lock| is_deleted(&lock.account));
         let keys: Vec<EphemeralKey> = account_locks.map(|lock| EphemeralKey::Lock(lock.token)).collect();
         keys.into_iter().map(|key| self.remove(key)).collect()
     }
 
     /// Loads a stored row. Returns `false` if it is neither a lock nor a revoked session.
-    pub(crate) fn restore(&mut self, key: &[u8], row: &[u8]) -> Result<bool, CodecError> {
+    pub fn restore(&mut self, key: &[u8], row: &[u8]) -> Result<bool, CodecError> {
         let lock = Lock::decode(key, row)?.map(|(_, lock)| self.insert(lock));
         let session = RevokedSession::decode(key, row)?.map(|(id, revoked)| self.sign_out(id, revoked));
         Ok(lock.or(session).is_some() || self.cutoffs.restore(key, row)?)

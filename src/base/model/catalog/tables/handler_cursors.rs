@@ -96,7 +96,7 @@ impl HandlerCursors {
     }
 
     /// Adds the state of a handler that has been put, unless it has some.
-    pub(crate) fn create(&mut self, handler: &Name, created: Creation, changes: &mut Vec<Change>) {
+    pub fn create(&mut self, handler: &Name, created: Creation, changes: &mut Vec<Change>) {
         if !self.positions.contains_key(handler) {
             let cursors = BTreeMap::new();
             changes.push(self.positions.put(handler.clone(), Position { created, cursors }));
@@ -104,7 +104,7 @@ impl HandlerCursors {
     }
 
     /// Removes the state of a deleted handler.
-    pub(crate) fn remove(&mut self, handler: &Name, changes: &mut Vec<Change>) {
+    pub fn remove(&mut self, handler: &Name, changes: &mut Vec<Change>) {
         for id in self.dead_letters(handler).keys() {
             changes.push(self.set_dead_letter(handler, id, None));
         }

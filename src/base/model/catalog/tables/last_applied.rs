@@ -11,7 +11,6 @@ use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
 use super::{Row, RowKey, Table};
-use crate::catalog::apply::Touched;
 use crate::catalog::limits::{MAX_APPLIED_BYTES, MAX_DELETIONS, MAX_SOURCES, MAX_TENANT_DELETIONS};
 use crate::catalog::{Budget, Kind, ObjectId, ObjectKey, Transaction, View, codec};
 
@@ -168,17 +167,17 @@ fn tenant_id(view: &View, key: &ObjectKey) -> Option<ObjectId> {
 }
 
 /// Updates the records of the objects that are deleted, created again or moved to another tenant. A row can change twice.
-pub(in crate::catalog) fn follow(
+pub fn follow<'a>(
     before: &View,
     next: &mut View,
-    touched: &Touched,
+    touched: impl Iterator<Item = &'a ObjectKey>,
     revision: u64,
     author: &str,
 ) -> Vec<Change> {
     let mut changes = Vec::new();
 
-    for (key, put) in touched {
-        let is_deleted = put.is_none();
+    for key in touched {
+        let is_deleted = !next.contains(key.kind, &key.name);
         let stored = before.operational.last_applied.get(key);
 
         // The cluster deletes bans all the time.
@@ -211,7 +210,7 @@ pub(in crate::catalog) fn follow(
 }
 
 /// Stores the records of `transaction`, after [`follow`]. A row can change twice.
-pub(in crate::catalog) fn record(next: &mut View, transaction: &Transaction) -> Vec<Change> {
+pub fn record(next: &mut View, transaction: &Transaction) -> Vec<Change> {
     let mut changes = Vec::new();
     for (key, new) in &transaction.applied {
         if !next.contains(key.kind, &key.name) {

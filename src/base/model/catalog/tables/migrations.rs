@@ -154,7 +154,7 @@ impl Table<Migration> {
 }
 
 /// Records since when a storage is encrypted, and forgets that when it is deleted.
-pub(crate) fn follow_encryption(next: &mut View, name: &Name, revision: u64) -> Option<Change> {
+pub fn follow_encryption(next: &mut View, name: &Name, revision: u64) -> Option<Change> {
     let is_encrypted = next.is_encrypted(name);
     let table = &mut next.operational.encrypted_since;
     if is_encrypted == table.contains_key(name) {
@@ -168,13 +168,7 @@ pub(crate) fn follow_encryption(next: &mut View, name: &Name, revision: u64) -> 
 
 /// Starts a migration with the change that turns encryption on, so that no file is refused in between. Removes that of a
 /// deleted storage.
-pub(crate) fn follow_storage(
-    before: &View,
-    next: &mut View,
-    name: &Name,
-    revision: u64,
-    at: UnixMillis,
-) -> Option<Change> {
+pub fn follow_storage(before: &View, next: &mut View, name: &Name, revision: u64, at: UnixMillis) -> Option<Change> {
     let is_encrypted = next.is_encrypted(name);
     let migrations = &mut next.operational.migrations;
     if !is_encrypted {

@@ -29,7 +29,7 @@ use crate::clock::UnixMillis;
 use crate::ids::Name;
 
 /// Key prefix of the rows that hold the state of jobs. `KIND/NAME/KEY` follows.
-pub(crate) const STATE_PREFIX: &str = "job-state/";
+pub const STATE_PREFIX: &str = "job-state/";
 
 /// Identifies a job, as `KIND/NAME`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -237,7 +237,7 @@ pub enum OperationalOp {
 
 impl OperationalOp {
     /// Returns whether an operator may request this change.
-    pub(crate) fn is_for_operators(&self) -> bool {
+    pub fn is_for_operators(&self) -> bool {
         matches!(
             self,
             Self::Quota {
@@ -248,7 +248,7 @@ impl OperationalOp {
     }
 
     /// Returns whether an administrator may request this change. Only nodes may request the others.
-    pub(crate) fn is_administrative(&self) -> bool {
+    pub fn is_administrative(&self) -> bool {
         match self {
             Self::Files { change, .. } => *change != FilesOp::Expect,
             Self::Handler { change, .. } => !matches!(change, HandlerOp::Advance(_)),
@@ -265,7 +265,7 @@ impl OperationalState {
     }
 
     /// Applies `operation` at log index `revision`, and appends the changed rows to `changes`.
-    pub(crate) fn apply(
+    pub fn apply(
         &mut self,
         operation: &OperationalOp,
         revision: u64,
@@ -360,7 +360,7 @@ impl OperationalState {
     }
 
     /// Revokes the lease of a job whose object `revision` deletes, if it has one.
-    pub(crate) fn retire(&mut self, job: JobId, revision: u64) -> Option<Change> {
+    pub fn retire(&mut self, job: JobId, revision: u64) -> Option<Change> {
         let lease = LeaseRecord {
             node: None,
             token: revision,
@@ -372,7 +372,7 @@ impl OperationalState {
     }
 
     /// Loads a stored row. Returns `false` if the row is not part of the operational state.
-    pub(crate) fn restore(&mut self, key: &[u8], row: &[u8]) -> Result<bool, CodecError> {
+    pub fn restore(&mut self, key: &[u8], row: &[u8]) -> Result<bool, CodecError> {
         if let Some(((), files)) = AppliedFiles::decode(key, row)? {
             self.applied_files = files;
             return Ok(true);

@@ -146,7 +146,8 @@ impl Removal {
             .join(self.id.to_string().as_bytes())
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    /// Returns whether it concerns no folder and no archive.
+    pub fn is_empty(&self) -> bool {
         self.folders.is_empty() && self.archives.is_empty() && self.shared.is_empty()
     }
 }
@@ -179,7 +180,7 @@ impl Table<Removal, Arc<Removal>> {
     }
 
     /// Stores `removal`, or removes its row if it has no folder left.
-    pub(crate) fn save(&mut self, removal: Removal) -> Change {
+    pub fn save(&mut self, removal: Removal) -> Change {
         let key = Removal::key(removal.id);
         if removal.is_empty() {
             self.delete(&key)

@@ -285,7 +285,7 @@ impl Shares {
     }
 
     /// Counts the links of the selected accounts.
-    pub(crate) fn count(&self, is_selected: impl Fn(&AccountId) -> bool) -> usize {
+    pub fn count(&self, is_selected: impl Fn(&AccountId) -> bool) -> usize {
         let selected = self.by_account.iter().filter(|(account, _)| is_selected(account));
         selected.map(|(_, ids)| ids.len()).sum()
     }
@@ -339,13 +339,13 @@ impl Shares {
     }
 
     /// Removes the links of an account.
-    pub(crate) fn remove_account(&mut self, account: &AccountId, changes: &mut Vec<Change>) {
+    pub fn remove_account(&mut self, account: &AccountId, changes: &mut Vec<Change>) {
         let ids = self.by_account.get(account).cloned().unwrap_or_default();
         changes.extend(ids.iter().map(|id| self.remove(id)));
     }
 
     /// Removes the links of all users of an identity provider.
-    pub(crate) fn remove_provider(&mut self, provider: &Name, changes: &mut Vec<Change>) {
+    pub fn remove_provider(&mut self, provider: &Name, changes: &mut Vec<Change>) {
         for owner in self
             .by_account
             .clone()

@@ -100,7 +100,7 @@ impl Table<StorageFiles> {
 }
 
 /// Removes the row of the storage `name` if that does not exist.
-pub(crate) fn follow_storage(next: &mut View, name: &Name) -> Option<Change> {
+pub fn follow_storage(next: &mut View, name: &Name) -> Option<Change> {
     if next.storages.contains_key(name) || !next.operational.storage_files.contains_key(name) {
         return None;
     }

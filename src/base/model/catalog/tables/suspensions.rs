@@ -2,14 +2,10 @@
 //!
 //! That time does not count towards `max_inactivity`, and no due time within it is missed.
 
-use std::collections::BTreeSet;
-
-use argosy_state_machine::Change;
 use serde::{Deserialize, Serialize};
 
 use super::Row;
-use crate::catalog::apply::Touched;
-use crate::catalog::{ExpectedFile, Kind, ObjectKey, View};
+use crate::catalog::{Kind, View};
 use crate::clock::UnixMillis;
 use crate::ids::Name;
 
@@ -28,7 +24,8 @@ impl Row for Suspension {
     const PREFIX: &str = "suspension/";
 }
 
-fn row_key(kind: Kind, name: &Name) -> String {
+/// Returns the key of the suspension of an account or an expected file.
+pub fn row_key(kind: Kind, name: &Name) -> String {
     format!("{}/{name}", kind.as_str())
 }
 
@@ -42,79 +39,4 @@ impl View {
     pub fn is_expected_file_suspended(&self, name: &Name) -> bool {
         self.suspension(Kind::ExpectedFile, name) == Some(Suspension::Ongoing)
     }
-}
-
-/// Starts and ends the suspensions that follow from the changes in `touched`, and returns the changed rows.
-pub(in crate::catalog) fn follow(before: &View, next: &mut View, touched: &Touched, at: UnixMillis) -> Vec<Change> {
-    let mut changes = Vec::new();
-    if next.partners.is_empty() && next.operational.suspensions.is_empty() {
-        return changes;
-    }
-    for key in affected(before, next, touched) {
-        let current = next.suspension(key.kind, &key.name);
-        let wanted = match should_suspend(next, &key, at) {
-            None => None,
-            Some(true) => Some(Suspension::Ongoing),
-            Some(false) if current == Some(Suspension::Ongoing) => Some(Suspension::Ended(at)),
-            Some(false) => current,
-        };
-        if wanted != current {
-            let row = row_key(key.kind, &key.name);
-            changes.push(match wanted {
-                Some(suspension) => next.operational.suspensions.put(row, suspension),
-                None => next.operational.suspensions.delete(&row),
-            });
-        }
-    }
-    changes
-}
-
-/// Returns the accounts and expected files whose suspension may start or end.
-fn affected(before: &View, next: &View, touched: &Touched) -> BTreeSet<ObjectKey> {
-    let mut keys = BTreeSet::new();
-    let mut may_affect_expected_files = false;
-    for key in touched.keys() {
-        let is_stopped = |view: &View| view.disabled_partner_of(key.kind, &key.name).is_some();
-        let has_switched = is_stopped(before) != is_stopped(next);
-        may_affect_expected_files |= has_switched || key.kind == Kind::Transfer;
-        if has_switched && key.kind == Kind::Partner {
-            keys.extend(next.objects_of_partner(&key.name));
-        }
-        keys.insert(key.clone());
-    }
-    if may_affect_expected_files {
-        keys.extend(
-            next.expected_files
-                .keys()
-                .map(|name| ObjectKey::new(Kind::ExpectedFile, name)),
-        );
-    }
-    keys.retain(|key| matches!(key.kind, Kind::Account | Kind::ExpectedFile));
-    keys
-}
-
-/// Returns `None` if the account or expected file does not exist.
-fn should_suspend(view: &View, key: &ObjectKey, at: UnixMillis) -> Option<bool> {
-    if key.kind == Kind::ExpectedFile {
-        return Some(depends_on_disabled_partner(
-            view,
-            &view.expected_files.get(&key.name)?.spec,
-        ));
-    }
-    let account = view.accounts.get(&key.name)?;
-    // An account that is already locked for inactivity stays locked.
-    Some(view.is_partner_disabled(account.spec.partner.as_ref()) && view.exceeded_inactivity(&account, at).is_none())
-}
-
-fn depends_on_disabled_partner(view: &View, expected: &ExpectedFile) -> bool {
-    let is_stopped = |kind: Kind, name: &Name| view.disabled_partner_of(kind, name).is_some();
-    let transfer = expected.transfer.as_deref().and_then(|name| view.transfers.get(name));
-    view.is_partner_disabled(expected.partner.as_ref())
-        || expected
-            .account
-            .as_deref()
-            .is_some_and(|name| is_stopped(Kind::Account, name))
-        || transfer.is_some_and(|transfer| {
-            is_stopped(Kind::Transfer, &transfer.name) || is_stopped(Kind::Storage, transfer.spec.source.storage.name())
-        })
 }

@@ -48,13 +48,13 @@ impl<R: Row, V: Clone + From<R>> Table<R, V> {
     }
 
     /// Removes a row, and returns the change to store.
-    pub(crate) fn delete(&mut self, key: &R::Key) -> Change {
+    pub fn delete(&mut self, key: &R::Key) -> Change {
         self.0.remove(key);
         R::change(key, None)
     }
 
     /// Loads a stored row. Returns `false` if it belongs to another table.
-    pub(crate) fn restore(&mut self, key: &[u8], row: &[u8]) -> Result<bool, CodecError> {
+    pub fn restore(&mut self, key: &[u8], row: &[u8]) -> Result<bool, CodecError> {
         let entry = R::decode(key, row)?;
         Ok(entry.map(|(key, value)| self.0.insert(key, value.into())).is_some())
     }

@@ -44,7 +44,7 @@ pub enum TotpOp {
 
 impl Table<TotpUsage> {
     /// Resets the state if the object `name` has a new secret, and removes it if the object was deleted.
-    pub(crate) fn follow(&mut self, name: &Name, id: Option<TotpId>, changes: &mut Vec<Change>) {
+    pub fn follow(&mut self, name: &Name, id: Option<TotpId>, changes: &mut Vec<Change>) {
         if self.get(name).map(|usage| usage.id) != id {
             changes.push(match id {
                 Some(id) => self.put(

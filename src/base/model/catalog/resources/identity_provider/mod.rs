@@ -314,7 +314,7 @@ impl IdentityProvider {
     }
 
     /// Returns the groups that some user can have, directly or by inheritance, without duplicates.
-    pub(crate) fn possible_groups<'a>(&self, view: &'a View) -> Vec<&'a Arc<Object<Group>>> {
+    pub fn possible_groups<'a>(&self, view: &'a View) -> Vec<&'a Arc<Object<Group>>> {
         let mapped = self.group_mappings.iter().flat_map(|mapping| &mapping.groups);
         let mut groups = BTreeMap::new();
         // One at a time, because all of them together may exceed the limit for one user.
@@ -343,5 +343,27 @@ impl IdentityProvider {
         } else {
             left.to_lowercase() == right.to_lowercase()
         }
+    }
+}
+
+impl IdentityProvider {
+    /// Returns the mappings with which users can sign in as administrators.
+    pub fn role_mappings(&self) -> impl Iterator<Item = &GroupMapping> {
+        let admits_users = self.enabled && self.allowed_groups.allows(|_| true);
+        self.group_mappings
+            .iter()
+            .filter(move |mapping| admits_users && mapping.admin_role.is_some())
+    }
+
+    /// Returns whether its server can claim a role, in some tenant or in the cluster, that it could not with `old`.
+    pub fn grants_roles_beyond(&self, old: &Self) -> bool {
+        self.role_mappings().any(|new| {
+            let as_high = || old.role_mappings().filter(|old| old.admin_role >= new.admin_role);
+            if new.tenants.is_any() {
+                return !as_high().any(|old| old.tenants.is_any());
+            }
+            let mut tenants = new.tenants.items().iter();
+            tenants.any(|tenant| !as_high().any(|old| old.tenants.allows(|listed| listed == tenant)))
+        })
     }
 }

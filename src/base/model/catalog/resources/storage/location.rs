@@ -41,12 +41,12 @@ impl<'a> StorageLocation<'a> {
     }
 
     /// Returns whether both reach one [origin](Self::origin) as the same user, so that their paths can be compared.
-    pub(crate) fn has_same_origin(self, other: Self) -> bool {
+    pub fn has_same_origin(self, other: Self) -> bool {
         self.account == other.account && self.bucket == other.bucket && self.origin() == other.origin()
     }
 
     /// Returns the names of the folders from the [origin](Self::origin) to the root.
-    pub(crate) fn root_names(self) -> impl Iterator<Item = &'a [u8]> {
+    pub fn root_names(self) -> impl Iterator<Item = &'a [u8]> {
         let url_path = self.server_url().map_or("", |url| url.uri().path());
         let names = url_path.split('/').chain(self.path.split('/'));
         names.filter(|name| !name.is_empty()).map(str::as_bytes)

@@ -3,7 +3,6 @@
 mod batch;
 mod dates;
 mod destination;
-mod loops;
 mod schedule;
 mod source;
 mod steps;
@@ -21,7 +20,6 @@ pub use self::batch::*;
 pub use self::dates::expand_folder;
 pub(crate) use self::dates::expand_globs;
 pub use self::destination::*;
-pub(crate) use self::loops::check_transfers;
 pub use self::schedule::*;
 pub use self::source::*;
 pub use self::steps::*;
@@ -301,7 +299,7 @@ impl Transfer {
     }
 
     /// Returns whether `other` is the same transfer, apart from being paused or not.
-    pub(crate) fn differs_only_in_pause(&self, other: &Self) -> bool {
+    pub fn differs_only_in_pause(&self, other: &Self) -> bool {
         let paused = other.paused;
         Self { paused, ..self.clone() } == *other
     }

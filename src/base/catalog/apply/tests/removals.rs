@@ -1,0 +1,193 @@
+use argosy_model::catalog::tables::removals::{FileRequest, Removal, RemovalDone, RemovalState};
+use serde_json::{Value, json};
+
+use super::*;
+
+fn change(kind: Kind, text: &str, spec: &Value) -> Transaction {
+    put(text, kind.deserialize_spec(spec).unwrap())
+}
+
+fn login(text: &str, partner: Option<&str>, folder: &str) -> Transaction {
+    let Spec::Account(mut spec) = account("files") else {
+        unreachable!()
+    };
+    spec.partner = partner.map(|partner| name(partner).into());
+    spec.allow_nested_homes = partner.is_none();
+    spec.home.as_mut().unwrap().folder = VirtualPath::parse(folder.as_bytes()).unwrap();
+    put(text, Spec::Account(spec))
+}
+
+fn route(partner: Option<&str>, from: &str, to: &str) -> Transaction {
+    let at = |path: &str| json!({ "storage": "files", "path": path });
+    change(
+        Kind::Transfer,
+        "route",
+        &json!({ "partner": partner, "source": at(from), "destinations": [at(to)] }),
+    )
+}
+
+fn acme() -> Transaction {
+    change(Kind::Partner, "acme", &json!({}))
+}
+
+/// Creates the partner `acme` with an account, applies `further`, and deletes the partner with its objects.
+fn deleted_after(further: Transaction) -> (Fixture, Arc<Removal>) {
+    let mut fixture = Fixture::new();
+    for transaction in [acme(), login("acme", Some("acme"), "/partners/acme"), further] {
+        assert_eq!(fixture.apply_as_root(transaction), Outcome::Applied);
+    }
+    let mut deletion = delete(Kind::Partner, "acme");
+    deletion
+        .deletes
+        .extend(fixture.catalog.view.objects_of_partner(&name("acme")));
+    assert_eq!(fixture.apply_as_root(deletion), Outcome::Applied);
+    let removal = fixture
+        .catalog
+        .view
+        .operational
+        .removals
+        .values()
+        .next()
+        .unwrap()
+        .clone();
+    (fixture, removal)
+}
+
+fn finish_moving(fixture: &mut Fixture, removal: &Removal) {
+    let done = RemovalDone {
+        id: removal.id,
+        state: RemovalState::Moving,
+        has_kept_files: true,
+    };
+    let transaction = Transaction {
+        operational: vec![OperationalOp::RemovalDone(done)],
+        ..Transaction::default()
+    };
+    assert_eq!(fixture.apply_as_root(transaction), Outcome::Applied);
+}
+
+#[test]
+fn only_the_partners_own_folders_go_with_it() {
+    let own = Some("acme");
+    for (further, expected) in [
+        (route(own, "/partners/acme/in", "/erp/acme"), "/partners/acme"),
+        (
+            route(own, "/out/to-acme/{date:%Y}", "/partners/acme/out"),
+            "/out/to-acme /partners/acme",
+        ),
+        (route(own, "/erp/out", "/partners/acme/out"), "/partners/acme"),
+        (route(None, "/partners", "/erp"), "/partners/acme"),
+        (login("staff", None, "/partners"), "/partners/acme"),
+        (login("second", own, "/"), "/partners/acme"),
+        (login("second", own, "/.argosy-archive"), "/partners/acme"),
+        (delete(Kind::Account, "acme"), "/partners/acme"),
+        (route(None, "/partners/acme/in", "/erp"), ""),
+        (login("staff", None, "/partners/ACME"), ""),
+    ] {
+        let case = format!("{further:?}");
+        let (fixture, removal) = deleted_after(further);
+        let paths = Vec::from_iter(removal.locations().map(|location| location.path.to_string()));
+        assert_eq!(paths.join(" "), expected, "{case}");
+        let mut rows = fixture.rows.iter().map(|(key, value)| (&key[..], value));
+        assert_eq!(
+            Catalog::restore(&mut rows).unwrap().view.operational,
+            fixture.catalog.view.operational
+        );
+    }
+}
+
+#[test]
+fn successor_waits_for_the_files_and_never_gets_them_back() {
+    let (mut fixture, removal) = deleted_after(login("staff", None, "/partners"));
+    for early in [
+        acme(),
+        login("acme", None, "/elsewhere"),
+        login("new", None, "/partners/acme/in"),
+    ] {
+        let key = early.keys().next().unwrap();
+        assert_eq!(
+            fixture.apply_as_root(early),
+            Outcome::Rejected(Violation::PartnerFilesPending { key }.into())
+        );
+    }
+    finish_moving(&mut fixture, &removal);
+    assert_eq!(
+        fixture.apply_as_root(login("new", None, "/partners/acme")),
+        Outcome::Applied
+    );
+    let rollback = Transaction {
+        partner_files: vec![FileRequest::Restore(removal.id)],
+        ..acme()
+    };
+    assert!(matches!(
+        fixture.apply_as_root(rollback.clone()),
+        Outcome::Rejected(Rejection::Invalid(Violation::RestoredFolderTaken { .. }))
+    ));
+    fixture.apply_as_root(delete(Kind::Account, "new"));
+    assert_eq!(fixture.apply_as_root(rollback), Outcome::Applied);
+    // A late report of the earlier work must not end the new one.
+    finish_moving(&mut fixture, &removal);
+    let removals = &fixture.catalog.view.operational.removals;
+    assert_eq!(removals.of(removal.id).unwrap().state, RemovalState::Restoring);
+}
+
+#[test]
+fn shared_folder_is_withheld_from_a_new_partner_until_the_purge() {
+    let (mut fixture, removal) = deleted_after(route(None, "/partners/acme/in", "/erp"));
+    finish_moving(&mut fixture, &removal);
+    assert_eq!(fixture.apply_as_root(acme()), Outcome::Applied);
+    let successor = login("acme", Some("acme"), "/partners/acme");
+    assert!(matches!(
+        fixture.apply_as_root(successor.clone()),
+        Outcome::Rejected(Rejection::Invalid(Violation::PartnerFilesRemain { .. }))
+    ));
+    let purge = Transaction {
+        partner_files: vec![FileRequest::Purge(removal.id)],
+        ..Transaction::default()
+    };
+    assert_eq!(fixture.apply_as_root(purge), Outcome::Applied);
+    assert_eq!(fixture.apply_as_root(successor), Outcome::Applied);
+}
+
+#[test]
+fn folder_with_the_name_of_another_partner_or_account_stays() {
+    for mut further in [
+        change(Kind::Partner, "acme-labs", &json!({})),
+        login("acme-labs", None, "/home/acme-labs"),
+    ] {
+        further
+            .puts
+            .extend(route(Some("acme"), "/home/acme-labs/public", "/partners/acme/out").puts);
+        let (_, removal) = deleted_after(further);
+        let paths = Vec::from_iter(removal.locations().map(|location| location.path.to_string()));
+        assert_eq!(paths, ["/partners/acme"]);
+    }
+}
+
+#[test]
+fn folder_that_cannot_be_moved_is_withheld_even_from_an_account_that_joins_later() {
+    let mut storage = Fixture::new().catalog.view.storages.get("files").unwrap().spec.clone();
+    storage.read_only = true;
+    let (mut fixture, removal) = deleted_after(put("files", Spec::from(storage)));
+    finish_moving(&mut fixture, &removal);
+    for transaction in [acme(), login("new", None, "/partners/acme")] {
+        assert_eq!(fixture.apply_as_root(transaction), Outcome::Applied);
+    }
+    assert!(matches!(
+        fixture.apply_as_root(login("new", Some("acme"), "/partners/acme")),
+        Outcome::Rejected(Rejection::Invalid(Violation::PartnerFilesRemain { .. }))
+    ));
+}
+
+#[test]
+fn object_in_use_lists_its_referrers_up_to_a_limit() {
+    let mut fixture = Fixture::new();
+    for count in 1..=limits::MAX_LISTED_REFERRERS + 1 {
+        fixture.apply_as_root(put(&format!("user{count}"), account("files")));
+        let outcome = fixture.apply_as_root(delete(Kind::Storage, "files"));
+        let Outcome::Rejected(Rejection::InUse { by, has_more, .. }) = outcome else {
+            panic!("{outcome:?}")
+        };
+        assert_eq!(by.len() + usize::from(has_more), count);
+    }
+}

@@ -1,0 +1,130 @@
+use argosy_model::catalog::limits::MAX_SHARES_PER_ACCOUNT;
+use argosy_model::catalog::tables::shares::{Share, ShareOp, SharePolicy, ShareTarget};
+use argosy_model::units::TimeSpan;
+
+use super::*;
+
+pub(super) fn only(operation: OperationalOp) -> Transaction {
+    Transaction {
+        operational: vec![operation],
+        ..Transaction::default()
+    }
+}
+
+pub(super) fn share(id: &str, expires_at: i64) -> Share {
+    Share {
+        id: name(id),
+        token_hash: [0; 32],
+        external: None,
+        message: String::new(),
+        restricted_to: Vec::new(),
+        account: name("alice"),
+        path: VirtualPath::root(),
+        location: StoragePath {
+            storage: name("files"),
+            path: VirtualPath::root(),
+        },
+        target: ShareTarget::Upload { max_file_size: 1 },
+        password: None,
+        created_at: UnixMillis(0),
+        expires_at: UnixMillis(expires_at),
+        max_uses: Some(2),
+        uses: 0,
+    }
+}
+
+fn create(id: &str, expires_at: i64) -> ShareOp {
+    ShareOp::Create(Box::new(share(id, expires_at)))
+}
+
+#[test]
+fn uses_are_limited_without_history() {
+    let mut fixture = Fixture::new();
+    let history = fixture.catalog.history.clone();
+    for (operation, violation) in [
+        (create("expired", 100), None),
+        (create("a", 200), None),
+        (create("b", 200), None),
+        (ShareOp::Use(name("a")), None),
+        (ShareOp::Use(name("a")), None),
+        (ShareOp::Use(name("a")), Some(Violation::ShareUsedUp)),
+        (ShareOp::Revoke(name("b")), None),
+        (ShareOp::Use(name("b")), Some(Violation::ShareRevoked)),
+    ] {
+        let expected = violation.map_or(Outcome::Applied, |violation| Outcome::Rejected(violation.into()));
+        assert_eq!(fixture.apply_as_root(only(OperationalOp::Share(operation))), expected);
+    }
+    let shares = &fixture.catalog.view.operational.shares;
+    assert_eq!(shares.all().keys().collect::<Vec<_>>(), [&name("a")]);
+    assert_eq!(fixture.catalog.history, history);
+    fixture.check_restored();
+}
+
+#[test]
+fn unexpired_links_of_an_account_are_limited() {
+    let mut shares = argosy_model::catalog::tables::shares::Shares::default();
+    let mut add = |id: &str, expires_at, now| shares.apply(&create(id, expires_at), UnixMillis(now), &mut Vec::new());
+    for number in 0..MAX_SHARES_PER_ACCOUNT {
+        assert_eq!(add(&format!("link-{number}"), 200, 100), Ok(()));
+    }
+    assert_eq!(add("more", 300, 100), Err(Violation::TooManyAccountShares));
+    assert_eq!(add("more", 300, 200), Ok(()));
+}
+
+#[test]
+fn deleting_the_owner_or_recovering_removes_links() {
+    let delete = Transaction {
+        deletes: vec![key(Kind::Account, "alice")],
+        ..Transaction::default()
+    };
+    for removal in [
+        delete,
+        only(OperationalOp::Reset {
+            reason: String::new(),
+            is_restore: true,
+        }),
+    ] {
+        let mut fixture = Fixture::new();
+        let create = only(OperationalOp::Share(create("a", 200)));
+        for transaction in [put("alice", account("files")), create, removal] {
+            assert_eq!(fixture.apply_as_root(transaction), Outcome::Applied);
+        }
+        assert_eq!(fixture.catalog.view.operational.shares, Default::default());
+        assert!(!fixture.rows.contains_key(&b"share/a"[..]));
+    }
+}
+
+#[test]
+fn account_overrides_groups_and_limits_existing_links() {
+    let mut fixture = Fixture::new();
+    let mut group = Group::default();
+    group.sharing.allow = Some(AllowedShares::All);
+    group.sharing.max_lifetime = Some(TimeSpan::mins(1));
+    fixture.apply_as_root(put("staff", Spec::Group(group)));
+    let view = &fixture.catalog.view;
+    let share = share("a", 90_000);
+    let mut owner = Account::default();
+    assert_eq!(share.valid_until(view, &owner), None);
+    owner.groups = vec![name("staff").into()];
+    assert_eq!(share.valid_until(view, &owner), Some(UnixMillis(60_000)));
+    owner.sharing.allow = Some(AllowedShares::Downloads);
+    assert_eq!(share.valid_until(view, &owner), None);
+    assert!(SharePolicy::of(view, &owner).downloads);
+}
+
+#[test]
+fn password_change_revokes_links() {
+    let mut fixture = Fixture::new();
+    let with_password = |hash: &str| {
+        let mut account = Account::default();
+        account.password_state.changed_at = Some(UnixMillis(i64::from(hash == "new")));
+        account.password = Some(PasswordHash(format!("$argon2id${hash}")));
+        put("alice", Spec::Account(account))
+    };
+    fixture.apply_as_root(with_password("old"));
+    fixture.apply_as_root(only(OperationalOp::Share(create("a", 200))));
+    for (hash, links) in [("old", 1), ("new", 0), ("old", 0)] {
+        fixture.apply_as_root(with_password(hash));
+        assert_eq!(fixture.catalog.view.operational.shares.all().len(), links);
+    }
+}

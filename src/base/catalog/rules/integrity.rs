@@ -1,0 +1,472 @@
+//! The rules that are checked when a command is applied, against the state after its changes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use argosy_model::catalog::folders::{self, Overlap};
+use argosy_model::catalog::limits::{MAX_BANS, MAX_INHERITED, MAX_JOIN_TOKENS};
+use argosy_model::catalog::{
+    AdminRole, AuthorityKind, Group, Kind, Mount, ObjectKey, ObjectMap, Rejection, Spec, TotpOwner, View, Violation,
+    inherit,
+};
+use argosy_model::ids::{Name, skeleton};
+
+use super::transfers::check_transfers;
+use crate::apply::Touched;
+
+/// Checks every rule that the changes in `touched` could have broken.
+pub(crate) fn check(next: &View, touched: &Touched) -> Result<(), Rejection> {
+    for (key, put) in touched {
+        let Some(put) = put else {
+            if let Some(rejection) = Rejection::in_use(key, &mut next.referrers(key)) {
+                return Err(rejection);
+            }
+            continue;
+        };
+
+        let owner = (key.kind == Kind::Totp).then(|| TotpOwner::parse(key.name.as_str()));
+        let parent = owner.flatten().map(|owner| owner.parent());
+        let mut references = put.object.spec.references().into_iter().chain(parent);
+        if let Some(to) = references.find(|to| !next.contains(to.kind, &to.name)) {
+            return Err(Rejection::MissingReference { from: key.clone(), to });
+        }
+    }
+
+    for (key, put) in touched {
+        if key
+            .kind
+            .metadata()
+            .singleton
+            .is_some_and(|name| name != key.name.as_str())
+        {
+            return Err(Violation::SingletonName { kind: key.kind }.into());
+        }
+
+        if let Some(Spec::Account(account)) = put.as_ref().map(|put| &put.object.spec)
+            && !inherit::is_within_limit(next, account)
+        {
+            return Err(Violation::InheritsTooMany { key: key.clone() }.into());
+        }
+    }
+
+    let touches = |kinds: &[Kind]| touched.keys().any(|key| kinds.contains(&key.kind));
+    if touches(&[Kind::Service]) {
+        check_ports(next)?;
+    }
+
+    if touches(&[Kind::Service, Kind::Certificate, Kind::Authority]) {
+        check_trust(next)?;
+    }
+
+    if touches(&[Kind::Group]) {
+        check_inheritance(&next.groups)?;
+        check_members(next)?;
+    }
+
+    if touches(&[Kind::IdentityProvider, Kind::Group]) {
+        check_folder_templates(next)?;
+    }
+
+    if touches(&[Kind::Storage]) {
+        check_prefixes(next)?;
+    }
+
+    if touches(&[Kind::Storage, Kind::Tenant, Kind::Transfer]) {
+        let kind = Kind::Transfer;
+        let is_any_affected = touches(&[Kind::Storage, Kind::Tenant]);
+        check_transfers(next, |name| {
+            is_any_affected
+                || touched.contains_key(&ObjectKey {
+                    kind,
+                    name: name.clone(),
+                })
+        })?;
+    }
+
+    if touches(&[Kind::Transfer, Kind::PgpKey]) {
+        check_private_pgp_keys(next)?;
+    }
+
+    check_quarantines(next, touched)?;
+    check_homes(next, touched)?;
+
+    if next.bans.len() > MAX_BANS {
+        return Err(Violation::TooManyBans.into());
+    }
+    if next.join_tokens.len() > MAX_JOIN_TOKENS {
+        return Err(Violation::TooManyJoinTokens.into());
+    }
+
+    let mut administrators = next.administrators.values().map(|object| &object.spec);
+    if touches(&[Kind::Administrator]) && !administrators.any(|admin| admin.enabled && admin.role == AdminRole::Owner) {
+        return Err(Violation::LastOwner.into());
+    }
+
+    Ok(())
+}
+
+/// Checks the rules for names and backup folders that `before` does not have.
+pub(crate) fn check_new(before: &View, next: &View, touched: &Touched) -> Result<(), Violation> {
+    let mut skeletons: BTreeMap<Kind, BTreeMap<String, &str>> = BTreeMap::new();
+    for (key, put) in touched {
+        let Some(put) = put else { continue };
+        let name = key.name.as_str();
+        let known = before.objects(key.kind);
+
+        // The names that a tenant owns must neither reveal nor block those of others.
+        let comparable = |name: &str| match next.prefix_owner(name) {
+            Some(tenant) if key.kind.metadata().allows_tenant => format!("{tenant}\n{}", skeleton(name)),
+            _ => skeleton(name),
+        };
+
+        let similar = match key.kind {
+            _ if known.revision(name).is_some() => None,
+            // The cluster chooses such names too.
+            Kind::Ban | Kind::JoinToken | Kind::StorageKey | Kind::Totp => None,
+            Kind::Account => next
+                .accounts
+                .confusable_with(name)
+                .map(Name::as_str)
+                .find(|other| comparable(other) == comparable(name)),
+            kind => {
+                let remaining = known
+                    .names(None)
+                    .filter(|name| next.objects(kind).revision(name).is_some());
+                let index = || remaining.map(|name| (comparable(name), name)).collect();
+                skeletons
+                    .entry(kind)
+                    .or_insert_with(index)
+                    .insert(comparable(name), name)
+            }
+        };
+        if let Some(Ok(other)) = similar.map(Name::parse) {
+            return Err(Violation::ConfusableName {
+                key: key.clone(),
+                other,
+            });
+        }
+
+        let Spec::BackupSchedule(schedule) = &put.object.spec else {
+            continue;
+        };
+        let storage = &schedule.storage;
+        let folder = &schedule.folder;
+        if before
+            .backup_schedules
+            .get(name)
+            .is_some_and(|old| old.spec.storage == *storage && old.spec.folder == *folder)
+        {
+            continue;
+        }
+
+        // An operator may have mounted the folder earlier. What the owner mounts in the same change is intended.
+        let reaches = |mount: &Mount| folders::overlap(next, mount, storage.name(), folder) == Some(Overlap::Contains);
+        let mut mounting = with_mount(next, storage.name(), reaches);
+        if let Some(key) = mounting.find(|key| key.kind != Kind::IdentityProvider && !touched.contains_key(key)) {
+            return Err(Violation::BackupsMounted {
+                schedule: put.object.name.clone(),
+                key,
+            });
+        }
+    }
+
+    Ok(())
+}
+
+/// Iterates over the objects with a mount that passes `test`, on `storage` or a storage that overlaps it.
+fn with_mount<'a>(
+    view: &'a View,
+    storage: &'a Name,
+    test: impl Fn(&Mount) -> bool + 'a,
+) -> impl Iterator<Item = ObjectKey> {
+    let storages = view
+        .storages
+        .keys()
+        .filter(move |other| folders::storages_overlap(view, storage, other));
+    let candidates = storages.flat_map(move |storage| {
+        let kinds = [Kind::Account, Kind::IdentityProvider, Kind::Group].into_iter();
+        kinds.flat_map(move |kind| view.objects(kind).mentioning(storage.as_str()))
+    });
+    candidates
+        .filter(move |object| folders::own_mounts(&object.spec).any(&test))
+        .map(|object| ObjectKey {
+            kind: object.spec.kind(),
+            name: object.name,
+        })
+}
+
+/// Checks that no account's home contains another home, unless it allows that or is an entire storage.
+fn check_homes(view: &View, touched: &Touched) -> Result<(), Violation> {
+    for put in touched.values().flatten() {
+        let name = &put.object.name;
+        check_home(view, name, &put.object.spec)?;
+        // A new root moves the homes of a storage, possibly into or around those of another one.
+        let overlaps = |other: &Name| other != name && folders::storages_overlap(view, name, other);
+        if put.object.spec.kind() == Kind::Storage && view.storages.keys().any(overlaps) {
+            for kind in [Kind::Account, Kind::IdentityProvider] {
+                for object in view.objects(kind).mentioning(name.as_str()) {
+                    check_home(view, &object.name, &object.spec)?;
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Compares the home of one object with the homes on all storages that reach its files.
+fn check_home(view: &View, name: &Name, spec: &Spec) -> Result<(), Violation> {
+    let nested = |outer: &Name, kind, inner: &Name| {
+        Err(Violation::NestedHomes {
+            outer: outer.clone(),
+            inner: ObjectKey::new(kind, inner),
+        })
+    };
+
+    let (home, may_contain) = match spec {
+        Spec::Account(account) => (&account.home, account.allow_nested_homes),
+        Spec::IdentityProvider(provider) => (&provider.home, true),
+        _ => return Ok(()),
+    };
+    let Some(home) = home else {
+        return Ok(());
+    };
+
+    for alias in folders::aliases(view, home) {
+        let mut ancestor = alias.clone();
+        while let Some(folder) = ancestor.folder.parent().filter(|folder| !folder.is_root()) {
+            ancestor.folder = folder;
+            let mut outer = view
+                .accounts
+                .with_home(&ancestor)
+                .filter_map(|name| view.accounts.get(name));
+            if let Some(outer) = outer.find(|outer| !outer.spec.allow_nested_homes) {
+                return nested(&outer.name, spec.kind(), name);
+            }
+        }
+
+        if may_contain || home.folder.is_root() {
+            continue;
+        }
+        if let Some(inner) = view.accounts.with_home_below(&alias) {
+            return nested(name, Kind::Account, inner);
+        }
+
+        // The home can contain an entire storage, which is another account's home.
+        if alias.folder.is_root()
+            && folders::overlap(view, &alias, home.storage.name(), &home.folder) == Some(Overlap::Inside)
+            && let Some(inner) = view.accounts.with_home(&alias).next()
+        {
+            return nested(name, Kind::Account, inner);
+        }
+
+        for provider in view.identity_providers.values() {
+            if provider.spec.home.iter().any(|inner| folders::contains(&alias, inner)) {
+                return nested(name, Kind::IdentityProvider, &provider.name);
+            }
+        }
+    }
+
+    Ok(())
+}
+
+/// Checks that every step that signs or decrypts has a private key.
+fn check_private_pgp_keys(view: &View) -> Result<(), Violation> {
+    for transfer in view.transfers.values() {
+        for key in transfer.spec.all_steps().flat_map(|step| step.private_keys()) {
+            if view
+                .pgp_keys
+                .get(key.name())
+                .is_some_and(|key| key.spec.private_key.is_none())
+            {
+                let transfer = transfer.name.clone();
+                let key = key.name().clone();
+                return Err(Violation::NoPrivatePgpKey { transfer, key });
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Checks that no group inherits from itself, or from too many others.
+fn check_inheritance(groups: &ObjectMap<Group>) -> Result<(), Violation> {
+    for start in groups.keys() {
+        let key = || ObjectKey {
+            kind: Kind::Group,
+            name: start.clone(),
+        };
+
+        let mut inherited: BTreeSet<&Name> = BTreeSet::new();
+        let mut pending = vec![start];
+        while let Some(name) = pending.pop() {
+            for parent in groups.get(name).into_iter().flat_map(|group| &group.spec.groups) {
+                if parent.name() == start {
+                    let key = key();
+                    let through = name.clone();
+                    return Err(Violation::InheritanceCycle { key, through });
+                }
+                if inherited.insert(parent) {
+                    pending.push(parent);
+                }
+            }
+            if inherited.len() > MAX_INHERITED {
+                return Err(Violation::InheritsTooMany { key: key() });
+            }
+        }
+    }
+
+    Ok(())
+}
+
+/// Checks that a changed group takes no account over the inheritance limit, which would deny it everything.
+fn check_members(view: &View) -> Result<(), Violation> {
+    if view.groups.len() <= MAX_INHERITED {
+        return Ok(());
+    }
+    let mut accounts = view.accounts.distinct_by_membership();
+    match accounts.find(|account| !inherit::is_within_limit(view, &account.spec)) {
+        Some(account) => Err(Violation::MemberInheritsTooMany {
+            account: account.name.clone(),
+        }),
+        None => Ok(()),
+    }
+}
+
+/// Checks that the users of different identity providers cannot get the same folder through `{username}`, whether in a
+/// home or in a mount of a group.
+fn check_folder_templates(view: &View) -> Result<(), Violation> {
+    let mut earlier: Vec<(&Name, &Mount)> = Vec::new();
+    for provider in view.identity_providers.values() {
+        let spec = &provider.spec;
+        let groups = spec.possible_groups(view);
+        let mounts = spec
+            .home
+            .iter()
+            .chain(groups.into_iter().flat_map(|group| &group.spec.mounts));
+        let templates: Vec<_> = mounts.filter(|mount| mount.is_template()).collect();
+        for mount in &templates {
+            if let Some((first, _)) = earlier.iter().find(|(_, other)| mount.template_overlaps(other)) {
+                return Err(Violation::SharedFolderTemplate {
+                    first: Name::clone(first),
+                    second: provider.name.clone(),
+                    folder: mount.folder.to_string(),
+                });
+            }
+        }
+        earlier.extend(templates.into_iter().map(|mount| (&provider.name, mount)));
+    }
+    Ok(())
+}
+
+/// Checks that no object storage is inside another one, whose users could reach its staging area.
+fn check_prefixes(view: &View) -> Result<(), Violation> {
+    let buckets = || view.storages.values().filter(|storage| storage.spec.posix().is_none());
+    for outer in buckets() {
+        let location = outer.spec.location();
+        if let Some(inner) = buckets().find(|inner| inner.spec.location().is_prefix_below(location)) {
+            let outer = outer.name.clone();
+            let inner = inner.name.clone();
+            return Err(Violation::NestedStorages { outer, inner });
+        }
+    }
+    Ok(())
+}
+
+/// Checks that each quarantine can be written, and that no mount reaches it.
+fn check_quarantines(view: &View, touched: &Touched) -> Result<(), Violation> {
+    for object in view.scanners.values() {
+        let Some(quarantine) = &object.spec.quarantine else {
+            continue;
+        };
+
+        let scanner = &object.name;
+        let storage = quarantine.storage.name();
+        if view.storages.get(storage).is_some_and(|storage| storage.spec.read_only) {
+            let scanner = scanner.clone();
+            let storage = storage.clone();
+            return Err(Violation::QuarantineReadOnly { scanner, storage });
+        }
+
+        let reaches = |mount: &Mount| folders::overlap(view, mount, storage, &quarantine.folder).is_some();
+        let mounting = if touched
+            .keys()
+            .any(|key| matches!(key.kind, Kind::Scanner | Kind::Storage))
+        {
+            with_mount(view, storage, reaches).next()
+        } else {
+            let mut puts = touched
+                .iter()
+                .filter_map(|(key, put)| Some((key, &put.as_ref()?.object.spec)));
+            puts.find(|(_, spec)| folders::own_mounts(spec).any(reaches))
+                .map(|(key, _)| key.clone())
+        };
+        if let Some(key) = mounting {
+            return Err(Violation::QuarantineMounted {
+                scanner: scanner.clone(),
+                key,
+            });
+        }
+    }
+
+    Ok(())
+}
+
+/// Checks that no two enabled services use the same port, on the nodes or on a gateway.
+fn check_ports(view: &View) -> Result<(), Violation> {
+    let mut ports = BTreeMap::new();
+    for service in view.services.values().filter(|service| service.spec.enabled) {
+        let port = service.spec.port;
+        let second = service.name.clone();
+        if let Some(first) = ports.insert(port, second.clone()) {
+            return Err(Violation::PortConflict { first, second, port });
+        }
+    }
+    let mut published = BTreeMap::new();
+    for service in view.services.values() {
+        for gateway in &service.spec.gateways {
+            if let Some(port) = service.spec.port_on_gateway(gateway)
+                && let Some(first) = published.insert((gateway, port), &service.name)
+            {
+                let first = first.clone();
+                let second = service.name.clone();
+                return Err(Violation::PortConflict { first, second, port });
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Checks that each service has usable certificates, and trusts only CAs of the right kind.
+fn check_trust(view: &View) -> Result<(), Violation> {
+    for object in view.services.values() {
+        let service = object.name.clone();
+        let spec = &object.spec;
+        if spec.kind.is_tls() && spec.enabled && spec.tls.certificates.is_empty() {
+            return Err(Violation::NoCertificate { service });
+        }
+
+        let mut certificates = spec
+            .tls
+            .certificates
+            .iter()
+            .filter_map(|name| view.certificates.get(name.name()));
+        if let Some(unsigned) = certificates.find(|certificate| certificate.spec.issued.is_none()) {
+            let certificate = unsigned.name.clone();
+            return Err(Violation::UnsignedCertificate { service, certificate });
+        }
+
+        for (names, needed) in [
+            (&spec.tls.authorities, AuthorityKind::TlsClient),
+            (&spec.user_authorities, AuthorityKind::SshUser),
+        ] {
+            let mut authorities = names.iter().filter_map(|name| view.authorities.get(name.name()));
+            if let Some(wrong) = authorities.find(|authority| authority.spec.kind != needed) {
+                return Err(Violation::WrongAuthorityKind {
+                    service,
+                    authority: wrong.name.clone(),
+                    needed,
+                });
+            }
+        }
+    }
+
+    Ok(())
+}

@@ -1,0 +1,41 @@
+//! The rights of whoever makes a change.
+
+use super::{Actor, AdminRole, Denial, Kind, ObjectKey, Rights, View};
+use crate::clock::UnixMillis;
+
+/// Returns the rights that `actor` has in `view` at the time `at`.
+pub fn actor_rights(view: &View, actor: &Actor, at: UnixMillis) -> Result<Rights, Denial> {
+    let (name, token, secret_hash) = match actor {
+        Actor::Root { .. } => return Ok(AdminRole::Owner.into()),
+        Actor::Account { .. } => return Err(Denial::NotAdministrator),
+        Actor::Session(session) if session.must_enroll(view) => return Err(Denial::EnrollmentRequired),
+        Actor::Session(session) => return session.rights(view, at),
+        Actor::Administrator {
+            name,
+            token,
+            secret_hash,
+        } => (name, token.clone(), secret_hash),
+    };
+
+    let key = ObjectKey {
+        kind: Kind::Administrator,
+        name: name.clone(),
+    };
+    let Some(administrator) = view.administrators.get(name) else {
+        return Err(Denial::ActorDeleted { key });
+    };
+    if !administrator.spec.enabled {
+        return Err(Denial::ActorDisabled { key });
+    }
+
+    match view.api_tokens.get(&token).map(|object| &object.spec) {
+        None => Err(Denial::TokenDeleted { token }),
+        Some(stored) if stored.administrator != *name => Err(Denial::TokenReassigned {
+            token,
+            administrator: key.name,
+        }),
+        Some(stored) if stored.secret_hash != *secret_hash => Err(Denial::TokenRotated { token }),
+        Some(stored) if stored.expires_at.is_some_and(|expiry| expiry <= at) => Err(Denial::TokenExpired { token }),
+        Some(stored) => Ok(administrator.spec.rights().limited_to(&stored.tenants)),
+    }
+}
