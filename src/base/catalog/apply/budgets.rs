@@ -3,7 +3,6 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use argosy_model::catalog::budget::pattern_bytes;
 use argosy_model::catalog::limits::{
     MAX_CLOSED_REQUESTS, MAX_LOCKS, MAX_OPERATOR_BANS, MAX_OPERATOR_BYTES, MAX_PASSWORD_HISTORY, MAX_REVOKED_SESSIONS,
     MAX_REVOKED_SESSIONS_PER_ACCOUNT, MAX_SHARES, MAX_TENANT_FILL_PERCENT, MAX_TENANT_OBJECT_BYTES,
@@ -14,7 +13,7 @@ use argosy_model::catalog::tables::handler_cursors::HandlerOp;
 use argosy_model::catalog::tables::shares::ShareOp;
 use argosy_model::catalog::{
     Actor, AdminRole, Budget, Command, EphemeralOp, Kind, ObjectKey, OperationalOp, Spec, TenantSet, View, Violation,
-    actor_rights, codec,
+    actor_rights, codec, pattern_bytes,
 };
 use argosy_model::identity::AccountId;
 use argosy_model::ids::Name;

@@ -37,7 +37,7 @@ pub use account_store::Accounts;
 pub use actor_rights::actor_rights;
 pub use admin_session::{AdminSession, AdminUser};
 pub use as2::*;
-pub use budget::{Budget, TenantSizes};
+pub use budget::{Budget, TenantSizes, pattern_bytes};
 pub use codec::EncodedCommand;
 pub use command::{Actor, ApprovalOptions, Command, Decision, Justification, Outcome, Precondition, Transaction};
 pub use fields::*;

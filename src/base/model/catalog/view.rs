@@ -6,7 +6,7 @@ use std::time::Duration;
 use argosy_util::error::Message;
 
 use super::tables::suspensions::Suspension;
-use super::{Account, Kind, ObjectId, SETTINGS_NAME, Settings, Spec, TenantSet, View};
+use super::{Account, Kind, ObjectId, SETTINGS_NAME, Settings, Spec, TenantSet, Transaction, View};
 use crate::clock::UnixMillis;
 use crate::ids::Name;
 
@@ -206,6 +206,31 @@ impl View {
             objects.store(object, &super::codec::encode_row(object, &spec));
         }
         Ok(())
+    }
+
+    /// Replaces or removes an object in a copy of the view. The new one [is a draft](Object::is_draft).
+    pub fn substitute(&mut self, key: &ObjectKey, spec: Option<Spec>) -> serde_json::Result<()> {
+        let object = spec.map(|spec| Object {
+            name: key.name.clone(),
+            spec,
+            revision: 0,
+            id: self.id_of(key).unwrap_or_default(),
+            changed_by: String::new(),
+            changed_at: UnixMillis(0),
+        });
+        self.restore(key, object.as_ref())
+    }
+
+    /// Returns a copy with the objects that `transaction` leads to. Nothing is checked.
+    pub fn after(&self, transaction: &Transaction) -> serde_json::Result<Self> {
+        let mut after = self.clone();
+        for key in &transaction.deletes {
+            after.substitute(key, None)?;
+        }
+        for (name, spec) in &transaction.puts {
+            after.substitute(&ObjectKey::new(spec.kind(), name), Some(spec.clone()))?;
+        }
+        Ok(after)
     }
 
     /// Iterates over the objects that refer to `key`.

@@ -24,7 +24,7 @@ pub type Hazard = (ObjectKey, String);
 /// Returns the warnings that follow from two views alone, about the objects that were `changed` between them.
 pub fn of_views([before, after]: [&Arc<View>; 2], changed: &[ObjectKey]) -> Vec<Hazard> {
     let mut hazards = super::gateway_claims::hazards(before, after, changed);
-    hazards.extend(super::disabled_partners::hazards(after, changed));
+    hazards.extend(argosy_partners::disabled::hazards(after, changed));
 
     for key in changed {
         let specific = match key.kind {

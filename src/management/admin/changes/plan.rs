@@ -8,8 +8,7 @@ use std::sync::Arc;
 use argosy_api::Problem;
 use argosy_api::changes::{Action, Changed, Plan, Planned};
 use argosy_catalog::Catalog;
-use argosy_model::catalog::{ApprovalOptions, Kind, Object, ObjectKey, Outcome, Spec, Transaction, View};
-use argosy_model::clock::UnixMillis;
+use argosy_model::catalog::{ApprovalOptions, Kind, ObjectKey, Outcome, Transaction, View};
 use argosy_util::crypto::sha256;
 use futures_util::FutureExt;
 
@@ -40,31 +39,6 @@ pub fn of(view: &View, transaction: &Transaction) -> Plan {
     plan
 }
 
-/// Replaces or removes an object in a copy of the view. The new one [is a draft](Object::is_draft).
-pub fn substitute(view: &mut View, key: &ObjectKey, spec: Option<Spec>) -> Result<(), Problem> {
-    let object = spec.map(|spec| Object {
-        name: key.name.clone(),
-        spec,
-        revision: 0,
-        id: view.id_of(key).unwrap_or_default(),
-        changed_by: String::new(),
-        changed_at: UnixMillis(0),
-    });
-    view.restore(key, object.as_ref()).map_err(Problem::internal)
-}
-
-/// Returns a copy of `view` with the objects that `transaction` leads to. Nothing is checked.
-pub fn view_after(view: &View, transaction: &Transaction) -> Result<View, Problem> {
-    let mut after = view.clone();
-    for key in &transaction.deletes {
-        substitute(&mut after, key, None)?;
-    }
-    for (name, spec) in &transaction.puts {
-        substitute(&mut after, &ObjectKey::new(spec.kind(), name), Some(spec.clone()))?;
-    }
-    Ok(after)
-}
-
 /// What a transaction would lead to, as far as the caller may see it.
 pub struct Preview {
     /// The objects before it.
@@ -89,7 +63,7 @@ pub async fn preview(api: &AdminApi, caller: &Caller, mut transaction: Transacti
     if let Outcome::Rejected(rejection) = &outcome {
         return Err(propose::rejection_to_problem(api, caller, rejection, &transaction));
     }
-    let after = view_after(&view, &transaction)?;
+    let after = view.after(&transaction).map_err(Problem::internal)?;
     Ok(Preview {
         before: caller.visible(view),
         after: caller.visible(Arc::new(after)),
@@ -156,7 +130,7 @@ pub async fn review(api: &AdminApi, caller: &Caller, transaction: Transaction) -
         add_warnings(&mut plan, found);
     }
 
-    super::partner_files::add_warnings(&mut plan, &api.node.view(), &view, &transaction)?;
+    argosy_partners::files::add_warnings(&mut plan, &api.node.view(), &view, &transaction)?;
 
     let encoded = serde_json::to_vec(&plan).map_err(Problem::internal)?;
     let digest = hex::encode(sha256(&encoded));

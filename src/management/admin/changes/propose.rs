@@ -249,7 +249,7 @@ pub async fn commit_and_respond(api: &Arc<AdminApi>, caller: &Caller, change: Ch
     let before = api.node.view();
     let folders = PartnerFolders::added_by(&before, &change.transaction);
     let homes = NewHomes::added_by(&before, &change.transaction);
-    let partners = super::partner_files::concerned(&before, &change.transaction);
+    let partners = argosy_partners::files::concerned(&before, &change.transaction);
     let waited_for = change.wait.map(|wait| (wait, change.transaction.clone()));
 
     let revision = propose(api, caller, change.transaction, change.request, change.will_retry)
@@ -265,7 +265,7 @@ pub async fn commit_and_respond(api: &Arc<AdminApi>, caller: &Caller, change: Ch
         .await;
     hazards.extend(super::pgp_recipients::hazards(caller.visible(view.clone()), &written).await);
     hazards.extend(super::gateway_claims::hazards(&before, &view, &written));
-    hazards.extend(super::disabled_partners::hazards(
+    hazards.extend(argosy_partners::disabled::hazards(
         &caller.visible(view.clone()),
         &written,
     ));

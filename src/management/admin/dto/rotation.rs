@@ -16,7 +16,6 @@ use argosy_steps::openpgp::Key;
 use serde_json::{Value, json};
 
 use super::{ParseContext, ParsedSpec, build_plain};
-use crate::changes::plan::substitute;
 
 const DAY_SECONDS: u64 = 24 * 3600;
 
@@ -285,7 +284,7 @@ fn build_on<T: Pinned>(
     context: &ParseContext<'_>,
 ) -> Result<T, Problem> {
     let mut view = View::clone(context.view);
-    substitute(&mut view, key, base.map(Into::into))?;
+    view.substitute(key, base.map(Into::into)).map_err(Problem::internal)?;
     let inner = ParseContext {
         view: &view,
         hashes: context.hashes.clone(),

@@ -180,7 +180,7 @@ async fn approve(
         _ => None,
     };
     let folders = PartnerFolders::added_by(&call.node.view(), &transaction);
-    let partners = partner_files::concerned(&call.node.view(), &transaction);
+    let partners = argosy_partners::files::concerned(&call.node.view(), &transaction);
     let before = call.node.view();
 
     let revision = propose::commit(&call, &call.caller, decision(id, true)).await?;

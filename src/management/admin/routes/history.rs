@@ -9,7 +9,7 @@ use argosy_api::{Problem, ProblemCode};
 use argosy_model::catalog::history::Record;
 use argosy_model::catalog::{Kind, ObjectKey, Spec};
 
-use crate::changes::{access, diff, history, plan};
+use crate::changes::{access, diff, history};
 use crate::request::dispatch::{Call, Route, route};
 use crate::request::list_query::Glob;
 use crate::request::options;
@@ -143,7 +143,9 @@ async fn compare(call: Call, CompareRevisions { query }: CompareRevisions) -> Re
     let diff = diff::between(key.clone(), before.as_ref(), after.as_ref());
     let mut views = [call.view(), call.view()];
     for (view, spec) in views.iter_mut().zip([before, after]) {
-        plan::substitute(std::sync::Arc::make_mut(view), &key, spec)?;
+        std::sync::Arc::make_mut(view)
+            .substitute(&key, spec)
+            .map_err(Problem::internal)?;
     }
     let access = access::review(&call, views, vec![key]).await?;
     Ok(Comparison { diff, from, to, access })

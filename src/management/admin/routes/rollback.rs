@@ -234,7 +234,7 @@ fn remove_partner_keys(
         return Ok(deleted);
     }
 
-    let after = plan::view_after(view, transaction)?;
+    let after = view.after(transaction).map_err(Problem::internal)?;
     for key in kept {
         let Some(mut object) = view.object(&key) else { continue };
         match &mut object.spec {

@@ -71,7 +71,7 @@ fn describe(
 
     let pausing = view.partner_pausing(&transfer.spec);
     if let Some(report) = report.as_mut()
-        && let Some((partner, effect)) = crate::changes::disabled_partners::side_effect(view, &transfer.spec)
+        && let Some((partner, effect)) = argosy_partners::disabled::side_effect(view, &transfer.spec)
     {
         report.note = Some(format!(
             "the files for partner `{partner}` wait, because it is disabled; the transfer {effect}"

@@ -8,7 +8,7 @@ use argosy_crypto::host_key::{HostKeyAlgorithm, generate_host_key};
 use argosy_model::catalog::{Secret, StorageKey, StorageKeyState, View};
 
 use super::*;
-use crate::changes::{consequences, plan};
+use crate::changes::consequences;
 
 fn public_key() -> String {
     generate_host_key(HostKeyAlgorithm::Ed25519).unwrap().public
@@ -195,7 +195,7 @@ async fn deleted_account_leaves_its_files_unless_its_partner_is_deleted_too() {
     let mut changed = Vec::new();
     for (kind, expected) in [(Kind::Account, Some(false)), (Kind::Partner, None)] {
         let key = ObjectKey::new(kind, &Name::parse("acme").unwrap());
-        plan::substitute(&mut after, &key, None).unwrap();
+        after.substitute(&key, None).unwrap();
         changed.push(key);
         let views = [before.clone(), Arc::new(after.clone())];
         let impact = consequences::review(&node.api, views, changed.clone()).await.unwrap();
@@ -242,7 +242,7 @@ async fn destroying_a_storage_key_is_irreversible() {
             secret: Secret::new(vec![1]),
         };
         let mut view = View::default();
-        plan::substitute(&mut view, &key, Some(Spec::StorageKey(stored))).unwrap();
+        view.substitute(&key, Some(Spec::StorageKey(stored))).unwrap();
         Arc::new(view)
     });
     let impact = consequences::review(&node.api, views, vec![key]).await.unwrap();

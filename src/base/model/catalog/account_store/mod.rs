@@ -129,7 +129,7 @@ impl Accounts {
     }
 
     /// Returns whether the account `name` belongs to `tenant`, without decoding it.
-    pub(super) fn belongs_to(&self, name: &Name, tenant: &Name) -> bool {
+    pub fn belongs_to(&self, name: &Name, tenant: &Name) -> bool {
         self.by_tenant
             .get(tenant)
             .is_some_and(|rows| rows.contains_key(name_bytes(name)))

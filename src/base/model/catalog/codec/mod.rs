@@ -56,7 +56,7 @@ fn strip_version<'a>(subject: &'static str, bytes: &'a [u8]) -> Result<&'a [u8],
 }
 
 /// Encodes a spec without the fields that have their default value.
-pub(super) fn encode_spec(spec: &Spec) -> Box<RawValue> {
+pub fn encode_spec(spec: &Spec) -> Box<RawValue> {
     let mut value = spec.to_value();
     schema::omit_defaults(spec.kind().schema(), &mut value);
     // Lists of operation names would otherwise make up most of an account.

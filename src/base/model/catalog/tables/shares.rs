@@ -291,12 +291,7 @@ impl Shares {
     }
 
     /// Applies `operation` at the time `now`. Creating a link also removes some that have expired.
-    pub(crate) fn apply(
-        &mut self,
-        operation: &ShareOp,
-        now: UnixMillis,
-        changes: &mut Vec<Change>,
-    ) -> Result<(), Violation> {
+    pub fn apply(&mut self, operation: &ShareOp, now: UnixMillis, changes: &mut Vec<Change>) -> Result<(), Violation> {
         match operation {
             ShareOp::Create(share) => {
                 let expired = self.by_expiry.iter().take_while(|(expiry, _)| *expiry <= now);

@@ -74,15 +74,6 @@ fn compare(views: [&Arc<View>; 2], changed: &[ObjectKey]) -> Result<Impact, Prob
     })
 }
 
-/// Says that the files of a partner are deleted.
-pub fn deleted_files(partner: &str) -> Consequence {
-    Consequence {
-        text: format!("The files of {partner} will be deleted, which cannot be undone."),
-        breaks: true,
-        irreversible: true,
-    }
-}
-
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Severity {
     Irreversible,

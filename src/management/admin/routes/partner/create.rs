@@ -6,12 +6,12 @@ use argosy_api::onboarding::{Answers, LoginMethod, OnboardPartner, Onboarded, ge
 use argosy_api::{Problem, ProblemCode};
 use argosy_model::catalog::{Account, Kind, ObjectKey, Precondition, Spec, StoragePath, Transaction, View};
 use argosy_model::ids::Name;
+use argosy_partners::blueprint::{self, Blueprint};
+use argosy_partners::sheet;
 use argosy_util::error::Message;
 use futures_util::FutureExt;
 use serde_json::{Value, json};
 
-use super::blueprint::{self, Blueprint};
-use super::sheet;
 use crate::changes::build::{DesiredSpec, add_puts, build};
 use crate::changes::partner_folders::PartnerFolders;
 use crate::changes::plan;
@@ -291,7 +291,9 @@ fn add_invitation(
 fn with_puts(view: &View, transaction: &Transaction) -> Result<View, Problem> {
     let mut after = view.clone();
     for (name, spec) in &transaction.puts {
-        plan::substitute(&mut after, &ObjectKey::new(spec.kind(), name), Some(spec.clone()))?;
+        after
+            .substitute(&ObjectKey::new(spec.kind(), name), Some(spec.clone()))
+            .map_err(Problem::internal)?;
     }
     Ok(after)
 }

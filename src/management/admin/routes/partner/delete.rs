@@ -10,12 +10,13 @@ use argosy_model::catalog::partner_folders::FolderUsers;
 use argosy_model::catalog::tables::removals::{FileRequest, Removal};
 use argosy_model::catalog::{Kind, ObjectKey, Rejection, StoragePath, Transaction, View, Violation};
 use argosy_model::ids::Name;
+use argosy_partners::{deletion, files};
 use argosy_util::crypto::sha256;
 use argosy_util::text::plural;
 use futures_util::FutureExt;
 
 use crate::changes::propose::Change;
-use crate::changes::{consequences, partner_deletion, partner_files, plan, propose};
+use crate::changes::{consequences, plan, propose};
 use crate::limits;
 use crate::peers::{ListSessionsRequest, SESSIONS};
 use crate::request::dispatch::{Call, Route, change_route, route};
@@ -58,9 +59,7 @@ async fn delete(call: Call, request: DeletePartner) -> Result<Changed<PartnerDel
         details.consequences = consequences::review(&call, views, changed).await?.consequences;
         if request.options.delete_files {
             let partner = find(&preview.before.partners, &request.name)?;
-            details
-                .consequences
-                .insert(0, consequences::deleted_files(partner.title()));
+            details.consequences.insert(0, files::deleted_files(partner.title()));
         }
 
         details.dry_run = true;
@@ -88,7 +87,7 @@ fn prepare(call: &Call, name: &Name, deletes_files: bool) -> Result<(Transaction
     let view = call.node.view();
     let visible = call.caller.visible(view.clone());
     let partner = find(&visible.partners, name)?;
-    let deletion = partner_deletion::build(&view, &call.caller.rights, &partner)?;
+    let deletion = deletion::build(&view, &call.caller.rights, &partner)?;
 
     let mut transaction = deletion.transaction;
     transaction
@@ -107,18 +106,18 @@ fn prepare(call: &Call, name: &Name, deletes_files: bool) -> Result<(Transaction
         transaction.partner_files.push(FileRequest::Delete(partner.id));
     }
 
-    let after = plan::view_after(&view, &transaction)?;
+    let after = view.after(&transaction).map_err(Problem::internal)?;
     let folders = FolderUsers::new(&after).plan(&view, &partner);
     let mut details = PartnerDeletion {
         deleted: transaction.deletes.iter().cloned().map(Open::Known).collect(),
         kept: deletion.kept,
         folders: folders
             .into_iter()
-            .map(|folder| partner_files::describe(&visible, folder))
+            .map(|folder| files::describe(&visible, folder))
             .collect(),
         ..PartnerDeletion::default()
     };
-    details.folders.extend(partner_files::archives(&view, &after, name));
+    details.folders.extend(files::archives(&view, &after, name));
 
     details.kept.retain(|kept| {
         kept.object
@@ -182,7 +181,7 @@ fn uncollected_files(view: &View, transaction: &Transaction, details: &PartnerDe
         let mut going = details
             .folders
             .iter()
-            .filter(|entry| entry.stays_because.is_none() && !partner_files::is_archive(&entry.folder));
+            .filter(|entry| entry.stays_because.is_none() && !files::is_archive(&entry.folder));
         if !transaction.deletes.contains(&key) && going.any(|entry| entry.folder.is_within(&source)) {
             clauses.push(format!(
                 "{key} will not get the partner's files that it has not taken yet"

@@ -1,10 +1,8 @@
 //! The operations on a partner as a whole.
 
-mod blueprint;
 mod create;
 mod delete;
-mod health;
-mod scope;
+mod facts;
 mod sheet;
 mod status;
 mod test;

@@ -16,6 +16,8 @@ use argosy_model::catalog::{
 };
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
+use argosy_partners::health::{Facts, MAX_ENTRIES};
+use argosy_partners::scope::{Scope, Scopes, folders_of, is_foreign};
 use argosy_steps::openpgp::{Key, KeyUse};
 use argosy_util::error::Message;
 use argosy_util::task::blocking;
@@ -23,8 +25,6 @@ use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt, stream};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::health::{Facts, MAX_ENTRIES};
-use super::scope::{Scope, Scopes, folders_of, is_foreign};
 use crate::limits;
 use crate::request::dispatch::{Call, Route, route};
 use crate::request::options::{current_view, find};
@@ -85,7 +85,7 @@ async fn test(call: Call, TestPartner { name, options }: TestPartner) -> Result<
         );
         return Err(problem.with_hint(format!("run `argosy partner enable {name}`")));
     }
-    let facts = Facts::of_configuration(&call, view.clone());
+    let facts = Facts::of_configuration(view.clone(), call.node.clock.now(), call.authenticator.clone());
     let tester = Tester {
         call: Arc::new(call),
         view,

@@ -25,7 +25,7 @@ pub struct StorageLocation<'a> {
 
 impl<'a> StorageLocation<'a> {
     /// Returns the normalized host of the server, with the port unless it is the default of a URL.
-    pub(crate) fn authority(self) -> Option<String> {
+    pub fn authority(self) -> Option<String> {
         if let Some((host, port)) = self.server {
             return Some(format!("{}:{port}", normalize_host(host)));
         }

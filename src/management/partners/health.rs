@@ -4,53 +4,47 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use argosy_api::files::{DueTime, TrackedFile, TrackingFilter, TrackingState};
+use argosy_api::files::{DueTime, TrackedFile};
 use argosy_api::partners::CheckResult::{Failed, Passed, Skipped, Warning};
 use argosy_api::partners::{Check, PartnerHealth};
 use argosy_api::transfers::{TransferState, TransferStatus};
-use argosy_audit::Search;
-use argosy_audit::tracking::{FileSearch, Topic};
 use argosy_auth::{AuthError, Authenticator};
-use argosy_events::filter::Filter;
 use argosy_events::prose::format_time;
-use argosy_events::{Event, EventType};
-use argosy_model::catalog::{Account, AdminRole, Kind, Object, ObjectId, ObjectKey, Partner, ServiceKind, View};
+use argosy_model::catalog::{Account, Kind, Object, ObjectId, ObjectKey, Partner, ServiceKind, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_reports::credentials::{self, Credential};
-use argosy_reports::deadlines;
 use argosy_util::error::Message;
 use argosy_util::text::plural;
-use futures_util::FutureExt;
 
-use super::scope::{Scope, Scopes};
-use crate::request::dispatch::Call;
-use crate::routes::{file, transfer};
+use crate::scope::{Scope, Scopes};
 
 /// Maximum length of a list in the status or the test of a partner.
 pub const MAX_ENTRIES: usize = 200;
-/// Maximum number of held files, and of failed logins, that are examined.
-const MAX_EXAMINED: usize = 1000;
 /// How long a failed login counts, and a failed file that its transfer has moved to an error folder.
-const FAILURE_PERIOD: Duration = Duration::from_secs(86_400);
+pub const FAILURE_PERIOD: Duration = Duration::from_secs(86_400);
 /// How long before its expiry a credential needs attention. For a short-lived one, it is a quarter of its lifetime.
 const EXPIRY_WARNING_MILLIS: i64 = 30 * 86_400_000;
 
 /// The state of the cluster, as far as the caller may see it. It is read once for any number of partners.
 pub struct Facts {
+    /// The objects that the caller may see.
     pub view: Arc<View>,
+    /// When the facts were read.
     pub now: UnixMillis,
+    /// The status of each transfer.
     pub transfers: BTreeMap<Name, TransferStatus>,
     /// The overdue `expected-file` objects, or `None` while the audit log cannot be read.
     pub overdue: Option<BTreeMap<Name, DueTime>>,
     authenticator: Authenticator,
-    held_files: Vec<TrackedFile>,
+    /// The files with a delivery that has failed or is in doubt.
+    pub held_files: Vec<TrackedFile>,
     /// The reason for each storage that has failed its latest probe on some node.
-    failed_storages: BTreeMap<Name, String>,
+    pub failed_storages: BTreeMap<Name, String>,
     /// The time and the reason for each account whose last attempt to log in has failed.
-    failed_logins: BTreeMap<ObjectId, (UnixMillis, String)>,
+    pub failed_logins: BTreeMap<ObjectId, (UnixMillis, String)>,
     /// The client certificates with which each account has logged in.
-    presented: BTreeMap<ObjectKey, Vec<Credential>>,
+    pub presented: BTreeMap<ObjectKey, Vec<Credential>>,
 }
 
 /// The times at which the files of each partner have failed in each transfer.
@@ -58,79 +52,18 @@ pub type HeldFiles = BTreeMap<Name, BTreeMap<Name, Vec<UnixMillis>>>;
 
 impl Facts {
     /// Returns the facts that follow from the configuration alone.
-    pub fn of_configuration(call: &Call, view: Arc<View>) -> Self {
+    pub fn of_configuration(view: Arc<View>, now: UnixMillis, authenticator: Authenticator) -> Self {
         Self {
             view,
-            now: call.node.clock.now(),
+            now,
             transfers: BTreeMap::new(),
             overdue: None,
-            authenticator: call.authenticator.clone(),
+            authenticator,
             held_files: Vec::new(),
             failed_storages: BTreeMap::new(),
             failed_logins: BTreeMap::new(),
             presented: BTreeMap::new(),
         }
-    }
-
-    /// Also asks the nodes and the audit log.
-    pub async fn read(call: &Call) -> Self {
-        let view = call.view();
-        let mut this = Self::of_configuration(call, view.clone());
-
-        let (statuses, members) = tokio::join!(
-            transfer::statuses(call, &view, AdminRole::Viewer),
-            call.node.member_reports(crate::limits::PEER_DEADLINE),
-        );
-
-        for member in members {
-            for (name, storage) in member.result.map(|report| report.storages).unwrap_or_default() {
-                if storage.state.is_failure() {
-                    this.failed_storages.insert(name, storage.reason.unwrap_or_default());
-                }
-            }
-        }
-
-        for status in statuses {
-            this.transfers.insert(status.name.clone(), status);
-        }
-
-        let overdue = call
-            .try_index(|index| deadlines::overdue(index, &view, call.caller.tenants()).boxed())
-            .await;
-        this.overdue = overdue.map(|all| all.into_iter().map(|due| (due.deadline.clone(), due)).collect());
-
-        if !view.transfers.is_empty() {
-            let search = FileSearch {
-                filter: TrackingFilter {
-                    state: vec![TrackingState::Failed, TrackingState::InDoubt],
-                    ..TrackingFilter::default()
-                },
-                limit: MAX_EXAMINED,
-                ..FileSearch::default()
-            };
-            let held = call
-                .try_index(|index| index.files(file::viewer(call), search).boxed())
-                .await;
-            this.held_files = held.unwrap_or_default().files;
-        }
-
-        if call.caller.rights.role >= AdminRole::Auditor {
-            this.failed_logins = failed_logins(call).await.unwrap_or_default();
-            let presented = call
-                .try_index(|index| credentials::presented(index, &view).boxed())
-                .await;
-            for credential in presented.unwrap_or_default() {
-                let account = view.accounts.get(&credential.owner.name);
-                if account.is_some_and(|account| !account.spec.certificates.is_empty()) {
-                    this.presented
-                        .entry(credential.owner.clone())
-                        .or_default()
-                        .push(credential);
-                }
-            }
-        }
-
-        this
     }
 
     /// Tells whose files are held, so that one failure in a shared transfer does not count for all its partners.
@@ -478,41 +411,4 @@ fn check_transfer(status: &TransferStatus, held: u64) -> Vec<Check> {
     }
 
     checks
-}
-
-/// Returns a search for the newest events of some types that the caller may see.
-pub fn newest(call: &Call, types: &[EventType], limit: usize) -> Search {
-    let mut filter = Filter::default();
-    filter.set_types(types);
-    if let Some(tenants) = call.caller.tenants() {
-        filter.limit_to(tenants, &call.node.view());
-    }
-    Search {
-        filter,
-        oldest_first: false,
-        after: None,
-        limit,
-    }
-}
-
-async fn failed_logins(call: &Call) -> Option<BTreeMap<ObjectId, (UnixMillis, String)>> {
-    let mut search = newest(call, &[EventType::LoginFailed], MAX_EXAMINED);
-    search.filter.since = Some(call.node.clock.now() - FAILURE_PERIOD);
-    let page = call.try_index(|index| index.search(search).boxed()).await?;
-    if page.events.is_empty() {
-        return None;
-    }
-    let accepted = call.try_index(|index| index.latest(Topic::Login).boxed()).await?;
-    let mut failed = BTreeMap::new();
-    for record in &page.events {
-        if let Some(login) = record.decode()
-            && let Some(id) = login.attribution.account_id
-            && let Event::LoginFailed { reason, .. } = login.event
-            && let Some(time) = record.time()
-            && accepted.get(&id.to_string()).is_none_or(|latest| latest.time < time)
-        {
-            failed.entry(id).or_insert((time, reason));
-        }
-    }
-    Some(failed)
 }

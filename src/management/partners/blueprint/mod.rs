@@ -4,8 +4,6 @@
 //! the partner's home is the folder `encrypted` beside them, so no permission stands between it and the clear text.
 
 mod server;
-#[cfg(test)]
-mod tests;
 
 use argosy_api::kinds::certificate;
 use argosy_api::onboarding::{Answers, Direction, LoginMethod, Via};
@@ -41,7 +39,7 @@ const ORIGINS: &[(&str, &str)] = &[
 
 /// The objects that the answers call for.
 #[derive(Default)]
-pub(super) struct Blueprint {
+pub struct Blueprint {
     /// The new objects, with specs as a request has them.
     pub created: Vec<(ObjectKey, Value)>,
     /// Merge patches of existing objects.
@@ -59,7 +57,7 @@ pub(super) struct Blueprint {
 /// Derives the objects of the partner `name`. `view` is what an administrator with `rights` sees.
 ///
 /// The result must not fail because of the objects that it creates, so that a request can be repeated.
-pub(super) fn derive(view: &View, rights: &Rights, name: &Name, answers: &Answers) -> Result<Blueprint, Problem> {
+pub fn derive(view: &View, rights: &Rights, name: &Name, answers: &Answers) -> Result<Blueprint, Problem> {
     let spec = answers.spec.clone().unwrap_or_else(|| json!({}));
     if !spec.is_object() {
         return Err(Problem::invalid("spec", "must be an object"));
@@ -103,7 +101,7 @@ pub(super) fn derive(view: &View, rights: &Rights, name: &Name, answers: &Answer
 }
 
 /// Returns the path under which the errors in the spec of `key` are reported to [`point_at_answer`].
-pub(super) fn spec_path(key: &ObjectKey) -> String {
+pub fn spec_path(key: &ObjectKey) -> String {
     match key.kind {
         Kind::Partner => "spec".to_owned(),
         kind => kind.as_str().to_owned(),
@@ -111,7 +109,7 @@ pub(super) fn spec_path(key: &ObjectKey) -> String {
 }
 
 /// Makes a problem with a generated object name the answer that has caused it.
-pub(super) fn point_at_answer(problem: Problem, answers: &Answers) -> Problem {
+pub fn point_at_answer(problem: Problem, answers: &Answers) -> Problem {
     if let Some(field) = problem.field_error()
         && let Some((_, answer)) = ORIGINS.iter().find(|(start, _)| field.path.starts_with(start))
     {
@@ -768,7 +766,7 @@ impl<'a> Builder<'a> {
 }
 
 /// Returns the enabled HTTP services that a partner of `tenant` may use, those with TLS first.
-pub(super) fn web_services<'a>(view: &'a View, tenant: Option<&Tenant>) -> Vec<(&'a Name, &'a Service)> {
+pub(crate) fn web_services<'a>(view: &'a View, tenant: Option<&Tenant>) -> Vec<(&'a Name, &'a Service)> {
     let mut services = Vec::from_iter(view.services.iter().map(|(name, service)| (name, &service.spec)));
     services.retain(|(name, service)| {
         matches!(service.kind, ServiceKind::Http | ServiceKind::Https)

@@ -4,8 +4,6 @@ use argosy_model::catalog::{Kind, ObjectKey, Transfer, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 
-use super::hazards::Hazard;
-
 /// Returns a disabled partner that affects `transfer` in a way that needs attention, and a clause that says how.
 pub fn side_effect<'a>(view: &'a View, transfer: &Transfer) -> Option<(&'a Name, &'static str)> {
     if let Some(partner) = view.partner_pausing(transfer) {
@@ -43,8 +41,8 @@ pub fn side_effect<'a>(view: &'a View, transfer: &Transfer) -> Option<(&'a Name,
     Some((partner, effect))
 }
 
-/// Warns of the side effects of the disabled partners among `changed`.
-pub fn hazards(view: &View, changed: &[ObjectKey]) -> Vec<Hazard> {
+/// Returns the disabled partners among `changed` with a warning for each side effect.
+pub fn hazards(view: &View, changed: &[ObjectKey]) -> Vec<(ObjectKey, String)> {
     let mut hazards = Vec::new();
     for key in changed {
         if key.kind != Kind::Partner || view.disabled_partner_of(key.kind, &key.name).is_none() {
@@ -68,7 +66,6 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::changes::plan::substitute;
 
     #[test]
     fn warns_of_stalled_destinations_and_missed_dates() {
@@ -90,7 +87,8 @@ mod tests {
                     json!({ "source": source, "destinations": destinations }),
                 ),
             ] {
-                substitute(&mut view, &key(kind), Some(kind.deserialize_spec(&spec).unwrap())).unwrap();
+                view.substitute(&key(kind), Some(kind.deserialize_spec(&spec).unwrap()))
+                    .unwrap();
             }
             let found = hazards(&view, &[key(Kind::Partner)]);
             assert_eq!(found.is_empty(), expected.is_none(), "{found:?}");

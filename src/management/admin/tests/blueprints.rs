@@ -1,9 +1,10 @@
-//! Tests of the objects that answers lead to.
+//! The objects that the answers about a partner lead to, which must be valid input of the API.
 
-use argosy_model::catalog::AdminRole;
-
-use super::*;
-use crate::changes::plan::substitute;
+use argosy_api::Problem;
+use argosy_model::catalog::{AdminRole, Kind, ObjectKey, View};
+use argosy_model::ids::Name;
+use argosy_partners::blueprint::{Blueprint, derive};
+use serde_json::{Value, json};
 
 /// Derives the partner `name` in a cluster with two storages of the same files, a tenant and the partner `old`.
 fn derived(name: &str, answers: &Value) -> Result<Blueprint, Problem> {
@@ -36,7 +37,8 @@ fn derived(name: &str, answers: &Value) -> Result<Blueprint, Problem> {
         ),
     ] {
         let key = ObjectKey::new(kind, &Name::parse(name).unwrap());
-        substitute(&mut view, &key, Some(kind.deserialize_spec(&spec).unwrap())).unwrap();
+        view.substitute(&key, Some(kind.deserialize_spec(&spec).unwrap()))
+            .unwrap();
     }
     let answers = serde_json::from_value(answers.clone()).unwrap();
     derive(&view, &AdminRole::Owner.into(), &Name::parse(name).unwrap(), &answers)

@@ -11,8 +11,6 @@ use argosy_model::catalog::{
 };
 use argosy_model::ids::Name;
 
-use super::plan::view_after;
-
 /// The deletion of a partner.
 pub struct Deletion {
     /// The change, with a precondition on each of its objects.
@@ -96,7 +94,7 @@ impl Builder<'_> {
 
     /// Returns the folders with the partner's name that would go with it if no other transfer used them.
     fn own_folders(&self) -> Result<Vec<StoragePath>, Problem> {
-        let mut after = view_after(self.view, &self.deletion.transaction)?;
+        let mut after = self.view.after(&self.deletion.transaction).map_err(Problem::internal)?;
         after.transfers = Default::default();
         let plans = FolderUsers::new(&after).plan(self.view, self.partner);
         let folders = plans
@@ -213,7 +211,7 @@ impl Builder<'_> {
 
     /// Keeps the keys, certificates and servers that others use. An account or a transfer would go on serving the partner.
     fn release_shared(&mut self) -> Result<(), Problem> {
-        let after = view_after(self.view, &self.deletion.transaction)?;
+        let after = self.view.after(&self.deletion.transaction).map_err(Problem::internal)?;
 
         for key in self.deletion.transaction.deletes.clone() {
             let users = Vec::from_iter(after.referrers(&key));
@@ -254,7 +252,6 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::changes::plan::substitute;
 
     #[test]
     fn shared_objects_are_changed_or_released_and_all_blockers_are_listed() {
@@ -284,7 +281,8 @@ mod tests {
             ),
         ] {
             let key = ObjectKey::new(kind, &Name::parse(name).unwrap());
-            substitute(&mut view, &key, Some(kind.deserialize_spec(&spec).unwrap())).unwrap();
+            view.substitute(&key, Some(kind.deserialize_spec(&spec).unwrap()))
+                .unwrap();
         }
         let deletion = build(&view, &AdminRole::Owner.into(), view.partners.get("acme").unwrap()).unwrap();
         assert_eq!(

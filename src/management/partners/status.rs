@@ -1,0 +1,144 @@
+//! Describes the health of all partners, and the state and the routes of one.
+
+use std::collections::BTreeMap;
+
+use argosy_api::partners::{FileRoute, PartnerCredential, PartnerStatus, PartnerSummaries, PartnerSummary};
+use argosy_model::access::Access;
+use argosy_model::catalog::{Kind, Object, ObjectKey, Partner, StoragePath, Transfer, TransferDestination};
+
+use crate::health::{self, Facts};
+use crate::scope::{Scope, Scopes, folders_of};
+
+/// Returns the health and the most urgent problem of each partner.
+pub fn summarize(facts: &Facts) -> PartnerSummaries {
+    let scopes = Scopes::find(&facts.view, facts.view.partners.keys().cloned().collect());
+    let held = facts.held_files(&scopes);
+    let partners = scopes.by_partner.iter().filter_map(|(name, scope)| {
+        let partner = facts.view.partners.get(name)?;
+        let problems = facts.problems(partner, scope, &held);
+        Some(PartnerSummary {
+            name: name.clone(),
+            company: partner.spec.company.clone(),
+            health: health::verdict(&partner.spec, &problems),
+            problem: problems.into_iter().next().map(|check| check.detail),
+        })
+    });
+    PartnerSummaries {
+        partners: partners.collect(),
+    }
+}
+
+/// Returns the status of a partner without its recent activity, and what concerns it.
+pub fn describe(facts: &Facts, partner: &Object<Partner>) -> (PartnerStatus, Scope) {
+    let mut scopes = Scopes::find(&facts.view, vec![partner.name.clone()]);
+    let held = facts.held_files(&scopes);
+    let scope = scopes.by_partner.remove(&partner.name).unwrap_or_default();
+    let problems = facts.problems(partner, &scope, &held);
+
+    let credentials = facts
+        .credentials(partner, &scope)
+        .into_iter()
+        .map(|credential| PartnerCredential {
+            object: credential.owner.into(),
+            credential_type: credential.kind.to_owned(),
+            name: credential.name,
+            expires_at: credential.expires_at,
+        });
+    let overdue = scope
+        .expected_files
+        .iter()
+        .filter_map(|name| facts.overdue.as_ref()?.get(name));
+    let status = PartnerStatus {
+        health: health::verdict(&partner.spec, &problems),
+        problems,
+        routes: file_routes(facts, partner, &scope),
+        expected_files: overdue.cloned().collect(),
+        credentials: credentials.collect(),
+        objects: scope.objects.iter().cloned().map(Into::into).collect(),
+        activity: None,
+        gaps: Vec::new(),
+    };
+    (status, scope)
+}
+
+fn file_routes(facts: &Facts, partner: &Object<Partner>, scope: &Scope) -> Vec<FileRoute> {
+    let view = &facts.view;
+    let inbound = |object: ObjectKey, way: &str, folders: &[StoragePath]| FileRoute {
+        object: object.into(),
+        shared: false,
+        paths: Vec::from_iter(
+            folders
+                .iter()
+                .map(|folder| vec![partner.title().to_owned(), way.to_owned(), folder.to_string()]),
+        ),
+        folders: folders
+            .iter()
+            .map(|folder| (folder.to_string(), folder.clone()))
+            .collect(),
+        state: None,
+    };
+
+    let mut routes = Vec::new();
+    if let Some(as2) = &partner.spec.as2
+        && let Some(account) = as2.receive.account.as_deref().and_then(|name| view.accounts.get(name))
+    {
+        let access = Access::new(view.clone(), account);
+        let folder = &as2.receive.folder;
+        let location = access.mount_of(folder).and_then(|mount| mount.locate(folder));
+        routes.push(inbound(
+            ObjectKey::new(Kind::Partner, &partner.name),
+            "AS2",
+            location.as_slice(),
+        ));
+    }
+
+    for account in scope.names(Kind::Account).filter_map(|name| view.accounts.get(name)) {
+        if !health::is_as2_only(partner, &account) {
+            routes.push(inbound(
+                ObjectKey::new(Kind::Account, &account.name),
+                "login",
+                &folders_of(view, &account),
+            ));
+        }
+    }
+
+    for (name, destinations) in &scope.transfers {
+        routes.extend(view.transfers.get(name).map(|transfer| FileRoute {
+            object: ObjectKey::new(Kind::Transfer, name).into(),
+            shared: !scope.owns(Kind::Transfer, name),
+            paths: paths(&transfer.spec, destinations),
+            folders: route_folders(&transfer.spec, destinations),
+            state: facts.transfers.get(name).map(|status| status.state),
+        }));
+    }
+
+    routes.retain(|route| !route.paths.is_empty());
+    routes.sort_by_key(|route| route.shared);
+    routes
+}
+
+fn route_folders(transfer: &Transfer, destinations: &[TransferDestination]) -> BTreeMap<String, StoragePath> {
+    let source = StoragePath::new(&transfer.source.storage, &transfer.source.path);
+    let mut folders = BTreeMap::from([(source.to_string(), source)]);
+    for destination in destinations {
+        let folder = StoragePath::new(&destination.storage_name(), &destination.path);
+        folders.insert(destination.label(), folder);
+    }
+    folders
+}
+
+fn paths(transfer: &Transfer, destinations: &[TransferDestination]) -> Vec<Vec<String>> {
+    let source = StoragePath::new(&transfer.source.storage, &transfer.source.path).to_string();
+    if destinations.is_empty() {
+        return vec![vec![source, "removal of old files".to_owned()]];
+    }
+    let path = |destination: &TransferDestination| {
+        let mut path = vec![source.clone()];
+        path.extend(transfer.batch.zip.as_ref().map(|_| "zip".to_owned()));
+        let steps = transfer.steps.iter().chain(&destination.steps);
+        path.extend(steps.map(|step| step.type_name().to_owned()));
+        path.push(destination.label());
+        path
+    };
+    destinations.iter().map(path).collect()
+}
