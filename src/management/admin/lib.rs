@@ -39,8 +39,8 @@ use argosy_session::Registry;
 use futures_util::future::BoxFuture;
 
 use self::metrics_cache::MetricsCache;
-use self::routes::access::AccountFiles;
-use self::routes::diagnostics::{As2Tester, StorageTester};
+use self::routes::accounts::access::AccountFiles;
+use self::routes::monitoring::diagnostics::{As2Tester, StorageTester};
 use self::security::token_throttle::TokenThrottle;
 
 /// Callbacks that report the node's health.

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use argosy_admin::routes::access::AccountFiles;
+use argosy_admin::routes::accounts::access::AccountFiles;
 use argosy_api::diagnostics::{FolderEntry, FolderListing};
 use argosy_model::access::{Access, Explanation};
 use argosy_model::catalog::{Object, Operation, Storage, Transaction};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use argosy_admin::routes::diagnostics::StorageTester;
+use argosy_admin::routes::monitoring::diagnostics::StorageTester;
 use argosy_api::diagnostics::{StorageTest, StorageTestOptions};
 use argosy_model::catalog::{Object, RemoteSettings, Storage, StorageBackend};
 use argosy_model::clock::Clock;

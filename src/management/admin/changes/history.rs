@@ -1,6 +1,6 @@
 //! Reads the change history, which records who changed each object and lets past states be reconstructed.
 //!
-//! The catalog writes the rows as it applies commands. The HTTP handlers are in `routes::history`.
+//! The catalog writes the rows as it applies commands. The HTTP handlers are in `routes::configuration::history`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

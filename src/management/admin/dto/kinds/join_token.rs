@@ -1,4 +1,4 @@
-//! Shows the issuer's credential of a join token. `routes::join_token` creates the objects.
+//! Shows the issuer's credential of a join token. `routes::cluster::join_token` creates the objects.
 
 use argosy_api::kinds::NoFields;
 use argosy_api::kinds::join_token::Output;

@@ -19,8 +19,8 @@ use crate::changes::propose::{self, Change};
 use crate::limits;
 use crate::request::dispatch::{Call, Route, change_route, run_to_completion};
 use crate::request::options::{self, find, find_account};
-use crate::routes::diagnostics::run_storage_test;
-use crate::routes::invitation::{self, PreparedInvitation};
+use crate::routes::accounts::invitation::{self, PreparedInvitation};
+use crate::routes::monitoring::diagnostics::run_storage_test;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![change_route(onboard)]

@@ -21,7 +21,7 @@ use crate::limits;
 use crate::peers::{ListSessionsRequest, SESSIONS};
 use crate::request::dispatch::{Call, Route, change_route, route};
 use crate::request::options::{self, current_view, find, read_view};
-use crate::routes::transfer::statuses;
+use crate::routes::automation::transfer::statuses;
 
 /// Maximum number of accounts whose sessions a review looks up.
 const MAX_EXAMINED_ACCOUNTS: usize = 20;

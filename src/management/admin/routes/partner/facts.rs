@@ -14,7 +14,8 @@ use argosy_reports::{credentials, deadlines};
 use futures_util::FutureExt;
 
 use crate::request::dispatch::Call;
-use crate::routes::{file, transfer};
+use crate::routes::activity::file;
+use crate::routes::automation::transfer;
 
 /// Maximum number of held files, and of failed logins, that are examined.
 const MAX_EXAMINED: usize = 1000;

@@ -23,7 +23,7 @@ use super::facts;
 use crate::limits;
 use crate::request::dispatch::{Call, Route, route, run_to_completion};
 use crate::request::options::find;
-use crate::routes::file;
+use crate::routes::activity::file;
 use crate::security::budgets::check_audit;
 use crate::security::tenants::redact_file;
 

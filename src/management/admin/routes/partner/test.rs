@@ -28,8 +28,8 @@ use tokio::time::{Instant, timeout, timeout_at};
 use crate::limits;
 use crate::request::dispatch::{Call, Route, route};
 use crate::request::options::{current_view, find};
-use crate::routes::diagnostics::{audit, run_storage_test};
-use crate::routes::storage::is_restricted;
+use crate::routes::monitoring::diagnostics::{audit, run_storage_test};
+use crate::routes::storages::storage::is_restricted;
 
 /// Time for all checks together. It is shorter than that for a request.
 const DEADLINE: Duration = Duration::from_secs(90);

@@ -92,8 +92,8 @@ async fn build(call: &Call, anonymize: bool) -> Result<Response, Problem> {
     }
 
     let (status, findings, members) = tokio::join!(
-        super::status::of_cluster(call).boxed(),
-        super::doctor::report(call).boxed(),
+        super::monitoring::status::of_cluster(call).boxed(),
+        super::monitoring::doctor::report(call).boxed(),
         call.node.call_all(NODE_PART, &(), NODE_PART_DEADLINE)
     );
 

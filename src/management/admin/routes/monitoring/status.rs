@@ -14,9 +14,9 @@ use argosy_node::peers::MemberResponse;
 use argosy_node::supervisor::{WorkerKind, WorkerStatus};
 use futures_util::FutureExt;
 
-use super::node::{describe_member, member_name};
 use crate::limits;
 use crate::request::dispatch::{Call, Route, route};
+use crate::routes::cluster::node::{describe_member, member_name};
 use crate::security::tenant_status;
 
 pub(super) fn routes() -> Vec<Route> {
@@ -27,18 +27,21 @@ async fn status(call: Call, _: GetStatus) -> Result<Status, Problem> {
     if call.caller.tenants().is_none() {
         return Ok(of_cluster(&call).boxed().await);
     }
-    let (status, sessions) = tokio::join!(of_cluster(&call).boxed(), super::session::count_by_node(&call).boxed());
+    let (status, sessions) = tokio::join!(
+        of_cluster(&call).boxed(),
+        crate::routes::accounts::session::count_by_node(&call).boxed()
+    );
     Ok(tenant_status::visible(&call.view(), status, &sessions))
 }
 
-pub(super) async fn of_cluster(call: &Call) -> Status {
+pub(crate) async fn of_cluster(call: &Call) -> Status {
     let status = call.node.status();
     let revision = call.node.view().revision;
     let (reports, handler_warnings, transfer_warnings, file_warnings) = tokio::join!(
         call.node.member_reports(limits::PEER_DEADLINE),
-        super::event_handler::warnings(call),
-        super::transfer::warnings(call),
-        super::file::warnings(call)
+        crate::routes::automation::event_handler::warnings(call),
+        crate::routes::automation::transfer::warnings(call),
+        crate::routes::activity::file::warnings(call)
     );
 
     let view = call.node.view();
@@ -50,7 +53,7 @@ pub(super) async fn of_cluster(call: &Call) -> Status {
         warnings(&status, &reports),
         gateway_warnings,
         handler_warnings,
-        super::job::warnings(&view),
+        crate::routes::automation::job::warnings(&view),
         crate::changes::undeliverable::warnings(&view),
         (call.health.warnings)(),
     ]
@@ -58,8 +61,8 @@ pub(super) async fn of_cluster(call: &Call) -> Status {
     let urgent = [transfer_warnings, file_warnings].concat();
 
     // After a restore, the files must be back before the jobs are resumed.
-    let mut problems = super::storage::problems(&view);
-    problems.extend(super::job::problems(&view));
+    let mut problems = crate::routes::storages::storage::problems(&view);
+    problems.extend(crate::routes::automation::job::problems(&view));
     problems.extend(super::gateway::problems(&gateways));
 
     // A node that has just joined replays the log, whose earlier member lists describe a healthy cluster without it.

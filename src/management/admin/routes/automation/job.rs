@@ -5,16 +5,16 @@ use argosy_api::cluster::{JobState, JobStatus, Jobs, ListJobs, PauseJobs, Resume
 use argosy_model::catalog::{OperationalOp, View};
 use argosy_model::health::Finding;
 
-use super::node::member_name;
 use crate::changes::propose;
 use crate::request::dispatch::{Call, Route, route};
+use crate::routes::cluster::node::member_name;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![route(list), route(pause), route(resume)]
 }
 
 /// Returns a line if none of the configured work is being done.
-pub(super) fn problems(view: &View) -> Vec<Finding> {
+pub(crate) fn problems(view: &View) -> Vec<Finding> {
     let leases = &view.operational.leases;
     match &view.operational.pause {
         Some(pause) if !leases.is_empty() || !view.event_handlers.is_empty() => {
@@ -26,7 +26,7 @@ pub(super) fn problems(view: &View) -> Vec<Finding> {
 }
 
 /// Returns one line for each job that is failing. That concerns its object, and does not make the cluster degraded.
-pub(super) fn warnings(view: &View) -> Vec<Finding> {
+pub(crate) fn warnings(view: &View) -> Vec<Finding> {
     if view.operational.pause.is_some() {
         return Vec::new();
     }

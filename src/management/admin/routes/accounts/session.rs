@@ -52,7 +52,7 @@ async fn list_sessions(call: Call, ListSessions { filter, mut page }: ListSessio
 }
 
 /// Counts the sessions that the caller may see, by the name of each node that responds.
-pub(super) async fn count_by_node(call: &Call) -> BTreeMap<String, usize> {
+pub(crate) async fn count_by_node(call: &Call) -> BTreeMap<String, usize> {
     let mut request = ListSessionsRequest {
         tenants: call.caller.tenants().cloned(),
         ..ListSessionsRequest::default()

@@ -15,10 +15,10 @@ use argosy_model::catalog::{
 };
 use argosy_model::ids::Name;
 
-use super::access::files;
 use crate::changes::propose;
 use crate::request::dispatch::{Call, Route, route};
 use crate::request::options::{current_view, find};
+use crate::routes::accounts::access::files;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![

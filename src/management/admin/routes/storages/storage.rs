@@ -16,11 +16,11 @@ use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use tokio::time::timeout;
 
-use super::access::files;
 use crate::changes::propose;
 use crate::limits;
 use crate::request::dispatch::{Call, Route, route};
 use crate::request::options::find;
+use crate::routes::accounts::access::files;
 
 /// Maximum number of objects of one kind that are listed as users of a storage.
 const MAX_USERS_PER_KIND: usize = 20;
@@ -32,7 +32,7 @@ pub(super) fn routes() -> Vec<Route> {
 /// Returns one line for each storage that lacks its files after a restore.
 ///
 /// `argosy-file-backup` recognizes them as the only problems whose subject is a storage.
-pub(super) fn problems(view: &View) -> Vec<Finding> {
+pub(crate) fn problems(view: &View) -> Vec<Finding> {
     let problems = view.operational.storage_files.missing().map(|(name, restored_at)| {
         let message = format!(
             "no file from before the restore was found in storage `{name}`; restore its files or accept their loss, \
@@ -99,7 +99,7 @@ async fn usage(call: Call, GetStorageUsage { name }: GetStorageUsage) -> Result<
 }
 
 /// Returns whether the storage `name` has files of a restricted storage.
-pub(super) fn is_restricted(view: &View, name: &Name) -> bool {
+pub(crate) fn is_restricted(view: &View, name: &Name) -> bool {
     let mut storages = view.storages.values();
     storages.any(|other| other.spec.restricted && folders::storages_overlap(view, name, &other.name))
 }

@@ -20,11 +20,11 @@ use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use futures_util::future::BoxFuture;
 
-use super::events::search_failed;
 use crate::changes::diff;
 use crate::request::dispatch::{Call, Route, route};
 use crate::request::list_query::Glob;
 use crate::request::options::{current_view, cut_page, find_account, page_size};
+use crate::routes::activity::events::search_failed;
 use crate::{AdminApi, limits};
 
 /// This node's access to the files of accounts and storages.
@@ -63,7 +63,7 @@ pub(super) fn routes() -> Vec<Route> {
     vec![route(check), route(create), route(last_login), route(external_users)]
 }
 
-pub(super) fn files(api: &AdminApi) -> Result<&dyn AccountFiles, Problem> {
+pub(crate) fn files(api: &AdminApi) -> Result<&dyn AccountFiles, Problem> {
     let missing = || Problem::failed("this node serves no files");
     api.files.as_deref().ok_or_else(missing)
 }
@@ -216,7 +216,7 @@ async fn create(call: Call, CreateFolders { name, folders }: CreateFolders) -> R
 
 /// Creates the folders that the grants of a new account let it list, which its requester could not do before the
 /// approval. Returns the failures.
-pub(super) async fn create_granted_folders(call: &Call, name: &Name) -> Vec<String> {
+pub(crate) async fn create_granted_folders(call: &Call, name: &Name) -> Vec<String> {
     let view = call.node.view();
     let Some(account) = view.accounts.get(name) else {
         return Vec::new();

@@ -100,7 +100,7 @@ fn describe(
     }
 }
 
-pub(super) async fn statuses(api: &AdminApi, view: &View, role: AdminRole) -> Vec<TransferStatus> {
+pub(crate) async fn statuses(api: &AdminApi, view: &View, role: AdminRole) -> Vec<TransferStatus> {
     if view.transfers.is_empty() {
         return Vec::new();
     }
@@ -187,7 +187,7 @@ async fn with_files(
 }
 
 /// Returns one line for each way in which a transfer needs attention.
-pub(super) async fn warnings(api: &AdminApi) -> Vec<Finding> {
+pub(crate) async fn warnings(api: &AdminApi) -> Vec<Finding> {
     let mut warnings = Vec::new();
     for status in statuses(api, &api.node.view(), AdminRole::Viewer).await {
         let (name, Some(report)) = (status.name, status.report) else {
@@ -252,7 +252,7 @@ async fn find_current(call: &Call, name: &Name) -> Result<Arc<Object<Transfer>>,
 }
 
 /// Has the node that runs the transfer `name` carry out `command`. Waits for a lease that is being assigned or moved.
-pub(super) async fn execute(api: &AdminApi, name: &Name, command: TransferCommand) -> Result<TransferReply, Problem> {
+pub(crate) async fn execute(api: &AdminApi, name: &Name, command: TransferCommand) -> Result<TransferReply, Problem> {
     let is_change = matches!(command, TransferCommand::Change { .. } | TransferCommand::Resend { .. });
     let request = (name.clone(), command);
     let deadline = Instant::now() + limits::TRANSFER_LEASE_DEADLINE;

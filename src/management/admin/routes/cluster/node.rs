@@ -50,7 +50,7 @@ async fn list_nodes(call: Call, ListNodes { pattern, page }: ListNodes) -> Resul
     Ok(NodePage { nodes, next })
 }
 
-pub(super) fn describe_member(status: &ClusterStatus, id: NodeId, member: &argosy_cluster::Member) -> Member {
+pub(crate) fn describe_member(status: &ClusterStatus, id: NodeId, member: &argosy_cluster::Member) -> Member {
     Member {
         id: id.0,
         name: member.name.clone(),
@@ -64,7 +64,7 @@ pub(super) fn describe_member(status: &ClusterStatus, id: NodeId, member: &argos
 }
 
 /// Returns a member's name, or `node ID` if the node is not a member.
-pub(super) fn member_name(status: &ClusterStatus, id: NodeId) -> String {
+pub(crate) fn member_name(status: &ClusterStatus, id: NodeId) -> String {
     status
         .members
         .get(&id)
@@ -72,13 +72,13 @@ pub(super) fn member_name(status: &ClusterStatus, id: NodeId) -> String {
 }
 
 /// The node that a request is about.
-pub(super) struct Target {
+pub(crate) struct Target {
     pub id: NodeId,
     pub name: String,
 }
 
 /// Resolves a node ID or name to a member, or to a node whose removal was interrupted.
-pub(super) fn resolve_node(api: &AdminApi, id_or_name: &str) -> Result<Target, Problem> {
+pub(crate) fn resolve_node(api: &AdminApi, id_or_name: &str) -> Result<Target, Problem> {
     let mut known = api.node.known_nodes();
     let id = find_node(&known, id_or_name)?;
     let name = known.remove(&id).unwrap_or_default();
@@ -86,13 +86,13 @@ pub(super) fn resolve_node(api: &AdminApi, id_or_name: &str) -> Result<Target, P
 }
 
 /// Confirms the caller's role, and then resolves a node.
-pub(super) async fn confirm_target(call: &Call, id_or_name: &str) -> Result<Target, Problem> {
+pub(crate) async fn confirm_target(call: &Call, id_or_name: &str) -> Result<Target, Problem> {
     call.confirm_role().await?;
     resolve_node(call, id_or_name)
 }
 
 /// Names the target of a request for an event, even if there is no such node.
-pub(super) fn target_name(api: &AdminApi, id_or_name: &str) -> String {
+pub(crate) fn target_name(api: &AdminApi, id_or_name: &str) -> String {
     resolve_node(api, id_or_name).map_or_else(|_| truncate(id_or_name, 128), |target| target.name)
 }
 
@@ -166,7 +166,7 @@ async fn remove_node(call: &Call, id_or_name: &str) -> Result<Target, Problem> {
         let detail = format!("cannot remove node `{name}`: {}; nothing was changed", error.reason);
         Problem::new(ProblemCode::Unavailable, detail)
     })?;
-    super::audit::collect_journal(call, id).await;
+    crate::routes::activity::audit::collect_journal(call, id).await;
     let Err(error) = call.node.remove_node(id).await else {
         return Ok(Target { id, name });
     };

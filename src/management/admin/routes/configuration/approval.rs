@@ -191,7 +191,7 @@ async fn approve(
 
     if let Some(name) = new_account {
         let _ = call.node.applied(revision, limits::READ_DEADLINE).await;
-        changed.warnings = super::access::create_granted_folders(&call, name).await;
+        changed.warnings = crate::routes::accounts::access::create_granted_folders(&call, name).await;
     }
 
     let homes = NewHomes::added_by(&before, &transaction);

@@ -45,14 +45,14 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-pub(super) fn parse_period(api: &AdminApi, period: &Period) -> Result<Filter, Problem> {
+pub(crate) fn parse_period(api: &AdminApi, period: &Period) -> Result<Filter, Problem> {
     period
         .parse(api.node.clock.now(), &api.node.view().settings().zone())
         .map_err(invalid_filter)
 }
 
 /// Waits briefly for the index, and says what it lacks.
-pub(super) async fn gaps(api: &AdminApi) -> Result<Vec<String>, Problem> {
+pub(crate) async fn gaps(api: &AdminApi) -> Result<Vec<String>, Problem> {
     Ok(api
         .audit()?
         .index
@@ -63,7 +63,7 @@ pub(super) async fn gaps(api: &AdminApi) -> Result<Vec<String>, Problem> {
         .collect())
 }
 
-pub(super) fn viewer(call: &Call) -> Viewer {
+pub(crate) fn viewer(call: &Call) -> Viewer {
     call.tenant_ids().map_or(Viewer::Cluster, Viewer::Tenants)
 }
 
@@ -231,7 +231,7 @@ async fn resend_one(call: &Call, selection: &ResendSelection, replacements: &[Re
                 destination: selection.destination.clone(),
             };
             options::find(&call.view().transfers, transfer)?;
-            match super::transfer::execute(call, transfer, command).await {
+            match crate::routes::automation::transfer::execute(call, transfer, command).await {
                 Ok(TransferReply::Resending(to)) => reply.destinations.extend(to),
                 other => results.push(other.map(drop)),
             }
@@ -365,7 +365,7 @@ async fn due_times(call: Call, ListDeadlines { filter, period }: ListDeadlines) 
 }
 
 /// Returns a finding for each `expected-file` whose files are overdue or cannot arrive.
-pub(super) async fn warnings(api: &AdminApi) -> Vec<Finding> {
+pub(crate) async fn warnings(api: &AdminApi) -> Vec<Finding> {
     let view = api.node.view();
     let overdue = api
         .try_index(|index| deadlines::overdue(index, &view, None).boxed())

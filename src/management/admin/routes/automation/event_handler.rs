@@ -35,7 +35,7 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 /// Returns one line for each handler that is failing or has dead letters.
-pub(super) async fn warnings(api: &AdminApi) -> Vec<Finding> {
+pub(crate) async fn warnings(api: &AdminApi) -> Vec<Finding> {
     let mut warnings = Vec::new();
     for handler in statuses(api, &api.node.view()).await {
         let name = &handler.name;

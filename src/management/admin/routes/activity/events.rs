@@ -30,11 +30,11 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-pub(super) fn invalid_filter(error: FilterError) -> Problem {
+pub(crate) fn invalid_filter(error: FilterError) -> Problem {
     Problem::about_field(ProblemCode::Malformed, &error.parameter, &error.reason)
 }
 
-pub(super) fn search_failed(error: SearchError) -> Problem {
+pub(crate) fn search_failed(error: SearchError) -> Problem {
     let code = match error {
         SearchError::Busy(_) => ProblemCode::TooManySearches,
         SearchError::TimedOut | SearchError::NotReady | SearchError::Index(_) => ProblemCode::NodeOperationFailed,
@@ -85,7 +85,7 @@ async fn search(call: Call, SearchEvents { filter, order, page }: SearchEvents) 
     })
 }
 
-pub(super) fn record<T>(call: &Call, operation: &'static str, result: &Result<T, Problem>) {
+pub(crate) fn record<T>(call: &Call, operation: &'static str, result: &Result<T, Problem>) {
     let pairs = query_pairs(&call.head).unwrap_or_default();
     let pairs: Vec<_> = pairs.iter().map(|(name, value)| format!("{name}={value}")).collect();
     let subject = if matches!(operation, "file" | "report") {

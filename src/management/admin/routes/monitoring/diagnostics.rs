@@ -48,7 +48,7 @@ pub type StorageTester =
 pub type As2Tester = Arc<dyn Fn(Name) -> BoxFuture<'static, TestReport> + Send + Sync>;
 
 /// Describes a test and its result for the event journal.
-pub(super) fn audit(call: &Call, report: &TestReport) -> AdminRequest {
+pub(crate) fn audit(call: &Call, report: &TestReport) -> AdminRequest {
     call.caller
         .audit(&report.error.as_ref().map(Problem::failed).map_or(Ok(()), Err))
 }
@@ -110,7 +110,7 @@ async fn test_storage(call: Call, TestStorage { name, mut options }: TestStorage
 }
 
 /// Tests a storage, and records that.
-pub(super) async fn run_storage_test(
+pub(crate) async fn run_storage_test(
     call: &Call,
     storage: Arc<Object<Storage>>,
     options: StorageTestOptions,

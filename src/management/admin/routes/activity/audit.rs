@@ -40,7 +40,7 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 /// Gives this node a moment to receive the last records of `node`, which is about to be removed.
-pub(super) async fn collect_journal(api: &AdminApi, node: NodeId) {
+pub(crate) async fn collect_journal(api: &AdminApi, node: NodeId) {
     if let Ok(inventory) = inventory_of(api, node, false, COLLECT_TIMEOUT).await {
         let this = api.node.id();
         let request = inventory.wait_request();

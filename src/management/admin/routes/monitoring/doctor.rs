@@ -20,7 +20,7 @@ async fn run(call: Call, _: RunDoctor) -> Result<DoctorReport, Problem> {
 }
 
 /// Runs every check.
-pub(super) async fn report(call: &Call) -> DoctorReport {
+pub(crate) async fn report(call: &Call) -> DoctorReport {
     let _permit = call.doctor_permits.acquire().await;
     let view = View::clone(&call.node.view());
     let (status, responses) = tokio::join!(

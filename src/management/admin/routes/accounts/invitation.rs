@@ -59,7 +59,7 @@ async fn create(call: Call, request: CreateInvitation) -> Result<Changed<NewInvi
 }
 
 /// An invitation that is yet to be saved in its account and sent.
-pub(super) struct PreparedInvitation {
+pub(crate) struct PreparedInvitation {
     /// What the account stores.
     pub stored: Invitation,
     /// The link, which is a secret.
@@ -69,7 +69,7 @@ pub(super) struct PreparedInvitation {
 
 impl PreparedInvitation {
     /// Generates the link for `account`, which is in `view`.
-    pub(super) fn new(
+    pub(crate) fn new(
         call: &Call,
         view: &View,
         account: &Arc<Object<Account>>,
@@ -99,7 +99,7 @@ impl PreparedInvitation {
 }
 
 /// Mails an invitation that has been saved. If that is not possible, the result has the link.
-pub(super) async fn send(
+pub(crate) async fn send(
     call: &Call,
     view: &View,
     account: &Object<Account>,

@@ -1,0 +1,12 @@
+//! The contents, encryption and quotas of storages.
+
+mod encryption;
+mod quota;
+pub(super) mod storage;
+
+use crate::request::dispatch::Route;
+
+pub(super) fn routes() -> Vec<Route> {
+    let subjects = [encryption::routes, quota::routes, storage::routes];
+    subjects.iter().flat_map(|routes| routes()).collect()
+}
