@@ -28,7 +28,7 @@ use argosy_reports::Reminders;
 use argosy_session::Registry;
 use argosy_storage::object::{Coordinator, MemoryBudget};
 use argosy_transfer::job::{ArrivalForwarder, TransferDeps, TransferJob, Transfers};
-use argosy_vfs::storage_probe::StorageProbes;
+use argosy_vfs::storages::probe::StorageProbes;
 use argosy_vfs::{Vfs, VfsError, VfsHooks};
 use futures_util::{StreamExt, TryStreamExt};
 use tokio::sync::watch;
@@ -106,7 +106,7 @@ impl Components {
         let object_store_memory = MemoryBudget::new(node.view().settings().object_store_memory.0);
         let arrivals = Arc::<ArrivalForwarder>::default();
         let cluster = node.cluster.clone();
-        let coordinator = argosy_vfs::coordination::coordinator(&node);
+        let coordinator = argosy_vfs::storages::coordination::coordinator(&node);
         let gateways = Links::new(node.clone());
         let hooks = VfsHooks {
             keys: Some(keyring.clone()),

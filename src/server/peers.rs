@@ -42,7 +42,7 @@ impl PeerEndpoint {
         argosy_auth::lockout::leader::add_route(&mut router, &cx.node);
         argosy_protocol_core::account_sessions::add_routes(&mut router, &cx.node, &cx.registry);
         argosy_session::peers::add_routes(&mut router, &cx.node, &cx.registry);
-        argosy_vfs::coordination::add_route(&mut router, &cx.coordinator);
+        argosy_vfs::storages::coordination::add_route(&mut router, &cx.coordinator);
         argosy_encryption::add_route(&mut router, cx.undelivered_dir.clone());
         cx.clocks.add_route(&mut router);
         cx.handlers.add_route(&mut router);

@@ -12,7 +12,7 @@ use argosy_net::{BanCheck, ListenerContext, ListenerCounters};
 use argosy_node::NodeHandle;
 use argosy_node::supervisor::{StopSignal, until_stopped};
 use argosy_protocol_core::ServiceContext;
-use argosy_vfs::staging_gc;
+use argosy_vfs::storages::staging_gc;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 

@@ -18,7 +18,8 @@ use argosy_reports::{FileWriter, NotificationJob, ReportJob};
 use argosy_session::peers::{broadcast_updates, exchange_demands};
 use argosy_transfer::deadline::ExpectedFileJob;
 use argosy_vfs::quota::background::{QuotaJob, report_usage};
-use argosy_vfs::{Vfs, VfsError, staging_gc};
+use argosy_vfs::storages::staging_gc;
+use argosy_vfs::{Vfs, VfsError};
 use tokio::sync::{OnceCell, watch};
 use tokio::task::JoinHandle;
 

@@ -10,7 +10,7 @@ use argosy_model::catalog::{Object, Storage, StorageKey, Transaction, View};
 use argosy_model::health::StorageState;
 use argosy_model::ids::Name;
 use argosy_node::NodeHandle;
-use argosy_vfs::storage_probe::StorageProbes;
+use argosy_vfs::storages::probe::StorageProbes;
 use argosy_vfs::{SystemCaller, Vfs};
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};

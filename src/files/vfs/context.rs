@@ -86,7 +86,7 @@ pub(super) fn check_mounted(
 ) -> Result<(), VfsError> {
     check_partner(access.view(), &mounted.storage.name)?;
     if operation != Operation::Read {
-        super::encryption::check_plain_upload(access.view(), &mounted.storage)?;
+        super::storages::encryption::check_plain_upload(access.view(), &mounted.storage)?;
     }
     let storage = access.view().storages.get(&mounted.storage.name);
     let is_in_place = storage.is_some_and(|storage| storage.spec.location() == mounted.storage.spec.location());

@@ -13,50 +13,30 @@
 //!   which asks back for the permissions that depend on what it finds.
 //! - The node's own jobs use a [`SystemCaller`] instead of a session, and transfers an [`Endpoint`].
 
-mod after_download;
-pub mod archive;
-mod arrival;
-mod audit;
-mod backends;
-mod content_hash;
 mod context;
-pub mod coordination;
 mod edit;
-mod encryption;
-mod endpoint;
+mod events;
 mod file;
 mod handle;
-mod handle_authz;
-mod handle_limits;
-mod hash_copy;
-mod health;
-mod latest_listing;
 pub mod limits;
 mod listing;
-mod ls_format;
 mod permissions;
 mod properties;
 pub mod quota;
-mod rate_limit;
-mod recent_uploads;
 pub mod removal;
-mod resumable;
-mod scan;
-pub mod staging_gc;
-pub mod storage_probe;
+pub mod storages;
 mod system;
 mod task;
 mod testing;
 #[cfg(test)]
 mod tests;
-mod tracking;
 pub mod tree;
+mod upload;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-pub use after_download::PendingDownload;
 use argosy_events::{ArrivalRoute, FileVerb, Journal};
 use argosy_model::catalog::{AgeSource, Operation, View, ViewSource};
 use argosy_model::clock::Clock;
@@ -71,31 +51,32 @@ pub use argosy_storage::{
 };
 use argosy_storage::{Environment, MountedPath, NewName, Policy};
 use argosy_util::error::Message;
-pub use arrival::ArrivalHook;
-pub use audit::failed_outcome;
-use backends::Backends;
-pub use backends::{ObjectContextSource, RemoteBackendFactory};
 use bytes::Bytes;
 use context::{MountRelation, OpContext, check_new_name};
-pub use endpoint::Endpoint;
+pub use events::arrival::ArrivalHook;
+pub use events::audit::failed_outcome;
+pub use events::tracking::PendingTransfers;
 use file::{FileKind, OpenFileInner};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 pub use handle::OpenFile;
-use handle_limits::HandleLimiter;
-pub use hash_copy::{HashAlgorithm, HashRequest, IncrementalHash};
-use health::{Health, HealthMonitor};
-pub use latest_listing::LatestListing;
+pub use handle::after_download::PendingDownload;
+pub use handle::hash_copy::{HashAlgorithm, HashRequest, IncrementalHash};
+use handle::limits::HandleLimiter;
+use handle::rate_limit::RateLimiter;
 pub use listing::Listing;
-pub use ls_format::{full_time_line, long_line, owner_name, push_name};
+pub use listing::latest::LatestListing;
+pub use listing::ls_format::{full_time_line, long_line, owner_name, push_name};
 pub use permissions::Permissions;
 pub use quota::{QuotaAccounting, QuotaHold, QuotaStatus};
-use rate_limit::RateLimiter;
-pub use resumable::ResumableUpload;
-pub use scan::{ScanRequest, ScanVerdict, Scanner};
+use storages::backends::Backends;
+pub use storages::backends::{ObjectContextSource, RemoteBackendFactory};
+use storages::health::{Health, HealthMonitor};
 pub use system::SystemCaller;
+pub use system::endpoint::Endpoint;
 use tokio::sync::Semaphore;
-pub use tracking::PendingTransfers;
+pub use upload::resumable::ResumableUpload;
+pub use upload::scan::{ScanRequest, ScanVerdict, Scanner};
 
 /// Entry point for all file operations. There is one per node; clones are cheap.
 #[derive(Clone)]
@@ -139,7 +120,7 @@ struct Inner {
     clock: Clock,
     journal: Journal,
     backends: Backends,
-    encryption: encryption::Encryption,
+    encryption: storages::encryption::Encryption,
     edits: edit::Edits,
     posix: Arc<Posix>,
     quotas: Arc<QuotaAccounting>,
@@ -152,8 +133,8 @@ struct Inner {
     background_hashes: Arc<Semaphore>,
     /// Next ID for [`Vfs::for_client`].
     next_client: AtomicU64,
-    recent_uploads: recent_uploads::RecentUploads,
-    confirmed_downloads: after_download::ConfirmedDownloads,
+    recent_uploads: upload::recent_uploads::RecentUploads,
+    confirmed_downloads: handle::after_download::ConfirmedDownloads,
     /// Keeps an account from filling the queue of a scanner.
     scan_permits: argosy_session::permits::AccountPermits,
     /// The same for all accounts of a tenant, under the tenant's name.
@@ -416,8 +397,10 @@ impl Vfs {
         let mut context = context.clone();
         let opened = file.open_result();
         if let Some(attributes) = &opened.attributes {
-            context.tracking = tracking::identify(
-                context.find_placement(tracking::stored_at(&opened.location)).await,
+            context.tracking = events::tracking::identify(
+                context
+                    .find_placement(events::tracking::stored_at(&opened.location))
+                    .await,
                 attributes,
             );
         }

@@ -74,7 +74,7 @@ pub fn start(cx: &Components) -> Arc<AdminApi> {
             Box::pin(async move {
                 let test = running.await;
                 if test.report.error.is_none() {
-                    argosy_vfs::storage_probe::retry_after_test(&node, &storage).await;
+                    argosy_vfs::storages::probe::retry_after_test(&node, &storage).await;
                 }
                 test
             })

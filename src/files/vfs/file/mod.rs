@@ -16,13 +16,13 @@ use futures_util::FutureExt;
 use parking_lot::Mutex;
 
 use self::created::CreatedContent;
-use super::content_hash::DownloadHash;
 use super::context::OpContext;
-use super::handle_authz::CachedPermission;
-use super::handle_limits::OpenSlot;
+use super::events::content_hash::DownloadHash;
+use super::handle::authz::CachedPermission;
+use super::handle::limits::OpenSlot;
 use super::limits::{MAX_READ_BYTES, MAX_WRITE_BYTES};
 use super::quota::{FileQuota, Growth, TrackedFile};
-use super::scan::ScanLimit;
+use super::upload::scan::ScanLimit;
 use super::{AttributeChange, PendingDownload, VfsError};
 
 /// The files that need special treatment at a sync or commit.

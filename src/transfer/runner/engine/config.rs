@@ -12,7 +12,8 @@ use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_util::crypto::short_hash;
 use argosy_util::error::Message;
-use argosy_vfs::{Endpoint, archive};
+use argosy_vfs::Endpoint;
+use argosy_vfs::storages::archive;
 use tokio::sync::Semaphore;
 
 use super::TransferRun;

@@ -1,0 +1,118 @@
+//! Gives files their tracking IDs, and finds them again.
+
+use argosy_events::tracking::{PendingTransfer, Placement, TrackedFiles, Tracking};
+use argosy_events::{EventOutcome, FileOperation, FileVerb};
+use argosy_model::catalog::{StoragePath, View};
+use argosy_model::clock::UnixMillis;
+use argosy_model::path::VirtualPath;
+use argosy_session::Session;
+use argosy_storage::{Location, Policy};
+
+use crate::context::OpContext;
+use crate::limits::{MAX_MOVED_FILES, MAX_MOVED_FILES_WAIT};
+use crate::{Attributes, Vfs, VfsError};
+
+/// Returns the transfers that select a file of a size that appears at a location at a time.
+pub type PendingTransfers = fn(&View, &StoragePath, u64, UnixMillis) -> Vec<PendingTransfer>;
+
+/// Returns where a resolved path is stored.
+pub(crate) fn stored_at(Location { mounted, path }: &Location) -> Option<StoragePath> {
+    Some(StoragePath::new(&mounted.storage.name, &mounted.storage_path(path)?))
+}
+
+/// Returns the identity of a file, unless its attributes show that it is not the one that was `placed`.
+pub(crate) fn identify(placed: Option<Placement>, file: &Attributes) -> Option<Tracking> {
+    placed
+        .filter(|placed| placed.copy.matches(file.size, file.modified.min(file.changed)))
+        .map(|placed| placed.tracking)
+}
+
+impl Vfs {
+    /// Returns a page of the files that the session's account has uploaded, or `None` if they cannot be listed at the moment.
+    pub async fn sent_files(&self, session: &Session, after: Option<&str>) -> Option<TrackedFiles> {
+        let account = session.object_id(&(self.inner.view)())?;
+        self.inner.hooks.tracker.as_ref()?.sent_by(account, after).await
+    }
+}
+
+impl OpContext {
+    /// Returns the identity of a new file from this session.
+    pub(crate) fn new_tracking(&self) -> Option<Tracking> {
+        self.inner.hooks.tracker.as_ref()?;
+        let sender_id = self.session.object_id(&(self.inner.view)());
+        Tracking::generate(self.inner.clock.now(), self.session.account_id().to_string(), sender_id)
+    }
+
+    /// Returns where `path` is stored according to the account's mounts.
+    pub(crate) fn storage_location(&self, path: &VirtualPath) -> Option<StoragePath> {
+        let mounted = self.locate(path).ok()??;
+        Some(StoragePath::new(&mounted.storage.name, &mounted.storage_path(path)?))
+    }
+
+    /// Returns the tracked file at `location`.
+    pub(crate) async fn find_placement(&self, location: Option<StoragePath>) -> Option<Placement> {
+        self.inner.hooks.tracker.as_ref()?.find(&location?).await
+    }
+
+    /// Returns a context whose events are about the file at `path`.
+    pub(crate) async fn about(mut self, path: &VirtualPath) -> Self {
+        self.tracking = self
+            .find_placement(self.storage_location(path))
+            .await
+            .map(|placed| placed.tracking);
+        self
+    }
+
+    /// Records that an upload could not start. It counts as a rejected file, unless the client has merely tried a name.
+    pub(crate) fn record_refused_upload(&self, path: &VirtualPath, error: &VfsError) {
+        let mut event = self.describe(FileVerb::OpenFailed, path, None, Some(error));
+        if !matches!(error, VfsError::NotFound | VfsError::Exists | VfsError::IsFolder) {
+            event.details.tracking = self.new_tracking();
+        }
+        self.emit(event);
+    }
+
+    /// Returns the transfers that select the file that an event has put at `location`.
+    pub(crate) fn pending_transfers(&self, location: Option<StoragePath>, size: Option<u64>) -> Vec<PendingTransfer> {
+        match (self.inner.hooks.pending_transfers, location, size) {
+            (Some(find), Some(location), Some(size)) => {
+                find(&(self.inner.view)(), &location, size, self.inner.clock.now())
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    /// Records the new path of each tracked file in the folder that `renamed` is about.
+    pub(crate) async fn record_moved_files(&self, renamed: &FileOperation) -> Option<()> {
+        let to = renamed.target.as_ref()?;
+        if renamed.outcome != EventOutcome::Success {
+            return None;
+        }
+
+        let folder = self.storage_location(&renamed.path)?;
+        let deadline = tokio::time::Instant::now() + MAX_MOVED_FILES_WAIT;
+        for Placement { tracking, copy } in self
+            .inner
+            .hooks
+            .tracker
+            .as_ref()?
+            .find_below(&folder, MAX_MOVED_FILES)
+            .await
+        {
+            let [Some(old), Some(new)] = [&renamed.path, to].map(|path| copy.location.path.rebase(&folder.path, path))
+            else {
+                continue;
+            };
+
+            tokio::time::timeout_at(deadline, self.admit()).await.ok()?.ok()?;
+            let mut event = self.describe(FileVerb::Moved, &old, Some(&new), None);
+            event.details.tracking = Some(tracking);
+            event.details.size = Some(copy.size);
+            event.details.pending = self.pending_transfers(self.storage_location(&new), Some(copy.size));
+            self.emit(event);
+            tokio::task::consume_budget().await;
+        }
+
+        Some(())
+    }
+}

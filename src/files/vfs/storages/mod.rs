@@ -1,0 +1,9 @@
+//! What concerns a storage as a whole: its backend, its health and its periodic cleanups.
+
+pub mod archive;
+pub(super) mod backends;
+pub mod coordination;
+pub(super) mod encryption;
+pub(super) mod health;
+pub mod probe;
+pub mod staging_gc;

@@ -1,0 +1,5 @@
+//! Tests of who may do what.
+
+mod external;
+mod permissions;
+pub(super) mod restricted;

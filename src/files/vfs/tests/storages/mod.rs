@@ -1,0 +1,7 @@
+//! Tests of what concerns a storage as a whole.
+
+mod disk;
+mod encryption;
+mod moved;
+mod probe;
+mod removal;

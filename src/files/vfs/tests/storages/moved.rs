@@ -1,0 +1,104 @@
+//! Tests for changing a storage's root while it is in use.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use tempfile::TempDir;
+
+use crate::VfsError;
+use crate::tests::fixture::{Fixture, User, path, reading, resuming};
+
+/// Points the storage at a new empty folder.
+fn change_root(fixture: &Fixture) -> TempDir {
+    let new_root = tempfile::tempdir().unwrap();
+    fixture.update_storage(|storage| storage.posix_mut().root = new_root.path().display().to_string());
+    new_root
+}
+
+#[tokio::test]
+async fn hung_storage_recovers_after_root_change() {
+    let fixture = Fixture::new();
+    let alice = User::alice(&fixture);
+    let hung = alice.block_pool();
+    let new_root = change_root(&fixture);
+    let uploaded = tokio::time::timeout(Duration::from_secs(30), alice.upload("/a", b"new")).await;
+    hung.wait();
+    uploaded.unwrap().unwrap();
+    assert_eq!(std::fs::read(new_root.path().join("alice/a")).unwrap(), b"new");
+}
+
+#[tokio::test]
+async fn root_change_revokes_writes_but_not_reads() {
+    let fixture = Fixture::new();
+    fixture.write_file("old", b"old");
+    let alice = User::alice(&fixture);
+    let read = alice.open("/old", &reading()).await.unwrap();
+    let in_place = alice.open("/old", &resuming()).await.unwrap();
+    let new = alice.start_upload("/new", b"1").await;
+    let _new_root = change_root(&fixture);
+    for file in [in_place, new] {
+        let written = file.write_at(0, Bytes::from_static(b"lost")).await;
+        assert!(matches!(written, Err(VfsError::Revoked(_))), "{written:?}");
+        let committed = file.commit().await;
+        assert!(matches!(committed, Err(VfsError::Revoked(_))), "{committed:?}");
+    }
+    assert_eq!(read.read_at(0, 10).await.unwrap(), &b"old"[..]);
+    assert_eq!(fixture.read_file("old").unwrap(), b"old");
+}
+
+#[tokio::test]
+async fn upload_to_old_root_does_not_block_folder_removal() {
+    let fixture = Fixture::new();
+    let alice = User::alice(&fixture);
+    alice.create_folder("/in").await.unwrap();
+    let folder = path("/in");
+    let _upload = alice.start_upload("/in/a", b"1").await;
+    assert_eq!(
+        alice.vfs.remove_folder(&alice.session, &folder).await,
+        Err(VfsError::NotEmpty)
+    );
+    let _new_root = change_root(&fixture);
+    alice.create_folder("/in").await.unwrap();
+    assert_eq!(alice.vfs.remove_folder(&alice.session, &folder).await, Ok(()));
+}
+
+#[tokio::test]
+async fn root_must_not_overlap_a_data_directory() {
+    let fixture = Fixture::new();
+    let base = fixture.root().canonicalize().unwrap();
+    for folder in ["node/data/cluster", "node/data-files"] {
+        std::fs::create_dir_all(base.join(folder)).unwrap();
+    }
+    fixture.set_account("alice", crate::tests::fixture::account("/"));
+    let alice = User::alice(&fixture);
+    alice.vfs.set_data_dirs(2, vec![base.join("node/data")]);
+    let link = base.join("link");
+    for (folder, usable) in [
+        ("node", false),
+        ("node/data", false),
+        ("node/data/cluster", false),
+        ("node/data-files", true),
+    ] {
+        std::os::unix::fs::symlink(folder, &link).unwrap();
+        for root in [&link, &base.join(folder)] {
+            fixture.update_storage(|storage| storage.posix_mut().root = root.display().to_string());
+            assert_eq!(alice.lstat("/").await.is_ok(), usable, "{folder}");
+            assert_eq!(alice.upload("/a", b"x").await.is_ok(), usable, "{folder}");
+            assert_eq!(alice.vfs.unhealthy_storages().is_empty(), usable, "{folder}");
+        }
+        std::fs::remove_file(&link).unwrap();
+    }
+}
+
+#[tokio::test]
+async fn root_must_not_be_in_proc() {
+    let fixture = Fixture::new();
+    let link = fixture.root().join("link");
+    std::os::unix::fs::symlink("/proc/self", &link).unwrap();
+    fixture.set_account("alice", crate::tests::fixture::account("/"));
+    let alice = User::alice(&fixture);
+    for root in ["/proc".to_owned(), link.display().to_string()] {
+        fixture.update_storage(|storage| storage.posix_mut().root = root.clone());
+        assert!(alice.lstat("/").await.is_err(), "{root}");
+    }
+}
