@@ -127,6 +127,7 @@ fn storages_overlap_however_the_server_is_spelled() {
         (s3("https://a.example"), s3("https://a.example:80"), false),
         (s3("http://[::1]"), s3("http://[0::1]:80"), true),
         (webdav("https://a/x", "y"), webdav("https://A", "x/y"), true),
+        (webdav("https://a/x", "y"), webdav("https://a/z/../x", "y"), true),
         (webdav("https://a/x", "y"), webdav("https://a/z", "y"), false),
     ] {
         let plain = |spec: &Value| Spec::Storage(serde_json::from_value(spec.clone()).unwrap());

@@ -47,7 +47,7 @@ impl<'a> StorageLocation<'a> {
 
     /// Returns the names of the folders from the [origin](Self::origin) to the root.
     pub fn root_names(self) -> impl Iterator<Item = &'a [u8]> {
-        let url_path = self.server_url().map_or("", |url| url.uri().path());
+        let url_path = self.server_url().map_or("", |url| url.url().path());
         let names = url_path.split('/').chain(self.path.split('/'));
         names.filter(|name| !name.is_empty()).map(str::as_bytes)
     }
@@ -95,5 +95,5 @@ fn normalize_origin(url: &HttpUrl) -> String {
 }
 
 fn normalize_url(url: &HttpUrl) -> String {
-    normalize_origin(url) + url.uri().path().trim_end_matches('/')
+    normalize_origin(url) + url.url().path().trim_end_matches('/')
 }
