@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use openraft::AsyncRuntime;
 
-use super::run::{LedgerSim, NODES, SimCore, check_history, write_once};
+use super::run::{LedgerSim, NODES, STATE_CHECK_INTERVAL, SimCore, check_history, write_once};
 use super::scenarios::{scenario_with_seed, sleep, wait_for_leader};
 use super::scoped::ScopedRuntime;
 use crate::StateMachine;
@@ -28,6 +28,14 @@ async fn corrupt(sim: &LedgerSim, id: u64, position: u64, operation: u64) {
     let key = position.to_be_bytes().to_vec();
     let core = sim.core(id).unwrap();
     core.corrupt(key, Ledger::encode_command(&operation)).await.unwrap();
+}
+
+/// Sleeps until no state check is running. A node that is corrupted during one compares its new state with the earlier
+/// reports of its peers, and so would not notice that they were corrupted at the same time.
+async fn sleep_until_between_checks() {
+    let interval = STATE_CHECK_INTERVAL.as_millis() as u64;
+    let since_last_check = super::now().as_millis() as u64 % interval;
+    sleep(interval - since_last_check + interval / 2).await;
 }
 
 fn quarantined_count(sim: &LedgerSim, id: u64) -> usize {
@@ -135,6 +143,7 @@ fn divergence_without_majority_stops_writes_and_wipes_nothing() {
             write_many(&sim, 0..20).await;
             sleep(500).await;
 
+            sleep_until_between_checks().await;
             corrupt(&sim, 2, 4, 888).await;
             corrupt(&sim, 3, 4, 999).await;
             for id in NODES {
@@ -165,6 +174,7 @@ fn identically_diverged_majority_overrides_third_node() {
     scenario_with_seed(3, |sim| async move {
         write_many(&sim, 0..20).await;
         sleep(500).await;
+        sleep_until_between_checks().await;
         corrupt(&sim, 2, 4, 999).await;
         corrupt(&sim, 3, 4, 999).await;
         let core = sim.core(1).unwrap();

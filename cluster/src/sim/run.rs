@@ -26,7 +26,7 @@ use crate::{NodeId, RequestId, StateMachine, harness_error};
 pub const NODES: [u64; 3] = [1, 2, 3];
 const CLIENTS: u64 = 2;
 const HEARTBEAT: Duration = Duration::from_millis(50);
-const STATE_CHECK_INTERVAL: Duration = Duration::from_millis(200);
+pub const STATE_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(600);
 
 /// Parameters of a run.
