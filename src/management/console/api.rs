@@ -131,7 +131,7 @@ mod tests {
         for quorum in [true, false] {
             ctx.quorum = quorum;
             let storage = ctx.read::<Storage>("a").now_or_never().unwrap().unwrap();
-            assert_eq!(storage.spec.sftp().unwrap().host, "partner");
+            assert_eq!(storage.spec.sftp().unwrap().host.as_str(), "partner");
             let error = ctx.call(GetStatus {}).now_or_never().unwrap().unwrap_err();
             assert_eq!(error.code, Some(ProblemCode::NotConfirmed));
             assert_eq!(error.to_string(), "no quorum; retry");

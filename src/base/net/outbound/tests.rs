@@ -62,7 +62,7 @@ const LIMITS: RequestLimits = RequestLimits {
 
 fn client(trust: &ServerTrust) -> HttpClient {
     let mut client = HttpClient::new(trust, LIMITS).unwrap();
-    client.proxies = Matcher::builder().build();
+    client.proxies = Matcher::builder().build_lossy();
     client
 }
 
@@ -189,7 +189,7 @@ async fn proxy_serves_external_hosts_under_the_same_policy() {
     tokio::spawn(serve(local, None, vec![("/", ok("direct"))]));
     let download = async |url: &str| {
         let mut client = client(&ServerTrust::Unverified);
-        client.proxies = Matcher::builder().all(proxy_url.clone()).build();
+        client.proxies = Matcher::builder().all(proxy_url.clone()).build_lossy();
         client.download(url).await
     };
     assert_eq!(download("http://192.0.2.1/a").await.unwrap(), "proxied");
@@ -212,7 +212,7 @@ async fn server_behind_proxy_cannot_redirect_to_the_proxys_machine() {
     let secret = b"HTTP/1.1 200 OK\r\nConnection: close\r\n\r\nsecret".to_vec();
     tokio::spawn(serve(local, None, vec![("/", secret)]));
     let mut client = client(&ServerTrust::Unverified);
-    client.proxies = Matcher::builder().all(proxy_url).build();
+    client.proxies = Matcher::builder().all(proxy_url).build_lossy();
     let error = client.download("http://crl..invalid/").await.unwrap_err();
     assert!(error.to_string().contains("non-public address 127.0.0.1"), "{error}");
 }
@@ -220,7 +220,9 @@ async fn server_behind_proxy_cannot_redirect_to_the_proxys_machine() {
 fn pooled(allow_private_network: bool, proxy: Option<&str>) -> PooledClient {
     let tls = tls_config(&ServerTrust::Unverified).unwrap();
     let mut client = PooledClient::new(tls, LIMITS, allow_private_network).unwrap();
-    client.proxies = Matcher::builder().all(proxy.unwrap_or_default().to_owned()).build();
+    client.proxies = Matcher::builder()
+        .all(proxy.unwrap_or_default().to_owned())
+        .build_lossy();
     client
 }
 
@@ -337,7 +339,7 @@ async fn socks_proxy_serves_requests_under_the_same_policy() {
         assert!(matches!(error, RequestError::Resolve { .. }), "{url}: {error}");
     }
     let mut client = client(&ServerTrust::Unverified);
-    client.proxies = Matcher::builder().all(proxy).build();
+    client.proxies = Matcher::builder().all(proxy).build_lossy();
     tokio::join!(accept(request, "302 Found\r\nLocation: http://127.0.0.1:1/"), async {
         let error = client.download(url).await.unwrap_err();
         assert!(error.to_string().contains("non-public address 127.0.0.1"), "{error}");
