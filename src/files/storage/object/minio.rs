@@ -12,7 +12,7 @@ use super::retry::{Failure, Retry};
 impl Client {
     /// Fails if the store is a MinIO that needs more than one drive for a write.
     ///
-    /// Every S3-compatible service is asked, because a proxy in front of MinIO replaces the `Server` header.
+    /// The request goes to every S3-compatible service, because a proxy in front of MinIO replaces the `Server` header.
     pub async fn refuse_distributed_minio(&self, retry_timeout: Duration) -> Result<(), ObjectError> {
         if !matches!(self.provider, Provider::S3 { is_amazon: false, .. }) {
             return Ok(());

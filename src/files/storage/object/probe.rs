@@ -56,7 +56,10 @@ impl ProbeTarget for Probe {
             client.recheck_endpoints();
 
             let prefix = client.replacements_prefix();
-            let query = ListQuery::first(1, &prefix);
+            let query = ListQuery {
+                recursive: true,
+                ..ListQuery::first(1, &prefix)
+            };
             let listed = client.list_with(query, request(Method::GET, "")).await;
             let records = listed.map_err(|error| not_listed(client, error))?.objects;
             if !records.is_empty() && !self.connector.is_read_only() {
