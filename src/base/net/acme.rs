@@ -153,7 +153,7 @@ fn tls_config(challenge: &Challenge) -> Result<rustls::ServerConfig, Box<dyn std
     let digest = argosy_util::crypto::sha256(challenge.key_authorization.as_bytes());
     let mut params = rcgen::CertificateParams::new([challenge.name.clone()])?;
     params.custom_extensions = vec![rcgen::CustomExtension::new_acme_identifier(&digest)];
-    let key = rcgen::KeyPair::generate()?;
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     let chain = vec![params.self_signed(&key)?.der().clone()];
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let key = provider

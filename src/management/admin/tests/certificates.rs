@@ -338,10 +338,10 @@ async fn rejects_invalid_authority_with_field() {
         params.not_after = date_time_ymd(2021, 1, 1);
     });
     // The outer signature algorithm differs from the one in the signed part.
-    let id = b"\x2a\x86\x48\xce\x3d\x04\x03\x02";
+    let id = b"\x2a\x86\x48\xce\x3d\x04\x03\x03";
     let mut mismatched = testing::anchor(&other).der().to_vec();
     let offset = mismatched.windows(id.len()).rposition(|bytes| bytes == id).unwrap();
-    mismatched[offset + id.len() - 1] = 3;
+    mismatched[offset + id.len() - 1] = 2;
     let mismatched = Certificate::parse(&mismatched).unwrap();
     let authority = |certificates: &[&Certificate], lists: &[RevocationList]| {
         let certificates = certificates
