@@ -3,7 +3,7 @@
 
 # What the part `main` needs from the system, as PROGRAM=DEBIAN_PACKAGE. None of these packages is a service.
 main_programs=(cc=build-essential curl=curl ssh=openssh-client sftp=openssh-client setpriv=util-linux chromium=chromium
-    openssl=openssl /usr/bin/python3=python3)
+    openssl=openssl sshpass=sshpass /usr/bin/python3=python3)
 
 # Installs the packages of missing programs on Debian, after naming them. Elsewhere, it fails with the names of the programs.
 install_main_programs() {
@@ -130,7 +130,7 @@ install_integration_tools() {
     install_packages cadaver diffutils gnupg haproxy iproute2 jq lftp libfaketime libnss-wrapper litmus ncftp \
         openssh-sftp-server gnupg1 libarchive-tools p7zip-full zip \
         default-jre-headless libbcpkix-java libjsch-java php-cli php-phpseclib3 ruby-net-sftp \
-        oathtool pebble putty-tools rclone ssh-audit sshpass strace unzip wget xz-utils zstd &&
+        oathtool pebble putty-tools rclone ssh-audit strace unzip wget xz-utils zstd &&
         install_server rsyslog rsyslog rsyslog-gnutls && install_server slapd slapd ldap-utils &&
         install_server freeradius freeradius && install_server "clamav-daemon clamav-freshclam" clamav-daemon && install_server ssh openssh-server &&
         install_packages libwrap0 && extract_packages vsftpd vsftpd && extract_packages oscrypto python3-oscrypto &&

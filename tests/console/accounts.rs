@@ -16,6 +16,15 @@ fn save(console: &mut Console) {
 
 #[test]
 fn onboards_a_partner() {
+    onboard_partner(|console| assert_eq!(console.page_errors(), [""; 0]));
+}
+
+#[test]
+fn pages_of_the_wizard_are_accessible() {
+    onboard_partner(Console::assert_accessible);
+}
+
+fn onboard_partner(check_page: fn(&mut Console)) {
     let cluster = shared_cluster();
     let partner = Account::new(&cluster);
     let key_file = test_key(0).with_extension("pub");
@@ -25,7 +34,7 @@ fn onboards_a_partner() {
     console.click_text("New partner");
     console.fill("Name", &partner.name);
     console.fill("Company", "Acme Ltd");
-    console.assert_accessible();
+    check_page(&mut console);
     console.fill("Public key", "not a key");
     console.click_text("Review");
     console.wait_until("document.querySelector('#key').validationMessage.includes('not recognized')");
@@ -36,7 +45,7 @@ fn onboards_a_partner() {
     let host_key = cluster.api(0).get("/api/v1/host-keys/ed25519").assert_ok().json();
     console.wait_for_text(host_key["spec"]["fingerprint"].as_str().unwrap());
     console.wait_for_text(&format!("sftp://{}", Login::new(&cluster, &partner, 0).server));
-    console.assert_accessible();
+    check_page(&mut console);
 
     let login = Login::new(&cluster, &partner, 1);
     let file = partner.write_local_file(&cluster, "order", b"order");

@@ -101,7 +101,7 @@ class FaultyGarage(Garage):
             wait_until(f"{key} to be half-written", lambda: is_half_written(key, state))
 
     def has_spread_deletions(self, site):
-        """Returns whether `site` has told the others to discard the content of the versions that it has replaced."""
+        """Returns whether `site` has made the others discard the content of the versions that it has replaced."""
         return not self.sql(site, "SELECT 1 FROM tree_version_COLON_insert_queue LIMIT 1")
 
     def agrees(self, prefix):

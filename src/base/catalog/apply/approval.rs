@@ -352,7 +352,7 @@ pub(super) fn record_issuers(
                 old.secret_hash != new.secret_hash || old.administrator != new.administrator
             }
             (Some(Spec::IdentityProvider(old)), Some(Spec::IdentityProvider(new))) => {
-                // Whoever set up the provider counts as its issuer again when it grants more roles. Approving a role
+                // The creator of the provider counts as its issuer again when it grants more roles. Approving a role
                 // does not vouch for a server that one person has chosen earlier.
                 if has_approval && new.grants_roles_beyond(&old) {
                     changed_row = next.change_requests.reclassify(key, Issuance::SetUp, Issuance::Known);

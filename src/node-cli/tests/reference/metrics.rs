@@ -31,6 +31,9 @@ fn product_code(path: &Path) -> String {
 
 pub fn page() -> String {
     let code = product_code(&repository_path("src"));
+    let string_continuation = Regex::new(r"\\\n *").unwrap();
+    let code = string_continuation.replace_all(&code, "");
+
     let call = r#"\.(gauge|counter|histogram)(?:_vec)?\([ \n]*"#;
     let arguments = r#""((?:argosy|process)_[a-z_0-9]+)",[ \n]*"([^"]+)"(?:,[ \n]*&?\[([^\]]*)\])?"#;
     let definition = Regex::new(&format!("{call}{arguments}")).unwrap();

@@ -230,7 +230,7 @@ impl<'a> Task<'a> {
         let found = match find(endpoint, &file.path, file.version).await {
             Ok(Some(found)) => found,
             Ok(None) => return Ok(Lookup::Missing),
-            // If the lookup fails, go on with the listed version. The attempt will meet the same error and report it.
+            // If the lookup fails, continue with the listed version. The attempt will meet the same error and report it.
             Err(_) => return Ok(as_listed),
         };
 

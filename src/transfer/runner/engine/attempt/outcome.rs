@@ -175,7 +175,7 @@ impl Attempt<'_> {
             }
             Outcome::Held(_) => {
                 self.source.secure_download().await;
-                // Do not let our copy stand in for the source, because the sender must be able to withdraw or correct a
+                // Do not use our copy instead of the source, because the sender must be able to withdraw or correct a
                 // file that has failed.
                 self.source.copies().retain_download().await;
                 let _ = self.source.remove_redundant_copy().await;
