@@ -573,7 +573,7 @@ fn demo_and_tests_of_one_crate_share_their_build() {
 }
 
 #[test]
-fn product_calls_no_test_helper() {
+fn product_uses_no_testing_module() {
     let mut users = sources(&["src", "cluster"], &[".rs"]);
     users.retain(|source| source.product_lines().iter().any(|line| line.contains("testing::")));
 

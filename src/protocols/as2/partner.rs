@@ -29,16 +29,22 @@ impl As2Partner {
     pub(crate) fn find(view: &View, name: &Name) -> Option<Self> {
         Self::new(view.partners.get(name)?)
     }
+}
 
-    /// Adds a partner with these settings to `view`.
-    #[cfg(test)]
-    pub(crate) fn insert(view: &mut View, name: &str, settings: As2Settings) -> Self {
-        let spec = Partner {
-            as2: Some(settings),
-            ..Partner::default()
-        };
-        let partner = argosy_model::catalog::testing::object(name, spec);
-        view.partners.insert(partner.name.clone(), partner.clone());
-        Self::new(&partner).unwrap()
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    impl As2Partner {
+        /// Adds a partner with these settings to `view`.
+        pub(crate) fn insert(view: &mut View, name: &str, settings: As2Settings) -> Self {
+            let spec = Partner {
+                as2: Some(settings),
+                ..Partner::default()
+            };
+            let partner = argosy_model::catalog::testing::object(name, spec);
+            view.partners.insert(partner.name.clone(), partner.clone());
+            Self::new(&partner).unwrap()
+        }
     }
 }

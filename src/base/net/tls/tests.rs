@@ -266,7 +266,8 @@ fn defaults_prefer_post_quantum_and_allow_classic_groups() {
         crypto.cipher_suites.retain(|suite| suite.tls13().is_none());
     };
     let negotiated = handshake(&server, &fixture.client(tls12_only, None)).unwrap();
-    assert_eq!((&*negotiated.version, &*negotiated.group), (V12, "X25519"));
+    // This is the first group of rustls's client that TLS 1.2 supports.
+    assert_eq!((&*negotiated.version, &*negotiated.group), (V12, "secp384r1"));
 }
 
 #[test]

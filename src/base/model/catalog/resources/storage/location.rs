@@ -54,7 +54,7 @@ impl<'a> StorageLocation<'a> {
 
     /// Returns the URL of a WebDAV or HTTP server, which can contain any part of the path to the root.
     fn server_url(self) -> Option<&'a HttpUrl> {
-        self.endpoint.filter(|_| self.bucket.is_empty())
+        if self.bucket.is_empty() { self.endpoint } else { None }
     }
 
     /// Returns whether this is a prefix below that of `outer`, in the same bucket.
