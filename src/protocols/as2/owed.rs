@@ -164,8 +164,10 @@ impl As2 {
     }
 
     pub(crate) async fn post_receipt(&self, partner: &As2Partner, url: &str, receipt: OwnReceipt) -> Result<(), Error> {
-        let allowed = url.parse().ok().filter(|_| allows_receipts_at(&partner.spec, url));
-        let url = allowed.ok_or_else(|| Error::Unavailable("the URL is no longer allowed".into()))?;
+        let url = match url.parse() {
+            Ok(parsed) if allows_receipts_at(&partner.spec, url) => parsed,
+            _ => return Err(Error::Unavailable("the URL is no longer allowed".into())),
+        };
 
         let connection = self.connect(partner, &url).await?;
         match connection.post(&receipt.headers, receipt.entity.body).await?.status {
