@@ -1,4 +1,4 @@
-//! The rights of whoever makes a change.
+//! The rights of the actor that makes a change.
 
 use super::{Actor, AdminRole, Denial, Kind, ObjectKey, Rights, View};
 use crate::clock::UnixMillis;
