@@ -129,9 +129,10 @@ fn add_certificate_canaries(cluster: &Cluster, canaries: &mut Canaries) {
         cluster.api(1).put(&path, spec).assert_enforced();
     };
     let names = vec!["files.example.org".to_owned()];
-    let generated = rcgen::generate_simple_self_signed(names).unwrap();
-    let chain = generated.cert.pem();
-    let private = generated.signing_key.serialize_pem();
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
+    let parameters = rcgen::CertificateParams::new(names).unwrap();
+    let chain = parameters.self_signed(&key).unwrap().pem();
+    let private = key.serialize_pem();
     import("canary-pem", &json!({"chain": chain, "private_key": private}));
     let password = "canary-PASSWORD-pkcs12";
     let files = ["chain.pem", "private.pem"].map(|name| cluster.path(name));
@@ -149,7 +150,7 @@ fn add_certificate_canaries(cluster: &Cluster, canaries: &mut Canaries) {
     for line in private.lines().skip(1).take(2) {
         canaries.add("a line of a private TLS key", line);
     }
-    let der = generated.signing_key.serialize_der();
+    let der = key.serialize_der();
     assert_eq!(der[35], 32, "the private scalar is not at the expected offset");
     canaries.add_bytes("the scalar of a private TLS key", &der[36..68]);
 }
