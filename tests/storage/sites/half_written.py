@@ -12,7 +12,7 @@ import sys
 from faults import LARGE, ROUND_TRIP, SMALL, in_parallel, others
 from cluster import wait_until
 from deployment import Deployment, succeeds
-from sites import DELETED, INDEXES, LOCAL, S3, WRITTEN, three_sites
+from sites import DELETED, INDEXES, LOCAL, OBJECTS, S3, WRITTEN, three_sites
 
 SIZES = SMALL, LARGE
 IN_PARTS = 9 << 20
@@ -84,9 +84,32 @@ def acknowledged(deployment, folder):
     return refused + check_each_pair(deployment, functools.partial(differences, expected))
 
 
-def site_destroyed(deployment, folder):
-    """The only site that has a replacement is lost, after the others have discarded the old content."""
+@contextlib.contextmanager
+def losing_site(deployment, folder, states, actions):
+    """Runs the actions, and cuts off the only site that has their changes once the others have discarded the old content."""
     garage = deployment.garage
+    changes = {f"argosy/{path}": state for path, state in states.items()}
+    wait_until("the sites to agree", lambda: garage.agrees(f"argosy/{folder}/"))
+    wait_until("Garage to end its synchronization", garage.is_idle)
+
+    with concurrent.futures.ThreadPoolExecutor(len(actions)) as pool, contextlib.ExitStack() as lost:
+        with garage.half_writing(LOCAL, changes):
+            pool.map(succeeds, actions)
+            garage.wait_until_half_written(LOCAL, changes)
+            deployment.kill(LOCAL)
+            wait_until("the old content to be discarded", lambda: garage.has_spread_deletions(LOCAL))
+            lost.enter_context(garage.disconnected(LOCAL))
+        yield
+
+
+def responds(deployment, method, path):
+    """Asks Garage for the first byte of a file. A download would fail only after its retries."""
+    with deployment.sites.enter(0):
+        return succeeds(lambda: S3().request(method, f"argosy/{path}", headers={"range": "bytes=0-0"}))
+
+
+def site_destroyed(deployment, folder):
+    """The only site that has a replacement is lost."""
     expected = {}
 
     def prepare(kind, size):
@@ -103,29 +126,31 @@ def site_destroyed(deployment, folder):
 
     cases = [(kind, size) for kind in ("replace", "append", "rename") for size in SIZES] + [("replace", IN_PARTS)]
     actions = in_parallel(lambda case: prepare(*case), cases, threads=8)
-    changes = {f"argosy/{path}": WRITTEN for path in expected}
-    wait_until("the sites to agree", lambda: garage.agrees(f"argosy/{folder}/"))
-    wait_until("Garage to end its synchronization", garage.is_idle)
 
-    with concurrent.futures.ThreadPoolExecutor(len(actions)) as pool, contextlib.ExitStack() as lost:
-        with garage.half_writing(LOCAL, changes):
-            pool.map(succeeds, actions)
-            garage.wait_until_half_written(LOCAL, changes)
-            deployment.kill(LOCAL)
-            wait_until("the old content to be discarded", lambda: garage.has_spread_deletions(LOCAL))
-            lost.enter_context(garage.disconnected(LOCAL))
-
-        # A download would fail only after its retries.
-        def is_readable(path):
-            with deployment.sites.enter(0):
-                return S3().request("GET", f"argosy/{path}", headers={"range": "bytes=0-0"})
-
+    with losing_site(deployment, folder, dict.fromkeys(expected, WRITTEN), actions):
         for path in expected:
-            wait_until(f"{path} to be repaired", lambda: succeeds(lambda: is_readable(path)), seconds=120, interval=0.5)
+            wait_until(f"{path} to be repaired", lambda: responds(deployment, "GET", path), seconds=120, interval=0.5)
         problems = differences(expected, deployment.login(0))
 
     deployment.recover()
     return problems + check_each_pair(deployment, functools.partial(differences, expected))
+
+
+def stale_record(deployment, folder):
+    """The record of an earlier replacement does not undo a deletion whose only site is lost."""
+    garage = deployment.garage
+    path = f"{folder}/out/file"
+
+    session = deployment.login(LOCAL)
+    session.upload(path, os.urandom(LARGE))
+    with garage.refusing(INDEXES, OBJECTS, f"instr(NEW.k, x'{b'/upload-data/'.hex()}') AND instr(NEW.v, x'{DELETED.hex()}')"):
+        session.upload(path, os.urandom(LARGE))
+
+    with losing_site(deployment, folder, {path: DELETED}, [lambda: session.remove(path)]):
+        wait_until("the deletion to be completed", lambda: not responds(deployment, "HEAD", path), seconds=120, interval=0.5)
+
+    deployment.recover()
+    return check_each_pair(deployment, functools.partial(differences, {path: None}))
 
 
 def exclusive(deployment, folder, kill):
@@ -182,6 +207,7 @@ def transfer(deployment, folder, kill, is_visible=True):
 CASES = {
     "acknowledged": acknowledged,
     "site-destroyed": site_destroyed,
+    "stale-record": stale_record,
     "exclusive": functools.partial(exclusive, kill=False),
     "exclusive-killed": functools.partial(exclusive, kill=True),
     "transfer": functools.partial(transfer, kill=False),

@@ -14,7 +14,7 @@ use super::connect::Connector;
 use super::download::{Download, Reader, accept_attributes};
 use super::limits::{MIN_READ_BYTES, TIME_RESOLUTION};
 use super::listing::Listing;
-use super::probe::{Probe, remove_abandoned_markers};
+use super::probe::remove_abandoned_markers;
 use super::rename::exists;
 use super::request::Claiming;
 use super::tree::Node;
@@ -336,7 +336,7 @@ impl Backend for ObjectBackend {
     }
 
     fn probe(&self) -> Arc<dyn ProbeTarget> {
-        Arc::new(Probe::new(self.connector.clone()))
+        self.connector.clone()
     }
 
     async fn clean_expired(&self, _members: &[u64], age: Duration) -> Result<CleanupStats, StorageError> {

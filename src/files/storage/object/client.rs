@@ -22,6 +22,8 @@ use jiff::fmt::rfc2822::DateTimeParser;
 use object_store::aws::AwsCredentialProvider;
 use object_store::azure::AzureCredentialProvider;
 use object_store::gcp::GcpCredentialProvider;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use super::cache::Cache;
 use super::conditions::EarlyClaim;
@@ -75,12 +77,16 @@ pub enum ObjectError {
 }
 
 impl ObjectError {
+    pub(super) fn has_status(&self, expected: StatusCode) -> bool {
+        matches!(self, Self::Status { status, .. } if *status == expected)
+    }
+
     /// Converts the error of a request that got no response.
     pub(super) fn connection(error: &(dyn std::error::Error + 'static)) -> Self {
         if connection::is_not_tls(error) {
             Self::NotTls
         } else {
-            Self::Request(Message::new(connection::describe(error)))
+            request_error(connection::describe(error))
         }
     }
 }
@@ -204,6 +210,17 @@ impl<'a> ListQuery<'a> {
             token: None,
         }
     }
+
+    /// Selects the first keys at any depth that start with `prefix`.
+    pub fn below(max_keys: usize, prefix: &'a str) -> Self {
+        let mut query = Self::first(max_keys, prefix);
+        query.recursive = true;
+        query
+    }
+}
+
+pub fn request_error(cause: impl ToString) -> ObjectError {
+    ObjectError::Request(Message::new(cause.to_string()))
 }
 
 pub fn malformed() -> ObjectError {
@@ -246,7 +263,6 @@ impl Client {
 
     /// Checks that clients may use `name`. Objects with other names are not listed.
     pub fn check_name(&self, name: &str) -> Result<(), ObjectError> {
-        let is_azure = matches!(self.provider, Provider::Azure { .. });
         Err(ObjectError::InvalidName(match name {
             "" | "." | ".." | STAGING_FOLDER => "this name is reserved",
             _ if name.len() > MAX_NAME_BYTES => "the name is too long",
@@ -254,7 +270,7 @@ impl Client {
                 "names on an object storage cannot contain control characters"
             }
             // Azure reads a backslash as a slash and drops a final dot, so the key would not be the authorized path.
-            _ if is_azure && (name.contains('\\') || name.ends_with('.')) => {
+            _ if self.is_azure() && (name.contains('\\') || name.ends_with('.')) => {
                 "names on Azure Blob Storage cannot contain a backslash or end with a dot"
             }
             // SeaweedFS does too, and then resolves `..`. Other compatible services may.
@@ -272,6 +288,10 @@ impl Client {
 
     pub fn is_s3(&self) -> bool {
         matches!(self.provider, Provider::S3 { .. })
+    }
+
+    pub fn is_azure(&self) -> bool {
+        matches!(self.provider, Provider::Azure { .. })
     }
 
     /// Adds the headers that any request needs that creates an object or starts an S3 multipart upload.
@@ -313,6 +333,28 @@ impl Client {
             response
         }
         .boxed()
+    }
+
+    /// Like [`send`](Self::send), and returns `None` if there is no such object.
+    pub async fn send_if_exists(&self, request: RawRequest) -> Result<Option<RawResponse>, ObjectError> {
+        match self.send(request).await {
+            Err(ObjectError::NotFound) => Ok(None),
+            response => response.map(Some),
+        }
+    }
+
+    /// Returns the request that writes one of Argosy's own records.
+    pub fn record_put(&self, key: &str, record: &impl Serialize) -> Result<RawRequest, ObjectError> {
+        let json = serde_json::to_string(record).map_err(request_error)?;
+
+        // A file name could otherwise make the record look like a document of the store.
+        let body = json.replace('<', "\\u003c");
+        Ok(self.creating(RawRequest::new(Method::PUT, key)).body(body))
+    }
+
+    pub async fn read_record<T: DeserializeOwned>(&self, key: &str) -> Result<T, ObjectError> {
+        let json = self.send(RawRequest::new(Method::GET, key)).await?.body;
+        serde_json::from_slice(&json).map_err(|_| request_error("the record of an upload is invalid"))
     }
 
     /// Sends a PUT or a copy to a key in the staging folder that nothing else writes, so that it needs no coordination.
@@ -379,10 +421,7 @@ impl Client {
     async fn get_with(&self, request: RawRequest, range: Range<u64>) -> Result<(ObjectVersion, Bytes), ObjectError> {
         let key = request.key.clone();
         let response = match self.send(request).await {
-            Err(ObjectError::Status {
-                status: StatusCode::RANGE_NOT_SATISFIABLE,
-                ..
-            }) => Err(ObjectError::NotFound),
+            Err(error) if error.has_status(StatusCode::RANGE_NOT_SATISFIABLE) => Err(ObjectError::NotFound),
             response => response,
         }?;
         let size = match response
@@ -402,41 +441,32 @@ impl Client {
 
     /// Returns the current version of an object, or `None` if there is none.
     pub async fn head(&self, key: &str) -> Result<Option<ObjectVersion>, ObjectError> {
-        Ok(self.head_with_headers(key).await?.map(|(object, _)| object))
+        Ok(self.current(key).await?.map(|current| current.object))
     }
 
-    /// Like [`head`](Self::head), and also returns the response.
-    pub async fn head_with_headers(&self, key: &str) -> Result<Option<(ObjectVersion, RawResponse)>, ObjectError> {
-        let response = match self.send(RawRequest::new(Method::HEAD, key)).await {
-            Err(ObjectError::NotFound) => return Ok(None),
-            response => response?,
-        };
-        Ok(Some((ObjectVersion::of(key, &response)?, response)))
+    /// Lists the objects below `prefix`, until there are at least `max`.
+    pub async fn list_below(&self, prefix: &str, max: usize) -> Result<Vec<ObjectVersion>, ObjectError> {
+        Ok(self.list_all(ListQuery::below(max, prefix)).await?.objects)
+    }
+
+    /// Joins the pages of a listing, until they have at least `query.max_keys` entries.
+    pub async fn list_all(&self, query: ListQuery<'_>) -> Result<Page, ObjectError> {
+        let mut all = self.list(query).await?;
+
+        while all.next.is_some() && all.objects.len() + all.folders.len() < query.max_keys {
+            let token = all.next.as_deref();
+            let page = self.list(ListQuery { token, ..query }).await?;
+
+            all.objects.extend(page.objects);
+            all.folders.extend(page.folders);
+            all.next = page.next;
+        }
+        Ok(all)
     }
 
     /// Lists one page of keys.
     pub async fn list(&self, query: ListQuery<'_>) -> Result<Page, ObjectError> {
         self.list_with(query, RawRequest::new(Method::GET, "")).await
-    }
-
-    /// Lists the objects below `prefix`, until there are at least `max`.
-    pub async fn list_below(&self, prefix: &str, max: usize) -> Result<Vec<ObjectVersion>, ObjectError> {
-        let mut objects = Vec::new();
-        let mut token = None;
-        loop {
-            let query = ListQuery {
-                prefix,
-                recursive: true,
-                max_keys: max.min(PAGE_KEYS),
-                token: token.as_deref(),
-            };
-            let page = self.list(query).await?;
-            objects.extend(page.objects);
-            token = page.next;
-            if token.is_none() || objects.len() >= max {
-                return Ok(objects);
-            }
-        }
     }
 
     /// Like [`list`](Self::list), with the settings of `request`, which is a GET of the bucket.
@@ -445,7 +475,7 @@ impl Client {
             Provider::Azure { .. } => (request.query("restype", "container").query("comp", "list"), &AZURE),
             _ => (request.query("list-type", "2").query("encoding-type", "url"), &S3),
         };
-        request = request.query(dialect.max_keys, &query.max_keys.to_string());
+        request = request.query(dialect.max_keys, &query.max_keys.min(PAGE_KEYS).to_string());
         if !query.prefix.is_empty() {
             request = request.query("prefix", query.prefix);
         }
@@ -462,24 +492,17 @@ impl Client {
 
     /// Deletes an object, if it exists.
     pub async fn delete(&self, key: &str) -> Result<(), ObjectError> {
-        self.delete_if(key, &Condition::Any).await
-    }
-
-    pub async fn delete_if(&self, key: &str, condition: &Condition) -> Result<(), ObjectError> {
-        match self.send(RawRequest::new(Method::DELETE, key).only_if(condition)).await {
-            Err(ObjectError::NotFound) => Ok(()),
-            result => result.map(drop),
-        }
+        self.send_if_exists(RawRequest::new(Method::DELETE, key))
+            .await
+            .map(drop)
     }
 
     /// Deletes an object that has just been looked up. Only a repetition checks it again, because the first attempt may
     /// have freed the key for another file.
     pub async fn delete_current(&self, object: &ObjectVersion) -> Result<(), ObjectError> {
-        match self
-            .send(RawRequest::new(Method::DELETE, &object.key).retry_for(Duration::ZERO))
-            .await
-        {
-            Ok(_) | Err(ObjectError::NotFound) => Ok(()),
+        let delete = RawRequest::new(Method::DELETE, &object.key).retry_for(Duration::ZERO);
+        match self.send_if_exists(delete).await {
+            Ok(_) => Ok(()),
             Err(_) => self.delete_if_unchanged(object, Claiming::IfPossible).await.map(drop),
         }
     }
@@ -497,14 +520,12 @@ impl Client {
         claim: Option<EarlyClaim>,
     ) -> Result<bool, ObjectError> {
         let modified = (!object.key.ends_with('/')).then_some(object.modified);
+        let is_same =
+            |found: &ObjectVersion| found.etag == object.etag && modified.is_none_or(|time| found.modified <= time);
         let version = match self.coordination(RETRY_TIMEOUT).await? {
             Coordination::Cluster => Condition::Version(object.etag.clone()),
-            Coordination::Store => match self.head_with_headers(&object.key).await? {
-                Some((current, response))
-                    if current.etag == object.etag && modified.is_none_or(|time| current.modified <= time) =>
-                {
-                    self.version_of(&response)
-                }
+            Coordination::Store => match self.current(&object.key).await? {
+                Some(current) if is_same(&current.object) => current.version,
                 other => return Ok(other.is_none()),
             },
         };
@@ -518,10 +539,9 @@ impl Client {
         match self.send(request).await {
             Ok(_) | Err(ObjectError::NotFound) => Ok(true),
             Err(ObjectError::Precondition) => Ok(false),
-            Err(ObjectError::Status {
-                status: StatusCode::NOT_IMPLEMENTED,
-                ..
-            }) => self.delete(&object.key).await.map(|()| true),
+            Err(error) if error.has_status(StatusCode::NOT_IMPLEMENTED) => {
+                self.delete(&object.key).await.map(|()| true)
+            }
             Err(error) => Err(error),
         }
     }

@@ -28,7 +28,7 @@ use parking_lot::Mutex;
 use tokio::sync::MutexGuard;
 use tokio::time::sleep;
 
-use super::client::{Client, ObjectError, ObjectVersion, Provider};
+use super::client::{Client, ObjectError, ObjectVersion, Provider, request_error};
 use super::coordinator::{KeyGuard, Purpose};
 use super::limits::{BRIEF_RETRY_TIMEOUT, MIN_RESPONSE_TIMEOUT, RETRY_TIMEOUT};
 use super::probe::marker_key;
@@ -73,9 +73,7 @@ pub(super) struct RenameClaims {
 }
 
 pub fn random_id() -> Result<u64, ObjectError> {
-    random()
-        .map(u64::from_le_bytes)
-        .map_err(|error| ObjectError::Request(Message::new(error.to_string())))
+    random().map(u64::from_le_bytes).map_err(request_error)
 }
 
 impl Client {
@@ -209,7 +207,7 @@ impl Client {
     }
 
     /// Makes one attempt to claim `key`.
-    async fn try_claim(&self, key: &str, purpose: Purpose) -> Option<EarlyClaim> {
+    pub(super) async fn try_claim(&self, key: &str, purpose: Purpose) -> Option<EarlyClaim> {
         if !self.coordinator.cluster.has_quorum() {
             return None;
         }
@@ -311,7 +309,15 @@ impl<'a> Change<'a, '_> {
             }
 
             let expires = self.wait_for_key().await?;
-            let is_absent = self.check().boxed().await?;
+            let has_records = self.client.deletes_recorded_file(self.request).boxed();
+            let (is_absent, has_records) = tokio::try_join!(self.check().boxed(), has_records)?;
+            if has_records {
+                self.client
+                    .record_change(self.request, &self.client.record_name()?)
+                    .boxed()
+                    .await?;
+            }
+
             let is_free_for_copy = is_absent && !self.guard.is_shared && self.request.is_copy();
 
             // The vacancy is not held during the wait, because the holder of a claim may be waiting for it.
@@ -339,7 +345,8 @@ impl<'a> Change<'a, '_> {
     /// Returns whether an interruption of the next attempt could destroy an object at the key.
     fn needs_free_key(&self) -> bool {
         let has_blocks = self.request.body.content_length() >= garage::MIN_BLOCK_BYTES;
-        let is_unsafe = self.request.method == Method::PUT && has_blocks || self.client.may_replace_file(self.request);
+        let is_unsafe =
+            self.request.method == Method::PUT && has_blocks || self.client.may_change_file(self.request, &Method::PUT);
 
         is_unsafe && self.staged.is_none() && !self.request.is_repair
     }
@@ -403,19 +410,15 @@ impl<'a> Change<'a, '_> {
 
     async fn look_up(&self) -> Result<Option<RawResponse>, ObjectError> {
         let timeout = self.retry.remaining();
-        let lookup = self
-            .client
-            .send(RawRequest::new(Method::HEAD, &self.request.key).retry_for(timeout));
+        let head = RawRequest::new(Method::HEAD, &self.request.key).retry_for(timeout);
+
         let limit = if self.retry.failures == 0 {
             RETRY_TIMEOUT
         } else {
             timeout
-        } + MIN_RESPONSE_TIMEOUT;
-        match tokio::time::timeout(limit, lookup).await {
-            Ok(Err(ObjectError::NotFound)) => Ok(None),
-            Ok(response) => response.map(Some),
-            Err(_) => Err(ObjectError::Request("timed out".into())),
-        }
+        };
+        let found = tokio::time::timeout(limit + MIN_RESPONSE_TIMEOUT, self.client.send_if_exists(head)).await;
+        found.map_err(|_| request_error("timed out"))?
     }
 
     /// Returns an empty string if the key is free.
@@ -519,12 +522,5 @@ impl<'a> Change<'a, '_> {
 
 /// Returns whether `error` is one with which stores refuse an expired signature.
 fn may_be_expiry(error: &ObjectError) -> bool {
-    matches!(
-        error,
-        ObjectError::Denied { .. }
-            | ObjectError::Status {
-                status: StatusCode::BAD_REQUEST,
-                ..
-            }
-    )
+    matches!(error, ObjectError::Denied { .. }) || error.has_status(StatusCode::BAD_REQUEST)
 }

@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use argosy_model::catalog::{
-    AzureStorage, GcsStorage, Kind, Object, S3Encryption, S3Storage, Secret, Spec, Storage, StorageBackend, TlsTrust,
+    AzureStorage, GcsStorage, Kind, Object, S3Encryption, S3Storage, Secret, Storage, StorageBackend, TlsTrust,
 };
 use argosy_net::outbound::{PooledClient, RequestLimits, plain_config, trust_config};
 use argosy_util::error::{Explain, Message};
@@ -87,33 +87,16 @@ impl Connector {
     }
 
     async fn connect(&self) -> Result<Arc<Client>, ObjectError> {
-        let mut builder = Builder {
-            context: &self.context,
-            secrets: Vec::new(),
-        };
-        for (_, secret) in Spec::from(self.storage.spec.clone()).secrets() {
-            let purpose = Secret::context(Kind::Storage, &self.storage.name);
-            let plaintext = (self.context.unseal)(purpose, secret.clone()).await;
-            builder.secrets.extend(plaintext.map(|plaintext| (secret, plaintext)));
-        }
         let client = match &self.storage.spec.backend {
-            StorageBackend::S3(spec) => builder.s3(spec),
-            StorageBackend::Azure(spec) => builder.azure(spec),
-            StorageBackend::Gcs(spec) => builder.gcs(spec),
+            StorageBackend::S3(spec) => self.s3(spec).await,
+            StorageBackend::Azure(spec) => self.azure(spec).await,
+            StorageBackend::Gcs(spec) => self.gcs(spec).await,
             _ => Err(invalid("the storage is not an object store")),
         };
         client.map(Arc::new)
     }
-}
 
-struct Builder<'a> {
-    context: &'a ObjectContext,
-    /// The secrets of the storage that could be decrypted.
-    secrets: Vec<(Secret, Zeroizing<Vec<u8>>)>,
-}
-
-impl Builder<'_> {
-    fn s3(&self, spec: &S3Storage) -> Result<Client, ObjectError> {
+    async fn s3(&self, spec: &S3Storage) -> Result<Client, ObjectError> {
         let S3Storage { bucket, region, .. } = spec;
         let preferred = spec.node_endpoints.get(&self.context.node).or(spec.endpoint.as_ref());
         let url = match preferred {
@@ -135,7 +118,7 @@ impl Builder<'_> {
             _ if spec.ambient_credentials => AmazonS3Builder::from_env(),
             (Some(id), Some(secret)) => AmazonS3Builder::new()
                 .with_access_key_id(id)
-                .with_secret_access_key(self.text(secret)?),
+                .with_secret_access_key(self.decrypt(secret).await?),
             _ => return Err(invalid("the storage has no credentials")),
         };
 
@@ -162,12 +145,12 @@ impl Builder<'_> {
         };
 
         Ok(Client {
-            space: self.free_space(spec)?,
-            ..self.client(provider, transport, bucket, &spec.prefix)
+            space: self.free_space(spec).await?,
+            ..self.new_client(provider, transport, bucket, &spec.prefix)
         })
     }
 
-    fn free_space(&self, spec: &S3Storage) -> Result<Option<FreeSpace>, ObjectError> {
+    async fn free_space(&self, spec: &S3Storage) -> Result<Option<FreeSpace>, ObjectError> {
         let Some(token) = &spec.garage.admin_token else {
             return Ok(None);
         };
@@ -177,19 +160,19 @@ impl Builder<'_> {
             endpoints: urls
                 .map(|url| self.endpoint(url, &spec.tls))
                 .collect::<Result<_, _>>()?,
-            token: self.text(token)?.into(),
+            token: self.decrypt(token).await?.into(),
         };
         Ok(Some(FreeSpace::new(api, spec.reserve.0)))
     }
 
-    fn azure(&self, spec: &AzureStorage) -> Result<Client, ObjectError> {
+    async fn azure(&self, spec: &AzureStorage) -> Result<Client, ObjectError> {
         let public = || format!("https://{}.blob.core.windows.net", spec.account);
         let endpoint = spec.endpoint.as_deref().map_or_else(public, str::to_owned);
         let transport = self.transport(&format!("{endpoint}/{}", spec.container), &spec.tls)?;
 
         let builder = match &spec.access_key {
             _ if spec.ambient_credentials => MicrosoftAzureBuilder::from_env(),
-            Some(key) => MicrosoftAzureBuilder::new().with_access_key(self.text(key)?),
+            Some(key) => MicrosoftAzureBuilder::new().with_access_key(self.decrypt(key).await?),
             None => return Err(invalid("the storage has no credentials")),
         };
         let store = builder
@@ -199,27 +182,21 @@ impl Builder<'_> {
             .with_retry(retry_config())
             .with_http_connector(CredentialClient::default())
             .build()
-            // The cause could quote the key.
-            .map_err(|_| {
-                invalid(Message::hinted(
-                    "the credentials are malformed",
-                    "`access_key` must be in base64",
-                ))
-            })?;
+            .map_err(|_| malformed_credentials("`access_key` must be in base64"))?;
         let provider = Provider::Azure {
             credentials: store.credentials().clone(),
             account: spec.account.clone(),
         };
 
-        Ok(self.client(provider, transport, &spec.container, &spec.prefix))
+        Ok(self.new_client(provider, transport, &spec.container, &spec.prefix))
     }
 
-    fn gcs(&self, spec: &GcsStorage) -> Result<Client, ObjectError> {
+    async fn gcs(&self, spec: &GcsStorage) -> Result<Client, ObjectError> {
         let endpoint = spec.endpoint.as_deref().unwrap_or("https://storage.googleapis.com");
         let transport = self.transport(&format!("{endpoint}/{}", spec.bucket), &spec.tls)?;
         let builder = match &spec.service_account_key {
             _ if spec.ambient_credentials => GoogleCloudStorageBuilder::from_env(),
-            Some(key) => GoogleCloudStorageBuilder::new().with_service_account_key(self.text(key)?),
+            Some(key) => GoogleCloudStorageBuilder::new().with_service_account_key(self.decrypt(key).await?),
             None => return Err(invalid("the storage has no credentials")),
         };
         let store = builder
@@ -227,19 +204,14 @@ impl Builder<'_> {
             .with_retry(retry_config())
             .with_http_connector(CredentialClient::default())
             .build()
-            .map_err(|_| {
-                invalid(Message::hinted(
-                    "the credentials are malformed",
-                    "`service_account_key` must be a JSON key file",
-                ))
-            })?;
+            .map_err(|_| malformed_credentials("`service_account_key` must be a JSON key file"))?;
         let provider = Provider::Gcs {
             credentials: store.credentials().clone(),
         };
-        Ok(self.client(provider, transport, &spec.bucket, &spec.prefix))
+        Ok(self.new_client(provider, transport, &spec.bucket, &spec.prefix))
     }
 
-    fn client(&self, provider: Provider, transport: Transport, bucket: &str, prefix: &str) -> Client {
+    fn new_client(&self, provider: Provider, transport: Transport, bucket: &str, prefix: &str) -> Client {
         Client {
             coordinator: self.context.coordinator.clone(),
             coordination: OnceLock::new(),
@@ -281,15 +253,12 @@ impl Builder<'_> {
         Ok(Endpoint::new(&url, pool.map_err(|error| invalid(error.to_string()))?))
     }
 
-    fn bytes(&self, secret: &Secret) -> Result<&[u8], ObjectError> {
-        let found = self.secrets.iter().find(|(sealed, _)| sealed == secret);
-        found
-            .map(|(_, plaintext)| plaintext.as_slice())
-            .ok_or_else(|| invalid("this node cannot decrypt the key of the storage"))
-    }
+    async fn decrypt(&self, secret: &Secret) -> Result<String, ObjectError> {
+        let purpose = Secret::context(Kind::Storage, &self.storage.name);
+        let plaintext = (self.context.unseal)(purpose, secret.clone()).await;
 
-    fn text(&self, secret: &Secret) -> Result<String, ObjectError> {
-        Ok(String::from_utf8_lossy(self.bytes(secret)?).trim().to_owned())
+        let plaintext = plaintext.ok_or_else(|| invalid("this node cannot decrypt the key of the storage"))?;
+        Ok(String::from_utf8_lossy(&plaintext).trim().to_owned())
     }
 }
 
@@ -327,6 +296,11 @@ fn retry_config() -> RetryConfig {
         retry_timeout: RETRY_TIMEOUT,
         ..RetryConfig::default()
     }
+}
+
+/// Leaves out the cause, which could quote the key.
+fn malformed_credentials(hint: &str) -> ObjectError {
+    invalid(Message::hinted("the credentials are malformed", hint))
 }
 
 fn invalid(reason: impl Explain) -> ObjectError {

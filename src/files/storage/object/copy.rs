@@ -10,7 +10,7 @@ use super::client::{Client, ObjectError, ObjectVersion, Provider};
 use super::limits::{
     CONCURRENT_PART_COPIES, COPY_PART_BYTES, COPY_POLL_INTERVAL, COPY_TIMEOUT, MAX_COPY_BYTES, MAX_PARTS,
 };
-use super::multipart::Multipart;
+use super::multipart::{Current, Multipart};
 use super::request::{Claiming, Condition, RawRequest};
 
 /// The headers that a copy in parts must set itself, besides user metadata.
@@ -92,11 +92,8 @@ impl Client {
 
     async fn copy_in_parts(&self, source: &ObjectVersion, put: &RawRequest) -> Result<String, ObjectError> {
         let target = &put.key;
-        let (current, response) = self
-            .head_with_headers(&source.key)
-            .await?
-            .ok_or(ObjectError::NotFound)?;
-        if current.etag != source.etag {
+        let Current { object, response, .. } = self.current(&source.key).await?.ok_or(ObjectError::NotFound)?;
+        if object.etag != source.etag {
             return Err(ObjectError::Precondition);
         }
         let with_metadata = |request| {
@@ -128,8 +125,7 @@ impl Client {
         };
         let result = copied.await;
         if result.is_err() {
-            let abort = RawRequest::new(Method::DELETE, target).query("uploadId", &upload.id);
-            self.clean_up(abort).await;
+            self.clean_up(upload.request(Method::DELETE)).await;
         }
         result
     }

@@ -58,12 +58,8 @@ impl Listing {
     }
 
     async fn read_page(&mut self) -> Result<bool, ObjectError> {
-        let query = ListQuery {
-            prefix: &self.prefix,
-            recursive: false,
-            max_keys: PAGE_KEYS,
-            token: self.token.as_deref(),
-        };
+        let mut query = ListQuery::first(PAGE_KEYS, &self.prefix);
+        query.token = self.token.as_deref();
         let page = self.client.list(query).await?;
 
         let files = page.objects.iter().map(|object| (&object.key, object.attributes()));

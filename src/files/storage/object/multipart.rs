@@ -11,7 +11,7 @@ use object_store::PutPayload;
 use serde::{Deserialize, Serialize};
 
 use super::client::{Client, ObjectError, ObjectVersion, Provider};
-use super::request::{Condition, RawRequest};
+use super::request::{Condition, RawRequest, RawResponse};
 use super::wire;
 
 /// Maximum number of pages of multipart uploads that one cleanup examines.
@@ -26,6 +26,17 @@ pub(super) struct Multipart {
     pub(super) id: String,
 }
 
+impl Multipart {
+    pub(super) fn request(&self, method: Method) -> RawRequest {
+        RawRequest::new(method, &self.key).query("uploadId", &self.id)
+    }
+
+    fn part_request(&self, index: usize) -> RawRequest {
+        let request = RawRequest::new(Method::PUT, &self.key).query("partNumber", &(index + 1).to_string());
+        request.query("uploadId", &self.id)
+    }
+}
+
 /// The index of a stored part, and its entity tag or block ID.
 pub(super) type Part = (usize, String);
 
@@ -36,6 +47,7 @@ pub(super) struct Current {
     pub(super) version: Condition,
     /// Identifies the upload that wrote the object. Empty if there was none.
     pub(super) mark: String,
+    pub(super) response: RawResponse,
 }
 
 impl Client {
@@ -49,19 +61,20 @@ impl Client {
     }
 
     pub(super) async fn current(&self, key: &str) -> Result<Option<Current>, ObjectError> {
-        Ok(self.head_with_headers(key).await?.map(|(object, response)| {
-            // Azure shows the metadata of a copy before its content.
-            let is_complete = matches!(response.header("x-ms-copy-status"), "" | "success");
-            let mark = if is_complete {
-                response.header(self.mark_header())
-            } else {
-                ""
-            };
-            Current {
-                object,
-                version: self.version_of(&response),
-                mark: mark.to_owned(),
-            }
+        let Some(response) = self.send_if_exists(RawRequest::new(Method::HEAD, key)).await? else {
+            return Ok(None);
+        };
+
+        // Azure shows the metadata of a copy before its content.
+        let mark = match response.header("x-ms-copy-status") {
+            "" | "success" => response.header(self.mark_header()),
+            _ => "",
+        };
+        Ok(Some(Current {
+            object: ObjectVersion::of(key, &response)?,
+            version: self.version_of(&response),
+            mark: mark.to_owned(),
+            response,
         }))
     }
 
@@ -75,7 +88,7 @@ impl Client {
 
     pub(super) async fn start_multipart(&self, key: String, mark: &str) -> Result<Multipart, ObjectError> {
         let mut id = String::new();
-        if !matches!(self.provider, Provider::Azure { .. }) {
+        if !self.is_azure() {
             let request = self.creating(RawRequest::new(Method::POST, &key).query("uploads", ""));
             let response = self.send(request.header(self.mark_header(), mark)).await?;
             id = response.element("UploadId")?;
@@ -84,22 +97,17 @@ impl Client {
     }
 
     pub(super) async fn put_part(&self, upload: &Multipart, index: usize, data: Bytes) -> Result<Part, ObjectError> {
-        let request = RawRequest::new(Method::PUT, &upload.key).body(PutPayload::from(data));
-        if let Provider::Azure { .. } = self.provider {
-            // The IDs of one blob must have the same length.
-            let id = format!("{index:06}");
-            self.send(
-                request
-                    .query("comp", "block")
-                    .query("blockid", &BASE64_STANDARD.encode(&id)),
-            )
-            .await?;
-            return Ok((index, id));
+        let body = PutPayload::from(data);
+        if !self.is_azure() {
+            return Ok((index, self.send(upload.part_request(index).body(body)).await?.etag()?));
         }
-        let request = request
-            .query("partNumber", &(index + 1).to_string())
-            .query("uploadId", &upload.id);
-        Ok((index, self.send(request).await?.etag()?))
+
+        // The IDs of one blob must have the same length.
+        let id = format!("{index:06}");
+        let request = RawRequest::new(Method::PUT, &upload.key).query("comp", "block");
+        self.send(request.query("blockid", &BASE64_STANDARD.encode(&id)).body(body))
+            .await?;
+        Ok((index, id))
     }
 
     /// Copies a range of `source` into a part. Only S3 can.
@@ -110,9 +118,7 @@ impl Client {
         source: &ObjectVersion,
         range: Range<u64>,
     ) -> Result<Part, ObjectError> {
-        let mut request = RawRequest::new(Method::PUT, &upload.key)
-            .query("partNumber", &(index + 1).to_string())
-            .query("uploadId", &upload.id);
+        let mut request = upload.part_request(index);
 
         // S3 accepts a range only for a source of more than 5 MB.
         if range != (0..source.size) {
@@ -126,7 +132,7 @@ impl Client {
 
     /// Returns the request that assembles an object from exactly `parts`. GCS does not accept a condition on it.
     pub(super) fn completion(&self, upload: &Multipart, parts: &[Part], mark: &str) -> RawRequest {
-        if let Provider::Azure { .. } = self.provider {
+        if self.is_azure() {
             let block = |(_, id): &Part| format!("<Latest>{}</Latest>", BASE64_STANDARD.encode(id));
             let blocks: String = parts.iter().map(block).collect();
             return RawRequest::new(Method::PUT, &upload.key)
@@ -139,23 +145,16 @@ impl Client {
         let part =
             |(index, etag): &Part| format!("<Part><PartNumber>{}</PartNumber><ETag>{etag}</ETag></Part>", index + 1);
         let parts: String = parts.iter().map(part).collect();
-        RawRequest::new(Method::POST, &upload.key)
-            .query("uploadId", &upload.id)
-            .body(format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>"))
+        let body = format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>");
+        upload.request(Method::POST).body(body)
     }
 
     /// Discards the parts of an upload. Azure does that itself after a week.
     pub(super) async fn abort_multipart(&self, upload: &Multipart) -> Result<(), ObjectError> {
-        if upload.id.is_empty() {
-            return Ok(());
+        if !upload.id.is_empty() {
+            self.send_if_exists(upload.request(Method::DELETE)).await?;
         }
-        match self
-            .send(RawRequest::new(Method::DELETE, &upload.key).query("uploadId", &upload.id))
-            .await
-        {
-            Err(ObjectError::NotFound) => Ok(()),
-            result => result.map(drop),
-        }
+        Ok(())
     }
 
     /// Lists the multipart uploads below `prefix` that were started before `time`.
@@ -165,7 +164,7 @@ impl Client {
         time: UnixMillis,
     ) -> Result<Vec<Multipart>, ObjectError> {
         let mut uploads = Vec::new();
-        if let Provider::Azure { .. } = self.provider {
+        if self.is_azure() {
             return Ok(uploads);
         }
 

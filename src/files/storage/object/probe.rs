@@ -1,6 +1,5 @@
 //! The accesses of a health probe. Its markers are objects in the staging folder.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use argosy_model::clock::UnixMillis;
@@ -22,24 +21,9 @@ use crate::{ProbeError, ProbeTarget, Sharing, StorageError};
 /// The start of a marker's name.
 const MARKER_PREFIX: &str = "probe-";
 
-/// Probes one bucket.
-pub struct Probe {
-    connector: Arc<Connector>,
-}
-
-impl Probe {
-    pub fn new(connector: Arc<Connector>) -> Self {
-        Self { connector }
-    }
-
-    async fn client(&self) -> Result<&Arc<Client>, ProbeError> {
-        self.connector.client().await.map_err(unreachable)
-    }
-}
-
-impl ProbeTarget for Probe {
+impl ProbeTarget for Connector {
     fn object_store(&self) -> Option<ObjectStoreReport> {
-        let client = self.connector.connected()?;
+        let client = self.connected()?;
         let working = client.transport.endpoints().find(|endpoint| !endpoint.has_failed());
         let endpoint = working.unwrap_or(&client.transport.preferred);
         Some(ObjectStoreReport {
@@ -52,22 +36,20 @@ impl ProbeTarget for Probe {
 
     fn check(&self) -> BoxFuture<'_, Result<(), ProbeError>> {
         Box::pin(async move {
-            let client = self.client().await?;
+            let client = self.client().await.map_err(unreachable)?;
             client.recheck_endpoints();
 
             let prefix = client.replacements_prefix();
-            let query = ListQuery {
-                recursive: true,
-                ..ListQuery::first(1, &prefix)
-            };
-            let listed = client.list_with(query, request(Method::GET, "")).await;
+            let listed = client
+                .list_with(ListQuery::below(1, &prefix), request(Method::GET, ""))
+                .await;
             let records = listed.map_err(|error| not_listed(client, error))?.objects;
-            if !records.is_empty() && !self.connector.is_read_only() {
+            if !records.is_empty() && !self.is_read_only() {
                 client.start_repair();
             }
 
             let space = match client.free_space() {
-                Ok(Some(space)) if !self.connector.is_read_only() => space.probe().await,
+                Ok(Some(space)) if !self.is_read_only() => space.probe().await,
                 other => other.map(drop),
             };
             check_clock(client)?;
@@ -77,7 +59,7 @@ impl ProbeTarget for Probe {
 
     fn create_marker(&self) -> BoxFuture<'_, Result<u64, ProbeError>> {
         Box::pin(async move {
-            let client = self.client().await?;
+            let client = self.client().await.map_err(unreachable)?;
             client.coordination(BRIEF_RETRY_TIMEOUT).await.map_err(unwritable)?;
             client.free_space().map_err(refused)?;
 
@@ -90,27 +72,26 @@ impl ProbeTarget for Probe {
 
     fn has_marker(&self, marker: u64) -> BoxFuture<'_, Result<bool, ProbeError>> {
         Box::pin(async move {
-            let client = self.client().await?;
-            match client.send(marker_request(client, Method::HEAD, marker)).await {
-                Ok(_) => Ok(true),
-                Err(ObjectError::NotFound) => Ok(false),
-                Err(error) => Err(unreachable(error)),
-            }
+            let client = self.client().await.map_err(unreachable)?;
+            let found = client
+                .send_if_exists(marker_request(client, Method::HEAD, marker))
+                .await;
+            Ok(found.map_err(unreachable)?.is_some())
         })
     }
 
     fn remove_marker(&self, marker: u64) -> BoxFuture<'_, Result<(), ProbeError>> {
         Box::pin(async move {
-            let client = self.client().await?;
-            match client.send(marker_request(client, Method::DELETE, marker)).await {
-                Ok(_) | Err(ObjectError::NotFound) => Ok(()),
-                Err(error) => Err(unwritable(error)),
-            }
+            let client = self.client().await.map_err(unreachable)?;
+            let removed = client
+                .send_if_exists(marker_request(client, Method::DELETE, marker))
+                .await;
+            removed.map(drop).map_err(unwritable)
         })
     }
 
     fn conclude(&self, sharing: Sharing) -> BoxFuture<'_, ()> {
-        if let Some(client) = self.connector.connected()
+        if let Some(client) = self.connected()
             && sharing != Sharing::Unknown
         {
             client

@@ -3,18 +3,20 @@
 //! The site that stores a new version makes all sites discard the old content, even if they never learn of the new
 //! version. If that site is then lost, the file is listed but cannot be read. So the new content is staged first, with a
 //! [`Replacement`] record, and both stay until Garage has acknowledged the copy. Every node's probe looks for such records.
+//!
+//! A deletion discards the content in the same way. If the file has records, it adds one, so that they do not undo it.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use argosy_util::error::Message;
-use futures_util::future::join_all;
+use futures_util::future::{OptionFuture, join_all};
 use http::Method;
 use serde::{Deserialize, Serialize};
 
 use super::client::{Client, DATA_FOLDER, ObjectError, ObjectVersion, folder_prefix};
 use super::conditions::random_id;
-use super::request::{Condition, RawRequest};
+use super::coordinator::{ClaimError, Purpose};
+use super::request::{Claiming, Condition, RawRequest};
 
 /// Minimum time between two examinations of the records by one node.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(15);
@@ -31,6 +33,8 @@ struct Replacement {
     key: String,
     /// The entity tag that the file must have, if the replacement has a condition.
     etag: Option<String>,
+    /// Whether the file is deleted instead.
+    is_deletion: bool,
 }
 
 /// The content of a change in the staging folder. The cleanup of uploads removes what is left of it.
@@ -59,24 +63,40 @@ impl Client {
         self.staging_key(&format!("{DATA_FOLDER}/{name}"))
     }
 
-    /// Returns whether `request` is a PUT or a copy whose key may hold a file.
-    pub fn may_replace_file(&self, request: &RawRequest) -> bool {
+    /// Returns whether `request` has `method`, and its key may hold a file.
+    pub fn may_change_file(&self, request: &RawRequest, method: &Method) -> bool {
         let is_marker = request.key.ends_with('/');
         let is_internal = request.key.starts_with(&folder_prefix(&self.staging_key("")));
 
-        request.method == Method::PUT && request.condition != Condition::Absent && !is_marker && !is_internal
+        request.method == method && request.condition != Condition::Absent && !is_marker && !is_internal
+    }
+
+    /// Returns whether `request` deletes a file that has records.
+    pub async fn deletes_recorded_file(&self, request: &RawRequest) -> Result<bool, ObjectError> {
+        if !self.may_change_file(request, &Method::DELETE) {
+            return Ok(false);
+        }
+        Ok(!self.list_below(&self.records_prefix(&request.key), 1).await?.is_empty())
+    }
+
+    /// Returns a new name for a record and its content. The names sort by time.
+    pub fn record_name(&self) -> Result<String, ObjectError> {
+        Ok(format!("{:016x}-{:016x}", self.transport.clock.now().0, random_id()?))
     }
 
     /// Sends a PUT or a copy to the staging folder instead of its key.
     pub async fn stage(&self, request: &RawRequest) -> Result<Staged, ObjectError> {
-        // The names sort by time.
-        let name = format!("{:016x}-{:016x}", self.transport.clock.now().0, random_id()?);
+        let name = self.record_name()?;
 
         let mut put = request.clone();
         put.key = self.content_key(&name);
         put.condition = Condition::Any;
 
-        let (content, record) = tokio::join!(self.put_unique(put), self.record_replacement(request, &name));
+        let record = self
+            .may_change_file(request, &Method::PUT)
+            .then(|| self.record_change(request, &name));
+        let (content, record) = tokio::join!(self.put_unique(put), OptionFuture::from(record));
+        let record = record.transpose();
         match content {
             Ok(content) => Ok(Staged {
                 content,
@@ -95,23 +115,19 @@ impl Client {
         join_all(requests.map(|request| self.clean_up(request))).await;
     }
 
-    /// Returns the key of the record, if `request` needs one.
-    async fn record_replacement(&self, request: &RawRequest, name: &str) -> Result<Option<String>, ObjectError> {
-        if !self.may_replace_file(request) {
-            return Ok(None);
-        }
-
-        let etag = match &request.condition {
-            Condition::Version(etag) => Some(etag.clone()),
-            Condition::Any | Condition::Absent => None,
+    /// Writes the record of `request`, and returns its key.
+    pub async fn record_change(&self, request: &RawRequest, name: &str) -> Result<String, ObjectError> {
+        let replacement = Replacement {
+            key: request.key.clone(),
+            etag: match &request.condition {
+                Condition::Version(etag) => Some(etag.clone()),
+                Condition::Any | Condition::Absent => None,
+            },
+            is_deletion: request.method == Method::DELETE,
         };
-        let key = request.key.clone();
-        let json = serde_json::to_vec(&Replacement { key, etag })
-            .map_err(|error| ObjectError::Request(Message::new(error.to_string())))?;
 
-        let put = RawRequest::new(Method::PUT, &(self.records_prefix(&request.key) + name));
-        let put = self.creating(put).body(json).retry_for(request.retry_timeout);
-        Ok(Some(self.put_unique(put).await?.key))
+        let put = self.record_put(&(self.records_prefix(&request.key) + name), &replacement)?;
+        Ok(self.put_unique(put.retry_for(request.retry_timeout)).await?.key)
     }
 
     /// Examines the records in the background, unless this node has just done so.
@@ -130,8 +146,9 @@ impl Client {
     async fn repair_all(&self) -> Result<(), ObjectError> {
         for record in self.list_below(&self.replacements_prefix(), MAX_RECORDS).await? {
             match self.examine(&record).await {
-                // The replacement has ended, or the file was changed again.
-                Ok(()) | Err(ObjectError::NotFound | ObjectError::Precondition) => {}
+                // The replacement has ended, or the file has another change.
+                Ok(())
+                | Err(ObjectError::NotFound | ObjectError::Precondition | ObjectError::Claim(ClaimError::Busy)) => {}
                 Err(error) => tracing::warn!(%error, "failed to complete an interrupted replacement; trying again"),
             }
         }
@@ -158,23 +175,41 @@ impl Client {
         Ok(())
     }
 
-    /// Publishes the latest replacement that can have discarded the content of `file`.
+    /// Completes the latest change that can have discarded the content of `file`.
     async fn repair(&self, file: &ObjectVersion) -> Result<(), ObjectError> {
+        self.check_conditions_available().await?;
+
+        // No deletion starts while the records are read.
+        let claim = self
+            .try_claim(&file.key, Purpose::Change)
+            .await
+            .ok_or(ClaimError::Busy)?;
         let records = self.list_below(&self.records_prefix(&file.key), MAX_RECORDS).await?;
 
         for record in records.iter().rev() {
-            let Some(content) = self.head(&self.content_of(record)).await? else {
+            // A listing can show a record that has been removed.
+            let Replacement { etag, is_deletion, .. } = match self.load_replacement(record).await {
+                Err(ObjectError::NotFound) => continue,
+                replacement => replacement?,
+            };
+
+            let meets_condition = etag.is_none_or(|etag| etag == file.etag);
+            if is_deletion && meets_condition && file.modified <= record.modified {
+                return self
+                    .delete_with_claim(file, Claiming::Always, Some(claim))
+                    .await
+                    .map(drop);
+            }
+
+            // A repeated attempt replaces the result of an earlier one.
+            let is_in_time = file.modified <= record.modified + MAX_REPLACEMENT_TIME;
+            let is_cause = |content: &ObjectVersion| is_in_time && (meets_condition || content.etag == file.etag);
+            let Some(content) = self.head(&self.content_of(record)).await?.filter(is_cause) else {
                 continue;
             };
 
-            // A repeated attempt replaces the result of an earlier one.
-            let Replacement { etag, .. } = self.load_replacement(record).await?;
-            let meets_condition = etag.is_none_or(|etag| etag == file.etag) || content.etag == file.etag;
-            if !meets_condition || file.modified > record.modified + MAX_REPLACEMENT_TIME {
-                continue;
-            }
-
             let mut put = RawRequest::new(Method::PUT, &file.key).only_if(&Condition::Version(file.etag.clone()));
+            put.claim = Some(claim);
             put.modified = Some(file.modified);
             put.is_repair = true;
             self.copy(&content, put).await?;
@@ -188,12 +223,9 @@ impl Client {
 
     /// Fails with `NotFound` if the record is gone, or is not one of this storage.
     async fn load_replacement(&self, record: &ObjectVersion) -> Result<Replacement, ObjectError> {
-        let json = self.send(RawRequest::new(Method::GET, &record.key)).await?.body;
-
-        match serde_json::from_slice::<Replacement>(&json) {
-            Ok(replacement) if replacement.key.starts_with(&folder_prefix(&self.prefix)) => Ok(replacement),
-            _ => Err(ObjectError::NotFound),
-        }
+        let replacement: Replacement = self.read_record(&record.key).await?;
+        let is_own = replacement.key.starts_with(&folder_prefix(&self.prefix));
+        is_own.then_some(replacement).ok_or(ObjectError::NotFound)
     }
 
     async fn is_discarded(&self, file: &ObjectVersion) -> Result<bool, ObjectError> {

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use argosy_model::clock::UnixMillis;
 use argosy_util::crypto::sha256;
-use argosy_util::error::Message;
 use argosy_util::percent;
 use aws_lc_rs::hmac;
 use http::Method;
@@ -13,7 +12,7 @@ use object_store::aws::{AwsAuthorizer, AwsCredential};
 use object_store::azure::AzureAuthorizer;
 use object_store::client::HttpRequest;
 
-use super::client::{Client, ObjectError, Provider};
+use super::client::{Client, ObjectError, Provider, request_error};
 use super::request::{Condition, RawRequest};
 
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
@@ -29,7 +28,6 @@ impl Client {
         url: &str,
         expires: Option<UnixMillis>,
     ) -> Result<HttpRequest, ObjectError> {
-        let invalid = |error: http::Error| ObjectError::Request(Message::new(error.to_string()));
         let slash = if raw.key.is_empty() { "" } else { "/" };
         let url = format!("{url}{slash}{}", percent::encode_path(raw.key.as_bytes()));
 
@@ -41,19 +39,15 @@ impl Client {
             builder = builder.header(CONTENT_LENGTH, raw.body.content_length());
         }
 
-        if let (
-            Provider::S3 {
+        if let Some(expires) = expires
+            && let Provider::S3 {
                 credentials, region, ..
-            },
-            Some(expires),
-        ) = (&self.provider, expires)
+            } = &self.provider
         {
-            let uri = http::Uri::try_from(&url).map_err(|error| invalid(error.into()))?;
+            let uri = http::Uri::try_from(&url).map_err(request_error)?;
             let query = presign(raw, &uri, &*credentials.get_credential().await?, region, expires);
-            return builder
-                .uri(format!("{url}?{query}"))
-                .body(raw.body.clone())
-                .map_err(invalid);
+            let builder = builder.uri(format!("{url}?{query}"));
+            return builder.body(raw.body.clone()).map_err(request_error);
         }
 
         builder = match (&raw.condition, &self.provider) {
@@ -67,10 +61,8 @@ impl Client {
         };
 
         if let Provider::Gcs { credentials } = &self.provider {
-            builder = builder.header(
-                AUTHORIZATION,
-                format!("Bearer {}", credentials.get_credential().await?.bearer),
-            );
+            let credential = credentials.get_credential().await?;
+            builder = builder.header(AUTHORIZATION, format!("Bearer {}", credential.bearer));
         }
 
         let url = if raw.query.is_empty() {
@@ -78,7 +70,7 @@ impl Client {
         } else {
             format!("{url}?{}", join_query(&raw.query))
         };
-        let mut request = builder.uri(url).body(raw.body.clone()).map_err(invalid)?;
+        let mut request = builder.uri(url).body(raw.body.clone()).map_err(request_error)?;
 
         match &self.provider {
             Provider::S3 {

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use argosy_model::catalog::testing::object;
-use argosy_model::catalog::{Object, Storage};
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::health::Coordination;
 use argosy_model::path::VirtualPath;
@@ -11,66 +10,80 @@ use futures_util::future::try_join_all;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use super::{MemoryBudget, ObjectBackend, ObjectContext};
+use super::{Coordinator, MemoryBudget, ObjectBackend, ObjectContext};
 use crate::testing::{Bucket, Fault, Flavor, ObjectServer, Relay, RelayedRequest, TestPolicy, storage_of};
 use crate::*;
 
 const MIB: usize = 1024 * 1024;
 
-/// A storage with the prefix `p`, behind a relay.
-struct Fixture {
-    bucket: Bucket,
-    relay: Relay,
-    storage: Arc<Object<Storage>>,
-    backend: ObjectBackend,
-    budget: MemoryBudget,
+/// The backend of one node, behind a relay.
+pub(super) struct Node {
+    pub bucket: Bucket,
+    pub relay: Relay,
+    pub backend: ObjectBackend,
+    pub budget: MemoryBudget,
+    pub clock: Clock,
+    pub rules: Arc<TestPolicy>,
+    pub client: Option<ClientId>,
     /// The operation and result of each request.
     observed: Arc<Mutex<Vec<[&'static str; 2]>>>,
 }
 
-impl Fixture {
+impl Node {
+    /// Creates a node whose storage has the prefix `p`.
     fn new(flavor: Flavor) -> Self {
-        Self::with(flavor, &json!({}))
+        Self::with(flavor, json!({}))
     }
 
-    fn with(flavor: Flavor, overrides: &Value) -> Self {
-        let bucket = ObjectServer::shared(flavor).bucket();
+    fn with(flavor: Flavor, mut overrides: Value) -> Self {
+        overrides["prefix"] = "p".into();
+        Self::of(&ObjectServer::shared(flavor).bucket(), &overrides, &Arc::default())
+    }
+
+    pub fn of(bucket: &Bucket, overrides: &Value, coordinator: &Arc<Coordinator>) -> Self {
         let (relay, mut spec) = bucket.relayed();
-        spec["prefix"] = "p".into();
-        spec.as_object_mut()
-            .unwrap()
-            .extend(overrides.as_object().unwrap().clone());
+        for (field, value) in overrides.as_object().unwrap() {
+            spec[field] = value.clone();
+        }
         let storage = object("bucket", storage_of(spec));
-        let budget = MemoryBudget::new(64 << 20);
+
         let observed = Arc::new(Mutex::new(Vec::new()));
         let log = observed.clone();
         let context = ObjectContext {
-            budget: budget.clone(),
+            unseal: Arc::new(|_, secret| Box::pin(async move { Some(secret.sealed.into()) })),
+            budget: MemoryBudget::new(64 << 20),
             observer: Arc::new(move |operation, result, _| log.lock().push([operation, result])),
-            ..ObjectContext::default()
+            node: String::new(),
+            coordinator: coordinator.clone(),
         };
+        let environment = Environment {
+            node: 1,
+            instance_id: 1,
+            clock: Clock::fixed(Clock::system().now()),
+            buffers: Arc::default(),
+            monitor: TestPolicy::allow_all(&storage),
+        };
+
         Self {
-            backend: backend(&storage, Clock::system(), context),
-            bucket,
+            bucket: bucket.clone(),
             relay,
-            storage,
-            budget,
+            budget: context.budget.clone(),
+            clock: environment.clock.clone(),
+            backend: ObjectBackend::new(&storage, environment, context),
+            rules: TestPolicy::allow_all(&storage),
+            client: None,
             observed,
         }
     }
 
-    fn at(&self, path: impl AsRef<[u8]>) -> Request {
-        let mounted = MountedPath {
-            path: VirtualPath::resolve(&VirtualPath::root(), path.as_ref()).unwrap(),
-            storage: self.storage.clone(),
-            mount_point: VirtualPath::root(),
-            folder: VirtualPath::root(),
-        };
+    pub fn at(&self, path: impl AsRef<[u8]>) -> Request {
+        let path = VirtualPath::resolve(&VirtualPath::root(), path.as_ref()).unwrap();
         let caller = Caller {
             owner: "owner".into(),
-            client: None,
-            policy: TestPolicy::allow_all(&self.storage),
+            client: self.client,
+            policy: self.rules.clone(),
         };
+        let mounted = self.rules.locate(&path).unwrap().unwrap();
         Request { mounted, caller }
     }
 
@@ -98,12 +111,12 @@ impl Fixture {
         names
     }
 
-    async fn download(&self, path: &str) -> Arc<dyn File> {
+    pub async fn download(&self, path: &str) -> Arc<dyn File> {
         let options = OpenOptions::reading();
         self.backend.open(&self.at(path), &options).await.unwrap()
     }
 
-    async fn rename(&self, from: &str, to: &str, overwrite: bool) -> Result<Option<u64>, StorageError> {
+    pub async fn rename(&self, from: &str, to: &str, overwrite: bool) -> Result<Option<u64>, StorageError> {
         let renamed = self
             .backend
             .rename(&self.at(from), &self.at(to).mounted, overwrite)
@@ -121,18 +134,6 @@ impl Fixture {
     }
 }
 
-pub(super) fn backend(storage: &Arc<Object<Storage>>, clock: Clock, mut context: ObjectContext) -> ObjectBackend {
-    let environment = Environment {
-        node: 1,
-        instance_id: 1,
-        clock,
-        buffers: Arc::default(),
-        monitor: TestPolicy::allow_all(storage),
-    };
-    context.unseal = Arc::new(|_, secret| Box::pin(async move { Some(secret.sealed.into()) }));
-    ObjectBackend::new(storage, environment, context)
-}
-
 pub(super) fn content(length: usize) -> Vec<u8> {
     let mut content = vec![0; length];
     aws_lc_rs::rand::fill(&mut content).unwrap();
@@ -144,9 +145,9 @@ pub(super) fn is_copy(request: &RelayedRequest) -> bool {
 }
 
 async fn check_tree(flavor: Flavor) {
-    let fixture = Fixture::new(flavor);
-    let backend = &fixture.backend;
-    let bucket = &fixture.bucket;
+    let node = Node::new(flavor);
+    let backend = &node.backend;
+    let bucket = &node.bucket;
     let odd = "ü 100%+#[~]&<?='.txt";
     for key in [
         odd,
@@ -160,28 +161,21 @@ async fn check_tree(flavor: Flavor) {
         bucket.put(&format!("p/{key}"), if is_empty { b"" } else { b"data" });
     }
     bucket.put("p2/outside", b"data");
-    assert_eq!(fixture.names("/").await, ["implicit/", "marked/", "zero", odd]);
-    assert!(fixture.names("/marked").await.is_empty());
-    assert_eq!(
-        fixture.download(odd).await.read_at(1, 9).await.unwrap().as_ref(),
-        b"ata"
-    );
-    assert!(fixture.download("zero").await.read_at(0, 9).await.unwrap().is_empty());
-    fixture.rename(odd, &format!("marked/{odd}"), false).await.unwrap();
-    assert_eq!(fixture.names("/marked").await, [odd]);
+    assert_eq!(node.names("/").await, ["implicit/", "marked/", "zero", odd]);
+    assert!(node.names("/marked").await.is_empty());
+    assert_eq!(node.download(odd).await.read_at(1, 9).await.unwrap().as_ref(), b"ata");
+    assert!(node.download("zero").await.read_at(0, 9).await.unwrap().is_empty());
+    node.rename(odd, &format!("marked/{odd}"), false).await.unwrap();
+    assert_eq!(node.names("/marked").await, [odd]);
 
     assert_eq!(
-        backend.list(&fixture.at("zero")).await.err(),
+        backend.list(&node.at("zero")).await.err(),
         Some(StorageError::NotFolder)
     );
-    assert_eq!(
-        backend.list(&fixture.at("mark")).await.err(),
-        Some(StorageError::NotFound)
-    );
+    assert_eq!(backend.list(&node.at("mark")).await.err(), Some(StorageError::NotFound));
     // The response to the first attempt is lost.
     let mut fault = Some(Fault::CutAfter);
-    fixture
-        .relay
+    node.relay
         .inject(move |request| fault.take_if(|_| request.method == "PUT"));
     for (path, expected) in [
         ("new", Ok(())),
@@ -190,10 +184,10 @@ async fn check_tree(flavor: Flavor) {
         ("zero/a", Err(StorageError::NotFolder)),
         ("missing/a", Err(StorageError::NotFound)),
     ] {
-        assert_eq!(backend.create_folder(&fixture.at(path), None).await, expected, "{path}");
+        assert_eq!(backend.create_folder(&node.at(path), None).await, expected, "{path}");
     }
     for name in [&b"\xff"[..], b"a\nb", &b"long/".repeat(210)] {
-        let created = backend.create_folder(&fixture.at(name), None).await;
+        let created = backend.create_folder(&node.at(name), None).await;
         assert!(matches!(created, Err(StorageError::InvalidName(_))), "{created:?}");
     }
 
@@ -203,23 +197,20 @@ async fn check_tree(flavor: Flavor) {
         owner: Some((0, 0)),
         times: Some((UnixMillis(1), UnixMillis(1))),
     };
-    backend
-        .set_attributes(&fixture.at("zero"), &change, true)
-        .await
-        .unwrap();
+    backend.set_attributes(&node.at("zero"), &change, true).await.unwrap();
     change.size = Some(1);
-    let resized = backend.set_attributes(&fixture.at("zero"), &change, true).await;
+    let resized = backend.set_attributes(&node.at("zero"), &change, true).await;
     assert!(matches!(resized, Err(StorageError::Unsupported(_))));
 
     // Folders without a marker outlive their last entry.
-    let deep = fixture.at("implicit/deep");
+    let deep = node.at("implicit/deep");
     assert_eq!(backend.remove(&deep).await, Err(StorageError::IsFolder));
     assert_eq!(backend.remove_folder(&deep).await, Err(StorageError::NotEmpty));
-    assert_eq!(backend.remove(&fixture.at("implicit/deep/file")).await, Ok(Some(4)));
+    assert_eq!(backend.remove(&node.at("implicit/deep/file")).await, Ok(Some(4)));
     backend.remove_folder(&deep).await.unwrap();
-    assert!(fixture.names("implicit").await.is_empty());
-    backend.remove_folder(&fixture.at("implicit")).await.unwrap();
-    assert_eq!(fixture.names("/").await, ["marked/", "new/", "zero"]);
+    assert!(node.names("implicit").await.is_empty());
+    backend.remove_folder(&node.at("implicit")).await.unwrap();
+    assert_eq!(node.names("/").await, ["marked/", "new/", "zero"]);
 
     // MinIO cannot hold these keys.
     if matches!(flavor, Flavor::Azurite | Flavor::Garage) {
@@ -227,13 +218,13 @@ async fn check_tree(flavor: Flavor) {
             bucket.put(&format!("p/both/{key}"), b"data");
         }
         bucket.put("p/both/b", b"");
-        assert_eq!(fixture.names("both").await, ["a", "a-1", "a-2", "a.d/", "b/"]);
+        assert_eq!(node.names("both").await, ["a", "a-1", "a-2", "a.d/", "b/"]);
     }
 }
 
 async fn check_renames(flavor: Flavor) {
-    let fixture = Fixture::new(flavor);
-    let bucket = &fixture.bucket;
+    let node = Node::new(flavor);
+    let bucket = &node.bucket;
     let large = content(6 * MIB);
     for (key, data) in [
         ("a", &b"a"[..]),
@@ -244,25 +235,22 @@ async fn check_renames(flavor: Flavor) {
     ] {
         bucket.put(&format!("p/{key}"), data);
     }
-    assert_eq!(fixture.rename("a", "b", false).await, Err(StorageError::Exists));
-    assert_eq!(fixture.rename("a", "d", true).await, Err(StorageError::IsFolder));
-    assert_eq!(fixture.rename("d", "a", true).await, Err(StorageError::NotFolder));
-    assert_eq!(fixture.rename("d/e", "d/f", true).await, Err(StorageError::NotEmpty));
-    assert_eq!(
-        fixture.rename("a", "missing/a", true).await,
-        Err(StorageError::NotFound)
-    );
+    assert_eq!(node.rename("a", "b", false).await, Err(StorageError::Exists));
+    assert_eq!(node.rename("a", "d", true).await, Err(StorageError::IsFolder));
+    assert_eq!(node.rename("d", "a", true).await, Err(StorageError::NotFolder));
+    assert_eq!(node.rename("d/e", "d/f", true).await, Err(StorageError::NotEmpty));
+    assert_eq!(node.rename("a", "missing/a", true).await, Err(StorageError::NotFound));
     assert!(matches!(
-        fixture.rename("d", "d/x", true).await,
+        node.rename("d", "d/x", true).await,
         Err(StorageError::Unsupported(_))
     ));
-    assert_eq!(fixture.rename("a", "b", true).await, Ok(Some(2)));
+    assert_eq!(node.rename("a", "b", true).await, Ok(Some(2)));
     assert_eq!((bucket.get("p/a"), bucket.get("p/b").unwrap()), (None, b"a".to_vec()));
 
     // Neither a target that appears nor a source that is replaced during the rename is lost.
     // The cluster can only look before it writes, which does not hold back another tool.
     let is_lookup = |request: &RelayedRequest| request.method == "HEAD" && request.target.ends_with("/p/c");
-    fixture.put_before(
+    node.put_before(
         "p/c",
         if flavor == Flavor::coordinated() {
             is_lookup
@@ -270,17 +258,17 @@ async fn check_renames(flavor: Flavor) {
             is_copy
         },
     );
-    assert_eq!(fixture.rename("b", "c", false).await, Err(StorageError::Exists));
+    assert_eq!(node.rename("b", "c", false).await, Err(StorageError::Exists));
     assert_eq!(bucket.get("p/c").unwrap(), b"meanwhile");
     let replacer = bucket.clone();
     let mut is_copied = false;
-    fixture.relay.inject(move |request| {
+    node.relay.inject(move |request| {
         if std::mem::replace(&mut is_copied, is_copy(request) && request.target.contains("/p/c")) {
             replacer.put("p/b", b"newer");
         }
         None
     });
-    fixture.rename("b", "c", true).await.unwrap();
+    node.rename("b", "c", true).await.unwrap();
     assert_eq!(
         [bucket.get("p/b").unwrap(), bucket.get("p/c").unwrap()],
         [&b"newer"[..], b"a"]
@@ -289,16 +277,12 @@ async fn check_renames(flavor: Flavor) {
     // A failed copy leaves everything as it was.
     let before = bucket.keys("p/");
     let is_last_copy = |request: &RelayedRequest| is_copy(request) && request.target.contains("large");
-    fixture
-        .relay
+    node.relay
         .inject(move |request| is_last_copy(request).then_some(Fault::Status(403)));
-    assert!(matches!(
-        fixture.rename("d", "x", false).await,
-        Err(StorageError::Io(_))
-    ));
+    assert!(matches!(node.rename("d", "x", false).await, Err(StorageError::Io(_))));
     assert_eq!(bucket.keys("p/"), before);
-    fixture.relay.heal();
-    fixture.rename("d", "x", false).await.unwrap();
+    node.relay.heal();
+    node.rename("d", "x", false).await.unwrap();
     assert_eq!(
         bucket.keys("p/"),
         ["p/b", "p/c", "p/x/", "p/x/e/", "p/x/f/zero", "p/x/large"]
@@ -306,27 +290,26 @@ async fn check_renames(flavor: Flavor) {
     assert!(bucket.get("p/x/large").unwrap() == large);
 
     // After a failed delete, the new folder is complete.
-    fixture
-        .relay
+    node.relay
         .inject(|request| (request.method == "DELETE").then_some(Fault::Status(403)));
-    assert!(fixture.rename("x", "y", false).await.is_err());
+    assert!(node.rename("x", "y", false).await.is_err());
     assert_eq!(bucket.keys("p/y"), ["p/y/", "p/y/e/", "p/y/f/zero", "p/y/large"]);
     assert!(flavor == Flavor::Azurite || bucket.multipart_uploads().is_empty());
 }
 
 async fn check_downloads(flavor: Flavor) {
     const STEP: usize = 64 * 1024;
-    let fixture = Fixture::new(flavor);
+    let node = Node::new(flavor);
     let data = content(6 * MIB + 1);
-    fixture.bucket.put("p/file", &data);
+    node.bucket.put("p/file", &data);
     let mut failures = 2;
-    fixture.relay.inject(move |request| {
+    node.relay.inject(move |request| {
         (request.method == "GET" && failures > 0).then(|| {
             failures -= 1;
             Fault::SlowDown
         })
     });
-    let file = fixture.download("file").await;
+    let file = node.download("file").await;
     let offsets: Vec<_> = (0..data.len() + STEP).step_by(STEP).collect();
     for batch in offsets.chunks(4) {
         let reads = batch.iter().rev().map(|offset| file.read_at(*offset as u64, STEP));
@@ -334,31 +317,24 @@ async fn check_downloads(flavor: Flavor) {
             assert!(chunk.as_ref() == &data[data.len().min(*offset)..data.len().min(offset + STEP)]);
         }
     }
-    let count = |observation| {
-        fixture
-            .observed
-            .lock()
-            .iter()
-            .filter(|seen| **seen == observation)
-            .count()
-    };
+    let count = |observation| node.observed.lock().iter().filter(|seen| **seen == observation).count();
     assert_eq!((count(["get", "throttled"]), count(["get", "ok"])), (2, 6));
-    assert!(fixture.budget.used() > 0);
+    assert!(node.budget.used() > 0);
     file.release(false).await;
-    assert_eq!(fixture.budget.used(), 0);
+    assert_eq!(node.budget.used(), 0);
 
     // Without memory, only the requested range is read.
-    fixture.budget.set_limit(0);
-    let file = fixture.download("file").await;
+    node.budget.set_limit(0);
+    let file = node.download("file").await;
     assert_eq!(file.read_at(7, 9).await.unwrap().as_ref(), &data[7..16]);
-    assert_eq!(fixture.budget.used(), 0);
-    fixture.bucket.put("p/file", &data[1..]);
+    assert_eq!(node.budget.used(), 0);
+    node.bucket.put("p/file", &data[1..]);
     assert!(matches!(file.read_at(16, 9).await, Err(StorageError::Busy(_))));
 }
 
 async fn check_probe(flavor: Flavor) {
-    let fixture = Fixture::new(flavor);
-    let probe = fixture.backend.probe();
+    let node = Node::new(flavor);
+    let probe = node.backend.probe();
     probe.check().await.unwrap();
     let marker = probe.create_marker().await.unwrap();
     assert_eq!(probe.has_marker(marker).await, Ok(true));
@@ -372,13 +348,13 @@ async fn check_probe(flavor: Flavor) {
     };
     assert_eq!(probe.object_store().unwrap().coordination, Some(expected));
     for (header, ignores_expiry) in [("if-match", false), ("if-none-match", false), ("if-match", true)] {
-        let fixture = Fixture::new(flavor);
-        fixture.relay.inject(move |request| {
+        let node = Node::new(flavor);
+        node.relay.inject(move |request| {
             let is_ignored =
                 request.header(header).is_some() || ignores_expiry && request.target.contains("X-Amz-Expires");
             is_ignored.then_some(Fault::Status(204))
         });
-        let probe = fixture.backend.probe();
+        let probe = node.backend.probe();
         let created = probe.create_marker().await;
         if ignores_expiry || flavor == Flavor::Azurite {
             assert!(
@@ -389,17 +365,17 @@ async fn check_probe(flavor: Flavor) {
             assert_eq!(probe.object_store().unwrap().coordination, Some(Coordination::Cluster));
         }
     }
-    assert!(fixture.bucket.keys("").is_empty());
+    assert!(node.bucket.keys("").is_empty());
 
     let (bucket, key) = match flavor {
         Flavor::Azurite => ("container", "access_key"),
         _ => ("bucket", "secret_access_key"),
     };
-    let server = fixture.relay.address();
+    let server = node.relay.address();
     if matches!(flavor, Flavor::Minio) {
-        let endpoint = format!("http://{server}/{}", fixture.bucket.name);
-        let misplaced = Fixture::with(flavor, &json!({ "endpoint": endpoint }));
-        fixture.relay.heal();
+        let endpoint = format!("http://{server}/{}", node.bucket.name);
+        let misplaced = Node::with(flavor, json!({ "endpoint": endpoint }));
+        node.relay.heal();
         let error = misplaced.backend.probe().check().await.unwrap_err();
         assert!(error.to_string().contains("without the bucket"), "{error}");
     }
@@ -409,12 +385,7 @@ async fn check_probe(flavor: Flavor) {
         (json!({ key: "d3Jvbmc=" }), "denies access"),
         (json!({ "endpoint": "http://169.254.169.254" }), "never allowed"),
     ] {
-        let error = Fixture::with(flavor, &overrides)
-            .backend
-            .probe()
-            .check()
-            .await
-            .unwrap_err();
+        let error = Node::with(flavor, overrides).backend.probe().check().await.unwrap_err();
         assert!(
             error.to_string().contains(expected) && !error.to_string().contains("d3Jvbmc"),
             "{error}"
@@ -452,23 +423,22 @@ async fn azure_behaves_like_a_file_system_full_tier() {
 #[tokio::test]
 #[ignore = "needs MinIO"]
 async fn s3_requests_encryption_for_every_new_object() {
-    let fixture = Fixture::with(
+    let node = Node::with(
         Flavor::Minio,
-        &json!({ "server_side_encryption": "kms", "kms_key_id": "key-1" }),
+        json!({ "server_side_encryption": "kms", "kms_key_id": "key-1" }),
     );
-    fixture.bucket.put("p/a", b"a");
-    fixture
-        .backend
+    node.bucket.put("p/a", b"a");
+    node.backend
         .client()
         .await
         .unwrap()
         .coordination
-        .set(argosy_model::health::Coordination::Store)
+        .set(Coordination::Store)
         .unwrap();
     // MinIO has no key management service here, and refuses each of them.
-    assert!(fixture.backend.create_folder(&fixture.at("d"), None).await.is_err());
-    assert!(fixture.rename("a", "b", true).await.is_err() && fixture.rename("a", "b", false).await.is_err());
-    let mut requests = fixture.relay.take_requests();
+    assert!(node.backend.create_folder(&node.at("d"), None).await.is_err());
+    assert!(node.rename("a", "b", true).await.is_err() && node.rename("a", "b", false).await.is_err());
+    let mut requests = node.relay.take_requests();
     requests.retain(|request| matches!(&*request.method, "PUT" | "POST"));
     assert!(requests.len() >= 3);
     for request in requests {
@@ -483,15 +453,15 @@ async fn s3_requests_encryption_for_every_new_object() {
 #[tokio::test]
 #[ignore = "needs MinIO"]
 async fn download_gets_a_file_that_has_replaced_a_small_one_after_its_stat() {
-    let fixture = Fixture::new(Flavor::Minio);
-    let mut request = fixture.at("a");
+    let node = Node::new(Flavor::Minio);
+    let mut request = node.at("a");
     request.caller.client = Some(ClientId(1, 1));
     for size in [0, 5, 256 * 1024, 3_000_000] {
-        fixture.bucket.put("p/a", b"old");
-        fixture.backend.stat(&request, true).await.unwrap();
+        node.bucket.put("p/a", b"old");
+        node.backend.stat(&request, true).await.unwrap();
         let content = Vec::from_iter((0..size).map(|index: usize| (index % 251) as u8));
-        fixture.bucket.put("p/a", &content);
-        let file = fixture.backend.open(&request, &OpenOptions::reading()).await.unwrap();
+        node.bucket.put("p/a", &content);
+        let file = node.backend.open(&request, &OpenOptions::reading()).await.unwrap();
         assert_eq!(file.attributes().await.unwrap().size, size as u64);
         for (index, piece) in content.chunks(100_000).enumerate() {
             let read = file.read_at(index as u64 * 100_000, piece.len()).await.unwrap();

@@ -177,23 +177,16 @@ impl Client {
     /// Returns `count` keys or common prefixes in the folder `key`, including its marker, or all if it has fewer.
     pub async fn first_keys(&self, key: &str, count: usize) -> Result<Vec<String>, ObjectError> {
         let prefix = folder_prefix(key);
-        let mut token = None;
-        let mut keys = Vec::new();
         let known = self.folder_as_of_now();
-        loop {
-            let mut query = ListQuery::first(count, &prefix);
-            query.token = token.as_deref();
-            let page = self.list(query).await?;
-            keys.extend(page.objects.into_iter().map(|object| object.key).chain(page.folders));
-            token = page.next;
-            if token.is_none() || keys.len() >= count {
-                if !keys.is_empty() {
-                    let has_marker = keys.contains(&prefix);
-                    self.cache.put_folder(key, KnownFolder { has_marker, ..known });
-                }
-                return Ok(keys);
-            }
+
+        let page = self.list_all(ListQuery::first(count, &prefix)).await?;
+        let keys = Vec::from_iter(page.objects.into_iter().map(|object| object.key).chain(page.folders));
+
+        if !keys.is_empty() {
+            let has_marker = keys.contains(&prefix);
+            self.cache.put_folder(key, KnownFolder { has_marker, ..known });
         }
+        Ok(keys)
     }
 
     /// Writes the marker of the folder `key`. Fails with [`ObjectError::Precondition`] if it exists.

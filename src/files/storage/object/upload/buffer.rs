@@ -21,9 +21,10 @@ const PART_SIZES: [(usize, usize); 5] = [
 /// A buffer grows with its content up to this size, and then to a whole part at once.
 const SMALL_BUFFER_BYTES: usize = 256 * 1024;
 
-/// Returns the size of the part with this index, or `None` if there can be no such part.
-pub(super) fn part_size(index: usize) -> Option<usize> {
-    PART_SIZES.iter().find(|(end, _)| index < *end).map(|(_, size)| *size)
+/// Returns the size of the part with this index. Fails if there can be no such part.
+pub(super) fn part_size(index: usize) -> Result<usize, StorageError> {
+    let size = PART_SIZES.iter().find(|(end, _)| index < *end).map(|(_, size)| *size);
+    size.ok_or_else(|| StorageError::Limit("a file on an object storage must not exceed 1 TiB".into()))
 }
 
 /// Why a write cannot be buffered.
@@ -154,7 +155,7 @@ mod tests {
 
     #[test]
     fn part_sizes_never_shrink_and_hold_a_tebibyte_even_after_takeovers() {
-        let sizes: Vec<usize> = (0..).map_while(part_size).collect();
+        let sizes: Vec<usize> = (0..).map_while(|index| part_size(index).ok()).collect();
         assert_eq!((sizes.len(), sizes[0]), (10_000, 5 * MIB));
         assert!(sizes.is_sorted());
         assert!(sizes[..9_500].iter().sum::<usize>() >= 1 << 40);

@@ -29,13 +29,11 @@ impl Uploads {
 
         for object in records {
             match RecordFile::load(client, &object.key).await? {
-                Some(file) if file.record.expires_at(age) <= now => match self.take_over(file).await {
-                    Err(StorageError::TakenOver) => is_complete = false,
-                    file => {
-                        file?.remove(client).await?;
-                        stats.removed += 1;
-                    }
-                },
+                Some(file) if file.record.expires_at(age) <= now => {
+                    let is_removed = self.discard(file).await?;
+                    stats.removed += u64::from(is_removed);
+                    is_complete &= is_removed;
+                }
                 Some(RecordFile { record, .. }) => {
                     used_keys.extend(record.staged().map(|upload| upload.key.clone()));
                     used_keys.extend(record.stored.tail.map(|tail| tail.key));

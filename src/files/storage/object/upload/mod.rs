@@ -33,7 +33,7 @@ use futures_util::{StreamExt, TryStreamExt, stream as streams};
 use parking_lot::Mutex;
 
 use self::file::{Upload, UploadFile};
-use self::record::{Fingerprint, Record, RecordFile, Stored, random_name};
+use self::record::{Original, Record, RecordFile, Stored, random_name};
 use self::stream::PartStream;
 use self::writer::{Mode, NameGuards, Status, Writer};
 use super::cache::Lookup;
@@ -150,9 +150,9 @@ impl Uploads {
                         ..OpenResult::new(location, granted, Some(original.attributes()))
                     })));
                 }
-                (None, Some(file)) => match self.take_over(file.clone()).await {
-                    Err(StorageError::TakenOver) => continue,
-                    file => (file?, Mode::Resumed),
+                (None, Some(file)) => match self.take_over(file.clone()).await? {
+                    Some(file) => (file, Mode::Resumed),
+                    None => continue,
                 },
                 (None, None) if !options.create => return Err(StorageError::NotFound),
                 _ => (self.new_record(request, &key, existing.as_ref())?, Mode::New),
@@ -181,7 +181,12 @@ impl Uploads {
             if !record.is_interrupted(now) {
                 continue;
             }
-            if record.replaces.as_ref() == Some(&existing.etag) || record.is_original_at_target(&self.client).await? {
+
+            let is_unchanged = record
+                .original
+                .as_ref()
+                .is_some_and(|original| original.etag == existing.etag);
+            if is_unchanged || record.is_original_at_target(&self.client).await? {
                 return Ok(Some(HiddenUpload {
                     size: record.stored.length(),
                     only_at: None,
@@ -348,10 +353,7 @@ impl Uploads {
                 )
             });
         for file in excess_uploads(files.collect(), max_bytes) {
-            match self.take_over(file).await {
-                Err(StorageError::TakenOver) => {}
-                file => file?.remove(&self.client).await?,
-            }
+            self.discard(file).await?;
         }
 
         Ok(())
@@ -379,8 +381,11 @@ impl Uploads {
         let record = Record {
             id: random_name()?,
             target: key.to_owned(),
-            replaces: existing.map(|object| object.etag.clone()),
-            original: existing.map(|object| Fingerprint::of_size(object.size)),
+            original: existing.map(|object| Original {
+                etag: object.etag.clone(),
+                size: object.size,
+                mark: None,
+            }),
             writer: random_name()?,
             is_kept: request.mounted.storage.spec.keep_partial_uploads,
             updated: self.environment.clock.now(),
@@ -399,14 +404,26 @@ impl Uploads {
         })
     }
 
-    /// Becomes the writer of an upload, unless its record has changed since it was read.
-    async fn take_over(&self, mut file: RecordFile) -> Result<RecordFile, StorageError> {
+    /// Removes an upload. Returns `false` if its record has changed since it was read.
+    async fn discard(&self, file: RecordFile) -> Result<bool, StorageError> {
+        let Some(file) = self.take_over(file).await? else {
+            return Ok(false);
+        };
+        file.remove(&self.client).await?;
+        Ok(true)
+    }
+
+    /// Becomes the writer of an upload. Returns `None` if its record has changed since it was read.
+    async fn take_over(&self, mut file: RecordFile) -> Result<Option<RecordFile>, StorageError> {
         let record = &mut file.record;
         record.writer = random_name()?;
         record.is_released = false;
         record.updated = self.environment.clock.now();
-        file.version = file.save(&self.client, Claiming::Always).await?;
-        Ok(file)
+
+        match file.save(&self.client, Claiming::Always).await {
+            Err(StorageError::TakenOver) => Ok(None),
+            version => version.map(|version| Some(RecordFile { version, ..file })),
+        }
     }
 
     fn start(

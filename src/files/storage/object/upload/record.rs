@@ -10,19 +10,15 @@ use std::time::Duration;
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::VirtualPath;
 use argosy_util::crypto::random;
-use argosy_util::error::Message;
 use http::Method;
 use serde::{Deserialize, Serialize};
 
 use crate::StorageError;
 use crate::limits::UPLOAD_IDLE_MILLIS;
-use crate::object::client::{Client, ObjectError};
-use crate::object::multipart::{Current, Multipart, Part};
+use crate::object::client::{Client, ObjectError, request_error};
+use crate::object::multipart::{Multipart, Part};
 use crate::object::request::{Claiming, Condition, RawRequest};
 use crate::types::Mark;
-
-/// Stands for a mark that has not been read. The marks of uploads are hexadecimal.
-const UNKNOWN_MARK: &str = "unknown";
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Record {
@@ -30,11 +26,7 @@ pub(super) struct Record {
     pub(super) id: String,
     /// The key of the file.
     pub(super) target: String,
-    /// The entity tag of the file that was there when the upload started.
-    pub(super) replaces: Option<String>,
-    /// Identifies that file after renames. Its mark is read at the first save, which most uploads never need.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) original: Option<Fingerprint>,
+    pub(super) original: Option<Original>,
     /// A random name of the current writer.
     pub(super) writer: String,
     /// Whether the writer has let go of the upload.
@@ -55,35 +47,13 @@ pub(super) struct Record {
     pub(super) resumable: Option<Resumable>,
 }
 
-/// What a copy of an object has in common with it, unlike its entity tag and its time.
+/// The file that was at the target when an upload started. A rename changes its entity tag, but not its size or mark.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Fingerprint {
-    size: u64,
-    /// See [`Current::mark`] and [`UNKNOWN_MARK`].
-    mark: String,
-}
-
-impl Fingerprint {
-    /// Returns a fingerprint that matches every object of `size` bytes.
-    pub(super) fn of_size(size: u64) -> Self {
-        Self {
-            size,
-            mark: UNKNOWN_MARK.to_owned(),
-        }
-    }
-
-    fn matches(&self, current: &Current) -> bool {
-        self.size == current.object.size && (self.mark == UNKNOWN_MARK || self.mark == current.mark)
-    }
-}
-
-impl From<Current> for Fingerprint {
-    fn from(current: Current) -> Self {
-        Self {
-            size: current.object.size,
-            mark: current.mark,
-        }
-    }
+pub(super) struct Original {
+    pub(super) etag: String,
+    pub(super) size: u64,
+    /// The mark of the upload that wrote it. It is read at the first save, which most uploads never need.
+    pub(super) mark: Option<String>,
 }
 
 /// The start of a file, as far as it is in the bucket.
@@ -136,23 +106,25 @@ impl Record {
         self.is_released || now.0.saturating_sub(self.updated.0) > UPLOAD_IDLE_MILLIS
     }
 
-    /// Reads the fingerprint of the file that the upload replaces, if that is still at the target.
-    pub(super) async fn read_original(&self, client: &Client) -> Result<Option<Fingerprint>, ObjectError> {
-        let Some(etag) = &self.replaces else {
-            return Ok(None);
-        };
-        let current = client.current(&self.target).await?;
-        let original = current.filter(|current| current.object.etag == *etag);
-        Ok(original.map(Fingerprint::from))
+    /// Notes the mark of the file that the upload replaces, if that is still at the target.
+    pub(super) async fn read_original_mark(&mut self, client: &Client) -> Result<(), ObjectError> {
+        if let Some(original) = &mut self.original {
+            let current = client.current(&self.target).await?;
+            original.mark = current
+                .filter(|found| found.object.etag == original.etag)
+                .map(|found| found.mark);
+        }
+        Ok(())
     }
 
     /// Returns whether the file that the upload replaces may be at the target, even if it was renamed away and back.
     pub(super) async fn is_original_at_target(&self, client: &Client) -> Result<bool, ObjectError> {
-        let Some(original) = &self.original else {
+        let Some(Original { size, mark, .. }) = &self.original else {
             return Ok(false);
         };
         let current = client.current(&self.target).await?;
-        Ok(current.is_some_and(|current| original.matches(&current)))
+        Ok(current
+            .is_some_and(|found| found.object.size == *size && mark.as_ref().is_none_or(|mark| *mark == found.mark)))
     }
 
     pub(super) fn leaves_mark(&self) -> bool {
@@ -185,9 +157,8 @@ pub(super) struct RecordFile {
 impl RecordFile {
     /// Reads a record. Returns `None` if it is missing or malformed.
     pub(super) async fn load(client: &Client, key: &str) -> Result<Option<Self>, ObjectError> {
-        let response = match client.send(RawRequest::new(Method::GET, key)).await {
-            Err(ObjectError::NotFound) => return Ok(None),
-            response => response?,
+        let Some(response) = client.send_if_exists(RawRequest::new(Method::GET, key)).await? else {
+            return Ok(None);
         };
         Ok(serde_json::from_slice(&response.body).ok().map(|record| Self {
             key: key.to_owned(),
@@ -209,14 +180,9 @@ impl RecordFile {
         if self.is_saved() && !client.is_coordinated().await? && client.head(&self.key).await?.is_none() {
             return Err(StorageError::TakenOver);
         }
-        let json =
-            serde_json::to_string(&self.record).map_err(|error| StorageError::Io(Message::new(error.to_string())))?;
-        // A file name could otherwise make the record look like a document of the store.
-        let body = json.replace('<', "\\u003c");
-        let put = |version: &Condition| {
-            let request = client.creating(RawRequest::new(Method::PUT, &self.key));
-            client.send(request.body(body.clone()).only_if(version).claiming(claiming))
-        };
+
+        let request = client.record_put(&self.key, &self.record)?;
+        let put = |version: &Condition| client.send(request.clone().only_if(version).claiming(claiming));
         let response = match put(&self.version).await {
             // The conflict can be with an earlier request of this writer whose response was lost.
             Err(ObjectError::Precondition | ObjectError::NotFound) => match Self::load(client, &self.key).await? {
@@ -263,8 +229,6 @@ impl RecordFile {
 }
 
 /// Returns 128 random bits in hexadecimal.
-pub(super) fn random_name() -> Result<String, StorageError> {
-    let bytes =
-        random::<16>().map_err(|_| StorageError::Io("failed to generate a random name for the upload".into()))?;
-    Ok(hex::encode(bytes))
+pub(super) fn random_name() -> Result<String, ObjectError> {
+    random::<16>().map(hex::encode).map_err(request_error)
 }

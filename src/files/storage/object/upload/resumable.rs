@@ -84,9 +84,8 @@ impl Uploads {
         let granted = request
             .caller
             .authorize_reopen(&request.mounted.clone().into(), &options, false)?;
-        let file = match self.take_over(file).await {
-            Err(StorageError::TakenOver) => return Ok(None),
-            file => file?,
+        let Some(file) = self.take_over(file).await? else {
+            return Ok(None);
         };
 
         let state = state(&file.record, resumable);
@@ -106,11 +105,7 @@ impl Uploads {
         let Some((file, resumable)) = self.load_unlocked(request, id).await? else {
             return Ok(None);
         };
-        match self.take_over(file).await {
-            Err(StorageError::TakenOver) => return Ok(None),
-            file => file?.remove(&self.client).await?,
-        }
-        Ok(Some(resumable.path))
+        Ok(self.discard(file).await?.then_some(resumable.path))
     }
 
     pub async fn remove_mark(&self, request: &Request, id: u128) -> Result<(), StorageError> {

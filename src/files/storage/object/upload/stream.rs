@@ -22,7 +22,7 @@ use super::buffer::{MIB, OrderError, PartBuffer, part_size};
 use super::record::{Record, RecordFile, Stored, Tail, random_name};
 use crate::encrypted::BLOCK_BYTES;
 use crate::object::budget::MemoryPermit;
-use crate::object::client::{Client, DATA_FOLDER, ObjectError, ObjectVersion, Provider};
+use crate::object::client::{Client, DATA_FOLDER, ObjectError, ObjectVersion};
 use crate::object::multipart::{Multipart, Part};
 use crate::object::request::{Claiming, RawRequest};
 use crate::object::space::Buffered;
@@ -149,7 +149,7 @@ impl PartStream {
 
     pub(super) async fn write(&mut self, mut offset: u64, mut data: &[u8]) -> Result<(), StorageError> {
         while !data.is_empty() {
-            let size = self.part_size()?;
+            let size = part_size(self.next_index)?;
             let early = if offset > self.length() { data.len() } else { 0 };
             self.load(early).await?;
             let length = self.buffer.accepts(offset, data.len(), size)?;
@@ -159,12 +159,12 @@ impl PartStream {
             self.buffer.write(offset, &data[..length], size);
             offset += length as u64;
             data = &data[length..];
-            while self.buffer.tail().len() == self.part_size()? {
+            while self.buffer.tail().len() == part_size(self.next_index)? {
                 self.send_buffer().await?;
                 // Early data must not get into a part before the rest of this write has replaced it.
                 if data.is_empty() && self.has_gap() {
                     self.load(0).await?;
-                    self.buffer.advance(self.part_size()?);
+                    self.buffer.advance(part_size(self.next_index)?);
                 }
             }
         }
@@ -176,9 +176,7 @@ impl PartStream {
     /// number of bytes copied.
     pub(super) async fn copy_from(&mut self, source: &ObjectVersion, length: u64) -> Result<u64, StorageError> {
         let end = length.min(source.size);
-        while let Provider::S3 { .. } = self.client.provider
-            && end - self.length() >= self.part_size()? as u64
-        {
+        while self.client.is_s3() && end - self.length() >= part_size(self.next_index)? as u64 {
             let start = self.length();
             let size = COPIED_PART_BYTES.min(end - start);
             let (upload, index) = self.next_part(size).await?;
@@ -229,13 +227,11 @@ impl PartStream {
             return Ok(self.buffer.truncate(size)?);
         };
         self.finish_parts().await?;
-        self.buffer = PartBuffer::new(stored.part_bytes, Vec::new());
-        self.unloaded = stored.tail.as_ref().map(|_| Vec::new());
         if let Some(hash) = &mut self.hash {
             hash.discard_from(stored.part_bytes);
         }
         self.file.record.stored = stored;
-        self.memory = None;
+        self.discard_buffer();
         self.has_unsaved_parts = true;
         Ok(())
     }
@@ -262,6 +258,10 @@ impl PartStream {
     pub(super) fn abandon(&mut self) {
         self.sending.drain(..).for_each(|(_, part)| part.abort());
         drop(self.space.split_off(0));
+        self.discard_buffer();
+    }
+
+    fn discard_buffer(&mut self) {
         let stored = &self.file.record.stored;
         self.buffer = PartBuffer::new(stored.part_bytes, Vec::new());
         self.unloaded = stored.tail.as_ref().map(|_| Vec::new());
@@ -363,11 +363,8 @@ impl PartStream {
 
         let client = self.client.clone();
         self.saving = Some(spawn(async move {
-            if !file.is_saved()
-                && file.record.is_kept
-                && let Some(original) = file.record.read_original(&client).await?
-            {
-                file.record.original = Some(original);
+            if !file.is_saved() && file.record.is_kept {
+                file.record.read_original_mark(&client).await?;
             }
             file.version = file.save(&client, Claiming::Never).await?;
             for key in unused {
@@ -386,11 +383,6 @@ impl PartStream {
             self.file.record.original = record.original;
         }
         Ok(())
-    }
-
-    fn part_size(&self) -> Result<usize, StorageError> {
-        let too_large = || StorageError::Limit("a file on an object storage must not exceed 1 TiB".into());
-        part_size(self.next_index).ok_or_else(too_large)
     }
 
     /// Returns how much of the end of `part_bytes` bytes is needed to read the last byte of the content.
@@ -514,7 +506,7 @@ impl PartStream {
 
     /// Makes the buffer usable, with memory for a part and `more` bytes of early writes.
     async fn load(&mut self, more: usize) -> Result<(), StorageError> {
-        let size = self.part_size()?;
+        let size = part_size(self.next_index)?;
         let needed = size + (self.early_bytes() + more).next_multiple_of(REORDER_STEP_BYTES);
         self.reserve(needed as u64, size as u64).await?;
 
@@ -634,7 +626,7 @@ pub(super) fn data_error(error: ObjectError) -> StorageError {
     }
 }
 
-fn lost(_: JoinError) -> StorageError {
+pub(super) fn lost(_: JoinError) -> StorageError {
     StorageError::Io(Message::hinted(
         "a request to the object store ended without a result",
         "see the log",

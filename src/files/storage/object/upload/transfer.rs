@@ -17,7 +17,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_model::clock::UnixMillis;
-use argosy_util::error::Message;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -26,9 +25,10 @@ use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 
 use super::buffer::part_size;
+use super::stream::lost;
 use crate::object::ObjectBackend;
 use crate::object::budget::MemoryPermit;
-use crate::object::client::{Client, ListQuery, ObjectError, ObjectVersion, Provider};
+use crate::object::client::{Client, ListQuery, ObjectError, ObjectVersion};
 use crate::object::copy::copy_request;
 use crate::object::download::Reader;
 use crate::object::limits::FIRST_RETRY_DELAY;
@@ -105,20 +105,12 @@ impl Client {
     }
 
     async fn save_transfer_record(&self, key: &str, record: &Record) -> Result<(), ObjectError> {
-        let json = serde_json::to_vec(record).map_err(|error| ObjectError::Request(Message::new(error.to_string())))?;
-        let request = self.creating(RawRequest::new(Method::PUT, key)).body(json);
-        self.send(request).await.map(drop)
-    }
-
-    async fn load_transfer_record(&self, key: &str) -> Result<Record, ObjectError> {
-        let json = self.send(RawRequest::new(Method::GET, key)).await?.body;
-        serde_json::from_slice(&json).map_err(|_| ObjectError::Request("the record of an upload is invalid".into()))
+        self.send(self.record_put(key, record)?).await.map(drop)
     }
 
     /// Fails with `NotFound` if the upload was completed or aborted.
     async fn check_multipart(&self, Record { upload, parts, .. }: &Record) -> Result<(), ObjectError> {
-        let list_parts = RawRequest::new(Method::GET, &upload.key).query("max-parts", "1");
-        let response = self.send(list_parts.query("uploadId", &upload.id)).await?;
+        let response = self.send(upload.request(Method::GET).query("max-parts", "1")).await?;
         // SeaweedFS lists no parts instead of failing.
         let exists = parts.is_empty() || response.element("PartNumber").is_ok();
         exists.then_some(()).ok_or(ObjectError::NotFound)
@@ -131,7 +123,7 @@ impl Client {
     }
 
     async fn publish_parts(&self, keys: &Keys, target: &str, condition: &Condition) -> Result<(), ObjectError> {
-        let (record, content) = &tokio::try_join!(self.load_transfer_record(&keys.record), self.staged_content(keys))?;
+        let (record, content) = &tokio::try_join!(self.read_record::<Record>(&keys.record), self.staged_content(keys))?;
         if record.upload.key != target {
             return Err(ObjectError::InvalidName("the target of an upload cannot be changed"));
         }
@@ -176,7 +168,7 @@ impl Client {
     }
 
     async fn state_of_upload(&self, keys: &Keys, now: UnixMillis) -> Result<TemporaryState, ObjectError> {
-        let record = self.load_transfer_record(&keys.record).await?;
+        let record = self.read_record::<Record>(&keys.record).await?;
 
         // The servers that answer may change in between, so the target is looked up on both sides of the check.
         let earlier = self.current(&record.upload.key).await?;
@@ -196,7 +188,7 @@ impl Client {
 
         let is_consumed = if self.is_coordinated().await? {
             // The record is read again, because an attempt may have been made in between.
-            let Some(attempt) = self.load_transfer_record(&keys.record).await?.attempt else {
+            let Some(attempt) = self.read_record::<Record>(&keys.record).await?.attempt else {
                 return Ok(TemporaryState::Aborted);
             };
             current.is_none() && !attempt.replaces && self.transport.store_time() < attempt.at + RECENT_ATTEMPT
@@ -227,7 +219,8 @@ impl Client {
         let placeholder = self.start_multipart(key.to_owned(), "placeholder").await?;
         self.abort_multipart(&placeholder).await?;
 
-        self.delete_if(key, &Condition::Absent).await
+        let delete = RawRequest::new(Method::DELETE, key).only_if(&Condition::Absent);
+        self.send_if_exists(delete).await.map(drop)
     }
 
     async fn publish_copy(&self, keys: &Keys, target: &str, replace: bool) -> Result<(), ObjectError> {
@@ -276,7 +269,7 @@ impl Writer {
         while self.sending.len() > max
             && let Some(part) = self.sending.join_next().await
         {
-            let part = part.map_err(|error| StorageError::Io(Message::new(error.to_string())))?;
+            let part = part.map_err(lost)?;
             if part == Err(ObjectError::NotFound) {
                 return Err(StorageError::Io(
                     "the object store has aborted the upload, because its target was changed".into(),
@@ -328,8 +321,7 @@ impl Writer {
 impl FileWriter for Writer {
     async fn write(&mut self, mut data: Bytes) -> Result<(), StorageError> {
         while !data.is_empty() {
-            let too_large = || StorageError::Limit("a file on an object storage must not exceed 1 TiB".into());
-            let size = part_size(self.next_index).ok_or_else(too_large)?;
+            let size = part_size(self.next_index)?;
             if self.buffer.is_empty() {
                 // A transfer cannot give its buffer up as a client's upload does, so it never waits for the budget.
                 // Without a share of it, it holds only one part.
@@ -358,8 +350,7 @@ impl FileWriter for Writer {
         }
 
         // S3 needs a part even for an empty file, but Azure rejects an empty one.
-        let is_azure = matches!(client.provider, Provider::Azure { .. });
-        if !self.buffer.is_empty() || self.next_index == 0 && !is_azure {
+        if !self.buffer.is_empty() || self.next_index == 0 && !client.is_azure() {
             self.send_buffer().await?;
         }
         self.await_parts(0).await?;
@@ -508,7 +499,7 @@ impl TransferBackend for ObjectBackend {
     async fn discard_temporary(&self, _request: &Request, name: &str) -> Result<(), StorageError> {
         let client = self.client().await?;
         let keys = client.temporary_keys(name);
-        match client.load_transfer_record(&keys.record).await {
+        match client.read_record::<Record>(&keys.record).await {
             Err(ObjectError::NotFound) => {}
             record => {
                 let record = record?;

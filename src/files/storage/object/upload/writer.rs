@@ -427,7 +427,7 @@ impl Writer {
         let is_done = |current: &Option<Current>| is_own(current) && !is_coordinated;
 
         // A name that was free a moment ago probably still is, and the condition of the request verifies that.
-        let is_probably_free = !is_old && record.replaces.is_none() && precondition.is_none();
+        let is_probably_free = !is_old && record.original.is_none() && precondition.is_none();
         let mut current = if is_probably_free {
             None
         } else {

@@ -139,7 +139,7 @@ async fn store_refuses_the_request_of_a_paused_node_after_its_claim() {
         }
 
         // The removal is not polled, so it does not extend its claim.
-        publish(other.start("file", "ct", 0, b"new").await).await.unwrap();
+        other.upload("file", "ct", 0, b"new").await;
         drop(release);
         removal.await;
         node.assert_content("file", b"new");
@@ -183,11 +183,11 @@ async fn content_is_copied_to_a_key_that_may_exist() {
     let data = content(5000);
 
     node.bucket.put("old", b"old");
-    publish(node.start("old", "ct", 0, &data).await).await.unwrap();
+    node.upload("old", "ct", 0, &data).await;
     assert_eq!(copies(&node, "old"), [true]);
 
     let file = node.start("taken", "ct", 0, &data).await;
-    publish(other.start("taken", "ct", 0, b"first").await).await.unwrap();
+    other.upload("taken", "ct", 0, b"first").await;
     publish(file).await.unwrap();
     assert_eq!(copies(&node, "taken"), [true]);
     node.assert_content("taken", &data);
@@ -199,12 +199,12 @@ async fn content_is_copied_to_a_key_that_may_exist() {
         std::mem::replace(&mut is_copied, is_copy(request)).then(|| bucket.put("old", b"later"));
         None
     });
-    publish(node.start("old", "ct", 0, &data).await).await.unwrap();
+    node.upload("old", "ct", 0, &data).await;
     assert_eq!(copies(&node, "old"), [true]);
 
     // On a busy machine, an upload can outlast the proof that its key is free.
     for name in (0..10).map(|index| index.to_string()) {
-        publish(node.start(&name, "ct", 0, &data).await).await.unwrap();
+        node.upload(&name, "ct", 0, &data).await;
         if copies(&node, &name) == [false] {
             return node.assert_clean();
         }
@@ -263,10 +263,7 @@ async fn a_copy_that_the_store_drops_is_repeated() {
             .delete("target");
         None
     });
-    node.backend
-        .rename(&node.at("source"), &node.at("target").mounted, true)
-        .await
-        .unwrap();
+    node.rename("source", "target", true).await.unwrap();
     node.assert_content("target", b"new");
     assert_eq!(copies(&node, "target"), [true, true]);
 }
@@ -276,12 +273,7 @@ async fn a_copy_that_the_store_drops_is_repeated() {
 async fn a_delete_spares_a_newer_object_even_with_the_same_content() {
     for flavor in [Flavor::coordinated(), Flavor::Minio] {
         let [node, other] = nodes(flavor);
-        let rename = async |node: &Node, from, to| {
-            node.backend
-                .rename(&node.at(from), &node.at(to).mounted, true)
-                .await
-                .is_ok()
-        };
+        let rename = async |node: &Node, from, to| node.rename(from, to, true).await.is_ok();
         for name in ["p", "q", "removed", "contested"] {
             node.bucket.put(name, b"same");
         }
@@ -320,7 +312,7 @@ async fn claims_are_refused_while_the_clock_of_the_store_differs() {
         let name = &format!("file{offset}");
         let exclusive = node.start(name, "cx", 0, b"exclusive").await;
         clock.synchronize(offset);
-        publish(node.start("plain", "ct", 0, b"plain").await).await.unwrap();
+        node.upload("plain", "ct", 0, b"plain").await;
 
         assert!(matches!(probe.check().await, Err(ProbeError::ClockSkew(_))));
         assert!(matches!(exclusive.commit().await, Err(StorageError::Busy(_))));
@@ -332,7 +324,7 @@ async fn claims_are_refused_while_the_clock_of_the_store_differs() {
         clock.synchronize(0);
         probe.check().await.unwrap();
     }
-    publish(node.start("last", "cx", 0, b"exclusive").await).await.unwrap();
+    node.upload("last", "cx", 0, b"exclusive").await;
 }
 
 #[test]
@@ -364,7 +356,7 @@ async fn only_the_probe_uses_a_bucket_that_is_not_shared() {
     probe.check().await.unwrap();
     probe.remove_marker(probe.create_marker().await.unwrap()).await.unwrap();
     probe.conclude(Sharing::Shared).await;
-    publish(node.start("file", "ct", 0, b"data").await).await.unwrap();
+    node.upload("file", "ct", 0, b"data").await;
 }
 
 #[tokio::test]
@@ -375,7 +367,7 @@ async fn exclusive_create_is_refused_while_another_is_open() {
         let first = node.start("lock", "cx", 0, b"first").await;
         assert_eq!(other.try_open("lock", "cx").await.err(), Some(StorageError::Exists));
         first.release(false).await;
-        publish(other.start("lock", "cx", 0, b"second").await).await.unwrap();
+        other.upload("lock", "cx", 0, b"second").await;
         assert_eq!(node.try_open("lock", "cx").await.err(), Some(StorageError::Exists));
     };
     join_all([Flavor::Minio, Flavor::coordinated()].map(check)).await;

@@ -7,30 +7,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_model::catalog::Operation;
-use argosy_model::catalog::testing::object;
 use argosy_model::clock::{Clock, UnixMillis};
-use argosy_model::path::VirtualPath;
 use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
 
 use super::buffer::MIB;
 use crate::limits::UPLOAD_IDLE_MILLIS;
-use crate::object::tests::{backend, content, is_copy};
-use crate::object::{MemoryBudget, ObjectBackend, ObjectContext};
-use crate::testing::{Bucket, Fault, Flavor, ObjectServer, Relay, RelayedRequest, TestPolicy, storage_of};
+use crate::object::tests::{Node, content, is_copy};
+use crate::testing::{Bucket, Fault, Flavor, ObjectServer, RelayedRequest};
 use crate::*;
 
 const PART: usize = 5 * MIB;
 const CHUNK: usize = 250_000;
-
-struct Node {
-    bucket: Bucket,
-    relay: Relay,
-    backend: ObjectBackend,
-    budget: MemoryBudget,
-    clock: Clock,
-    rules: Arc<TestPolicy>,
-}
 
 fn nodes(flavor: Flavor) -> [Node; 2] {
     nodes_of(&ObjectServer::shared(flavor).bucket())
@@ -42,39 +30,13 @@ fn nodes_of(bucket: &Bucket) -> [Node; 2] {
 
 fn nodes_with(bucket: &Bucket, coordinator: &Arc<crate::object::Coordinator>) -> [Node; 2] {
     [(); 2].map(|()| {
-        let (relay, spec) = bucket.relayed();
-        let storage = object("bucket", storage_of(spec));
-        let budget = MemoryBudget::new(64 << 20);
-        let clock = Clock::fixed(Clock::system().now());
-        let rules = TestPolicy::allow_all(&storage);
-        let context = ObjectContext {
-            budget: budget.clone(),
-            coordinator: coordinator.clone(),
-            ..ObjectContext::default()
-        };
-        Node {
-            bucket: bucket.clone(),
-            relay,
-            backend: backend(&storage, clock.clone(), context),
-            budget,
-            clock,
-            rules,
-        }
+        let mut node = Node::of(bucket, &serde_json::json!({}), coordinator);
+        node.client = Some(ClientId(1, 1));
+        node
     })
 }
 
 impl Node {
-    fn at(&self, name: &str) -> Request {
-        let path = VirtualPath::root().join(name.as_bytes()).unwrap();
-        let caller = Caller {
-            owner: "owner".into(),
-            client: Some(ClientId(1, 1)),
-            policy: self.rules.clone(),
-        };
-        let mounted = self.rules.locate(&path).unwrap().unwrap();
-        Request { mounted, caller }
-    }
-
     /// Opens a file for writing. `flags` has the initials of the other options, with `x` for `exclusive`.
     async fn try_open(&self, name: &str, flags: &str) -> Result<Arc<dyn File>, StorageError> {
         let options = OpenOptions {
@@ -93,6 +55,15 @@ impl Node {
         let file = self.try_open(name, flags).await.unwrap();
         write(&*file, offset, data).await.unwrap();
         file
+    }
+
+    async fn upload(&self, name: &str, flags: &str, offset: usize, data: &[u8]) {
+        publish(self.start(name, flags, offset, data).await).await.unwrap();
+    }
+
+    /// Leaves an interrupted upload of `data`.
+    async fn interrupt(&self, name: &str, data: &[u8]) {
+        self.start(name, "ct", 0, data).await.release(true).await;
     }
 
     /// Returns the size of a file, and whether it is partial.
@@ -169,10 +140,10 @@ async fn check_publishing(flavor: Flavor) {
     let large = content(PART + 1000);
     let second = content(PART + 7);
 
-    publish(node.start("empty", "ct", 0, b"").await).await.unwrap();
+    node.upload("empty", "ct", 0, b"").await;
     node.assert_content("empty", b"");
     node.relay.take_requests();
-    publish(node.start("small", "ct", 0, b"abc").await).await.unwrap();
+    node.upload("small", "ct", 0, b"abc").await;
     let writes = node
         .relay
         .take_requests()
@@ -185,7 +156,7 @@ async fn check_publishing(flavor: Flavor) {
     write(&*file, 0, &large[..1000]).await.unwrap();
     assert_eq!(node.stat("large").await, Some((large.len(), false)));
     assert_eq!(other.stat("large").await, None);
-    publish(other.start("large", "ct", 0, &second).await).await.unwrap();
+    other.upload("large", "ct", 0, &second).await;
     let published = publish(file).await.unwrap();
     node.assert_content("large", &large);
     let mut hash = PrefixHash::default();
@@ -273,13 +244,11 @@ async fn check_existing_files(flavor: Flavor) {
     file.release(true).await;
 
     // An interrupted replacement is reported, so that it is not resumed into the old file.
-    node.start("file", "ct", 0, b"new").await.release(true).await;
+    node.interrupt("file", b"new").await;
     let file = node.try_open("file", "a").await.unwrap();
     let hidden = file.open_result().hidden_upload.unwrap();
     assert_eq!(hidden.check_first_write(7), Err(StorageError::Interrupted(3)));
-    publish(node.start("file", "ct", 0, b"new content").await)
-        .await
-        .unwrap();
+    node.upload("file", "ct", 0, b"new content").await;
     node.assert_clean();
     check_renaming_replaced_files(&node).await;
     check_renaming_before_the_first_save(&node).await;
@@ -307,21 +276,19 @@ async fn check_renaming_before_the_first_save(node: &Node) {
 
 async fn check_renaming_replaced_files(node: &Node) {
     node.bucket.put("external", b"old content");
-    publish(node.start("own", "ct", 0, b"old content").await).await.unwrap();
+    node.upload("own", "ct", 0, b"old content").await;
     for name in ["external", "own"] {
-        node.start(name, "ct", 0, b"new").await.release(true).await;
+        node.interrupt(name, b"new").await;
         for (from, to) in [(name, "away"), ("away", "further"), ("further", name)] {
-            let to = node.at(to).mounted;
-            node.backend.rename(&node.at(from), &to, false).await.unwrap();
+            node.rename(from, to, false).await.unwrap();
         }
         let file = node.try_open(name, "a").await.unwrap();
         let hidden = file.open_result().hidden_upload.unwrap();
         assert_eq!(hidden.check_first_write(11), Err(StorageError::Interrupted(3)));
 
         // Another file ends the protection, even if it has the same size.
-        publish(node.start("tmp", "ct", 0, b"new content").await).await.unwrap();
-        let to = node.at(name).mounted;
-        node.backend.rename(&node.at("tmp"), &to, true).await.unwrap();
+        node.upload("tmp", "ct", 0, b"new content").await;
+        node.rename("tmp", name, true).await.unwrap();
         node.assert_clean();
     }
 }
@@ -330,7 +297,7 @@ async fn check_resuming(flavor: Flavor) {
     let [node, other] = nodes(flavor);
     let data = content(2 * PART + 100);
     let name = "<Error> 100%";
-    node.start(name, "ct", 0, &data[..PART + 10]).await.release(true).await;
+    node.interrupt(name, &data[..PART + 10]).await;
     assert_eq!(other.stat(name).await, Some((PART + 10, true)));
     let file = other.try_open(name, "").await.unwrap();
     assert!(is_unsupported(write(&*file, 5, b"middle").await));
@@ -356,7 +323,7 @@ async fn check_resuming(flavor: Flavor) {
     let stale = node.start("small", "ct", 0, b"one").await;
     stale.sync().await.unwrap();
     write(&*stale, 3, b"stale").await.unwrap();
-    publish(other.start("small", "", 3, b"two").await).await.unwrap();
+    other.upload("small", "", 3, b"two").await;
     assert_eq!(stale.commit().await.err(), Some(StorageError::TakenOver));
     assert!(node.bucket.get("small").unwrap().starts_with(b"onetwo"));
 
@@ -364,20 +331,15 @@ async fn check_resuming(flavor: Flavor) {
     let idle = node.start("twice", "ct", 0, b"old").await;
     idle.sync().await.unwrap();
     let [third, _] = nodes_of(&node.bucket);
-    publish(third.start("twice", "ct", 0, b"new").await).await.unwrap();
+    third.upload("twice", "ct", 0, b"new").await;
     node.bucket.delete("twice");
     assert_eq!(other.stat("twice").await, None);
     publish(idle).await.unwrap();
 
-    node.start("again", "ct", 0, &data[..PART + 1])
-        .await
-        .release(true)
-        .await;
-    publish(other.start("again", "c", 0, b"from the start").await)
-        .await
-        .unwrap();
+    node.interrupt("again", &data[..PART + 1]).await;
+    other.upload("again", "c", 0, b"from the start").await;
     node.assert_content("again", b"from the start");
-    node.start("removed", "ct", 0, b"abc").await.release(true).await;
+    node.interrupt("removed", b"abc").await;
     assert_eq!(other.backend.remove(&other.at("removed")).await, Ok(None));
     node.start("unwanted", "ct", 0, &data[..PART])
         .await
@@ -445,18 +407,13 @@ async fn check_resuming_by_id_and_cleanup(flavor: Flavor) {
     assert_eq!(node.backend.clean_expired(&[], hour).await.unwrap().removed, 0);
     // The data of this upload is as old as the rest, but its record is recent.
     node.advance(7_200_000);
-    node.start("recent", "ct", 0, &data[..PART + 1])
-        .await
-        .release(true)
-        .await;
+    node.interrupt("recent", &data[..PART + 1]).await;
     let removed = node.backend.clean_expired(&[], hour).await.unwrap().removed;
     // MinIO also lists the multipart uploads of other buckets, so the number is not exact.
     assert!(removed >= 2);
     assert_eq!(node.backend.has_resumable(&node.at("any"), 2).await, Ok(false));
-    publish(node.start("recent", "a", 0, &data[PART + 1..]).await)
-        .await
-        .unwrap();
-    node.start("abandoned", "ct", 0, &data).await.release(true).await;
+    node.upload("recent", "a", 0, &data[PART + 1..]).await;
+    node.interrupt("abandoned", &data).await;
     node.advance(7_200_000);
     node.backend.clean_expired(&[], hour).await.unwrap();
     node.assert_clean();
@@ -518,7 +475,7 @@ async fn last_byte_of_a_resumed_upload_is_readable() {
     let [node, other] = nodes(Flavor::Minio);
     for (name, length) in [("small", 10), ("part", PART), ("tail", PART + 1)] {
         let data = content(length);
-        node.start(name, "ct", 0, &data).await.release(true).await;
+        node.interrupt(name, &data).await;
         let file = other.try_open(name, "a").await.unwrap();
         let last = file.read_resumed(length as u64 - 1, 1).await.unwrap();
         assert_eq!(last, data[length - 1..], "{name}");
@@ -538,7 +495,7 @@ async fn a_failed_part_fails_the_upload_and_keeps_the_parts_before_it() {
     let _ = write(&*file, 0, &data).await;
     assert!(matches!(file.commit().await, Err(StorageError::Io(_))));
     assert_eq!(other.stat("file").await, Some((PART, true)));
-    publish(other.start("file", "a", 0, &data[PART..]).await).await.unwrap();
+    other.upload("file", "a", 0, &data[PART..]).await;
     node.assert_content("file", &data);
 }
 

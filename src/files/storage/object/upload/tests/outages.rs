@@ -11,11 +11,7 @@ async fn requests_outlast_an_outage() {
     let check = async |fault| {
         let [node, _] = nodes(Flavor::Minio);
         node.bucket.put("old", data);
-        let download = node
-            .backend
-            .open(&node.at("old"), &OpenOptions::reading())
-            .await
-            .unwrap();
+        let download = node.download("old").await;
         let upload = node.start("new", "ct", 0, data).await;
         let end = Instant::now() + Duration::from_secs(10);
         node.relay.inject(move |_| (Instant::now() < end).then_some(fault));
@@ -61,7 +57,7 @@ async fn a_long_outage_fails_an_upload_once_and_keeps_its_parts_full_tier() {
                 _ => tokio::time::sleep(Duration::from_millis(100)).await,
             }
         };
-        publish(other.start("file", "a", 0, &data[size..]).await).await.unwrap();
+        other.upload("file", "a", 0, &data[size..]).await;
         node.assert_content("file", data);
     };
     let hang = Fault::Delay(Duration::from_secs(3600));
