@@ -84,7 +84,6 @@ class Argosy:
         if self.round_trip and index not in self.relays:
             self.relays[index] = Relay(self.addresses[index], PEER_PORT, self.round_trip, RELAY_PORT)
         env = dict(os.environ, ARGOSY_PEER_LISTEN="%s:%d" % (self.addresses[index], PEER_PORT))
-        env["MALLOC_ARENA_MAX"] = "2"  # As in the packages.
         log = open(self.folder / ("n%d.log" % (index + 1)), "a")
         return subprocess.Popen([ARGOSY, "serve", "--data", self.data_dir(index)], stdout=log, stderr=log, env=env)
 
