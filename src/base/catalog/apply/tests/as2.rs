@@ -55,6 +55,21 @@ fn operator_changes_a_partner_but_not_its_as2_settings() {
 }
 
 #[test]
+fn two_partners_cannot_have_the_same_pair_of_names() {
+    let mut fixture = with_acme();
+    let put_other = |settings| {
+        let spec = Kind::Partner.deserialize_spec(&json!({"as2": settings}));
+        put("other", spec.unwrap())
+    };
+
+    let outcome = fixture.apply_as_root(put_other(settings()));
+    assert_eq!(outcome, Outcome::Rejected(Violation::As2NamesTaken.into()));
+
+    let outcome = fixture.apply_as_root(put_other(json!({"local_name": "EU", "partner_name": "ACME"})));
+    assert_eq!(outcome, Outcome::Applied);
+}
+
+#[test]
 fn transfer_sends_only_to_a_partner_with_as2_settings() {
     let mut fixture = with_acme();
     let spec = json!({"source": {"storage": "files", "path": "/out"}, "destinations": [{"as2_partner": "acme"}]});
