@@ -1,4 +1,4 @@
-//! `argosy.exe` under Wine. `tests/run --full` builds it.
+//! `argosy.exe` under Wine. `tests/run --part windows` builds it.
 
 use std::path::PathBuf;
 use std::process::Command;

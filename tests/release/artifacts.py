@@ -71,7 +71,7 @@ def build_successor():
     edit("src/server/lib.rs", r"^        journal.record\(Event::NodeStarted", r'journal.record(Event::SuccessorStarted { color: "green".into() });\n\g<0>')
     # As an example, it shares the compiled dependencies of the tests, and does not replace their binary.
     edit("Cargo.toml", r"^\[\[test\]\]$", r'[[example]]\nname = "successor"\npath = "src/main.rs"\n\n\g<0>')
-    run("cargo", "build", "--quiet", "--offline", "--profile", "test", "--workspace", "--example", "successor", "--target-dir", TARGET,
+    run("cargo", "build", "--quiet", "--offline", "--workspace", "--example", "successor", "--target-dir", TARGET,
         cwd=source, env=dict(os.environ, CARGO_INCREMENTAL="0"))
     return TARGET / "debug/examples/successor"
 
