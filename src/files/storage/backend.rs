@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 use crate::{
     AttributeChange, Attributes, BufferPool, CleanupStats, Entry, File, FileId, FsStats, Location, MountedPath,
-    NewUpload, OpenOptions, ProbeTarget, Request, StorageError, TransferBackend, UploadState,
+    NewUpload, OpenOptions, ProbeTarget, Request, Resumable, StorageError, TransferBackend, UploadState, WritableFile,
 };
 
 /// What a node provides to its backends. Clones are cheap.
@@ -83,7 +83,9 @@ pub struct NewName {
 /// A resumable upload that one request has locked until its file is closed.
 pub struct LockedUpload {
     /// The upload, open for writing at `state.offset`.
-    pub file: Arc<dyn File>,
+    pub file: Arc<dyn WritableFile>,
+    /// Stores its progress.
+    pub resumable: Arc<dyn Resumable>,
     /// The progress so far.
     pub state: UploadState,
 }
@@ -114,12 +116,19 @@ pub trait Backend: TransferBackend {
     /// Opens a folder. The listing includes the client's own uploads and never the staging folder.
     async fn list(&self, request: &Request) -> Result<Box<dyn Folder>, StorageError>;
 
-    /// Opens or creates a file, after [`Caller::authorize_open`](crate::Caller::authorize_open). The options are valid.
+    /// Opens a published file, or the client's own upload, after [`Caller::authorize_open`](crate::Caller::authorize_open).
+    async fn open_for_reading(&self, request: &Request) -> Result<Arc<dyn File>, StorageError>;
+
+    /// Opens or creates a file, after the same check. The options are valid, and include `write`.
     ///
     /// A new or truncated file is staged until its commit. Opening the owner's interrupted upload for writing without
     /// truncation resumes it, and takes it over from its current writer. A published file that is opened for writing
     /// without truncation must only be released again, unless the storage [edits in place](Capabilities::edits_in_place).
-    async fn open(&self, request: &Request, options: &OpenOptions) -> Result<Arc<dyn File>, StorageError>;
+    async fn open_for_writing(
+        &self,
+        request: &Request,
+        options: &OpenOptions,
+    ) -> Result<Arc<dyn WritableFile>, StorageError>;
 
     /// Changes attributes, after [`Caller::authorize_attributes`](crate::Caller::authorize_attributes). For the client's
     /// own upload, `Write` or `Overwrite` is enough.

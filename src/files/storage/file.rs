@@ -1,4 +1,4 @@
-//! The interface of an open file.
+//! The interfaces of open files, by what they are opened for.
 
 use std::any::Any;
 use std::os::fd::OwnedFd;
@@ -115,11 +115,8 @@ pub struct Published {
     pub hash: Option<PrefixHash>,
 }
 
-/// An open file. Calls may run concurrently, and none blocks the caller's thread.
-///
-/// A read-only file is simply dropped. The VFS ends any other with one call of [`commit`](Self::commit),
-/// [`suspend`](Self::suspend) or [`release`](Self::release), and afterwards calls only [`open_result`](Self::open_result). It polls
-/// those and writes to completion. Dropping a file without such a call must not publish it.
+/// A file that is open for reading, or also for [writing](WritableFile). Calls may run concurrently, and none blocks the
+/// caller's thread. A read-only file is closed by dropping it.
 #[async_trait]
 pub trait File: Any + Send + Sync {
     /// Returns what was determined when the file was opened.
@@ -150,14 +147,6 @@ pub trait File: Any + Send + Sync {
         self.read_at(offset, length).await
     }
 
-    /// Reads up to `length` bytes at `offset` of a resumed upload, before its first write. The result may be short.
-    ///
-    /// Unlike [`read_at`](Self::read_at), this can return the last byte that a client sent, wherever it is stored. It may
-    /// fail with `Unsupported` for earlier ones.
-    async fn read_resumed(&self, offset: u64, length: usize) -> Result<Bytes, StorageError> {
-        self.read_at(offset, length).await.map(Bytes::from)
-    }
-
     /// Reads exactly `length` bytes at `offset` if they are in memory.
     fn try_read_at(&self, _offset: u64, _length: usize) -> Option<Chunk> {
         None
@@ -170,11 +159,34 @@ pub trait File: Any + Send + Sync {
         None
     }
 
+    /// Changes attributes. For an upload, the VFS has checked the write permission and the size limit. For a published
+    /// file, the backend calls [`Caller::authorize_attributes`](crate::Caller::authorize_attributes).
+    async fn set_attributes(&self, change: &AttributeChange) -> Result<(), StorageError>;
+
+    /// Returns the properties of the file.
+    async fn properties(&self) -> Result<Bytes, StorageError> {
+        Ok(Bytes::new())
+    }
+}
+
+/// A file that is open for writing.
+///
+/// The VFS ends it with one call of [`commit`](Self::commit), [`release`](Self::release) or [`Resumable::suspend`], and
+/// afterwards calls only [`File::open_result`]. It polls those and writes to completion. Dropping a file without such a call
+/// must not publish it.
+#[async_trait]
+pub trait WritableFile: File {
+    /// Reads up to `length` bytes at `offset` of a resumed upload, before its first write. The result may be short.
+    ///
+    /// Unlike [`read_at`](File::read_at), this can return the last byte that a client sent, wherever it is stored. It may
+    /// fail with `Unsupported` for earlier ones.
+    async fn read_resumed(&self, offset: u64, length: usize) -> Result<Bytes, StorageError> {
+        self.read_at(offset, length).await.map(Bytes::from)
+    }
+
     /// Writes all of `data` at `offset`, or at the end if the file was opened for appending. Writes take effect in the
     /// order in which they are first polled. An upload with a failed write is never published.
-    async fn write_at(&self, _offset: u64, _data: Bytes) -> Result<(), StorageError> {
-        Err(not_writable())
-    }
+    async fn write_at(&self, offset: u64, data: Bytes) -> Result<(), StorageError>;
 
     /// Copies up to `length` bytes from `source`, a file of the same storage, without transferring them through the node.
     /// Returns their number, which is 0 at the end of `source`, or `None` if the caller must read and write them.
@@ -188,14 +200,8 @@ pub trait File: Any + Send + Sync {
         Ok(None)
     }
 
-    /// Changes attributes. For an upload, the VFS has checked the write permission and the size limit. For a published
-    /// file, the backend calls [`Caller::authorize_attributes`](crate::Caller::authorize_attributes).
-    async fn set_attributes(&self, change: &AttributeChange) -> Result<(), StorageError>;
-
     /// Prepares to continue at `size` bytes. An upload discards any later data. An existing file is not truncated.
-    async fn resume_at(&self, _size: u64) -> Result<(), StorageError> {
-        Err(not_writable())
-    }
+    async fn resume_at(&self, size: u64) -> Result<(), StorageError>;
 
     /// Fails if the storage has no space for an upload of `size` bytes, which the client has announced.
     async fn expect_size(&self, _size: u64) -> Result<(), StorageError> {
@@ -203,29 +209,18 @@ pub trait File: Any + Send + Sync {
     }
 
     /// Flushes the data written so far to stable storage, as far as the storage can before the commit.
-    async fn sync(&self) -> Result<(), StorageError> {
-        Ok(())
-    }
+    async fn sync(&self) -> Result<(), StorageError>;
 
     /// Makes the commit fail with `Exists` unless `precondition` accepts what is at the target at that time. Only the
     /// first call has an effect.
-    fn set_precondition(&self, _precondition: Precondition) -> Result<(), StorageError> {
-        Err(StorageError::unsupported("conditional uploads"))
-    }
+    fn set_precondition(&self, precondition: Precondition) -> Result<(), StorageError>;
 
     /// Makes later writes and the commit fail with `error`, unless there is an earlier one. The upload is retained only
     /// if the error [allows that](StorageError::allows_resume).
-    fn fail(&self, _error: &StorageError) {}
+    fn fail(&self, error: &StorageError);
 
     /// Returns the error with which the commit would fail because of an earlier write or [`fail`](Self::fail).
-    fn failure(&self) -> Option<StorageError> {
-        None
-    }
-
-    /// Returns the properties of the file.
-    async fn properties(&self) -> Result<Bytes, StorageError> {
-        Ok(Bytes::new())
-    }
+    fn failure(&self) -> Option<StorageError>;
 
     /// Gives an upload these properties instead of those of the file that it replaces, if the storage can.
     async fn set_properties(&self, _value: Bytes) -> Result<(), StorageError> {
@@ -237,9 +232,7 @@ pub trait File: Any + Send + Sync {
     ///
     /// Returns the upload's attributes, or `None` if the commit has nothing new to publish. Works for a resumable upload, and
     /// for a new file that was opened with [`inspect`](crate::OpenOptions::inspect).
-    async fn seal(&self) -> Result<Option<Attributes>, StorageError> {
-        Ok(None)
-    }
+    async fn seal(&self) -> Result<Option<Attributes>, StorageError>;
 
     /// Closes the file and publishes an upload, after checking its size against the policy and
     /// [`Caller::authorize_publish`](crate::Caller::authorize_publish). On success the file is durable under its name.
@@ -249,18 +242,18 @@ pub trait File: Any + Send + Sync {
     /// Closes the file without publishing it. With `keep`, an upload is retained for resumption unless its
     /// [`failure`](Self::failure) rules that out. A resumable upload is retained regardless of `keep`.
     async fn release(&self, keep: bool);
+}
 
-    /// Stores the total `length` of a resumable upload, and the offset from which its data does not count as received
+/// The progress of a resumable upload, while one request has it [locked](crate::LockedUpload).
+#[async_trait]
+pub trait Resumable: Send + Sync {
+    /// Stores the total `length` of the upload, and the offset from which its data does not count as received
     /// because a checksum has yet to be verified.
-    async fn update_resumable(&self, _length: Option<u64>, _unchecked_from: Option<u64>) -> Result<(), StorageError> {
-        Err(StorageError::unsupported("resumable uploads"))
-    }
+    async fn update_resumable(&self, length: Option<u64>, unchecked_from: Option<u64>) -> Result<(), StorageError>;
 
-    /// Makes the data of a resumable upload durable, and closes and unlocks it even on failure. Returns the offset at
+    /// Makes the data of the upload durable, and closes and unlocks it even on failure. Returns the offset at
     /// which it continues and the time at which it expires.
-    async fn suspend(&self) -> Result<(u64, UnixMillis), StorageError> {
-        Err(StorageError::unsupported("resumable uploads"))
-    }
+    async fn suspend(&self) -> Result<(u64, UnixMillis), StorageError>;
 }
 
 /// A published file that was opened for writing on a storage that cannot change it. It carries only the result of the open.
@@ -281,11 +274,40 @@ impl File for ExistingFile {
     }
 
     async fn read_at(&self, _offset: u64, _length: usize) -> Result<Chunk, StorageError> {
-        Err(StorageError::unsupported("using a file in place"))
+        Err(not_in_place())
     }
 
     async fn set_attributes(&self, _change: &AttributeChange) -> Result<(), StorageError> {
-        Err(StorageError::unsupported("using a file in place"))
+        Err(not_in_place())
+    }
+}
+
+#[async_trait]
+impl WritableFile for ExistingFile {
+    async fn write_at(&self, _offset: u64, _data: Bytes) -> Result<(), StorageError> {
+        Err(not_in_place())
+    }
+
+    async fn resume_at(&self, _size: u64) -> Result<(), StorageError> {
+        Err(not_in_place())
+    }
+
+    async fn sync(&self) -> Result<(), StorageError> {
+        Err(not_in_place())
+    }
+
+    fn set_precondition(&self, _precondition: Precondition) -> Result<(), StorageError> {
+        Err(not_in_place())
+    }
+
+    fn fail(&self, _error: &StorageError) {}
+
+    fn failure(&self) -> Option<StorageError> {
+        Some(not_in_place())
+    }
+
+    async fn seal(&self) -> Result<Option<Attributes>, StorageError> {
+        Err(not_in_place())
     }
 
     async fn commit(&self) -> Result<Committed, StorageError> {
@@ -293,6 +315,10 @@ impl File for ExistingFile {
     }
 
     async fn release(&self, _keep: bool) {}
+}
+
+fn not_in_place() -> StorageError {
+    StorageError::unsupported("using a file in place")
 }
 
 pub(crate) fn not_writable() -> StorageError {

@@ -31,7 +31,9 @@ pub use backend::{
 };
 pub use buffers::{BufferPool, Chunk};
 pub use error::StorageError;
-pub use file::{Committed, ExistingFile, File, FileId, FileState, HiddenUpload, OpenResult, Published};
+pub use file::{
+    Committed, ExistingFile, File, FileId, FileState, HiddenUpload, OpenResult, Published, Resumable, WritableFile,
+};
 pub use prefix_hash::PrefixHash;
 pub use probe::{ProbeError, ProbeTarget, Sharing};
 pub use ranges::ByteRanges;

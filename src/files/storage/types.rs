@@ -136,7 +136,7 @@ pub struct OpenOptions {
     pub exclusive: bool,
     /// Mode of a new file. Defaults to 0o644.
     pub mode: Option<u32>,
-    /// Keep a new file where it can be [sealed](crate::File::seal) and read back before its commit. The caller does not
+    /// Keep a new file where it can be [sealed](crate::WritableFile::seal) and read back before its commit. The caller does not
     /// write to a published file that it opens with this option.
     pub inspect: bool,
 }

@@ -56,7 +56,7 @@ use context::{MountRelation, OpContext, check_new_name};
 pub use events::arrival::ArrivalHook;
 pub use events::audit::failed_outcome;
 pub use events::tracking::PendingTransfers;
-use file::{FileKind, OpenFileInner};
+use file::{BackendFile, FileKind, OpenFileInner};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 pub use handle::OpenFile;
@@ -389,32 +389,31 @@ impl Vfs {
         context.check_orphans(&request.mounted.clone().into()).await?;
         context.publish_own_edits(&request.mounted).await?;
 
-        let (mut file, mut kind) = FileKind::open(&*backend, &request, options).await?;
-        if file.open_result().is_resumed && !options.write {
-            return Err(VfsError::Denied(Operation::Read));
+        if !options.write {
+            let file = backend.open_for_reading(&request).await?;
+            if file.open_result().is_resumed {
+                return Err(VfsError::Denied(Operation::Read));
+            }
+
+            let context = context.about_opened(file.open_result()).await;
+            let file = BackendFile::Reading(file);
+            let mut file = OpenFileInner::new(&context, file, FileKind::Ordinary, false, slot);
+            file.ends_when_published = !backend.capabilities().edits_in_place;
+            return Ok(OpenFile::new(file));
         }
 
-        let mut context = context.clone();
-        let opened = file.open_result();
-        if let Some(attributes) = &opened.attributes {
-            context.tracking = events::tracking::identify(
-                context
-                    .find_placement(events::tracking::stored_at(&opened.location))
-                    .await,
-                attributes,
-            );
-        }
+        let (mut file, mut kind) = FileKind::open(&*backend, &request, options).await?;
+        let context = context.about_opened(file.open_result()).await;
 
         let edits_in_place = backend.capabilities().edits_in_place;
-        if let Some(base) = opened.attributes.clone()
-            && options.write
+        if let Some(base) = file.open_result().attributes.clone()
             && (options.inspect || !edits_in_place)
         {
             file = context.open_edit(file, base, options).await?;
             kind = FileKind::Edit;
         }
 
-        let mut file = OpenFileInner::new(&context, file, kind, options.append, slot);
+        let mut file = OpenFileInner::new(&context, BackendFile::Writing(file), kind, options.append, slot);
         file.is_reading_partial = options.read && file.file.open_result().is_resumed;
         file.ends_when_published = !edits_in_place;
         file.charge_creation().await.map(OpenFile::new)

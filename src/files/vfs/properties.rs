@@ -165,7 +165,7 @@ impl OpenFile {
     pub async fn copy_xattr_from(&self, from: &Self) -> Result<(), VfsError> {
         self.inner().check_write(0, 0)?;
         let value = from.inner().file.properties().await?;
-        self.inner().file.set_properties(value).await
+        self.inner().writer()?.set_properties(value).await
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use argosy_storage::{
-    AttributeChange, Attributes, Caller, Chunk, Committed, File, FileState, OpenResult, Restriction, StorageError,
+    AttributeChange, Attributes, Caller, Chunk, File, FileState, OpenResult, Restriction, StorageError,
 };
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -214,10 +214,4 @@ impl File for Download {
     async fn set_attributes(&self, change: &AttributeChange) -> Result<(), StorageError> {
         change_published(&self.server, &self.caller, &self.opened.location, change).await
     }
-
-    async fn commit(&self) -> Result<Committed, StorageError> {
-        Ok(Committed::InPlace(None))
-    }
-
-    async fn release(&self, _keep: bool) {}
 }

@@ -16,7 +16,7 @@ use argosy_model::catalog::{Operation, RemoteSettings, StorageBackend};
 use argosy_model::path::VirtualPath;
 use argosy_storage::{
     AttributeChange, Attributes, Backend, Caller, Capabilities, ClientId, Entry, Environment, File, FileType, Folder,
-    Location, MountedPath, NewName, OpenOptions, OpenResult, ProbeTarget, Request, StorageError,
+    Location, MountedPath, NewName, OpenOptions, OpenResult, ProbeTarget, Request, StorageError, WritableFile,
 };
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -235,15 +235,23 @@ impl Backend for RemoteBackend {
         }
     }
 
-    async fn open(&self, request: &Request, options: &OpenOptions) -> Result<Arc<dyn File>, StorageError> {
+    async fn open_for_reading(&self, request: &Request) -> Result<Arc<dyn File>, StorageError> {
+        if self.own_upload(request).is_some() {
+            self.check_closed(request).await?;
+        }
+        Ok(Arc::new(self.open_download(request, &OpenOptions::reading()).await?))
+    }
+
+    async fn open_for_writing(
+        &self,
+        request: &Request,
+        options: &OpenOptions,
+    ) -> Result<Arc<dyn WritableFile>, StorageError> {
         if self.own_upload(request).is_some() {
             if options.create && options.exclusive {
                 return Err(StorageError::Exists);
             }
             self.check_closed(request).await?;
-        }
-        if options.is_read_only() {
-            return Ok(Arc::new(self.open_download(request, options).await?));
         }
         let upload = match Upload::open(&self.server, request, options).await? {
             Opened::Upload(upload) => upload,

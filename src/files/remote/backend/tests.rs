@@ -7,7 +7,7 @@ use argosy_model::catalog::{SftpStorage, Storage};
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::ids::Name;
 use argosy_storage::testing::TestPolicy;
-use argosy_storage::{Monitor, Observation, ProbeError};
+use argosy_storage::{Monitor, Observation, ProbeError, WritableFile};
 use futures_util::future::BoxFuture;
 
 use super::*;
@@ -249,16 +249,15 @@ impl Fixture {
     }
 
     async fn download(&self, path: &str) -> Result<Arc<dyn File>, StorageError> {
-        let options = OpenOptions {
-            read: true,
-            ..OpenOptions::default()
-        };
-        self.backend.open(&self.at(path), &options).await
+        self.backend.open_for_reading(&self.at(path)).await
     }
 
     /// Opens a file and writes `new` to it.
-    async fn start(&self, path: &str, truncate: bool) -> Result<Arc<dyn File>, StorageError> {
-        let file = self.backend.open(&self.at(path), &writing(truncate)).await?;
+    async fn start(&self, path: &str, truncate: bool) -> Result<Arc<dyn WritableFile>, StorageError> {
+        let file = self
+            .backend
+            .open_for_writing(&self.at(path), &writing(truncate))
+            .await?;
         // The commit must report a failure.
         let _ = file.write_at(0, "new".into()).await;
         Ok(file)

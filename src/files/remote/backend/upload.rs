@@ -7,7 +7,7 @@ use argosy_storage::limits::FILL_BYTES;
 use argosy_storage::{
     AttributeChange, Attributes, Caller, Chunk, Committed, ExistingFile, File, FileState, FileType, Location,
     OpenOptions, OpenResult, Precondition, PrefixHash, Published, ReorderBuffer, ReorderLimits, Request, Restriction,
-    StorageError,
+    StorageError, WritableFile,
 };
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -472,6 +472,17 @@ impl File for Upload {
         self.task.run(move |sink| Box::pin(sink.read(offset, length))).await
     }
 
+    async fn set_attributes(&self, change: &AttributeChange) -> Result<(), StorageError> {
+        let owned = change.clone();
+        let set = self
+            .task
+            .run(move |sink| Box::pin(std::future::ready(sink.set_attributes(&owned))));
+        set.await.and_then(|()| change.check_keeps_owner())
+    }
+}
+
+#[async_trait]
+impl WritableFile for Upload {
     async fn write_at(&self, offset: u64, data: Bytes) -> Result<(), StorageError> {
         let offset = (!self.appends).then_some(offset);
         let write = self.task.run(move |sink| {
@@ -481,14 +492,6 @@ impl File for Upload {
             })
         });
         write.await.inspect_err(|error| self.fail(error))
-    }
-
-    async fn set_attributes(&self, change: &AttributeChange) -> Result<(), StorageError> {
-        let owned = change.clone();
-        let set = self
-            .task
-            .run(move |sink| Box::pin(std::future::ready(sink.set_attributes(&owned))));
-        set.await.and_then(|()| change.check_keeps_owner())
     }
 
     async fn resume_at(&self, size: u64) -> Result<(), StorageError> {

@@ -103,7 +103,7 @@ fn stored_backend(storage: &Arc<Object<Storage>>, environment: Environment) -> A
 /// Returns the first deviation from the row.
 async fn check_row(sandbox: &Sandbox, row: &table::Row, is_encrypted: bool) -> Result<(), String> {
     // Less than a chunk does not reach the server, so only the commit has to be authorized.
-    let is_buffered = sandbox.setup == DIRECT && row.name.starts_with("File::write_at");
+    let is_buffered = sandbox.setup == DIRECT && row.name.starts_with("WritableFile::write_at");
     if is_encrypted
         && (is_buffered || row.setups & sandbox.setup == 0 || IN_PLACE.iter().any(|part| row.name.contains(part)))
     {

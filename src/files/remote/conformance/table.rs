@@ -23,11 +23,11 @@ pub(super) const UNCHECKED: &[(&str, &str)] = &[
     ("TransferBackend", "end_backoff"),
     // These concern only the caller's own mounts and staged data.
     ("Backend", "stat_mount_folders trim_partials has_resumable remove_mark"),
-    ("File", "read_resumed"),
     (
-        "File",
-        "expect_size set_precondition fail failure set_properties release update_resumable suspend",
+        "WritableFile",
+        "read_resumed expect_size set_precondition fail failure set_properties release",
     ),
+    ("Resumable", "update_resumable suspend"),
     // These return what opening has authorized. The VFS checks `Granted` again before each read.
     (
         "File",
@@ -244,29 +244,29 @@ fn queries() -> Vec<Row> {
 
 fn opens() -> Vec<Row> {
     table! { t;
-        "Backend::open to read", ALL, [reading("file")]
-            => t.open("file", "r").await;
-        "Backend::open to read a missing file", ALL, [lookup("new"), resolved("new", Read)]
-            => revealed_missing(t.open("new", "r").await);
-        "Backend::open to create", ALL | DIRECT, [writing("new"), at("new", Write)]
+        "Backend::open_for_reading", ALL, [reading("file")]
+            => t.read("file").await;
+        "Backend::open_for_reading a missing file", ALL, [lookup("new"), resolved("new", Read)]
+            => revealed_missing(t.read("new").await);
+        "Backend::open_for_writing to create", ALL | DIRECT, [writing("new"), at("new", Write)]
             => t.open("new", "wct").await;
-        "Backend::open to create exclusively", ALL, [writing("new"), at("new", Write)]
+        "Backend::open_for_writing to create exclusively", ALL, [writing("new"), at("new", Write)]
             => t.open("new", "wce").await;
-        "Backend::open to truncate", ALL | DIRECT, [writing("file"), at("file", Overwrite)]
+        "Backend::open_for_writing to truncate", ALL | DIRECT, [writing("file"), at("file", Overwrite)]
             => t.open("file", "wt").await;
-        "Backend::open to read and rewrite", ALL, [writing("file"), at("file", Overwrite), at("file", Read)]
+        "Backend::open_for_writing to read and rewrite", ALL, [writing("file"), at("file", Overwrite), at("file", Read)]
             => t.open("file", "rw").await;
-        "Backend::open to append", POSIX | OBJECT, [writing("file"), at("file", Append)]
+        "Backend::open_for_writing to append", POSIX | OBJECT, [writing("file"), at("file", Append)]
             => t.open("file", "wa").await;
-        "Backend::open to resume", POSIX | OBJECT, [writing("new"), at("new", Write)]
+        "Backend::open_for_writing to resume", POSIX | OBJECT, [writing("new"), at("new", Write)]
             { t.write("new", "wct").await?.release(true).await; }
             => t.open("new", "w").await;
-        "Backend::open to write the own upload", POSIX | OBJECT, [writing("new"), own_upload("new")]
+        "Backend::open_for_writing to write the own upload", POSIX | OBJECT, [writing("new"), own_upload("new")]
             { t.write("new", "wct").await?; }
             => t.open("new", "w").await;
-        "Backend::open to read the own upload", POSIX | OBJECT, [reading("new")]
+        "Backend::open_for_reading the own upload", POSIX | OBJECT, [reading("new")]
             { t.write("new", "wct").await?; }
-            => t.open("new", "r").await;
+            => t.read("new").await;
     }
 }
 
@@ -318,7 +318,7 @@ fn changes() -> Vec<Row> {
 fn open_files() -> Vec<Row> {
     table! { t;
         "File::set_attributes of a download", ALL, [setting_attributes(ALL)]
-            { let file = t.open("file", "r").await?; }
+            { let file = t.read("file").await?; }
             => file.set_attributes(&times()).await;
         "File::set_attributes of an untouched file", POSIX, [setting_attributes(POSIX)]
             { let file = t.open("file", "w").await?; }
@@ -329,17 +329,17 @@ fn open_files() -> Vec<Row> {
         "File::set_attributes of a published upload", POSIX, [setting_attributes(POSIX), at("file", Overwrite)]
             { let file = t.published().await?; }
             => file.set_attributes(&size(1)).await;
-        "File::write_at in a published upload", POSIX, [at("file", Overwrite)]
+        "WritableFile::write_at in a published upload", POSIX, [at("file", Overwrite)]
             { let file = t.published().await?; }
             => file.write_at(0, "x".into()).await;
-        "File::resume_at in a published upload", POSIX, [at("file", Overwrite)]
+        "WritableFile::resume_at in a published upload", POSIX, [at("file", Overwrite)]
             { let file = t.published().await?; }
             => file.resume_at(1).await;
-        "File::write_at to append to a new file", ALL | DIRECT,
+        "WritableFile::write_at to append to a new file", ALL | DIRECT,
             [need(Size), need(Mounted).on(DIRECT), at("new", Filters).on(DIRECT), own_upload("new").on(DIRECT)]
             { let file = t.open("new", "wca").await?; }
             => file.write_at(0, "x".into()).await;
-        "File::write_at far ahead in a rewrite", POSIX, [editing()]
+        "WritableFile::write_at far ahead in a rewrite", POSIX, [editing()]
             { let file = t.write("file", "w").await?; }
             => file.write_at(1 << 30, "x".into()).await;
         "File::read_at in a rewrite", POSIX, [editing()]
@@ -348,16 +348,16 @@ fn open_files() -> Vec<Row> {
         "File::read_bulk in a rewrite", POSIX, [editing()]
             { let file = t.write("file", "rw").await?; }
             => file.read_bulk(0, 1).await;
-        "File::copy_from into a rewrite", POSIX, [editing()]
-            { let (file, source) = (t.write("file", "w").await?, t.open("other", "r").await?); }
+        "WritableFile::copy_from into a rewrite", POSIX, [editing()]
+            { let (file, source) = (t.write("file", "w").await?, t.read("other").await?); }
             => file.copy_from(&*source, 0, 3, 1).await;
-        "File::resume_at in a rewrite", POSIX, [editing()]
+        "WritableFile::resume_at in a rewrite", POSIX, [editing()]
             { let file = t.write("file", "w").await?; }
             => file.resume_at(3).await;
-        "File::sync of a rewrite", POSIX, [editing()]
+        "WritableFile::sync of a rewrite", POSIX, [editing()]
             { let file = t.write("file", "w").await?; }
             => file.sync().await;
-        "File::seal of an upload with a hole", ALL, [need(Active).on(OBJECT | REMOTE), need(Size).on(REMOTE)]
+        "WritableFile::seal of an upload with a hole", ALL, [need(Active).on(OBJECT | REMOTE), need(Size).on(REMOTE)]
             { let file = t.write("new", "wcti").await?; file.set_attributes(&size(5)).await?; }
             => file.seal().await;
     }
@@ -365,26 +365,26 @@ fn open_files() -> Vec<Row> {
 
 fn commits() -> Vec<Row> {
     table! { t;
-        "File::commit of a new file", ALL | DIRECT, [publishing("new"), own_upload("new")]
+        "WritableFile::commit of a new file", ALL | DIRECT, [publishing("new"), own_upload("new")]
             { t.watch().await; let file = t.write("new", "wct").await?; }
             => file.commit().await;
-        "File::commit of a truncated file", ALL, [publishing("file"), at("file", Overwrite)]
+        "WritableFile::commit of a truncated file", ALL, [publishing("file"), at("file", Overwrite)]
             { let file = t.write("file", "wt").await?; }
             => file.commit().await;
-        "File::commit of a rewrite with its size last", POSIX, [publishing("file"), at("file", Overwrite)]
+        "WritableFile::commit of a rewrite with its size last", POSIX, [publishing("file"), at("file", Overwrite)]
             { let file = t.write("file", "wc").await?; file.set_attributes(&size(3)).await?; }
             => file.commit().await;
-        "File::commit of a rewrite with its size first", POSIX, [publishing("file"), at("file", Overwrite)]
+        "WritableFile::commit of a rewrite with its size first", POSIX, [publishing("file"), at("file", Overwrite)]
             {
                 let file = t.open("file", "wc").await?;
                 file.set_attributes(&size(3)).await?;
                 file.write_at(0, "new".into()).await?;
             }
             => file.commit().await;
-        "File::commit of an edit", POSIX, [editing()]
+        "WritableFile::commit of an edit", POSIX, [editing()]
             { let file = t.write("file", "w").await?; }
             => file.commit().await;
-        "File::commit of a published upload", POSIX | OBJECT,
+        "WritableFile::commit of a published upload", POSIX | OBJECT,
             [[need(Size), need(Mounted), at("file", Filters), own_upload("file")].map(|need| need.on(POSIX))]
             { let file = t.published().await?; }
             => file.commit().await;
@@ -408,7 +408,7 @@ fn resumable_uploads() -> Vec<Row> {
         "Backend::abort_resumable", POSIX | OBJECT, [need(TokenScope)]
             { t.create_resumable("new").await?; }
             => t.backend.abort_resumable(&t.at(""), ID).await;
-        "File::commit of a resumable upload", POSIX | OBJECT, [publishing("file"), at("file", Overwrite)]
+        "WritableFile::commit of a resumable upload", POSIX | OBJECT, [publishing("file"), at("file", Overwrite)]
             {
                 t.create_resumable("file").await?;
                 let file = t.backend.lock_resumable(&t.at(""), ID).await?.unwrap().file;

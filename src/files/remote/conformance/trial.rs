@@ -7,7 +7,9 @@ use std::time::Duration;
 use argosy_model::catalog::{Object, Storage};
 use argosy_model::path::VirtualPath;
 use argosy_storage::testing::{Check, TestPolicy};
-use argosy_storage::{Backend, Caller, ClientId, File, FileType, NewUpload, OpenOptions, Request, StorageError};
+use argosy_storage::{
+    Backend, Caller, ClientId, File, FileType, NewUpload, OpenOptions, Request, StorageError, WritableFile,
+};
 
 use super::table::{Need, Row};
 use super::{LINKED, Setups};
@@ -132,7 +134,7 @@ impl Sandbox {
     pub(super) async fn run(&self, row: &Row, refusal: Refusal) -> Outcome {
         let mut trial = self.trial(refusal);
         // A refused call on an open file may end its upload.
-        trial.watches_uploads = !row.name.starts_with("File::");
+        trial.watches_uploads = !row.name.contains("File::");
         let result = (row.call)(&trial).await;
         trial.policy.deny(&[]);
         let has_changed = match trial.before.get() {
@@ -156,7 +158,7 @@ pub(super) struct Trial<'a> {
     watches_uploads: bool,
     before: OnceCell<Vec<String>>,
     /// Keeps files open until their effects have been observed.
-    files: RefCell<Vec<Arc<dyn File>>>,
+    files: RefCell<Vec<Arc<dyn WritableFile>>>,
 }
 
 impl Trial<'_> {
@@ -201,8 +203,12 @@ impl Trial<'_> {
         });
     }
 
-    /// Opens a file. `flags` has the initials of the options.
-    pub(super) async fn open(&self, name: &str, flags: &str) -> Result<Arc<dyn File>> {
+    pub(super) async fn read(&self, name: &str) -> Result<Arc<dyn File>> {
+        self.backend.open_for_reading(&self.at(name)).await
+    }
+
+    /// Opens a file for writing. `flags` has the initials of the options.
+    pub(super) async fn open(&self, name: &str, flags: &str) -> Result<Arc<dyn WritableFile>> {
         let has = |flag| flags.contains(flag);
         let options = OpenOptions {
             read: has('r'),
@@ -214,19 +220,19 @@ impl Trial<'_> {
             inspect: has('i'),
             mode: None,
         };
-        let file = self.backend.open(&self.at(name), &options).await?;
+        let file = self.backend.open_for_writing(&self.at(name), &options).await?;
         self.files.borrow_mut().push(file.clone());
         Ok(file)
     }
 
     /// Opens a file and writes 3 bytes.
-    pub(super) async fn write(&self, name: &str, flags: &str) -> Result<Arc<dyn File>> {
+    pub(super) async fn write(&self, name: &str, flags: &str) -> Result<Arc<dyn WritableFile>> {
         let file = self.open(name, flags).await?;
         file.write_at(0, "new".into()).await.map(|()| file)
     }
 
     /// Returns a handle of an upload to `file` that another handle has published.
-    pub(super) async fn published(&self) -> Result<Arc<dyn File>> {
+    pub(super) async fn published(&self) -> Result<Arc<dyn WritableFile>> {
         let first = self.write("file", "wt").await?;
         let second = self.open("file", "w").await?;
         first.commit().await.map(|_| second)
@@ -268,7 +274,7 @@ impl Trial<'_> {
             lines.push(format!("{name} {:?} {:o}", attributes.file_type, attributes.mode));
 
             if attributes.file_type == FileType::File {
-                let file = self.backend.open(&as_other(name), &OpenOptions::reading()).await?;
+                let file = self.backend.open_for_reading(&as_other(name)).await?;
                 let content = file.read_at(0, 1000).await?;
                 let properties = file.properties().await?;
                 lines.push(format!(

@@ -21,7 +21,7 @@ use crate::names::join;
 use crate::{
     AttributeChange, Attributes, Backend, Capabilities, CleanupStats, Entry, File, FileType, Folder, FsStats,
     LockedUpload, MountedPath, NewName, NewUpload, OpenOptions, ProbeError, ProbeTarget, PropertyUpdate, Request,
-    StorageError, UploadState,
+    StorageError, UploadState, WritableFile,
 };
 
 /// Number of headers that a listing reads at the same time.
@@ -38,7 +38,7 @@ fn convert(stored: &Attributes, own: Option<&Arc<Upload>>) -> Option<Attributes>
     Some(Attributes { size, ..stored.clone() })
 }
 
-fn to_plain_state(state: UploadState) -> UploadState {
+pub(super) fn to_plain_state(state: UploadState) -> UploadState {
     UploadState {
         length: state.length.map(plain_size),
         offset: plain_size(state.offset),
@@ -84,13 +84,23 @@ impl Backend for EncryptedBackend {
         self.open_listing(request, Detail::Versions).await
     }
 
-    async fn open(&self, request: &Request, options: &OpenOptions) -> Result<Arc<dyn File>, StorageError> {
+    async fn open_for_reading(&self, request: &Request) -> Result<Arc<dyn File>, StorageError> {
+        if let Some(file) = self.open_own(request, &OpenOptions::reading())? {
+            return Ok(file);
+        }
+
+        let stored = self.inner.open_for_reading(request).await?;
+        Ok(Arc::new(Download::open(self, stored).await?))
+    }
+
+    async fn open_for_writing(
+        &self,
+        request: &Request,
+        options: &OpenOptions,
+    ) -> Result<Arc<dyn WritableFile>, StorageError> {
         match self.open_own(request, options)? {
             Some(file) => Ok(file),
-            None if options.write => self.open_upload(request, options).await,
-            None => Ok(Arc::new(
-                Download::open(self, self.inner.open(request, options).await?).await?,
-            )),
+            None => self.open_upload(request, options).await,
         }
     }
 
@@ -196,20 +206,13 @@ impl Backend for EncryptedBackend {
     }
 
     async fn lock_resumable(&self, request: &Request, id: u128) -> Result<Option<LockedUpload>, StorageError> {
-        let Some(LockedUpload { file, state }) = self.inner.lock_resumable(&stored_request(request), id).await? else {
+        let Some(locked) = self.inner.lock_resumable(&stored_request(request), id).await? else {
             return Ok(None);
         };
 
-        let error = match self.open_resumable(request, file.clone(), state.offset).await {
-            Ok(file) => {
-                return Ok(Some(LockedUpload {
-                    state: UploadState {
-                        offset: file.open_result().resumed_size,
-                        ..to_plain_state(state)
-                    },
-                    file,
-                }));
-            }
+        let file = locked.file.clone();
+        let error = match self.open_resumable(request, locked).await {
+            Ok(locked) => return Ok(Some(locked)),
             Err(error) => error,
         };
 

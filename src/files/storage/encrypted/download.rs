@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::{Cipher, DecryptError, EncryptedBackend, HEADER_BYTES, plain_size, stored_size, to_plain};
 use crate::limits::MAX_INLINE_READ_BYTES;
-use crate::{AttributeChange, Attributes, Chunk, Committed, File, FileState, OpenResult, StorageError};
+use crate::{AttributeChange, Attributes, Chunk, File, FileState, OpenResult, StorageError};
 
 /// A file that is open for reading.
 pub(super) struct Download {
@@ -161,13 +161,5 @@ impl File for Download {
 
     async fn properties(&self) -> Result<Bytes, StorageError> {
         self.inner.properties().await
-    }
-
-    async fn commit(&self) -> Result<Committed, StorageError> {
-        self.inner.commit().await
-    }
-
-    async fn release(&self, keep: bool) {
-        self.inner.release(keep).await;
     }
 }

@@ -166,7 +166,7 @@ impl EncryptedBackend {
         };
 
         let started = Instant::now();
-        let copy = self.inner.open(&request, &options).await?;
+        let copy = self.inner.open_for_writing(&request, &options).await?;
         let (now, margin) = match request.mounted.storage.spec.posix() {
             Some(_) => (copy.attributes().await?.changed, POSIX_MARGIN),
             None => (self.environment.clock.now(), OBJECT_MARGIN),

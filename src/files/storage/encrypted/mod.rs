@@ -33,7 +33,7 @@ use self::policy::{Access, StoredPolicy, marker_request};
 pub use self::upload::OpenUploads;
 use crate::{
     Attributes, Backend, Environment, File, FileType, FileVersion, Location, MountedPath, NameLock, Observation,
-    OpenOptions, Request, StorageError,
+    Request, StorageError,
 };
 
 /// Provides the storage keys. Each method fails with `Busy` while a key cannot be obtained.
@@ -204,10 +204,7 @@ impl EncryptedBackend {
     /// Opens the published file as it is stored, whether or not the caller may read it.
     async fn open_stored(&self, request: &Request) -> Result<Arc<dyn File>, StorageError> {
         self.inner
-            .open(
-                &StoredPolicy::apply(request, Access::Unrestricted).0,
-                &OpenOptions::reading(),
-            )
+            .open_for_reading(&StoredPolicy::apply(request, Access::Unrestricted).0)
             .await
     }
 

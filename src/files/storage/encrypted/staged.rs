@@ -18,7 +18,7 @@ use super::download::Download;
 use super::format::{block_offset, chunk_at, chunk_range, copy_overlap};
 use super::{BLOCK_BYTES, Cipher, DecryptError, EncryptedBackend, HEADER_BYTES, plain_size, stored_size};
 use crate::limits::FILL_BYTES;
-use crate::{File, Policy, PrefixHash, StorageError};
+use crate::{File, Policy, PrefixHash, StorageError, WritableFile};
 
 /// Number of incomplete chunks that an upload may always hold in memory.
 const MIN_PENDING_CHUNKS: usize = 8;
@@ -46,7 +46,7 @@ pub(super) fn intact_size(stored: u64) -> u64 {
 
 /// The content of an upload.
 pub(super) struct StagedFile {
-    pub(super) file: Arc<dyn File>,
+    pub(super) file: Arc<dyn WritableFile>,
     pub(super) cipher: Arc<Cipher>,
     pub(super) hash: Option<PrefixHash>,
     /// Whether the last block has been written.
@@ -91,7 +91,7 @@ impl Background<'_> {
 }
 
 impl StagedFile {
-    pub(super) fn new(file: Arc<dyn File>, cipher: Arc<Cipher>, is_hashed: bool) -> Self {
+    pub(super) fn new(file: Arc<dyn WritableFile>, cipher: Arc<Cipher>, is_hashed: bool) -> Self {
         Self {
             file,
             cipher,
@@ -111,7 +111,7 @@ impl StagedFile {
     /// Continues an upload after `stored` bytes, or after its last full block if a crash has damaged the tail.
     pub(super) async fn resume(
         backend: &EncryptedBackend,
-        file: Arc<dyn File>,
+        file: Arc<dyn WritableFile>,
         stored: u64,
         is_hashed: bool,
     ) -> Result<Self, StorageError> {

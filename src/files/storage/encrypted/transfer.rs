@@ -11,8 +11,8 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use super::{BLOCK_BYTES, Cipher, EncryptedBackend, Encryptor, plain_size, stored_size};
 use crate::transfer::stream_file;
 use crate::{
-    Attributes, Backend, ByteStream, FileVersion, FileWriter, MountedPath, Move, OpenOptions, Request, StorageError,
-    TemporaryState, TransferBackend,
+    Attributes, Backend, ByteStream, FileVersion, FileWriter, MountedPath, Move, Request, StorageError, TemporaryState,
+    TransferBackend,
 };
 
 struct Writer {
@@ -129,7 +129,7 @@ impl EncryptedBackend {
 #[async_trait]
 impl TransferBackend for EncryptedBackend {
     async fn read_file(&self, request: &Request, offset: u64) -> Result<ByteStream, StorageError> {
-        Ok(stream_file(self.open(request, &OpenOptions::reading()).await?, offset))
+        Ok(stream_file(self.open_for_reading(request).await?, offset))
     }
 
     async fn move_file(&self, request: &Request, to: &MountedPath, how: Move) -> Result<(), StorageError> {

@@ -23,7 +23,7 @@ use super::{Notice, ObjectContext};
 use crate::{
     AttributeChange, Attributes, Backend, Capabilities, CleanupStats, Environment, File, FileType, Folder, Location,
     LockedUpload, MountedPath, NewName, NewUpload, OpenOptions, OpenResult, ProbeTarget, Request, StorageError,
-    UploadState,
+    UploadState, WritableFile,
 };
 
 /// A bucket of S3 or GCS, or a container of Azure Blob Storage.
@@ -188,16 +188,22 @@ impl Backend for ObjectBackend {
         Ok(Box::new(listing))
     }
 
-    async fn open(&self, request: &Request, options: &OpenOptions) -> Result<Arc<dyn File>, StorageError> {
-        let uploads = self.uploads().await?;
-        if !options.is_read_only() {
-            self.client().await?.check_reserve(0).await?;
-            return uploads.open(request, options).await;
-        }
-        match uploads.open_own(request, options)? {
+    async fn open_for_reading(&self, request: &Request) -> Result<Arc<dyn File>, StorageError> {
+        let options = &OpenOptions::reading();
+        match self.uploads().await?.open_own(request, options)? {
             Some(file) => Ok(file),
             None => self.open_download(request, options).await,
         }
+    }
+
+    async fn open_for_writing(
+        &self,
+        request: &Request,
+        options: &OpenOptions,
+    ) -> Result<Arc<dyn WritableFile>, StorageError> {
+        let uploads = self.uploads().await?;
+        self.client().await?.check_reserve(0).await?;
+        uploads.open(request, options).await
     }
 
     async fn set_attributes(

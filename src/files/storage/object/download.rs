@@ -18,8 +18,7 @@ use super::cache::Found;
 use super::client::{Client, ObjectError, ObjectVersion};
 use super::limits::{MAX_READ_AHEAD_BYTES, MAX_READ_BYTES, MIN_READ_BYTES, READ_BEHIND_BYTES};
 use crate::{
-    AttributeChange, Attributes, BufferPool, Caller, Chunk, Committed, File, FileState, Location, OpenResult,
-    StorageError,
+    AttributeChange, Attributes, BufferPool, Caller, Chunk, File, FileState, Location, OpenResult, StorageError,
 };
 
 /// Reads an object. The version of every response is checked, so two versions are never mixed.
@@ -232,15 +231,6 @@ impl File for Download {
 
     async fn set_attributes(&self, change: &AttributeChange) -> Result<(), StorageError> {
         accept_attributes(&self.caller, &self.info.location, self.reader.object.size, change)
-    }
-
-    async fn commit(&self) -> Result<Committed, StorageError> {
-        self.reader.clear();
-        Ok(Committed::InPlace(None))
-    }
-
-    async fn release(&self, _keep: bool) {
-        self.reader.clear();
     }
 }
 

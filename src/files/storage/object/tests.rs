@@ -112,8 +112,7 @@ impl Node {
     }
 
     pub async fn download(&self, path: &str) -> Arc<dyn File> {
-        let options = OpenOptions::reading();
-        self.backend.open(&self.at(path), &options).await.unwrap()
+        self.backend.open_for_reading(&self.at(path)).await.unwrap()
     }
 
     pub async fn rename(&self, from: &str, to: &str, overwrite: bool) -> Result<Option<u64>, StorageError> {
@@ -320,7 +319,7 @@ async fn check_downloads(flavor: Flavor) {
     let count = |observation| node.observed.lock().iter().filter(|seen| **seen == observation).count();
     assert_eq!((count(["get", "throttled"]), count(["get", "ok"])), (2, 6));
     assert!(node.budget.used() > 0);
-    file.release(false).await;
+    drop(file);
     assert_eq!(node.budget.used(), 0);
 
     // Without memory, only the requested range is read.
@@ -461,7 +460,7 @@ async fn download_gets_a_file_that_has_replaced_a_small_one_after_its_stat() {
         node.backend.stat(&request, true).await.unwrap();
         let content = Vec::from_iter((0..size).map(|index: usize| (index % 251) as u8));
         node.bucket.put("p/a", &content);
-        let file = node.backend.open(&request, &OpenOptions::reading()).await.unwrap();
+        let file = node.backend.open_for_reading(&request).await.unwrap();
         assert_eq!(file.attributes().await.unwrap().size, size as u64);
         for (index, piece) in content.chunks(100_000).enumerate() {
             let read = file.read_at(index as u64 * 100_000, piece.len()).await.unwrap();

@@ -17,7 +17,7 @@ use super::{Posix, fast_path, listing, open, path_ops, probe, properties, rename
 use crate::limits::{LOCK_RETRY_DELAY, POOL_QUEUE_TIMEOUT};
 use crate::{
     AttributeChange, Attributes, Backend, Capabilities, CleanupStats, File, Folder, FsStats, LockedUpload, MountedPath,
-    NewName, NewUpload, OpenOptions, ProbeTarget, PropertyUpdate, Request, StorageError, UploadState,
+    NewName, NewUpload, OpenOptions, ProbeTarget, PropertyUpdate, Request, StorageError, UploadState, WritableFile,
 };
 
 pub(super) struct PosixBackend {
@@ -90,8 +90,16 @@ impl Backend for PosixBackend {
         self.run(request, listing::open).await
     }
 
-    async fn open(&self, request: &Request, options: &OpenOptions) -> Result<Arc<dyn File>, StorageError> {
-        open::open(&self.posix.context(request), &request.mounted, options).await
+    async fn open_for_reading(&self, request: &Request) -> Result<Arc<dyn File>, StorageError> {
+        Ok(open::open(&self.posix.context(request), &request.mounted, &OpenOptions::reading()).await?)
+    }
+
+    async fn open_for_writing(
+        &self,
+        request: &Request,
+        options: &OpenOptions,
+    ) -> Result<Arc<dyn WritableFile>, StorageError> {
+        Ok(open::open(&self.posix.context(request), &request.mounted, options).await?)
     }
 
     async fn set_attributes(

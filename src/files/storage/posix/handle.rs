@@ -17,7 +17,8 @@ use super::sys::xattr;
 use super::write_queue::WriteQueue;
 use crate::limits::MAX_COPY_BYTES;
 use crate::{
-    AttributeChange, Attributes, Chunk, Committed, File, FileState, Location, OpenResult, Precondition, StorageError,
+    AttributeChange, Attributes, Chunk, Committed, File, FileState, Location, OpenResult, Precondition, Resumable,
+    StorageError, WritableFile,
 };
 
 /// Owns an open file and makes sure that it is not closed on a thread that must not block.
@@ -37,7 +38,7 @@ fn resumable(file: &PosixFile) -> Result<(&StagedUpload, &ResumableState), Stora
 }
 
 impl PosixHandle {
-    pub(super) fn wrap(file: PosixFile) -> Arc<dyn File> {
+    pub(super) fn wrap(file: PosixFile) -> Arc<Self> {
         Arc::new(Self {
             info: file.info.clone(),
             file: Mutex::new(Some(Arc::new(file))),
@@ -152,6 +153,18 @@ impl File for PosixHandle {
         }
     }
 
+    async fn set_attributes(&self, change: &AttributeChange) -> Result<(), StorageError> {
+        let change = change.clone();
+        self.run(move |file| file.set_attributes(&change)).await
+    }
+
+    async fn properties(&self) -> Result<Bytes, StorageError> {
+        self.run(|file| xattr::read_open(&file.fd)).await
+    }
+}
+
+#[async_trait]
+impl WritableFile for PosixHandle {
     async fn write_at(&self, offset: u64, data: Bytes) -> Result<(), StorageError> {
         let file = self.file()?;
         let written = WriteQueue::write(&file, offset, data).await;
@@ -173,11 +186,6 @@ impl File for PosixHandle {
         file.pool()
             .run_bulk(move || file.copy_from(&source, source_offset, offset, length.min(MAX_COPY_BYTES)))
             .await
-    }
-
-    async fn set_attributes(&self, change: &AttributeChange) -> Result<(), StorageError> {
-        let change = change.clone();
-        self.run(move |file| file.set_attributes(&change)).await
     }
 
     async fn resume_at(&self, size: u64) -> Result<(), StorageError> {
@@ -218,10 +226,6 @@ impl File for PosixHandle {
             .clone()
     }
 
-    async fn properties(&self) -> Result<Bytes, StorageError> {
-        self.run(|file| xattr::read_open(&file.fd)).await
-    }
-
     async fn set_properties(&self, value: Bytes) -> Result<(), StorageError> {
         self.run(move |file| {
             xattr::preset(&file.fd, &value);
@@ -231,9 +235,6 @@ impl File for PosixHandle {
     }
 
     async fn seal(&self) -> Result<Option<Attributes>, StorageError> {
-        if self.info.granted.write().is_none() {
-            return Ok(None);
-        }
         self.run(PosixFile::seal).await
     }
 
@@ -254,7 +255,10 @@ impl File for PosixHandle {
             let _ = file.pool().start(move || Ok(file.release(keep))).await;
         }
     }
+}
 
+#[async_trait]
+impl Resumable for PosixHandle {
     async fn update_resumable(&self, length: Option<u64>, unchecked_from: Option<u64>) -> Result<(), StorageError> {
         self.run(move |file| {
             let (staged, resumable) = resumable(file)?;

@@ -19,7 +19,7 @@ use super::staged::{ResumableState, StagedUpload, partial, takeover};
 use super::sys::{self, FsKind, Metadata, StatHandle, check_reserve, fstat, map_errno};
 use super::write_queue::WriteQueue;
 use crate::limits::{MAX_ATTEMPTS, UPLOAD_DESCRIPTORS};
-use crate::{File, FileType, Granted, Location, MountedPath, Observation, OpenOptions, OpenResult, StorageError};
+use crate::{FileType, Granted, Location, MountedPath, Observation, OpenOptions, OpenResult, StorageError};
 
 /// Default mode of a new file.
 pub(super) const FILE_MODE: u32 = 0o644;
@@ -30,7 +30,7 @@ pub(super) async fn open(
     context: &OpContext,
     mounted: &MountedPath,
     options: &OpenOptions,
-) -> Result<Arc<dyn File>, StorageError> {
+) -> Result<Arc<PosixHandle>, StorageError> {
     if options.is_read_only()
         && let Some(resolved) = try_resolve(context, mounted, true)
     {

@@ -60,10 +60,13 @@ pub(super) async fn state(context: &OpContext, location: &UploadLocation) -> Res
         // The writer's node crashed or was too slow to release the upload. Take it over and sync it before reporting an
         // offset.
         Some(Inspection::LeftOpen) => {
-            let Some(LockedUpload { file, mut state }) = lock(context, location).await? else {
+            let Some(LockedUpload {
+                resumable, mut state, ..
+            }) = lock(context, location).await?
+            else {
                 return Ok(None);
             };
-            (state.offset, state.expires_at) = file.suspend().await?;
+            (state.offset, state.expires_at) = resumable.suspend().await?;
             Ok(Some(state))
         }
     }
@@ -305,8 +308,10 @@ fn lock_and_open(context: &OpContext, location: &UploadLocation) -> Result<Optio
         staged.truncate(context, state.offset)?;
     }
 
+    let file = PosixHandle::wrap(file);
     Ok(Some(LockedUpload {
-        file: PosixHandle::wrap(file),
+        resumable: file.clone(),
+        file,
         state,
     }))
 }

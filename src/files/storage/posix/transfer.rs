@@ -22,8 +22,8 @@ use crate::limits::STRICT_WRITEBACK_BYTES;
 use crate::names::{STAGING_FOLDER, join};
 use crate::transfer::{MAX_LISTED_TEMPORARIES, TEMPORARY_FOLDER, stream_chunks, stream_file};
 use crate::{
-    Backend, ByteStream, FileVersion, FileWriter, MountedPath, Move, OpenOptions, Request, StorageError,
-    TemporaryState, TransferBackend,
+    Backend, ByteStream, FileVersion, FileWriter, MountedPath, Move, Request, StorageError, TemporaryState,
+    TransferBackend,
 };
 
 /// Size of every write but the last.
@@ -200,7 +200,7 @@ impl TransferBackend for PosixBackend {
     }
 
     async fn read_file(&self, request: &Request, offset: u64) -> Result<ByteStream, StorageError> {
-        Ok(stream_file(self.open(request, &OpenOptions::reading()).await?, offset))
+        Ok(stream_file(self.open_for_reading(request).await?, offset))
     }
 
     async fn move_file(&self, request: &Request, to: &MountedPath, how: Move) -> Result<(), StorageError> {

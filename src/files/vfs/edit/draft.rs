@@ -4,7 +4,9 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use argosy_model::catalog::{Object, Operation, Storage};
-use argosy_storage::{Backend, File, FileState, HiddenUpload, Location, MountedPath, Policy, Published, Request};
+use argosy_storage::{
+    Backend, File, FileState, HiddenUpload, Location, MountedPath, Policy, Published, Request, WritableFile,
+};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
@@ -17,7 +19,7 @@ use crate::{AttributeChange, Attributes, FileType, OpenOptions, VfsError};
 
 /// An upload that is written in order.
 pub(super) struct Scratch {
-    pub file: Arc<dyn File>,
+    pub file: Arc<dyn WritableFile>,
     pub length: u64,
 }
 
@@ -182,10 +184,10 @@ impl Draft {
         &self,
         location: &Location,
         options: &OpenOptions,
-    ) -> Result<Arc<dyn File>, VfsError> {
+    ) -> Result<Arc<dyn WritableFile>, VfsError> {
         let (backend, mut request) = self.own_request(location);
         Arc::make_mut(&mut request.mounted.storage).spec.keep_partial_uploads = false;
-        backend.open(&request, options).await
+        backend.open_for_writing(&request, options).await
     }
 
     /// Returns the attributes of the file that is published at `location`, if there is one.
@@ -239,7 +241,7 @@ impl Draft {
         let (backend, request) = self.own_request(&self.location());
         let mut attempts = 1;
         let file = loop {
-            match backend.open(&request, &OpenOptions::reading()).await {
+            match backend.open_for_reading(&request).await {
                 // Open the file again if it was replaced while its header was read.
                 Err(VfsError::Busy(_)) if attempts < MAX_ATTEMPTS => attempts += 1,
                 opened => break opened?,
@@ -385,7 +387,7 @@ impl Draft {
                     inspect: self.can_read_back(),
                     ..super::replacing()
                 };
-                let file = backend.open(&request, &options).await?;
+                let file = backend.open_for_writing(&request, &options).await?;
                 // Announce the file's full size. Unless the writes turn out to replace the file, a copy will need this
                 // space.
                 file.expect_size(self.size()).await?;
@@ -537,7 +539,7 @@ impl Draft {
 
     /// Reads a piece. A scratch file must have been sealed.
     pub async fn read_piece(&mut self, piece: Piece) -> Result<Bytes, VfsError> {
-        let scratch = |scratch: &Option<Scratch>| scratch.as_ref().map(|scratch| scratch.file.clone());
+        let scratch = |scratch: &Option<Scratch>| -> Option<Arc<dyn File>> { Some(scratch.as_ref()?.file.clone()) };
         let file = match piece.source {
             Source::Zeros => return Ok(vec![0; piece.length as usize].into()),
             Source::Base => Some(self.open_base().await?),

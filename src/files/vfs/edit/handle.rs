@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use argosy_storage::{Committed, File, FileState, Location, OpenResult};
+use argosy_storage::{Committed, File, FileState, Location, OpenResult, Precondition, WritableFile};
 use async_trait::async_trait;
 use bytes::Bytes;
 
@@ -70,6 +70,26 @@ impl File for Handle {
         Ok(chunk)
     }
 
+    async fn set_attributes(&self, change: &AttributeChange) -> Result<(), VfsError> {
+        let positioning = self.positioning;
+        let change = change.clone();
+        self.edit
+            .run(move |draft| Box::pin(async move { draft.set_attributes(positioning, &change).await }))
+            .await
+    }
+}
+
+#[async_trait]
+impl WritableFile for Handle {
+    fn set_precondition(&self, _precondition: Precondition) -> Result<(), VfsError> {
+        Err(VfsError::unsupported("conditional uploads"))
+    }
+
+    /// Has nothing to inspect, because the edit scans each copy before it publishes that.
+    async fn seal(&self) -> Result<Option<Attributes>, VfsError> {
+        Ok(None)
+    }
+
     async fn write_at(&self, offset: u64, data: Bytes) -> Result<(), VfsError> {
         if data.is_empty() {
             return Ok(());
@@ -82,14 +102,6 @@ impl File for Handle {
             })
         });
         write.await
-    }
-
-    async fn set_attributes(&self, change: &AttributeChange) -> Result<(), VfsError> {
-        let positioning = self.positioning;
-        let change = change.clone();
-        self.edit
-            .run(move |draft| Box::pin(async move { draft.set_attributes(positioning, &change).await }))
-            .await
     }
 
     async fn resume_at(&self, size: u64) -> Result<(), VfsError> {

@@ -16,7 +16,7 @@ use std::sync::{Arc, Weak};
 
 use argosy_model::catalog::StoragePath;
 use argosy_model::path::VirtualPath;
-use argosy_storage::{ClientId, File, FileState, Location, MountedPath, NewName, OpenResult, Policy};
+use argosy_storage::{ClientId, FileState, Location, MountedPath, NewName, OpenResult, Policy, WritableFile};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
@@ -282,10 +282,10 @@ impl OpContext {
     /// Turns `file`, which a backend has opened for writing and which has the attributes `base`, into an edit.
     pub(crate) async fn open_edit(
         &self,
-        file: Arc<dyn File>,
+        file: Arc<dyn WritableFile>,
         base: Attributes,
         options: &OpenOptions,
-    ) -> Result<Arc<dyn File>, VfsError> {
+    ) -> Result<Arc<dyn WritableFile>, VfsError> {
         file.release(false).await;
 
         let opened = OpenResult {

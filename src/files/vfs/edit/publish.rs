@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use argosy_storage::{Committed, File, Location, Policy, Precondition, Published};
+use argosy_storage::{Committed, Location, Policy, Precondition, Published, WritableFile};
 use argosy_util::backoff;
 use argosy_util::error::Message;
 use futures_util::FutureExt;
@@ -130,7 +130,7 @@ impl Draft {
     }
 
     /// Returns the prefix if it is the whole result, and should be published without a copy.
-    fn take_complete_prefix(&mut self, location: &Location) -> Option<Arc<dyn File>> {
+    fn take_complete_prefix(&mut self, location: &Location) -> Option<Arc<dyn WritableFile>> {
         let prefix = self.prefix.as_ref()?;
         let whole = Piece {
             source: Source::Prefix,
@@ -146,7 +146,7 @@ impl Draft {
         Some(prefix.file)
     }
 
-    async fn commit_prefix(&self, prefix: &dyn File) -> Result<Box<Published>, VfsError> {
+    async fn commit_prefix(&self, prefix: &dyn WritableFile) -> Result<Box<Published>, VfsError> {
         let size = self.size();
         let is_covered: Precondition = Box::new(move |current| current.is_none_or(|current| current.size <= size));
         self.commit_file(prefix, is_covered).await
@@ -189,7 +189,7 @@ impl Draft {
         }
     }
 
-    async fn write_result(&mut self, copy: &dyn File) -> Result<(), VfsError> {
+    async fn write_result(&mut self, copy: &dyn WritableFile) -> Result<(), VfsError> {
         // This also reads the header of a file that the changes seem to cover, since its size may depend on that.
         let mut copyable = None;
         if !self.changes.is_replacement() {
@@ -225,7 +225,11 @@ impl Draft {
     }
 
     /// Scans and publishes `file`. Unless it is a replacement, `precondition` must accept the file that it replaces.
-    async fn commit_file(&self, file: &dyn File, precondition: Precondition) -> Result<Box<Published>, VfsError> {
+    async fn commit_file(
+        &self,
+        file: &dyn WritableFile,
+        precondition: Precondition,
+    ) -> Result<Box<Published>, VfsError> {
         let prepare = async {
             if self.deferred != AttributeChange::default() {
                 file.set_attributes(&self.deferred).await?;

@@ -6,7 +6,7 @@ use argosy_model::catalog::{StoragePath, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::VirtualPath;
 use argosy_session::Session;
-use argosy_storage::{Location, Policy};
+use argosy_storage::{Location, OpenResult, Policy};
 
 use crate::context::OpContext;
 use crate::limits::{MAX_MOVED_FILES, MAX_MOVED_FILES_WAIT};
@@ -61,6 +61,16 @@ impl OpContext {
             .await
             .map(|placed| placed.tracking);
         self
+    }
+
+    /// Returns a context whose events are about the existing file that was opened, if there is one.
+    pub(crate) async fn about_opened(&self, opened: &OpenResult) -> Self {
+        let mut context = self.clone();
+        if let Some(attributes) = &opened.attributes {
+            let placed = self.find_placement(stored_at(&opened.location)).await;
+            context.tracking = identify(placed, attributes);
+        }
+        context
     }
 
     /// Records that an upload could not start. It counts as a rejected file, unless the client has merely tried a name.

@@ -126,32 +126,34 @@ impl OpenFileInner {
     async fn publish(&self, upload: &OpContext) -> Result<Committed, VfsError> {
         let check = async {
             self.check_commit()?;
-            upload.scan(&*self.file).await
+            upload.scan(self.writer()?).await
         };
         if let Err(error) = check.await {
             self.settle_in_place(self.file.state(), None);
             return Err(self.refuse(error, self.keeps_partial()).await);
         }
         match self.kind {
-            FileKind::Edit => self.file.commit().await,
+            FileKind::Edit => self.writer()?.commit().await,
             _ => self.commit_charged().await,
         }
     }
 
     /// Releases a file that must not be published, and returns `error`.
     pub(crate) async fn refuse(&self, error: VfsError, keep: bool) -> VfsError {
-        if self.io_state.assigned.get().is_some() {
-            let _ = self.file.suspend().await;
-        } else {
-            self.file.fail(&error);
-            self.file.release(keep).await;
+        if let Ok(resumable) = self.resumable()
+            && self.io_state.assigned.get().is_some()
+        {
+            let _ = resumable.suspend().await;
+        } else if let Ok(writer) = self.writer() {
+            writer.fail(&error);
+            writer.release(keep).await;
         }
         error
     }
 
     /// Performs the checks that precede a commit. The backend authorizes an upload itself, at the last moment.
     pub(super) fn check_commit(&self) -> Result<(), VfsError> {
-        if let Some(error) = self.file.failure() {
+        if let Some(error) = self.failure() {
             return Err(error);
         }
         // A client that only looked at an interrupted upload has not completed it.
@@ -168,7 +170,7 @@ impl OpenFileInner {
     /// Returns the offset at which the upload continues and the time at which it expires.
     pub(crate) async fn suspend(&self, verb: FileVerb) -> Result<(u64, UnixMillis), VfsError> {
         let closing = self.closing();
-        let result = self.file.suspend().await;
+        let result = self.resumable()?.suspend().await;
         self.trim_partials().await;
         let verb = if result.is_ok() { verb } else { FileVerb::UploadAborted };
         let event = self.upload_event(verb, &closing, result.as_ref().err());
@@ -187,7 +189,7 @@ impl OpenFileInner {
 
         // Protocols that do not close a file after a rejected write also end up here.
         let closing = self.closing();
-        let error = self.file.failure();
+        let error = self.failure();
         self.settle_in_place(self.file.state(), None);
 
         let is_upload = self.is_upload(&closing, error.as_ref());
@@ -219,8 +221,8 @@ impl OpenFileInner {
         }
         Some(start(async move {
             let file = aborted.file.clone();
-            if file.write_permission.is_some() {
-                file.file.release(file.keeps_partial()).await;
+            if let Ok(writer) = file.writer() {
+                writer.release(file.keeps_partial()).await;
                 file.trim_partials().await;
             } else if let Some(event) = &mut aborted.download {
                 event.details.sha256 = file.download_hash(event).await;

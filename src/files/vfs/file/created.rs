@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use argosy_model::catalog::Operation;
-use argosy_storage::{Backend, File, FileState, Policy, Request};
+use argosy_storage::{Backend, FileState, Policy, Request, WritableFile};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -23,7 +23,7 @@ pub(super) async fn start_log(
     backend: &dyn Backend,
     request: &Request,
     options: &OpenOptions,
-) -> Result<Option<Arc<dyn File>>, VfsError> {
+) -> Result<Option<Arc<dyn WritableFile>>, VfsError> {
     match backend.stat(request, true).await {
         Err(VfsError::NotFound) => {}
         found => return found.map(|_| None),
@@ -35,7 +35,7 @@ pub(super) async fn start_log(
         truncate: true,
         ..options.clone()
     };
-    backend.open(&request, &options).await.map(Some)
+    backend.open_for_writing(&request, &options).await.map(Some)
 }
 
 /// What a client has done to a file that it has created.
@@ -105,13 +105,13 @@ impl OpenFileInner {
 
             let content = match self.prepare_created().await {
                 Ok(Prepared::Merged) => {
-                    self.file.release(false).await;
+                    self.writer()?.release(false).await;
                     return Ok(None);
                 }
                 Ok(Prepared::Small(content)) => Some(content),
                 Ok(Prepared::Large) => None,
                 Err(error) => {
-                    self.file.fail(&error);
+                    self.fail(&error);
                     None
                 }
             };
@@ -142,7 +142,7 @@ impl OpenFileInner {
             // The precondition needs a quorum. Without one, the file is published like any other upload.
             let backend = self.context.inner.backend(&self.mounted().storage);
             if backend.check_conditions_available().await.is_ok() {
-                self.file.set_precondition(Box::new(move |current| {
+                self.writer()?.set_precondition(Box::new(move |current| {
                     current.is_none_or(|current| is_covered(current.size))
                 }))?;
             }
@@ -159,7 +159,7 @@ impl OpenFileInner {
             });
         }
 
-        self.file.seal().await?;
+        self.writer()?.seal().await?;
         self.settle_in_place(FileState::Staged, None);
         self.merge(size, None).await.map(|_| Prepared::Merged)
     }

@@ -9,7 +9,9 @@ use std::sync::{Arc, OnceLock};
 use argosy_events::tracking::Tracking;
 use argosy_model::catalog::Operation;
 use argosy_model::path::VirtualPath;
-use argosy_storage::{Backend, File, FileState, Location, MountedPath, OpenOptions, OpenResult, Policy, Request};
+use argosy_storage::{
+    Backend, File, FileState, Location, MountedPath, OpenOptions, OpenResult, Policy, Request, Resumable, WritableFile,
+};
 use argosy_util::error::Message;
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -39,19 +41,19 @@ pub(super) enum FileKind {
 }
 
 impl FileKind {
-    /// Opens a file on `backend`, and classifies it.
+    /// Opens a file on `backend` for writing, and classifies it.
     pub(super) async fn open(
         backend: &dyn Backend,
         request: &Request,
         options: &OpenOptions,
-    ) -> Result<(Arc<dyn File>, Self), VfsError> {
-        let mut file = backend.open(request, options).await?;
+    ) -> Result<(Arc<dyn WritableFile>, Self), VfsError> {
+        let mut file = backend.open_for_writing(request, options).await?;
         if Self::of(file.open_result(), options) == Self::CreatedLog && !backend.capabilities().edits_in_place {
             file.release(false).await;
             if let Some(log) = created::start_log(backend, request, options).boxed().await? {
                 return Ok((log, Self::CreatedLog));
             }
-            file = backend.open(request, options).await?;
+            file = backend.open_for_writing(request, options).await?;
         }
         let kind = Self::of(file.open_result(), options);
         Ok((file, kind))
@@ -60,7 +62,7 @@ impl FileKind {
     fn of(opened: &OpenResult, options: &OpenOptions) -> Self {
         let is_new = opened.existing_size.is_none() && opened.resumed_size == 0;
         let is_remote = opened.location.mounted.storage.spec.is_remote();
-        if !options.write || options.starts_new_file() || !is_new || is_remote {
+        if options.starts_new_file() || !is_new || is_remote {
             Self::Ordinary
         } else if options.append {
             Self::CreatedLog
@@ -72,10 +74,28 @@ impl FileKind {
     }
 }
 
+/// A file of a backend, by what it is open for.
+pub(super) enum BackendFile {
+    Reading(Arc<dyn File>),
+    Writing(Arc<dyn WritableFile>),
+    Resuming(Arc<dyn WritableFile>, Arc<dyn Resumable>),
+}
+
+impl BackendFile {
+    fn file(&self) -> Arc<dyn File> {
+        match self {
+            Self::Reading(file) => file.clone(),
+            Self::Writing(file) | Self::Resuming(file, _) => file.clone(),
+        }
+    }
+}
+
 /// Shared state of an [`OpenFile`](super::OpenFile).
 pub(super) struct OpenFileInner {
     pub(super) context: OpContext,
+    /// What `opened` can do in any case.
     pub(super) file: Arc<dyn File>,
+    opened: BackendFile,
     pub(super) read_permission: Option<CachedPermission>,
     pub(super) write_permission: Option<CachedPermission>,
     pub(super) append: bool,
@@ -123,11 +143,12 @@ impl OpenFileInner {
     /// Wraps a file that a backend has opened with a request of `context`.
     pub(super) fn new(
         context: &OpContext,
-        file: Arc<dyn File>,
+        opened: BackendFile,
         kind: FileKind,
         append: bool,
         mut slot: OpenSlot,
     ) -> Self {
+        let file = opened.file();
         let info = file.open_result();
         slot.add_descriptors(info.extra_descriptors);
 
@@ -162,6 +183,7 @@ impl OpenFileInner {
             read_permission: (info.granted.read() && !info.is_resumed).then(|| CachedPermission::new(Operation::Read)),
             write_permission: info.granted.write().map(CachedPermission::new),
             file,
+            opened,
             append,
             download_hash: (is_download && context.inner.hashes_files()).then(Box::default),
             io_state: IoState::default(),
@@ -178,6 +200,34 @@ impl OpenFileInner {
 
         context.set_caching(false);
         file
+    }
+
+    /// Returns the means to write, or fails if the file is read-only.
+    pub(super) fn writer(&self) -> Result<&dyn WritableFile, VfsError> {
+        match &self.opened {
+            BackendFile::Reading(_) => Err(VfsError::Unsupported("the file was not opened for writing".into())),
+            BackendFile::Writing(file) | BackendFile::Resuming(file, _) => Ok(&**file),
+        }
+    }
+
+    /// Returns the progress of a resumable upload, or fails for any other file.
+    pub(super) fn resumable(&self) -> Result<&dyn Resumable, VfsError> {
+        match &self.opened {
+            BackendFile::Resuming(_, resumable) => Ok(&**resumable),
+            BackendFile::Reading(_) | BackendFile::Writing(_) => Err(VfsError::unsupported("resuming this upload")),
+        }
+    }
+
+    /// Makes later writes and the commit fail. A read-only file has neither.
+    pub(super) fn fail(&self, error: &VfsError) {
+        if let Ok(writer) = self.writer() {
+            writer.fail(error);
+        }
+    }
+
+    /// Returns the error with which the commit would fail.
+    pub(super) fn failure(&self) -> Option<VfsError> {
+        self.writer().ok()?.failure()
     }
 
     /// Returns the path under which the file was opened.
@@ -204,7 +254,7 @@ impl OpenFileInner {
     /// succeed.
     pub(super) fn mark_incomplete(&self, error: &VfsError) {
         if self.write_permission.is_some() && self.file.state() != FileState::InPlace {
-            self.file.fail(error);
+            self.fail(error);
         }
     }
 
@@ -212,7 +262,7 @@ impl OpenFileInner {
     pub(super) async fn write(&self, offset: u64, chunk: Bytes) -> Result<(), VfsError> {
         let length = chunk.len() as u64;
         let turn = self.admit(Growth::Write { offset, length }).await?;
-        let mut write = self.file.write_at(offset, chunk);
+        let mut write = self.writer()?.write_at(offset, chunk);
         // The write takes its place in the backend's order before the next one is admitted.
         let finished = turn.and_then(|_turn| write.as_mut().now_or_never());
         match finished {
@@ -223,7 +273,7 @@ impl OpenFileInner {
         Ok(())
     }
 
-    /// Lets the storage copy up to `length` bytes from `source`. See [`File::copy_from`].
+    /// Lets the storage copy up to `length` bytes from `source`. See [`WritableFile::copy_from`].
     pub(super) async fn copy_from(
         &self,
         source: &Self,
@@ -239,7 +289,7 @@ impl OpenFileInner {
             self.admit(Growth::Write { offset, length }).await?;
         }
         let copied = self
-            .file
+            .writer()?
             .copy_from(&*source.file, source_offset, offset, length)
             .await?;
         Ok(copied.inspect(|copied| self.count_written(offset, *copied)))
@@ -267,7 +317,7 @@ impl OpenFileInner {
             // A failed resize fails the whole upload. Without its size, a replacement would be applied as an edit and
             // keep the end of the old file.
             if change.size.is_some() && self.file.state() == FileState::Undecided {
-                self.file.fail(error);
+                self.fail(error);
             }
         })?;
         let apply = self.file.set_attributes(change);
@@ -363,7 +413,7 @@ impl OpenFileInner {
 
     /// Fails if `size` exceeds the size limit of uploads or of a scanner, which also prevents the upload from being published.
     pub(super) fn check_size(&self, size: u64) -> Result<(), VfsError> {
-        self.check_scannable(size).inspect_err(|error| self.file.fail(error))?;
+        self.check_scannable(size).inspect_err(|error| self.fail(error))?;
         let Some(max) = self
             .write_permission
             .as_ref()
@@ -375,8 +425,8 @@ impl OpenFileInner {
             return Ok(());
         }
         let error = VfsError::too_large(max);
-        self.file.fail(&error);
-        Err(self.file.failure().unwrap_or(error))
+        self.fail(&error);
+        Err(self.failure().unwrap_or(error))
     }
 
     /// Returns how many of `length` bytes at `offset` fit within the size limit.

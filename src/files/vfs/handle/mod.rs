@@ -207,19 +207,19 @@ impl OpenFile {
         file.check_write(0, 0)?;
         file.check_size(bytes)?;
         file.admit(Growth::Expect(bytes)).await?;
-        file.file.expect_size(bytes).await
+        file.writer()?.expect_size(bytes).await
     }
 
     /// Publishes the upload only if `precondition` accepts the file that is at the target at that time. Otherwise the
     /// commit fails with [`VfsError::Exists`]. Only the first call has an effect.
     pub fn set_precondition(&self, precondition: Precondition) -> Result<(), VfsError> {
-        self.inner().file.set_precondition(precondition)
+        self.inner().writer()?.set_precondition(precondition)
     }
 
     /// Resumes an upload at `size` bytes, which must not exceed its current size, and discards any later data from
     /// before the interruption. An existing file is edited, and is not truncated.
     pub async fn resume_at(&self, size: u64) -> Result<(), VfsError> {
-        self.current().await?.file.resume_at(size).await
+        self.current().await?.writer()?.resume_at(size).await
     }
 
     /// Returns whether a resumed upload is known to have `data` at `offset`. Must be called before the first write.
@@ -233,7 +233,7 @@ impl OpenFile {
             return Ok(false);
         }
         while !data.is_empty() {
-            let stored = match file.file.read_resumed(offset, data.len()).await {
+            let stored = match file.writer()?.read_resumed(offset, data.len()).await {
                 Err(VfsError::Unsupported(_)) => return Ok(false),
                 stored => stored?,
             };
@@ -323,7 +323,10 @@ impl OpenFile {
             if file.kind == FileKind::Edit {
                 file.check_permission(file.write_permission.as_ref())?;
             }
-            return file.file.sync().await;
+            return match file.writer() {
+                Ok(writer) => writer.sync().await,
+                Err(_) => Ok(()),
+            };
         }
 
         let mut successor = self.successor.lock().await;

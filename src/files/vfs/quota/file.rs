@@ -78,7 +78,7 @@ impl OpenFileInner {
             && info.resumed_size == 0
             && let Err(error) = self.admit(Growth::Expect(0)).await.map(drop)
         {
-            self.file.release(false).await;
+            self.writer()?.release(false).await;
             return Err(error);
         }
         Ok(self)
@@ -138,7 +138,7 @@ impl OpenFileInner {
         let other;
         let charge = match &self.quota {
             Some(quota) if *quota.charge.targets() == targets => &quota.charge,
-            None if targets.is_empty() => return self.file.commit().await,
+            None if targets.is_empty() => return self.writer()?.commit().await,
             // Other quotas apply now, because the upload was renamed or a quota was changed. Replace the charge.
             previous => {
                 if let Some(previous) = previous {
@@ -155,7 +155,7 @@ impl OpenFileInner {
 
         let state = self.file.state();
         let races = self.context.check_races(&[location]);
-        let result = self.file.commit().await;
+        let result = self.writer()?.commit().await;
         match &result {
             Ok(Committed::Published(published)) => {
                 if let Some(races) = races

@@ -198,7 +198,7 @@ impl SystemCaller {
             truncate: true,
             ..OpenOptions::default()
         };
-        let created = async { self.backend.open(&request, &options).await?.commit().await };
+        let created = async { self.backend.open_for_writing(&request, &options).await?.commit().await };
         match created.await {
             Ok(_) | Err(VfsError::Exists) => Ok(()),
             Err(error) => Err(error),

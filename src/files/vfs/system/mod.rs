@@ -47,7 +47,7 @@ impl OpContext {
             mounted: mounted.clone(),
             follows_links: true,
         });
-        backend.open(&request, &OpenOptions::reading()).await
+        backend.open_for_reading(&request).await
     }
 }
 
@@ -153,7 +153,7 @@ impl SystemCaller {
     /// Opens a file for reading.
     pub async fn open(&self, path: &VirtualPath) -> Result<Arc<dyn File>, VfsError> {
         let (backend, request) = self.request(path)?;
-        backend.open(&request, &OpenOptions::reading()).await
+        backend.open_for_reading(&request).await
     }
 
     /// Creates a folder and its ancestors, unless they exist.
@@ -190,7 +190,7 @@ impl SystemCaller {
             mode: Some(FILE_MODE),
             ..OpenOptions::default()
         };
-        let file = backend.open(&request, &options).await?;
+        let file = backend.open_for_writing(&request, &options).await?;
 
         let write = async {
             let mut content = std::pin::pin!(content);

@@ -13,7 +13,7 @@ use argosy_storage::{Backend, LockedUpload, MountedPath, Request};
 use argosy_util::crypto::random;
 
 use crate::context::{OpContext, locate_in_mount};
-use crate::file::{FileKind, OpenFileInner};
+use crate::file::{BackendFile, FileKind, OpenFileInner};
 use crate::task::{finish_on_drop, start};
 use crate::{NewUpload, OpenFile, UploadState, Vfs, VfsError};
 
@@ -59,9 +59,10 @@ impl Vfs {
         context.admit().await?;
         let slot = context.inner.handle_limiter.acquire(&context.session)?;
         let (backend, request) = find(&context, id).await?;
-        let Some(LockedUpload { file, state }) = backend.lock_resumable(&request, id).await? else {
+        let Some(LockedUpload { file, resumable, state }) = backend.lock_resumable(&request, id).await? else {
             return Ok(None);
         };
+        let file = BackendFile::Resuming(file, resumable);
         let file = OpenFile::new(OpenFileInner::new(&context, file, FileKind::Ordinary, false, slot));
         Ok(Some(ResumableUpload { file, state }))
     }
@@ -125,7 +126,11 @@ impl ResumableUpload {
             self.file.check_announced_size(length).await?;
         }
         let length = self.state.length.or(length);
-        self.file.inner().file.update_resumable(length, unchecked_from).await?;
+        self.file
+            .inner()
+            .resumable()?
+            .update_resumable(length, unchecked_from)
+            .await?;
         self.state.length = length;
         Ok(())
     }
@@ -177,7 +182,7 @@ impl ResumableUpload {
     /// Fails like [`release`](Self::release), and if a scanner refuses the file.
     pub async fn scan(self) -> Result<(), VfsError> {
         let inner = self.file.inner();
-        let verdict = inner.context.scan(&*inner.file).await;
+        let verdict = inner.context.scan(inner.writer()?).await;
         let released = self.release().await;
         verdict.and(released).map(drop)
     }

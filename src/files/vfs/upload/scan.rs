@@ -14,7 +14,7 @@ use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_model::units::ByteSize;
 use argosy_session::Session;
-use argosy_storage::{File, Location, MountedPath, Policy};
+use argosy_storage::{Location, MountedPath, Policy, WritableFile};
 use argosy_util::error::{Explain, Message};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -187,7 +187,7 @@ impl OpContext {
     }
 
     /// Seals and scans a writable file, if a scanner applies to it. It must not be committed after an error.
-    pub(crate) async fn scan(&self, file: &dyn File) -> Result<(), VfsError> {
+    pub(crate) async fn scan(&self, file: &dyn WritableFile) -> Result<(), VfsError> {
         let location = file
             .current_location()
             .unwrap_or_else(|| file.open_result().location.clone());
@@ -214,7 +214,7 @@ impl OpContext {
 
 struct SealedUpload<'a> {
     context: &'a OpContext,
-    file: &'a dyn File,
+    file: &'a dyn WritableFile,
     location: Location,
     size: u64,
 }

@@ -14,7 +14,7 @@ use crate::encrypted::staged::{Background, StagedFile, StartedWrite};
 use crate::encrypted::{EncryptedBackend, plain_size, to_plain};
 use crate::{
     AttributeChange, Attributes, Chunk, Committed, File, FileState, MountedPath, OpenResult, Precondition, Request,
-    StorageError,
+    Resumable, StorageError, WritableFile,
 };
 
 /// The state of an upload.
@@ -23,7 +23,7 @@ pub(super) struct Content {
     request: Request,
     pub(super) status: Arc<Mutex<Status>>,
     /// The upload on the storage below.
-    file: Arc<dyn File>,
+    file: Arc<dyn WritableFile>,
     /// `None` once the upload has been published or released.
     staged: Option<StagedFile>,
     /// The attributes at the publication.
@@ -329,12 +329,12 @@ impl Content {
         }
     }
 
-    pub(super) async fn suspend(&mut self) -> Result<(u64, UnixMillis), StorageError> {
+    pub(super) async fn suspend(&mut self, stored: &dyn Resumable) -> Result<(u64, UnixMillis), StorageError> {
         let mut staged = self.staged.take().ok_or(StorageError::NotFound)?;
         if let Err(error) = staged.pause().await {
             staged.file.fail(&error);
         }
-        let (stored, expires_at) = staged.file.suspend().await?;
-        Ok((plain_size(stored), expires_at))
+        let (offset, expires_at) = stored.suspend().await?;
+        Ok((plain_size(offset), expires_at))
     }
 }

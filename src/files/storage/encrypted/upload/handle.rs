@@ -12,7 +12,8 @@ use super::Upload;
 use crate::encrypted::stored_size;
 use crate::file::not_writable;
 use crate::{
-    AttributeChange, Attributes, Chunk, Committed, File, FileState, Location, OpenResult, Precondition, StorageError,
+    AttributeChange, Attributes, Chunk, Committed, File, FileState, Location, OpenResult, Precondition, Resumable,
+    StorageError, WritableFile,
 };
 
 pub(super) struct Handle {
@@ -25,7 +26,7 @@ pub(super) struct Handle {
 }
 
 impl Handle {
-    pub(super) fn open(upload: Arc<Upload>, info: OpenResult, appends: bool) -> Arc<dyn File> {
+    pub(super) fn open(upload: Arc<Upload>, info: OpenResult, appends: bool) -> Arc<Self> {
         let is_writer = info.granted.write().is_some();
         upload.writers.fetch_add(usize::from(is_writer), Ordering::SeqCst);
         Arc::new(Self {
@@ -84,6 +85,18 @@ impl File for Handle {
         self.upload.content().await.read(offset, length).await
     }
 
+    async fn set_attributes(&self, change: &AttributeChange) -> Result<(), StorageError> {
+        self.check_writer()?;
+        self.upload.content().await.set_attributes(change).await
+    }
+
+    async fn properties(&self) -> Result<Bytes, StorageError> {
+        self.upload.file.properties().await
+    }
+}
+
+#[async_trait]
+impl WritableFile for Handle {
     async fn read_resumed(&self, offset: u64, length: usize) -> Result<Bytes, StorageError> {
         let mut content = self.upload.content().await;
         content.staged()?.read_resumed(offset, length).await
@@ -100,11 +113,6 @@ impl File for Handle {
             Some(write) => write.await,
             None => Ok(()),
         }
-    }
-
-    async fn set_attributes(&self, change: &AttributeChange) -> Result<(), StorageError> {
-        self.check_writer()?;
-        self.upload.content().await.set_attributes(change).await
     }
 
     async fn resume_at(&self, size: u64) -> Result<(), StorageError> {
@@ -138,10 +146,6 @@ impl File for Handle {
             .and_then(|_| self.upload.status.lock().failure(&*self.upload.file))
     }
 
-    async fn properties(&self) -> Result<Bytes, StorageError> {
-        self.upload.file.properties().await
-    }
-
     async fn set_properties(&self, value: Bytes) -> Result<(), StorageError> {
         self.upload.file.set_properties(value).await
     }
@@ -173,18 +177,24 @@ impl File for Handle {
             self.upload.content().await.release(keep).await;
         }
     }
+}
 
+/// A resumable upload, and the one on the storage below.
+pub(super) struct ResumableHandle {
+    pub handle: Arc<Handle>,
+    pub stored: Arc<dyn Resumable>,
+}
+
+#[async_trait]
+impl Resumable for ResumableHandle {
     async fn update_resumable(&self, length: Option<u64>, unchecked_from: Option<u64>) -> Result<(), StorageError> {
-        let mut content = self.upload.content().await;
+        let mut content = self.handle.upload.content().await;
         let checkpoint = content.staged()?.set_checkpoint(unchecked_from.is_some()).await?;
-        self.upload
-            .file
-            .update_resumable(length.map(stored_size), checkpoint)
-            .await
+        self.stored.update_resumable(length.map(stored_size), checkpoint).await
     }
 
     async fn suspend(&self) -> Result<(u64, UnixMillis), StorageError> {
-        self.leave();
-        self.upload.content().await.suspend().await
+        self.handle.leave();
+        self.handle.upload.content().await.suspend(&*self.stored).await
     }
 }

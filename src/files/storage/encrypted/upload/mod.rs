@@ -13,13 +13,13 @@ use argosy_util::task::spawn;
 use parking_lot::Mutex;
 
 use self::content::Content;
-use self::handle::Handle;
+use self::handle::{Handle, ResumableHandle};
 use super::policy::{Access, StoredPolicy};
 use super::staged::{StagedFile, intact_size};
 use super::{EncryptedBackend, plain_size};
 use crate::{
-    AttributeChange, ClientId, ExistingFile, File, FileState, Location, MountedPath, OpenOptions, OpenResult, Request,
-    StorageError,
+    AttributeChange, ClientId, ExistingFile, FileState, Location, LockedUpload, MountedPath, OpenOptions, OpenResult,
+    Request, StorageError, UploadState, WritableFile,
 };
 
 /// Interval at which an upload stores its tail. Others see an idle upload only much later, so its size is final by then.
@@ -33,7 +33,7 @@ pub struct OpenUploads(Mutex<HashMap<ClientId, Vec<Weak<Upload>>>>);
 pub(super) struct Upload {
     content: tokio::sync::Mutex<Content>,
     /// The upload on the storage below.
-    file: Arc<dyn File>,
+    file: Arc<dyn WritableFile>,
     status: Arc<Mutex<Status>>,
     info: OpenResult,
     writers: AtomicUsize,
@@ -50,15 +50,15 @@ struct Status {
 }
 
 impl Status {
-    fn location(&self, file: &dyn File) -> Location {
+    fn location(&self, file: &dyn WritableFile) -> Location {
         file.current_location().unwrap_or_else(|| self.location.clone())
     }
 
-    fn failure(&self, file: &dyn File) -> Option<StorageError> {
+    fn failure(&self, file: &dyn WritableFile) -> Option<StorageError> {
         self.failure.clone().or_else(|| file.failure())
     }
 
-    fn fail(&mut self, file: &dyn File, error: &StorageError) {
+    fn fail(&mut self, file: &dyn WritableFile, error: &StorageError) {
         self.failure.get_or_insert_with(|| error.clone());
         file.fail(error);
     }
@@ -162,7 +162,7 @@ impl EncryptedBackend {
         &self,
         request: &Request,
         options: &OpenOptions,
-    ) -> Result<Option<Arc<dyn File>>, StorageError> {
+    ) -> Result<Option<Arc<dyn WritableFile>>, StorageError> {
         let Some(upload) = (!options.starts_new_file()).then(|| self.own_upload(request)).flatten() else {
             return Ok(None);
         };
@@ -193,7 +193,7 @@ impl EncryptedBackend {
         &self,
         request: &Request,
         options: &OpenOptions,
-    ) -> Result<Arc<dyn File>, StorageError> {
+    ) -> Result<Arc<dyn WritableFile>, StorageError> {
         let cipher = self.new_cipher().await?;
         let plain = self.find_plain(request).await?;
 
@@ -203,7 +203,7 @@ impl EncryptedBackend {
         let inspect = options.inspect || self.inner.capabilities().edits_in_place;
         let file = self
             .inner
-            .open(
+            .open_for_writing(
                 &stored,
                 &OpenOptions {
                     append: false,
@@ -264,13 +264,13 @@ impl EncryptedBackend {
         }
     }
 
-    /// Wraps a resumable upload that has been locked at `stored` bytes.
+    /// Wraps a resumable upload that has been locked on the storage below.
     pub(super) async fn open_resumable(
         &self,
         request: &Request,
-        file: Arc<dyn File>,
-        stored: u64,
-    ) -> Result<Arc<dyn File>, StorageError> {
+        locked: LockedUpload,
+    ) -> Result<LockedUpload, StorageError> {
+        let LockedUpload { file, resumable, state } = locked;
         let mut info = file.open_result().clone();
         let is_hashed = request.caller.policy.hashes_uploads();
         let mut request = Request {
@@ -278,16 +278,29 @@ impl EncryptedBackend {
             ..request.clone()
         };
         request.caller.client = None;
-        let staged = match stored {
+        let staged = match state.offset {
             0 => StagedFile::new(file, self.new_cipher().await?, is_hashed),
-            _ => StagedFile::resume(self, file, stored, is_hashed).await?,
+            stored => StagedFile::resume(self, file, stored, is_hashed).await?,
         };
         info.existing_size = info.existing_size.map(plain_size);
         info.resumed_size = staged.length();
-        Ok(self.register(&request, staged, info, false))
+
+        let state = UploadState {
+            offset: staged.length(),
+            ..super::backend::to_plain_state(state)
+        };
+        let handle = self.register(&request, staged, info, false);
+        Ok(LockedUpload {
+            file: handle.clone(),
+            resumable: Arc::new(ResumableHandle {
+                handle,
+                stored: resumable,
+            }),
+            state,
+        })
     }
 
-    fn register(&self, request: &Request, staged: StagedFile, info: OpenResult, appends: bool) -> Arc<dyn File> {
+    fn register(&self, request: &Request, staged: StagedFile, info: OpenResult, appends: bool) -> Arc<Handle> {
         let file = staged.file.clone();
         let content = Content::new(self, request, &info, staged);
         let upload = Arc::new(Upload {

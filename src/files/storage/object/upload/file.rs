@@ -24,7 +24,8 @@ use crate::limits::MAX_QUEUED_WRITES;
 use crate::object::client::Client;
 use crate::object::download::Download;
 use crate::{
-    AttributeChange, Attributes, Caller, Chunk, Committed, File, FileState, OpenResult, Precondition, StorageError,
+    AttributeChange, Attributes, Caller, Chunk, Committed, File, FileState, OpenResult, Precondition, Resumable,
+    StorageError, WritableFile,
 };
 
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
@@ -146,7 +147,7 @@ pub(super) struct UploadFile {
 }
 
 impl UploadFile {
-    pub(super) fn open(upload: Arc<Upload>, info: OpenResult, appends: bool) -> Arc<dyn File> {
+    pub(super) fn open(upload: Arc<Upload>, info: OpenResult, appends: bool) -> Arc<Self> {
         let is_writer = info.granted.write().is_some();
         upload.status.lock().writers += usize::from(is_writer);
         Arc::new(Self {
@@ -189,6 +190,16 @@ impl File for UploadFile {
             .await
     }
 
+    async fn set_attributes(&self, change: &AttributeChange) -> Result<(), StorageError> {
+        match self.info.granted.write() {
+            Some(_) => self.upload.set_attributes(change).await,
+            None => Err(not_writable()),
+        }
+    }
+}
+
+#[async_trait]
+impl WritableFile for UploadFile {
     async fn read_resumed(&self, offset: u64, length: usize) -> Result<Bytes, StorageError> {
         self.upload
             .run(move |writer| Box::pin(writer.read_resumed(offset, length)))
@@ -222,13 +233,6 @@ impl File for UploadFile {
         self.upload
             .run(move |writer| Box::pin(writer.copy_start(object, length)))
             .await
-    }
-
-    async fn set_attributes(&self, change: &AttributeChange) -> Result<(), StorageError> {
-        match self.info.granted.write() {
-            Some(_) => self.upload.set_attributes(change).await,
-            None => Err(not_writable()),
-        }
     }
 
     async fn resume_at(&self, size: u64) -> Result<(), StorageError> {
@@ -286,7 +290,10 @@ impl File for UploadFile {
             self.upload.release(keep).await;
         }
     }
+}
 
+#[async_trait]
+impl Resumable for UploadFile {
     async fn update_resumable(&self, length: Option<u64>, unchecked_from: Option<u64>) -> Result<(), StorageError> {
         let is_unchecked = unchecked_from.is_some();
         self.upload

@@ -45,8 +45,8 @@ use super::vacancy::Vacancy;
 use crate::backend::{Unfinished, excess_uploads};
 use crate::limits::{MAX_ATTEMPTS, MAX_STAGED_FILES};
 use crate::{
-    AttributeChange, Attributes, Caller, Entry, Environment, ExistingFile, File, FileState, Granted, HiddenUpload,
-    Location, OpenOptions, OpenResult, Request, StorageError,
+    AttributeChange, Attributes, Caller, Entry, Environment, ExistingFile, FileState, Granted, HiddenUpload, Location,
+    OpenOptions, OpenResult, Request, StorageError, WritableFile,
 };
 
 /// The folder in the staging folder that holds the records.
@@ -95,7 +95,7 @@ impl Uploads {
         self: &Arc<Self>,
         request: &Request,
         options: &OpenOptions,
-    ) -> Result<Arc<dyn File>, StorageError> {
+    ) -> Result<Arc<dyn WritableFile>, StorageError> {
         let caller = &request.caller;
         let location = Location::from(request.mounted.clone());
         caller.check_not_mount(&location, StorageError::IsFolder)?;
@@ -197,7 +197,11 @@ impl Uploads {
     }
 
     /// Opens another handle of the client's own upload, if it has one at the path and does not start a new one.
-    pub fn open_own(&self, request: &Request, options: &OpenOptions) -> Result<Option<Arc<dyn File>>, StorageError> {
+    pub fn open_own(
+        &self,
+        request: &Request,
+        options: &OpenOptions,
+    ) -> Result<Option<Arc<dyn WritableFile>>, StorageError> {
         let upload = match self.own(request) {
             Some(_) if options.create && options.exclusive => return Err(StorageError::Exists),
             Some(upload) if !options.truncate => upload,

@@ -98,7 +98,11 @@ impl Uploads {
             Default::default(),
         );
         let file = UploadFile::open(upload, info, false);
-        Ok(Some(LockedUpload { file, state }))
+        Ok(Some(LockedUpload {
+            resumable: file.clone(),
+            file,
+            state,
+        }))
     }
 
     pub async fn abort_resumable(&self, request: &Request, id: u128) -> Result<Option<VirtualPath>, StorageError> {

@@ -38,8 +38,8 @@ use crate::object::request::{Claiming, Condition, RawRequest};
 use crate::object::space::Buffered;
 use crate::transfer::{MAX_LISTED_TEMPORARIES, TEMPORARY_FOLDER, stream_chunks, stream_file};
 use crate::{
-    Backend, ByteStream, FileVersion, FileWriter, MountedPath, Move, OpenOptions, Request, StorageError,
-    TemporaryState, TransferBackend,
+    Backend, ByteStream, FileVersion, FileWriter, MountedPath, Move, Request, StorageError, TemporaryState,
+    TransferBackend,
 };
 
 /// Follows the name of a temporary object in the key of its content, so that one listing finds content without a record.
@@ -380,7 +380,7 @@ impl TransferBackend for ObjectBackend {
     }
 
     async fn read_file(&self, request: &Request, offset: u64) -> Result<ByteStream, StorageError> {
-        Ok(stream_file(self.open(request, &OpenOptions::reading()).await?, offset))
+        Ok(stream_file(self.open_for_reading(request).await?, offset))
     }
 
     async fn move_file(&self, request: &Request, to: &MountedPath, how: Move) -> Result<(), StorageError> {

@@ -28,7 +28,7 @@ async fn resize(file: &OpenFile, size: u64) -> Result<(), VfsError> {
 
 /// Seals the file and returns what a scanner would read.
 async fn seal(file: &OpenFile) -> Option<Vec<u8>> {
-    let file = &file.inner().file;
+    let file = file.inner().writer().unwrap();
     let size = file.seal().await.unwrap()?.size;
     let content = file.read_bulk(0, 100).await.unwrap();
     assert_eq!(content.len() as u64, size);

@@ -38,7 +38,7 @@ fn nodes_with(bucket: &Bucket, coordinator: &Arc<crate::object::Coordinator>) ->
 
 impl Node {
     /// Opens a file for writing. `flags` has the initials of the other options, with `x` for `exclusive`.
-    async fn try_open(&self, name: &str, flags: &str) -> Result<Arc<dyn File>, StorageError> {
+    async fn try_open(&self, name: &str, flags: &str) -> Result<Arc<dyn WritableFile>, StorageError> {
         let options = OpenOptions {
             write: true,
             create: flags.contains('c'),
@@ -48,10 +48,10 @@ impl Node {
             inspect: flags.contains('i'),
             ..OpenOptions::default()
         };
-        self.backend.open(&self.at(name), &options).await
+        self.backend.open_for_writing(&self.at(name), &options).await
     }
 
-    async fn start(&self, name: &str, flags: &str, offset: usize, data: &[u8]) -> Arc<dyn File> {
+    async fn start(&self, name: &str, flags: &str, offset: usize, data: &[u8]) -> Arc<dyn WritableFile> {
         let file = self.try_open(name, flags).await.unwrap();
         write(&*file, offset, data).await.unwrap();
         file
@@ -93,13 +93,13 @@ impl Node {
 }
 
 /// Writes with all chunks pending at once.
-async fn write(file: &dyn File, offset: usize, data: &[u8]) -> Result<(), StorageError> {
+async fn write(file: &dyn WritableFile, offset: usize, data: &[u8]) -> Result<(), StorageError> {
     let chunks = (offset..).step_by(CHUNK).zip(data.chunks(CHUNK));
     let writes = chunks.map(|(offset, chunk)| file.write_at(offset as u64, Bytes::copy_from_slice(chunk)));
     join_all(writes).await.into_iter().collect()
 }
 
-async fn publish(file: Arc<dyn File>) -> Result<Published, StorageError> {
+async fn publish(file: Arc<dyn WritableFile>) -> Result<Published, StorageError> {
     match file.commit().await? {
         Committed::Published(published) => Ok(*published),
         Committed::InPlace(_) => panic!("nothing was published"),
@@ -363,31 +363,31 @@ async fn check_resuming_by_id_and_cleanup(flavor: Flavor) {
     };
     let lock = async |node: &Node| node.backend.lock_resumable(&node.at("any"), 1).await;
     node.backend.create_resumable(&node.at("file"), 1, &new).await.unwrap();
-    let file = lock(&node).await.unwrap().unwrap().file;
+    let LockedUpload { file, resumable, .. } = lock(&node).await.unwrap().unwrap();
     assert!(lock(&other).await.unwrap().is_none());
-    file.update_resumable(Some(data.len() as u64), None).await.unwrap();
+    resumable.update_resumable(Some(data.len() as u64), None).await.unwrap();
     write(&*file, 0, &data[..10]).await.unwrap();
-    assert_eq!(file.suspend().await.unwrap().0, 10);
+    assert_eq!(resumable.suspend().await.unwrap().0, 10);
 
     // Data with a wrong checksum is discarded, even if part of it has been stored.
-    let LockedUpload { file, state } = lock(&other).await.unwrap().unwrap();
+    let LockedUpload { file, resumable, state } = lock(&other).await.unwrap().unwrap();
     assert_eq!(
         (state.offset, state.length, &*state.metadata),
         (10, Some(data.len() as u64), "meta")
     );
-    file.update_resumable(None, Some(10)).await.unwrap();
+    resumable.update_resumable(None, Some(10)).await.unwrap();
     write(&*file, 10, &content(PART)).await.unwrap();
     file.sync().await.unwrap();
     file.resume_at(10).await.unwrap();
-    file.update_resumable(None, None).await.unwrap();
-    assert_eq!(file.suspend().await.unwrap().0, 10);
+    resumable.update_resumable(None, None).await.unwrap();
+    assert_eq!(resumable.suspend().await.unwrap().0, 10);
 
     let file = lock(&node).await.unwrap().unwrap().file;
     write(&*file, 10, &data[10..]).await.unwrap();
     node.bucket.put("file", b"in the way");
     assert_eq!(file.commit().await.err(), Some(StorageError::Exists));
     node.bucket.delete("file");
-    let LockedUpload { file, state } = lock(&other).await.unwrap().unwrap();
+    let LockedUpload { file, state, .. } = lock(&other).await.unwrap().unwrap();
     assert_eq!(state.offset, data.len() as u64);
     publish(file).await.unwrap();
     node.assert_content("file", &data);
