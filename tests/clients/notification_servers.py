@@ -97,6 +97,8 @@ class TokenHandler(http.server.BaseHTTPRequestHandler):
             TokenHandler.issued += 1
             status, body = 200, {"access_token": "token-%d" % self.issued, "expires_in": int(self.path[1:])}
             open(body["access_token"], "w").close()
+            # Every other token is too long for the AUTH line, as those of Microsoft are.
+            body["access_token"] += "." * 600 * (self.issued % 2)
         self.send_response(status)
         self.send_header("Content-Length", len(json.dumps(body)))
         self.end_headers()
@@ -124,8 +126,9 @@ def serve_http(context=None, handler=HookHandler):
 class MailHandler:
     async def auth_XOAUTH2(self, server, arguments):
         """Accepts a token whose file exists, and refuses any other in two steps, as Gmail does."""
-        user, bearer, *rest = base64.b64decode(arguments[1]).decode().split("\x01")
-        token = bearer.removeprefix("auth=Bearer ")
+        response = base64.b64decode(arguments[1]) if arguments[1:] else await server.challenge_auth("")
+        user, bearer, *rest = response.decode().split("\x01")
+        token = bearer.removeprefix("auth=Bearer ").rstrip(".")
         is_valid = (user, rest) == ("user=mft@example.org", ["", ""]) and os.path.exists(token)
         if not is_valid:
             await server.challenge_auth('{"status":"401"}')

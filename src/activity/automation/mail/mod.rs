@@ -33,6 +33,8 @@ use self::oauth::TokenSource;
 
 /// Maximum size of a reply with all its lines.
 const MAX_REPLY_BYTES: u64 = 16 * 1024;
+/// Maximum length of a command, without its CRLF (RFC 5321, section 4.5.3.1.4).
+const MAX_COMMAND_BYTES: usize = 510;
 /// Maximum length of a reply in an error message.
 const MAX_QUOTED_REPLY_CHARS: usize = 300;
 /// Maximum length of a subject, which keeps every header line within the limit of RFC 5322.
@@ -526,10 +528,16 @@ impl<S: Stream> Session<S> {
         }
         let plain = Zeroizing::new(format!("user={username}\x01auth=Bearer {token}\x01\x01"));
         let encoded = Zeroizing::new(STANDARD.encode(&*plain));
+
+        let mut line = Zeroizing::new(format!("AUTH XOAUTH2 {}", *encoded));
+        // RFC 4954, section 4.
+        if line.len() > MAX_COMMAND_BYTES {
+            self.command("AUTH XOAUTH2", 3, "AUTH").await?;
+            line = encoded.clone();
+        }
+
         let what = "the access token";
-        let mut result = self
-            .command(&Zeroizing::new(format!("AUTH XOAUTH2 {}", *encoded)), 2, what)
-            .await;
+        let mut result = self.command(&line, 2, what).await;
         // Google first sends the details of a refusal as a challenge.
         if matches!(result, Err(MailError::Rejected { code: 334, .. })) {
             result = self.command("", 2, what).await;
@@ -693,6 +701,21 @@ mod tests {
             panic!("the server has not accepted the message");
         };
         assert_eq!(u8::from(first == b'2') + u8::from(second == b'2'), expected);
+    }
+
+    #[tokio::test]
+    async fn long_token_follows_the_challenge() {
+        let extensions = ["AUTH XOAUTH2".to_owned()];
+        // These make AUTH lines of 509 and 513 bytes.
+        for (length, replies, separator) in [(349, "235\r\n", " "), (350, "334 \r\n235\r\n", "\r\n")] {
+            let token = "t".repeat(length);
+            let mut session = Session(BufReader::new(tokio::io::join(replies.as_bytes(), Vec::<u8>::new())));
+            session.present_token(&extensions, "mft", &token).await.unwrap();
+
+            let response = STANDARD.encode(format!("user=mft\x01auth=Bearer {token}\x01\x01"));
+            let sent = session.0.into_inner().into_inner().1;
+            assert_eq!(sent, format!("AUTH XOAUTH2{separator}{response}\r\n").into_bytes());
+        }
     }
 
     async fn check_token_login(replies: &[u8]) {
