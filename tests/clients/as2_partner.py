@@ -85,6 +85,14 @@ class BouncyCastle:
         return (FOLDER / "output").read_bytes()
 
 
+def encrypted(headers, content):
+    """Returns the headers and the body of a receipt after its encryption."""
+    inner = [(name, re.sub(r"\s+", " ", value)) for name, value in headers.items() if name.lower() == "content-type"]
+    outer = {name: value for name, value in headers.items() if not name.lower().startswith("content-")}
+    outer["Content-Type"] = "application/pkcs7-mime; smime-type=enveloped-data"
+    return outer, OpenSsl()("encrypt", entity(inner, content))
+
+
 class Handler(http.server.BaseHTTPRequestHandler):
     def do_GET(self):
         """Lets a scanner's script wait."""
@@ -105,6 +113,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
             status, receipt = handle(entity(self.headers.items(), body))
             is_later = receipt and receipt.mdn_url
             headers, content = (receipt.headers, receipt.content) if receipt else ({}, b"")
+            if receipt and PARTNER.behavior == "encrypt":
+                headers, content = encrypted(headers, content)
             PARTNER.gate("before-responding")
             self.send_response(status)
             for name, value in ({} if is_later else headers).items():
@@ -114,6 +124,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
             self.wfile.write(b"" if is_later else content)
             if is_later:
                 PARTNER.gate("before-receipt")
+                if PARTNER.behavior == "forged-first":
+                    request(receipt.mdn_url, headers, content.replace(b"; processed", b"; processed/error: forged"))
                 request(receipt.mdn_url, headers, content)
 
     def log_message(self, *_):

@@ -118,6 +118,15 @@ impl As2 {
         Ok(identities)
     }
 
+    /// Loads the certificates to which `partner` may encrypt.
+    async fn decrypters(&self, partner: &As2Settings) -> Result<Vec<Identity>, Error> {
+        let mut identities = Vec::new();
+        for name in &partner.certificates {
+            identities.extend(self.identities(name).await?);
+        }
+        Ok(identities)
+    }
+
     /// Loads the certificate with which we sign for `partner`, if there is one.
     async fn signer(&self, partner: &As2Settings) -> Result<Option<Identity>, Error> {
         match partner.signer() {

@@ -8,7 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
 use crate::blob::{CHUNK_BYTES, Spool};
-use crate::cms::Trust;
+use crate::cms::{self, Container, EnvelopeCheck, Trust};
 use crate::digest::NamedDigest;
 use crate::keys::Identity;
 use crate::mime::{Entity, Headers, decode_text};
@@ -119,6 +119,61 @@ pub fn is_receipt(entity: &Entity) -> bool {
         media_type.as_str(),
         "multipart/report" | "message/disposition-notification"
     )
+}
+
+/// Returns whether `entity` may have a receipt within encryption or compression.
+pub fn may_wrap_receipt(entity: &Entity) -> bool {
+    let media_type = entity.headers.media_type();
+    let has_layer = matches!(media_type.as_str(), "application/pkcs7-mime" | "multipart/signed");
+    has_layer && entity.body.len() <= MAX_RECEIPT_BYTES as u64
+}
+
+/// Returns the content of `entity` if that is compressed, and otherwise `entity`.
+fn without_compression(entity: Entity, spool: &Spool) -> Result<Entity, Error> {
+    if entity.headers.media_type() != "application/pkcs7-mime" {
+        return Ok(entity);
+    }
+    let input = entity.decoded_cms(spool)?;
+    match cms::container(&input)? {
+        Container::Compressed => Entity::parse(cms::decompress(&input, spool)?),
+        Container::Encrypted => Ok(entity),
+    }
+}
+
+/// Removes the encryption and the compression around a receipt, which RFC 4130 does not foresee but some partners apply.
+pub struct Unwrapper {
+    /// These decrypt.
+    pub identities: Vec<Identity>,
+    pub trust: Trust,
+    pub spool: Spool,
+}
+
+impl Unwrapper {
+    /// Returns the receipt within `entity`, or `None` if there is none. Fails only if this node does.
+    pub fn read(&self, entity: &Entity, check_envelope: EnvelopeCheck<'_>) -> Result<Option<Receipt>, Error> {
+        let content = match self.remove_layers(entity, check_envelope) {
+            Err(Error::Refused(_)) => return Ok(None),
+            result => result?,
+        };
+        let receipt = Receipt::read(&content, &self.trust, &self.spool)?;
+        // Other decrypted content must not become evidence.
+        Ok((receipt.report.is_some() || is_receipt(&content)).then_some(receipt))
+    }
+
+    fn remove_layers(&self, entity: &Entity, check_envelope: EnvelopeCheck<'_>) -> Result<Entity, Error> {
+        let mut content = entity.clone();
+        if entity.headers.media_type() == "application/pkcs7-mime" {
+            let input = entity.decoded_cms(&self.spool)?;
+            if let Container::Encrypted = cms::container(&input)? {
+                let decrypted = cms::decrypt(&input, &self.identities, &self.trust, check_envelope, &self.spool)?;
+                if let Some(problem) = decrypted.problem {
+                    return Err(problem.into());
+                }
+                content = Entity::parse(decrypted.content)?;
+            }
+        }
+        without_compression(content, &self.spool)
+    }
 }
 
 /// Returns the ID that follows `Original-Message-ID` anywhere in `entity`, whose structure may be invalid.
@@ -247,6 +302,7 @@ impl Receipt {
         }
 
         let report = Entity::parse(content)
+            .and_then(|report| without_compression(report, spool))
             .ok()
             .and_then(|report| Report::parse(&report, spool));
         let message_id = match &report {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use argosy_events::{As2Subject, Event, EventOutcome, ReasonCode};
 use argosy_model::catalog::tables::as2_messages::{As2State, As2Verdict, MessageKey, Outbound};
-use argosy_model::catalog::{As2Digest, As2Receipt, As2Sending, As2Settings};
+use argosy_model::catalog::{As2Digest, As2Receipt, As2Sending, As2Settings, View};
 use argosy_model::ids::Name;
 use argosy_util::error::{Explain, Message, explained};
 use argosy_util::task::blocking;
@@ -17,11 +17,14 @@ use futures_util::stream::BoxStream;
 use http::StatusCode;
 
 use crate::client::{Reply, envelope_headers};
-use crate::cms::Trust;
+use crate::cms::{EnvelopeId, Trust};
 use crate::digest::{Digest, NamedDigest};
 use crate::mime::{Entity, Headers};
 use crate::pack::{Packed, Packer};
-use crate::receipt::{Channel, MAX_RECEIPT_BYTES, Receipt, find_original_id, from_evidence};
+use crate::receipt::{
+    Channel, MAX_RECEIPT_BYTES, Receipt, Unwrapper, find_original_id, from_evidence, may_wrap_receipt,
+};
+use crate::receive::history::check_envelope;
 use crate::{As2, As2Partner, Error, Refusal};
 
 /// The longest pause before a message is sent again after its request has failed.
@@ -141,6 +144,15 @@ fn receipt_in(reply: Reply) -> Option<Entity> {
         .any(|start| media_type.starts_with(start));
     let entity = Entity::from_http(&reply.headers, reply.body.into());
     (is_declared || find_original_id(&entity).is_some()).then_some(entity)
+}
+
+/// Returns the key and the state of the message with this ID, if we have sent it to `partner`.
+pub(crate) fn find_sent<'a>(view: &'a View, partner: &Name, id: &str) -> Option<(MessageKey, &'a Outbound)> {
+    let key = key_of(partner, id);
+    match &view.operational.as2_messages.get(&key)?.state {
+        As2State::Outbound(message) if message_id(&key) == id => Some((key, message)),
+        _ => None,
+    }
 }
 
 fn subject(key: &MessageKey, message: &Outbound) -> As2Subject {
@@ -293,8 +305,8 @@ impl As2 {
         match known.verdict {
             Some(As2Verdict::Delivered) => return Ok(Some(Progress::Delivered(known.size, known.sha256))),
             Some(As2Verdict::Refused(_)) => return Ok(None),
-            None if known.is_held => return Err(self.give_up(key, problem.to_owned()).await),
             None if known.waits_until > Some(self.node.clock.now()) => return Ok(Some(Progress::Waiting)),
+            None if known.is_held => return Err(self.give_up(key, problem.to_owned()).await),
             None if known.sends > partner.spec.send.max_resends => {
                 let reason = format!("the message was sent {}: {problem}", plural(known.sends.into(), "time"));
                 return Err(self.give_up(key, reason).await);
@@ -307,7 +319,7 @@ impl As2 {
             return Ok(None);
         };
 
-        let receipt = self.read_receipt(&partner.spec, entity).await?;
+        let receipt = self.read_receipt(partner, entity).await?;
         match self.accept(partner, key, &receipt, Channel::Request).await {
             Ok(()) => Ok(Some(Progress::Waiting)),
             Err(Error::Refused(_)) => Ok(None),
@@ -376,8 +388,12 @@ impl As2 {
         let is_asynchronous = failure.is_none() && settings.receipt_url.is_some();
 
         if failure.is_none() && settings.receipt == As2Receipt::None {
-            self.update(key, &|message| message.verdict = Some(As2Verdict::Delivered))
-                .await?;
+            let deliver = |message: &mut Outbound| {
+                if message.is_overruled_by(&As2Verdict::Delivered, false) {
+                    message.verdict = Some(As2Verdict::Delivered);
+                }
+            };
+            self.update(key, &deliver).await?;
             return Ok(Progress::Waiting);
         }
 
@@ -386,7 +402,7 @@ impl As2 {
             .and_then(receipt_in)
             .filter(|entity| !is_asynchronous || entity.body.len() > 0)
         {
-            let receipt = self.read_receipt(&partner.spec, entity).await?;
+            let receipt = self.read_receipt(partner, entity).await?;
             return match self.accept(partner, key, &receipt, Channel::Response).await {
                 Ok(()) | Err(Error::Refused(_)) => Ok(Progress::Waiting),
                 Err(error) => Err(error.into()),
@@ -478,28 +494,54 @@ impl As2 {
             .then(|| message.problem.unwrap_or_else(|| "no receipt has arrived".to_owned()))
     }
 
-    async fn read_receipt(&self, partner: &As2Settings, entity: Entity) -> Result<Receipt, Error> {
-        let trust = Trust::of(partner, self.node.clock.now());
+    /// Returns what removes the layers around the receipts of `partner`.
+    pub(crate) async fn unwrapper(&self, partner: &As2Settings) -> Result<Unwrapper, Error> {
+        Ok(Unwrapper {
+            identities: self.decrypters(partner).await?,
+            trust: Trust::of(partner, self.node.clock.now()),
+            spool: self.spool(2 * MAX_RECEIPT_BYTES as u64),
+        })
+    }
+
+    /// Reads what is known to be meant as a receipt.
+    pub(crate) async fn read_receipt(&self, partner: &As2Partner, entity: Entity) -> Result<Receipt, Error> {
+        let mut unwrapper = None;
+        if entity.headers.media_type() != "multipart/signed" && may_wrap_receipt(&entity) {
+            unwrapper = Some(self.unwrapper(&partner.spec).await?);
+        }
+
+        let trust = Trust::of(&partner.spec, self.node.clock.now());
         let spool = self.spool(2 * MAX_RECEIPT_BYTES as u64);
-        blocking(move || Receipt::read(&entity, &trust, &spool)).await?
+        let view = self.node.view();
+        let attempts = self.attempts.clone();
+        let name = partner.name.clone();
+        let read = move || {
+            let check = |envelope: &EnvelopeId| {
+                check_envelope(&view, &name, envelope)?;
+                attempts.admit(envelope)
+            };
+            if let Some(unwrapper) = &unwrapper
+                && let Some(receipt) = unwrapper.read(&entity, &check)?
+            {
+                return Ok(receipt);
+            }
+            Receipt::read(&entity, &trust, &spool)
+        };
+        blocking(read).await?
     }
 
     /// Returns whether we have sent `partner` a message with this ID, and no receipt has decided about it.
     pub(crate) fn awaits_receipt(&self, partner: &Name, id: &str) -> bool {
-        let key = key_of(partner, id);
-        self.outbound(&key)
-            .is_some_and(|(_, message)| message.verdict.is_none() && message_id(&key) == id)
+        let view = self.node.view();
+        find_sent(&view, partner, id).is_some_and(|(_, message)| message.verdict.is_none())
     }
 
     /// Handles a receipt that has arrived in a request of its own.
-    pub(crate) async fn accept_asynchronous(&self, partner: &As2Partner, entity: Entity) -> Result<(), Error> {
-        let receipt = self.read_receipt(&partner.spec, entity).await?;
+    pub(crate) async fn accept_asynchronous(&self, partner: &As2Partner, receipt: Receipt) -> Result<(), Error> {
         let id = receipt.message_id.as_deref().ok_or(Refusal::UnreadableReceipt)?;
-        let key = key_of(&partner.name, id);
         self.catch_up().await?;
-        if self.outbound(&key).is_none() || message_id(&key) != id {
-            return Err(Refusal::UnknownMessage.into());
-        }
+        let view = self.node.view();
+        let (key, _) = find_sent(&view, &partner.name, id).ok_or(Refusal::UnknownMessage)?;
         self.accept(partner, &key, &receipt, Channel::Request).await
     }
 
@@ -513,15 +555,19 @@ impl As2 {
         channel: Channel,
     ) -> Result<(), Error> {
         let (_, message) = self.outbound(key).ok_or(Refusal::UnknownMessage)?;
+        let is_signed = receipt.signature.is_ok();
 
         let verdict = match receipt.verdict(&message_id(key), &message, &partner.spec.send, channel) {
             Ok(verdict) => verdict,
             Err(refusal) => {
+                // Anyone can send an unverified request, so the partner's own receipt keeps its time to arrive.
+                let may_be_forged = !is_signed && channel == Channel::Request && message.asked_for_signature;
+                let deadline = self.node.clock.now() + partner.spec.send.receipt_timeout.0;
                 let hold = |message: &mut Outbound| {
-                    if message.verdict.is_none() && message.sends > 0 && !message.is_held {
+                    if message.verdict.is_none() && message.sends > 0 && (is_signed || !message.is_held) {
                         let is_small = receipt.evidence.len() <= MAX_KEPT_RECEIPT_BYTES;
                         message.is_held = true;
-                        message.waits_until = None;
+                        message.waits_until = may_be_forged.then_some(message.waits_until.unwrap_or(deadline));
                         message.problem = Some(format!(
                             "the partner may have the file, but its receipt is invalid: {refusal}"
                         ));
@@ -533,13 +579,7 @@ impl As2 {
             }
         };
 
-        // An attacker can have a damaged copy refused, so a confirmation overrules a refusal.
-        let is_news = |known: &Outbound| match known.verdict {
-            None => true,
-            Some(As2Verdict::Refused(_)) => verdict == As2Verdict::Delivered,
-            Some(As2Verdict::Delivered) => false,
-        };
-        if !is_news(&message) {
+        if !message.is_overruled_by(&verdict, is_signed) {
             return Ok(());
         }
 
@@ -549,15 +589,16 @@ impl As2 {
         };
         let event = Event::As2ReceiptReceived {
             message: subject(key, &message),
-            signed: receipt.signature.is_ok(),
+            signed: is_signed,
             receipt: receipt.evidence.clone(),
             outcome,
         };
         self.record_durably(partner.id, vec![event]).await?;
 
         let decide = |current: &mut Outbound| {
-            if is_news(current) {
+            if current.is_overruled_by(&verdict, is_signed) {
                 current.verdict = Some(verdict.clone());
+                current.is_verdict_signed = is_signed;
                 current.is_held = false;
                 current.invalid_receipt = None;
             }

@@ -377,6 +377,13 @@ fn unacceptable_messages_are_refused() {
         let disposition = exchange.disposition("refused", &vec![b'x'; size], options.clone());
         assert_eq!(disposition, format!("processed/error {reason}"), "{options}");
     }
+    // Not even a configured URL gets a receipt for a message that is not verified.
+    let receipts = exchange.spec["url"].as_str().unwrap().replace("/as2", "/receipts");
+    exchange.put(json!({"receive": {"receipt_urls": [receipts]}}));
+    let unsigned = json!({"mdn_mode": "ASYNC", "sign": false});
+    let id = exchange.peer.build("refused", b"x", unsigned);
+    assert_eq!(exchange.post(&id, 0), 400);
+
     let id = exchange.peer.build("refused", b"x", json!({"mdn_mode": "ASYNC"}));
     let url = exchange.url(0);
     for (headers, status) in [
@@ -484,6 +491,21 @@ fn positive_receipt_is_never_followed_by_a_second_request() {
         .assert_ok();
     exchange.await_state("order", "delivered");
     assert_eq!(exchange.peer.requests("order").len(), 1);
+}
+
+#[test]
+fn receipt_is_accepted_if_encrypted_and_after_a_forged_one() {
+    let cluster = shared_cluster();
+    let mut exchange = Exchange::new(&cluster);
+    exchange.peer.call("behave", json!({"behavior": "encrypt"}));
+    exchange.deliver("synchronous", b"content");
+
+    exchange.put(json!({"send": {"receipt_url": exchange.url(1), "receipt_timeout": "1h"}}));
+    exchange.deliver("asynchronous", b"content");
+    exchange.verify_evidence("asynchronous", "delivered", "partner");
+
+    exchange.peer.call("behave", json!({"behavior": "forged-first"}));
+    exchange.deliver("forged", b"content");
 }
 
 #[test]

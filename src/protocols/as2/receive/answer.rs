@@ -14,7 +14,6 @@ use http::{HeaderValue, Response, StatusCode, header};
 use super::history::Known;
 use super::{Incoming, Verified};
 use crate::budget::Budget;
-use crate::client::is_configured;
 use crate::mime::decode_text;
 use crate::owed::OwnReceipt;
 use crate::receipt::evidence;
@@ -164,15 +163,14 @@ impl As2 {
         answer
     }
 
-    /// A stranger must not get a stored message disowned, nor choose a path at the partner's server.
+    /// A stranger must not get a stored message disowned, nor make us send a request to the partner.
     fn may_send_refusal(&self, request: &Incoming, sender: Sender) -> bool {
-        let is_url_allowed = |url| sender == Sender::Partner || is_configured(&request.partner.spec, url);
         request.wants_receipt()
             && self.message(&request.key()).is_none()
-            && request.receipt_url().is_none_or(is_url_allowed)
+            && (sender == Sender::Partner || request.receipt_url().is_none())
     }
 
-    /// Answers with a receipt that anyone can cause. An asynchronous one is not replicated, and is tried once.
+    /// Answers with a refusal, or with the receipt of a replay. An asynchronous one is not replicated, and is tried once.
     async fn send_once(self: &Arc<Self>, request: &Incoming, receipt: OwnReceipt) -> Result<Answer, Error> {
         let Some(url) = request.receipt_url().map(str::to_owned) else {
             return Answer::with_receipt(&receipt).await;

@@ -34,7 +34,8 @@ use crate::budget::Share;
 use crate::client::{allows_receipts_at, is_configured};
 use crate::cms::EnvelopeId;
 use crate::mime::{Entity, Headers, unquote};
-use crate::receipt::{find_original_id, is_receipt};
+use crate::receipt::{Receipt, find_original_id, is_receipt, may_wrap_receipt};
+use crate::send::find_sent;
 use crate::verify::{Payload, Verifier};
 use crate::{As2, As2Partner, Error, Refusal, short_hash};
 
@@ -66,6 +67,34 @@ pub enum Opened {
     Answered(Answer),
     /// Its files are to be stored.
     Message(Box<Verified>),
+}
+
+/// What the layers of a request contain.
+enum Content {
+    Message(Box<Payload>),
+    Receipt(Box<Receipt>),
+}
+
+/// Returns whether only the removal of its layers can tell if a request is a receipt.
+fn may_be_wrapped_receipt(request: &Incoming, entity: &Entity) -> bool {
+    request.partner.spec.send.receipt_url.is_some() && may_wrap_receipt(entity)
+}
+
+/// Checks what a message needs and a receipt does not. This does not depend on the content, so it must not show whether
+/// that is valid.
+fn check_head(request: &Incoming) -> Result<(), Refusal> {
+    if request.forbidden.is_some() {
+        return Err(Refusal::UnreadableReceipt);
+    }
+    if request.message_id.is_empty() {
+        return Err(Refusal::NoMessageId);
+    }
+    match request.receipt_url() {
+        Some(url) if !allows_receipts_at(&request.partner.spec, url) => {
+            Err(Refusal::ReceiptUrl { url: excerpt(url, 200) })
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Repeats `attempt` while another request gets in its way.
@@ -132,13 +161,20 @@ impl As2 {
         body: BoxStream<'a, io::Result<Bytes>>,
     ) -> BoxFuture<'a, Result<Spooled, Answer>> {
         async move {
-            match (self.spool_body(request, body).await, &request.forbidden) {
-                (Ok(spooled), _) => Ok(spooled),
-                (Err(Error::Refused(_)), Some(reason)) => Err(self.forbid(request, reason)),
-                (Err(error), _) => Err(self.fail(request, error).await),
+            match self.spool_body(request, body).await {
+                Ok(spooled) => Ok(spooled),
+                Err(error) => Err(self.refuse(request, error).await),
             }
         }
         .boxed()
+    }
+
+    /// Answers a request that is neither a receipt nor a valid message.
+    async fn refuse(self: &Arc<Self>, request: &Incoming, error: Error) -> Answer {
+        match (error, &request.forbidden) {
+            (Error::Refused(_), Some(reason)) => self.forbid(request, reason),
+            (error, _) => self.fail(request, error).await,
+        }
     }
 
     async fn spool_body(
@@ -179,16 +215,19 @@ impl As2 {
         async move {
             if self.is_asynchronous_receipt(&request, &body.entity) {
                 let _permits = body.share.start_verification().await;
-                return Opened::Answered(self.answer_receipt(&request, body.entity).await);
-            }
-
-            if let Some(reason) = &request.forbidden {
-                return Opened::Answered(self.forbid(&request, reason));
+                let answer = match self.read_receipt(&request.partner, body.entity).await {
+                    Ok(receipt) => self.answer_receipt(&request, receipt).await,
+                    Err(error) => self.postpone(&request, error),
+                };
+                return Opened::Answered(answer);
             }
 
             let payload = match self.verify(&request, body.entity, &body.share).await {
-                Ok(payload) => payload,
-                Err(error) => return Opened::Answered(self.fail(&request, error).await),
+                Ok(Content::Message(payload)) => *payload,
+                Ok(Content::Receipt(receipt)) => {
+                    return Opened::Answered(self.answer_receipt(&request, *receipt).await);
+                }
+                Err(error) => return Opened::Answered(self.refuse(&request, error).await),
             };
             let message = Verified {
                 request,
@@ -215,8 +254,8 @@ impl As2 {
             && find_original_id(entity).is_some_and(|id| self.awaits_receipt(&request.partner.name, &id))
     }
 
-    async fn answer_receipt(self: &Arc<Self>, request: &Incoming, entity: Entity) -> Answer {
-        match self.accept_asynchronous(&request.partner, entity).await {
+    async fn answer_receipt(self: &Arc<Self>, request: &Incoming, receipt: Receipt) -> Answer {
+        match self.accept_asynchronous(&request.partner, receipt).await {
             Ok(()) => Answer::plain(StatusCode::OK, "The receipt was accepted."),
             Err(Error::Refused(refusal)) => {
                 self.record_rejection(request, &refusal);
@@ -229,28 +268,25 @@ impl As2 {
         }
     }
 
-    async fn verify(&self, request: &Incoming, entity: Entity, share: &Share) -> Result<Payload, Error> {
+    async fn verify(&self, request: &Incoming, entity: Entity, share: &Share) -> Result<Content, Error> {
         let partner = &request.partner.spec;
-
-        // These do not depend on the content, so they must not show whether it is valid.
-        if request.message_id.is_empty() {
-            return Err(Refusal::NoMessageId.into());
-        }
-        if let Some(url) = request.receipt_url().filter(|url| !allows_receipts_at(partner, url)) {
-            return Err(Refusal::ReceiptUrl { url: excerpt(url, 200) }.into());
+        let may_be_receipt = may_be_wrapped_receipt(request, &entity);
+        let head = check_head(request);
+        if !may_be_receipt {
+            head.clone()?;
         }
 
         self.catch_up().await?;
         // This is held to the end, because a request that waits for it would otherwise see the true time.
         let _permits = share.start_verification().await;
 
-        let mut identities = Vec::new();
-        for name in &partner.certificates {
-            identities.extend(self.identities(name).await?);
+        let mut unwrapper = None;
+        if may_be_receipt {
+            unwrapper = Some(self.unwrapper(partner).await?);
         }
         let verifier = Verifier::new(
             partner,
-            identities,
+            self.decrypters(partner).await?,
             self.node.clock.now(),
             self.spool(partner.receive.max_size.0),
         );
@@ -264,14 +300,27 @@ impl As2 {
                 check_envelope(&view, &key.0, envelope)?;
                 attempts.admit(envelope)
             };
+
+            // Altered ciphertext of a message has neither a signature nor one of our IDs, so it is answered as a message.
+            let is_sent = |id: &str| find_sent(&view, &key.0, id).is_some();
+            if let Some(unwrapper) = &unwrapper
+                && let Some(receipt) = unwrapper.read(&entity, &check)?
+                && (receipt.signature.is_ok() || receipt.message_id.as_deref().is_some_and(is_sent))
+            {
+                return Ok(Content::Receipt(Box::new(receipt)));
+            }
+
+            head?;
             let payload = verifier.verify(&entity, &requested, &check)?;
             History::of(&view, &key, &payload)?;
-            Ok(payload)
+            Ok::<_, Error>(Content::Message(Box::new(payload)))
         };
 
         let started_at = Instant::now();
         let result = blocking(verify).await?;
-        if let Err(Error::Refused(Refusal::Concealed(_))) = result {
+        if let Err(Error::Refused(refusal)) = &result
+            && (may_be_receipt || matches!(refusal, Refusal::Concealed(_)))
+        {
             let mut duration = CONCEALED_REFUSAL_TIME;
             while duration < started_at.elapsed() {
                 duration += duration;

@@ -5,7 +5,7 @@ use argosy_model::catalog::tables::as2_messages::{As2Verdict, Outbound};
 
 use super::*;
 use crate::cms::Trust;
-use crate::receipt::{Channel, Receipt};
+use crate::receipt::{Channel, Receipt, Unwrapper, from_evidence};
 
 fn report(disposition: &str, mic: &str) -> Vec<u8> {
     let fields = format!(
@@ -91,4 +91,38 @@ fn receipt_delivers_refuses_or_leaves_in_doubt() {
             .verdict("other", &message, &partner.send, Channel::Response)
             .unwrap_err();
     }
+}
+
+#[test]
+fn receipt_is_read_within_encryption_and_compression() {
+    let unwrapper = Unwrapper {
+        identities: vec![identity("ours")],
+        trust: Trust::of(&partner("partner"), now()),
+        spool: spool(),
+    };
+    let read = |bytes: Vec<u8>| {
+        let entity = Entity::parse(bytes.into()).unwrap();
+        unwrapper.read(&entity, &|_| Ok(())).unwrap()
+    };
+
+    let positive = report("processed", "right");
+    let cases = [
+        (encrypted(&signed(&positive)), true),
+        (encrypted(&compressed(&signed(&positive))), true),
+        (encrypted(&signed(&compressed(&positive))), true),
+        (compressed(&signed(&positive)), true),
+        (signed(&compressed(&positive)), true),
+        (encrypted(&positive), false),
+    ];
+    for (index, (wrapped, is_signed)) in cases.into_iter().enumerate() {
+        let receipt = read(wrapped).unwrap();
+        assert_eq!(receipt.message_id.as_deref(), Some("id"), "case {index}");
+
+        // The evidence can be checked without our key.
+        let evidence = from_evidence(&receipt.evidence).unwrap();
+        let kept = Receipt::read(&evidence, &unwrapper.trust, &spool()).unwrap();
+        assert_eq!(kept.signature.is_ok(), is_signed, "case {index}");
+    }
+
+    assert!(read(encrypted(&signed(&fixture("content")))).is_none());
 }

@@ -235,6 +235,24 @@ pub struct Outbound {
     pub invalid_receipt: Option<String>,
     /// What the partner has answered.
     pub verdict: Option<As2Verdict>,
+    /// Whether that is from a receipt with a valid signature.
+    #[serde(default)]
+    pub is_verdict_signed: bool,
+}
+
+impl Outbound {
+    /// Returns whether `verdict` takes the place of the present one.
+    ///
+    /// An attacker can have a damaged copy refused, so a confirmation overrules a refusal. Nothing unsigned overrules
+    /// what is signed.
+    pub fn is_overruled_by(&self, verdict: &As2Verdict, is_signed: bool) -> bool {
+        match self.verdict {
+            None => true,
+            Some(As2Verdict::Delivered) => false,
+            Some(As2Verdict::Refused(_)) if is_signed != self.is_verdict_signed => is_signed,
+            Some(As2Verdict::Refused(_)) => *verdict == As2Verdict::Delivered,
+        }
+    }
 }
 
 /// The end of a message that we have sent.
@@ -458,6 +476,27 @@ impl As2Messages {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn unsigned_verdict_never_overrules_a_signed_one() {
+        let delivered = As2Verdict::Delivered;
+        let refused = As2Verdict::Refused(String::new());
+        for (known, is_verdict_signed, new, is_signed, expected) in [
+            (&refused, true, &delivered, false, false),
+            (&refused, true, &delivered, true, true),
+            (&refused, false, &delivered, false, true),
+            (&refused, false, &refused, true, true),
+            (&refused, true, &refused, true, false),
+            (&delivered, true, &refused, true, false),
+        ] {
+            let message = Outbound {
+                verdict: Some(known.clone()),
+                is_verdict_signed,
+                ..Outbound::default()
+            };
+            assert_eq!(message.is_overruled_by(new, is_signed), expected, "{message:?}");
+        }
+    }
 
     #[test]
     fn deleted_partners_of_a_tenant_are_bounded_and_still_refuse_replays() {
