@@ -1,15 +1,15 @@
 //! Supported SSH algorithms, the named policies, and validation of a service's algorithm settings.
 //!
 //! This module handles only names. russh implements the algorithms, and the SSH server offers them. These can never be
-//! enabled: `none`, CBC, 3DES, RC4, key exchanges and MACs with SHA-1, and DSA host keys. DSA user keys require
-//! `legacy_dsa`, and RSA signatures with SHA-1 require the policy `legacy`.
+//! enabled: `none`, 3DES, RC4, MD5, Diffie-Hellman groups below 2048 bits, and DSA host keys. DSA user keys require
+//! `legacy_dsa`. SHA-1 and CBC require the policy `legacy`.
 //!
 //! | Policy | Key exchange | Ciphers | MACs | Host keys |
 //! |---|---|---|---|---|
 //! | `modern` | ML-KEM with X25519 | AEAD | encrypt-then-MAC | Ed25519, RSA |
 //! | `standard` | adds X25519 and P-256 | adds AES-CTR | adds encrypt-and-MAC | adds ECDSA |
 //! | `compatible` | adds P-384, P-521 and finite-field DH | as above | as above | as above |
-//! | `legacy` | as above | as above | as above | adds RSA with SHA-1, also for user keys |
+//! | `legacy` | adds DH with SHA-1 | adds AES-CBC | adds HMAC with SHA-1 | adds RSA with SHA-1, also for user keys |
 //! | `fips-names` | NIST curves and finite-field DH | AES | HMAC with SHA-2 | ECDSA, RSA |
 //!
 //! Finite-field Diffie-Hellman costs the server many times more than the client (CVE-2002-20001), so the default
@@ -32,9 +32,9 @@ enum AlgorithmError {
     #[error("contains `{0}`, which is too weak")]
     #[hint("set `legacy_dsa` if a partner supports only DSA")]
     Dsa(String),
-    #[error("contains `{RSA_SHA1}`, which is too weak")]
+    #[error("contains `{0}`, which is too weak")]
     #[hint("set the policy `legacy` if a partner supports nothing else")]
-    RsaSha1,
+    Legacy(String),
     #[error("contains `{name}`, which is too weak")]
     #[hint("supported algorithms: {known}")]
     Weak { name: String, known: String },
@@ -83,7 +83,10 @@ const KEY_EXCHANGES: &[&str] = &[
     "ecdh-sha2-nistp521",
     "diffie-hellman-group16-sha512",
     "diffie-hellman-group18-sha512",
+    "diffie-hellman-group-exchange-sha256",
     "diffie-hellman-group14-sha256",
+    "diffie-hellman-group14-sha1",
+    "diffie-hellman-group-exchange-sha1",
 ];
 
 /// AES-128-GCM comes first because it is the fastest secure cipher on CPUs with AES instructions.
@@ -94,6 +97,9 @@ const CIPHERS: &[&str] = &[
     "aes256-ctr",
     "aes192-ctr",
     "aes128-ctr",
+    "aes256-cbc",
+    "aes192-cbc",
+    "aes128-cbc",
 ];
 
 const MACS: &[&str] = &[
@@ -101,6 +107,8 @@ const MACS: &[&str] = &[
     "hmac-sha2-512-etm@openssh.com",
     "hmac-sha2-256",
     "hmac-sha2-512",
+    "hmac-sha1-etm@openssh.com",
+    "hmac-sha1",
 ];
 
 const HOST_KEYS: &[&str] = &[
@@ -157,6 +165,11 @@ impl AlgorithmList {
         }
     }
 
+    /// Returns the supported algorithms that use SHA-1 or CBC, in order of preference.
+    pub fn legacy(self) -> impl Iterator<Item = &'static str> {
+        self.supported().iter().copied().filter(|name| is_legacy(name))
+    }
+
     /// Returns the algorithms that `settings` lists explicitly.
     fn configured(self, settings: &SshSettings) -> &[String] {
         match self {
@@ -171,7 +184,7 @@ impl AlgorithmList {
     /// Returns `true` if `policy` includes the algorithm `name` in this list.
     fn in_policy(self, policy: SshPolicy, name: &str) -> bool {
         use SshPolicy::{Compatible, FipsNames, Legacy, Modern, Standard};
-        if name == RSA_SHA1 {
+        if is_legacy(name) {
             return policy == Legacy;
         }
         let rsa = name.starts_with("rsa-");
@@ -191,6 +204,11 @@ impl AlgorithmList {
             (Self::Macs, Standard | FipsNames) => true,
         }
     }
+}
+
+/// Returns `true` if the algorithm `name` uses SHA-1 or CBC.
+fn is_legacy(name: &str) -> bool {
+    name == RSA_SHA1 || name.contains("-sha1") || name.ends_with("-cbc")
 }
 
 /// Returns the enabled algorithms of `list`: those configured explicitly, or the policy's if there are none. Skips
@@ -302,8 +320,8 @@ fn check_rsa_overlap(settings: &SshSettings, host_keys: &[&str]) -> Result<(), S
 
 fn check_algorithm(list: AlgorithmList, name: &str, settings: &SshSettings) -> Result<(), AlgorithmError> {
     let is_supported = list.supported().contains(&name);
-    if is_supported && name == RSA_SHA1 && settings.policy != SshPolicy::Legacy {
-        return Err(AlgorithmError::RsaSha1);
+    if is_supported && is_legacy(name) && settings.policy != SshPolicy::Legacy {
+        return Err(AlgorithmError::Legacy(name.to_owned()));
     }
     if is_supported || name == DSA && list == AlgorithmList::Signatures && settings.legacy_dsa {
         return Ok(());
@@ -389,9 +407,10 @@ mod tests {
             for list in AlgorithmList::ALL {
                 let enabled = enabled_algorithms(&policy(name), list);
                 assert!(!enabled.is_empty(), "{name:?} {list:?}");
-                let has_signatures = matches!(list, AlgorithmList::HostKeys | AlgorithmList::Signatures);
-                let allows_sha1 = has_signatures && name == SshPolicy::Legacy;
-                assert_eq!(enabled.contains(&RSA_SHA1), allows_sha1, "{name:?} {list:?}");
+                assert!(list.legacy().next().is_some(), "{list:?}");
+                for weak in list.legacy() {
+                    assert_eq!(enabled.contains(&weak), name == SshPolicy::Legacy, "{name:?} {weak}");
+                }
             }
         }
         let modern = policy(SshPolicy::Modern);
@@ -456,7 +475,8 @@ mod tests {
                 &["aes256-gcm@openssh.com", "aes256-gcm@openssh.com"],
                 "twice",
             ),
-            (AlgorithmList::Macs, &["hmac-sha1"], "too weak"),
+            (AlgorithmList::Ciphers, &["aes128-cbc"], "policy `legacy`"),
+            (AlgorithmList::Macs, &["hmac-sha1"], "policy `legacy`"),
             (AlgorithmList::HostKeys, &["ssh-rsa"], "policy `legacy`"),
             (AlgorithmList::HostKeys, &["ssh-dss"], "too weak"),
             (AlgorithmList::Signatures, &["ssh-rsa"], "policy `legacy`"),

@@ -5,11 +5,13 @@ use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::Duration;
 
+use argosy_model::catalog::SftpStorage;
+use argosy_model::ssh_algorithms::AlgorithmList;
 use argosy_util::error::Message;
 use parking_lot::Mutex;
-use russh::client::{AuthResult, Config, Handle, Handler, KeyboardInteractiveAuthResponse as Challenge};
+use russh::client::{AuthResult, Config, GexParams, Handle, Handler, KeyboardInteractiveAuthResponse as Challenge};
 use russh::keys::{Algorithm, HashAlg, PrivateKeyWithHashAlg, PublicKey, PublicKeyOrCertificate};
-use russh::{Disconnect, MethodKind, Preferred, SshId, cipher, kex};
+use russh::{Disconnect, MethodKind, Preferred, SshId, cipher, kex, mac};
 
 use super::SftpConnector;
 use crate::client::{Observer, RemoteError, Step, printable};
@@ -78,7 +80,7 @@ impl HostKey {
 
 /// Receives russh's callbacks.
 pub struct Events {
-    spec: Arc<argosy_model::catalog::SftpStorage>,
+    spec: Arc<SftpStorage>,
     presented: Arc<Mutex<Option<HostKey>>>,
     /// Taken by the first banner, so that a server cannot cause many events.
     observer: Option<Observer>,
@@ -118,10 +120,13 @@ pub fn ssh_error(error: russh::Error) -> RemoteError {
             // These announce extensions, and are no algorithms.
             ours.retain(|name| !name.starts_with("ext-info-") && !name.starts_with("kex-strict-"));
             let offered = printable(theirs.join(", ").as_bytes());
-            RemoteError::Protocol(Message::hinted(
-                format!("it offers only SSH algorithms that are not supported: {offered}"),
-                format!("ask its operator to enable one of {}", ours.join(", ")),
-            ))
+            let mut hint = format!("ask its operator to enable one of {}", ours.join(", "));
+            let mut legacy = AlgorithmList::ALL.into_iter().flat_map(AlgorithmList::legacy);
+            if legacy.any(|name| theirs.iter().any(|their| their == name)) {
+                hint = format!("set `legacy_algorithms` to allow SHA-1 and CBC for this server, or {hint}");
+            }
+            let detail = format!("it offers only SSH algorithms that are not enabled: {offered}");
+            RemoteError::Protocol(Message::hinted(detail, hint))
         }
         error => RemoteError::Protocol(Message::new(format!(
             "SSH: {}",
@@ -165,7 +170,8 @@ impl SftpConnector {
                 presented: presented.clone(),
                 observer: Some(observer.clone()),
             };
-            let exchange = async { Ok(russh::client::connect_stream(config(&algorithms), stream, events).await) };
+            let config = config(&self.spec, &algorithms);
+            let exchange = async { Ok(russh::client::connect_stream(config, stream, events).await) };
             let result = within(self.dialer.timeout, "the SSH key exchange", exchange).await?;
             let presented = presented.lock().take();
             let offered = algorithms.len();
@@ -286,12 +292,32 @@ async fn answer_prompts(handle: &mut Handle<Events>, user: &str, password: &str)
     }
 }
 
-fn config(host_key_algorithms: &[Algorithm]) -> Arc<Config> {
+fn config(spec: &SftpStorage, host_key_algorithms: &[Algorithm]) -> Arc<Config> {
     let mut config = Config::default();
     config.client_id = SshId::Standard("SSH-2.0-Argosy".into());
     config.window_size = WINDOW_BYTES;
     config.preferred.kex.to_mut().extend(NIST_KEX);
     config.preferred.key = host_key_algorithms.to_vec().into();
     config.preferred.cipher = CIPHERS.into();
+    if spec.legacy_algorithms {
+        add_legacy_algorithms(&mut config);
+    }
     Arc::new(config)
+}
+
+/// Offers SHA-1 and CBC after all other algorithms, so that they are used only if the server has nothing else.
+fn add_legacy_algorithms(config: &mut Config) {
+    let preferred = &mut config.preferred;
+    for name in AlgorithmList::KeyExchanges.legacy() {
+        preferred.kex.to_mut().extend(kex::Name::try_from(name).ok());
+    }
+    for name in AlgorithmList::Ciphers.legacy() {
+        preferred.cipher.to_mut().extend(cipher::Name::try_from(name).ok());
+    }
+    for name in AlgorithmList::Macs.legacy() {
+        preferred.mac.to_mut().extend(mac::Name::try_from(name).ok());
+    }
+
+    // Old servers have no group of 3072 bits, which is russh's minimum.
+    config.gex = GexParams::new(2048, 4096, 8192).unwrap_or_default();
 }

@@ -43,9 +43,13 @@ pub(super) fn services(facts: &Facts, found: &mut Findings) {
             ssh.policy == SshPolicy::Legacy || ssh.legacy_dsa || algorithms.any(|algorithm| algorithm == "ssh-rsa");
         if spec.kind.is_ssh() && is_legacy {
             let fix = format!(
-                "run `argosy service set {name} --ssh-policy standard --legacy-dsa false`, and list no `ssh-rsa`"
+                "run `argosy service set {name} --ssh-policy standard --legacy-dsa false`, and list no such algorithm"
             );
-            found.warn(None, &format!("service `{name}` accepts SHA-1 signatures"), &fix);
+            found.warn(
+                None,
+                &format!("service `{name}` accepts SSH algorithms with SHA-1 or CBC"),
+                &fix,
+            );
         }
 
         let flags = [

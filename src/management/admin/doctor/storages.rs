@@ -47,6 +47,15 @@ pub(super) fn storages(facts: &Facts, found: &mut Findings) {
         }
     }
 
+    for storage in facts.view.storages.values() {
+        if storage.spec.sftp().is_some_and(|sftp| sftp.legacy_algorithms) {
+            let name = &storage.name;
+            let summary = format!("storage `{name}` allows SSH algorithms with SHA-1 or CBC");
+            let fix = format!("once its server is upgraded, run `argosy storage set {name} --legacy-algorithms false`");
+            found.warn(None, &summary, &fix);
+        }
+    }
+
     let storages = writable(facts);
     for storage in &storages {
         if storage

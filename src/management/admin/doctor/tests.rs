@@ -287,6 +287,10 @@ const FAULTS: &[(&str, DoctorSeverity, Change)] = &[
         *f.probe() = decode(json!({ "state": "unreachable", "remote": true }));
     }),
     ("storages", Warning, |f| f.storage(json!({ "root": "/files", "durability": "relaxed" }))),
+    ("storages", Warning, |f| {
+        let spec = json!({ "type": "sftp", "host": "example.org", "username": "us", "legacy_algorithms": true });
+        f.view.storages.insert(name("old"), object("old", decode(spec)));
+    }),
     ("storages", Warning, |f| { f.garage(); f.report().resources.total_memory = 512 << 20; }),
     ("storages", Warning, |f| f.finding("warning", "storage/files")),
     ("storage-space", Warning, |f| f.storage(json!({ "root": "/files", "reserve": "0" }))),

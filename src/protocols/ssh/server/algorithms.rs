@@ -6,6 +6,8 @@ use std::borrow::Cow;
 
 use argosy_model::catalog::SshSettings;
 use argosy_model::ssh_algorithms::{AlgorithmList, can_sign_with, enabled_algorithms};
+use russh::client::GexParams;
+use russh::kex::dh::groups::{DH_GROUP14, DH_GROUP15, DH_GROUP16, DhGroup};
 use russh::keys::Algorithm;
 use russh::{Preferred, cipher, compression, kex, mac};
 
@@ -71,6 +73,19 @@ impl OfferedAlgorithms {
     }
 }
 
+/// Selects the group for a group exchange (RFC 4419): the smallest that has the preferred size, or else the largest.
+///
+/// Returns `None` if no group is within the client's limits. russh's own choice can exceed them.
+pub fn select_group(request: &GexParams) -> Option<DhGroup> {
+    let limits = request.min_group_size()..=request.max_group_size();
+    let mut groups = vec![DH_GROUP14, DH_GROUP15, DH_GROUP16];
+    groups.retain(|group| limits.contains(&group.bit_size()));
+
+    let preferred = request.preferred_group_size();
+    let sufficient = groups.iter().find(|group| group.bit_size() >= preferred);
+    sufficient.or(groups.last()).cloned()
+}
+
 #[cfg(test)]
 mod tests {
     use argosy_model::catalog::SshPolicy;
@@ -134,7 +149,7 @@ mod tests {
             let mac = preferred.mac.iter().map(AsRef::as_ref);
             let compression = preferred.compression.iter().map(AsRef::as_ref);
             for name in kex.chain(cipher).chain(mac).chain(compression) {
-                let weak = ["sha1", "cbc", "group1-", "group-exchange", "zlib", "md5", "clear"];
+                let weak = ["sha1", "cbc", "group1-", "zlib", "md5", "clear"];
                 assert!(!weak.iter().any(|weak| name.contains(weak)), "{policy:?}: {name}");
             }
             assert!(preferred.kex.contains(&kex::EXTENSION_OPENSSH_STRICT_KEX_AS_SERVER));
@@ -147,6 +162,19 @@ mod tests {
         let mut legacy = settings(SshPolicy::Standard);
         legacy.legacy_dsa = true;
         assert!(OfferedAlgorithms::new(&legacy, &[]).allows_user_signature(&Algorithm::Dsa));
+    }
+
+    #[test]
+    fn group_exchange_stays_within_the_limits_of_the_client() {
+        for (min, preferred, max, expected) in [
+            (2048, 2048, 2048, Some(2048)),
+            (2048, 3072, 8192, Some(3072)),
+            (2048, 8192, 8192, Some(4096)),
+            (6144, 8192, 8192, None),
+        ] {
+            let request = GexParams::new(min, preferred, max).unwrap();
+            assert_eq!(select_group(&request).map(|group| group.bit_size()), expected);
+        }
     }
 
     #[test]

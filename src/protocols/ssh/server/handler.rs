@@ -11,7 +11,9 @@ use std::time::Duration;
 use argosy_net::AcceptedConnection;
 use argosy_session::RegisteredSession;
 use bytes::Bytes;
+use russh::client::GexParams;
 use russh::host_keys::Challenge;
+use russh::kex::dh::groups::DhGroup;
 use russh::keys::Certificate;
 use russh::server::{Auth, ChannelOpenHandle, Msg, PublicKeyOffer, Response, Session, VerifiedPublicKey};
 use russh::{Channel, ChannelId, ChannelOpenFailure, Disconnect, Pty, Sig};
@@ -19,6 +21,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
+use super::algorithms::select_group;
 use super::auth_state::LoginState;
 use super::channel::{OpenChannel, Subsystem};
 use super::channel_output::{ChannelOutput, ChannelWriter};
@@ -194,6 +197,10 @@ fn decode_response(response: Bytes) -> Zeroizing<String> {
 
 impl russh::server::Handler for ConnectionHandler {
     type Error = russh::Error;
+
+    async fn lookup_dh_gex_group(&mut self, request: &GexParams) -> Result<Option<DhGroup>, Self::Error> {
+        Ok(select_group(request))
+    }
 
     async fn auth_none(&mut self, user: &str) -> Result<Auth, Self::Error> {
         self.login.set_user(user);

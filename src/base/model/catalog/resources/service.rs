@@ -431,7 +431,7 @@ pub enum SshPolicy {
     Standard,
     /// Standard, plus the larger NIST curves and finite-field groups.
     Compatible,
-    /// Compatible, plus `ssh-rsa` signatures, which use SHA-1, for user and host keys.
+    /// Compatible, plus CBC ciphers, and SHA-1 in key exchanges, MACs and `ssh-rsa` signatures.
     Legacy,
     /// Algorithms that FIPS 140-3 approves. The implementation is not a validated module.
     FipsNames,

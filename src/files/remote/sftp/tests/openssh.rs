@@ -184,3 +184,32 @@ async fn works_with_denied_requests() {
     assert!(matches!(client.ping().await, Err(RemoteError::Unreachable(_))));
     assert!(!client.is_usable());
 }
+
+#[tokio::test]
+#[ignore = "needs sshd"]
+async fn sha1_and_cbc_need_legacy_algorithms() {
+    let server = Sshd::start();
+    let mut spec = spec(server.address.port(), &server.host_key("ed25519"));
+    let data = content(100_000);
+    for options in [
+        "KexAlgorithms diffie-hellman-group14-sha1",
+        "KexAlgorithms diffie-hellman-group-exchange-sha1",
+        "Ciphers aes128-cbc",
+        "Ciphers aes128-ctr\nMACs hmac-sha1",
+    ] {
+        server.configure(options, &[]);
+
+        spec.legacy_algorithms = false;
+        let (refused, _) = steps(&connector(&spec, Some(Sshd::PASSWORD), None)).await;
+        let Err(RemoteError::Protocol(message)) = refused else {
+            panic!("{options}: {refused:?}");
+        };
+        assert!(message.hint.unwrap().contains("`legacy_algorithms`"), "{options}");
+
+        spec.legacy_algorithms = true;
+        let legacy = connector(&spec, Some(Sshd::PASSWORD), None);
+        let client = legacy.connect(&unobserved()).await.unwrap();
+        upload(&*client, b"file", WriteMode::Replace, &data).await.unwrap();
+        assert!(download(&*client, b"file", 0).await.unwrap() == data, "{options}");
+    }
+}

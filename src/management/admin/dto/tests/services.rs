@@ -90,7 +90,7 @@ fn invalid_section_reports_field_and_reason() {
     ssh(json!({"policy": "paranoid"}), ".policy", "modern");
     ssh(json!({"cyphers": []}), ".cyphers", "ciphers");
     ssh(json!({"ciphers": ["aes256-cbc"]}), ".ciphers", "too weak");
-    ssh(json!({"ciphers": ["aes256-cbc"]}), ".ciphers", "aes256-gcm@openssh.com");
+    ssh(json!({"ciphers": ["3des-cbc"]}), ".ciphers", "aes256-gcm@openssh.com");
     ssh(
         json!({"key_exchanges": ["x"]}),
         ".key_exchanges",

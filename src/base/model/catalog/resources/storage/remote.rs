@@ -88,6 +88,8 @@ pub struct SftpStorage {
     /// The public half of `private_key`, for the server's `authorized_keys`.
     #[schemars(extend("readOnly" = true))]
     pub public_key: Option<String>,
+    /// Also offer CBC ciphers, and key exchanges and MACs with SHA-1, for a server that supports nothing else.
+    pub legacy_algorithms: bool,
     /// The settings that all remote storages have.
     #[serde(flatten)]
     pub remote: RemoteSettings,
