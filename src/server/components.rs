@@ -22,6 +22,7 @@ use argosy_events::{Journal, JournalStore};
 use argosy_gateway::Links;
 use argosy_node::NodeHandle;
 use argosy_node::clock_skew::Clocks;
+use argosy_node::logins::Logins;
 use argosy_node::supervisor::{RestartPolicy, Supervisor};
 use argosy_protocol_core::lock_service::LockService;
 use argosy_reports::Reminders;
@@ -71,6 +72,7 @@ pub struct Components {
     pub provider_monitor: Arc<ProviderMonitor>,
     pub locks: Arc<LockService>,
     pub gateways: Arc<Links>,
+    pub logins: Logins,
     pub as2: Arc<As2>,
     pub vfs: Vfs,
     pub keyring: Arc<Keyring>,
@@ -108,6 +110,7 @@ impl Components {
         let cluster = node.cluster.clone();
         let coordinator = argosy_vfs::storages::coordination::coordinator(&node);
         let gateways = Links::new(node.clone());
+        let logins = Logins::new(node.clone());
         let hooks = VfsHooks {
             keys: Some(keyring.clone()),
             leader_contact_age: Some(Arc::new(move || cluster.leader_contact_age())),
@@ -118,7 +121,13 @@ impl Components {
             arrival_hook: Some(arrivals.hook(node.clone())),
             tracker: Some(tracker.clone()),
             pending_transfers: Some(argosy_transfer::select::pending_transfers),
-            ..object_stores::hooks(&node, &object_store_memory, coordinator.clone(), gateways.clone())
+            ..object_stores::hooks(
+                &node,
+                &object_store_memory,
+                coordinator.clone(),
+                gateways.clone(),
+                logins.clone(),
+            )
         };
         let id = node.id().0;
         let vfs = Vfs::new(node.views(), node.clock.clone(), node.journal.clone(), id, hooks);
@@ -142,6 +151,7 @@ impl Components {
         let links = gateways.clone();
         let as2 = As2::new(
             node.clone(),
+            logins.clone(),
             &config.data_dir,
             Box::new(move |name| links.gateway(name)),
         );
@@ -184,6 +194,7 @@ impl Components {
             provider_monitor,
             locks: LockService::new(node.clone()),
             gateways,
+            logins,
             as2,
             vfs,
             keyring,

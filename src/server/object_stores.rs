@@ -5,6 +5,7 @@ use std::sync::Arc;
 use argosy_model::catalog::{Kind, Object, Secret, Storage, StorageBackend, View};
 use argosy_model::health::Finding;
 use argosy_node::NodeHandle;
+use argosy_node::logins::Logins;
 use argosy_storage::object::{Coordinator, MemoryBudget, ObjectContext, Unseal};
 use argosy_vfs::VfsHooks;
 
@@ -14,6 +15,7 @@ pub fn hooks(
     budget: &MemoryBudget,
     coordinator: Arc<Coordinator>,
     gateways: Arc<argosy_gateway::Links>,
+    logins: Logins,
 ) -> VfsHooks {
     let metrics = &node.metrics;
 
@@ -60,7 +62,12 @@ pub fn hooks(
     };
 
     VfsHooks {
-        remote_factory: Some(super::remote_storages::backend_factory(node, gateways, context.clone())),
+        remote_factory: Some(super::remote_storages::backend_factory(
+            node,
+            gateways,
+            logins,
+            context.clone(),
+        )),
         object_context: Some(Box::new(context)),
         ..VfsHooks::default()
     }

@@ -46,6 +46,7 @@ impl PeerEndpoint {
         argosy_encryption::add_route(&mut router, cx.undelivered_dir.clone());
         cx.clocks.add_route(&mut router);
         cx.handlers.add_route(&mut router);
+        cx.logins.add_route(&mut router);
         cx.probes.add_route(&mut router);
         cx.replication.add_routes(&mut router);
         cx.tracker.add_route(&mut router);

@@ -8,6 +8,7 @@ use argosy_events::{Event, Journal};
 use argosy_model::catalog::{Object, Storage, StorageBackend};
 use argosy_model::ids::Name;
 use argosy_node::NodeHandle;
+use argosy_node::logins::Logins;
 use argosy_remote::client::{Observer, Step};
 use argosy_remote::connect::unobserved;
 use argosy_remote::factory::{self, ConnectionCount, RemoteContext};
@@ -44,6 +45,7 @@ impl RecordedBanner {
 pub fn backend_factory(
     node: &NodeHandle,
     gateways: Arc<argosy_gateway::Links>,
+    logins: Logins,
     object_context: impl Fn(&Object<Storage>) -> ObjectContext + Send + Sync + 'static,
 ) -> argosy_vfs::RemoteBackendFactory {
     let partners = Arc::<Mutex<BTreeMap<Name, Partner>>>::default();
@@ -83,6 +85,7 @@ pub fn backend_factory(
             },
             requests: observer,
             connections: partner.connections,
+            logins: Some(logins.clone()),
         };
         factory::backend(storage, environment, context)
     })
@@ -101,7 +104,65 @@ fn record_banners(storage: Name, recorded: Arc<Mutex<RecordedBanner>>, journal: 
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::Ordering::SeqCst;
+
+    use argosy_catalog::Catalog;
+    use argosy_cluster::NodeId;
+    use argosy_model::clock::{Clock, UnixMillis};
+    use argosy_node::logins::Initiator;
+    use argosy_node::peers::PeerRouter;
+    use argosy_node::testing::FakeCluster;
+    use futures_util::future::join_all;
+
     use super::*;
+
+    /// Logs in unless the cluster waits, and returns whether it has.
+    async fn attempt(logins: &Logins, initiator: Initiator, is_accepted: bool) -> bool {
+        let credential = logins.identify(&[]).unwrap();
+        let Ok(login) = logins.begin(credential, initiator).await else {
+            return false;
+        };
+        tokio::task::yield_now().await;
+        if is_accepted {
+            login.record_success().await;
+        } else {
+            login.record_refusal("wrong password".into()).await;
+        }
+        true
+    }
+
+    #[tokio::test]
+    async fn cluster_tries_a_refused_credential_twice_and_then_rarely() {
+        let cluster = FakeCluster::new(Catalog::default());
+        let clock = Clock::fixed(UnixMillis(0));
+        let node = cluster.handle(clock.clone());
+        let nodes = [(); 3].map(|()| Logins::new(node.clone()));
+        let mut router = PeerRouter::default();
+        nodes[0].add_route(&mut router);
+        cluster.peers.lock().insert(NodeId(1), Arc::new(router));
+
+        for (minute, expected) in [(0, 1), (0, 0), (1, 1), (300, 0), (361, 1), (1000, 0)] {
+            clock.set(UnixMillis(minute * 60_000));
+            let attempts = nodes.iter().map(|logins| attempt(logins, Initiator::Cluster, false));
+            let count = join_all(attempts).await.into_iter().filter(|tried| *tried).count();
+            assert_eq!(count, expected, "minute {minute}");
+        }
+
+        // A test ends the wait, and a working credential needs neither a commit nor a quorum.
+        assert!(attempt(&nodes[0], Initiator::Test, true).await);
+        let revision = node.status().applied;
+        assert!(attempt(&nodes[1], Initiator::Cluster, true).await);
+        assert_eq!(node.status().applied, revision);
+        cluster.quorum.store(false, SeqCst);
+        assert!(attempt(&nodes[2], Initiator::Cluster, true).await);
+
+        // A refusal without a quorum is committed later.
+        assert!(attempt(&nodes[2], Initiator::Cluster, false).await);
+        assert!(!attempt(&nodes[2], Initiator::Cluster, false).await);
+        cluster.quorum.store(true, SeqCst);
+        assert!(!attempt(&nodes[2], Initiator::Cluster, false).await);
+        assert!(!attempt(&nodes[1], Initiator::Cluster, false).await);
+    }
 
     #[test]
     fn banner_is_recorded_when_it_changes_and_at_most_hourly() {

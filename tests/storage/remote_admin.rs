@@ -3,7 +3,7 @@
 use argosy_remote::testing::sftp::Sshd;
 use serde_json::{Value, json};
 
-use crate::support::{Cluster, concurrent_guard, temp_dir};
+use crate::support::{Cluster, concurrent_guard, eventually, limits, temp_dir};
 
 #[track_caller]
 fn assert_contains(text: &str, parts: &[&str]) {
@@ -95,4 +95,46 @@ fn storage_test_leads_from_a_new_storage_to_a_working_login() {
         &["listed", "removed it"],
     );
     cli("storage delete tested").assert_ok();
+}
+
+#[test]
+fn nodes_and_storages_share_the_pause_after_a_refused_login() {
+    let _guard = concurrent_guard();
+    let cluster = Cluster::start(3);
+    let server = Sshd::start();
+    server.configure("DenyUsers *", &[]);
+    let await_list = |what: &str, condition: &dyn Fn(&str) -> bool| {
+        for node in 0..3 {
+            eventually(what, limits::START, || {
+                let listed = cluster.cli(node, &["storage", "list", "-o", "json"], b"").stdout;
+                if condition(&listed) { Ok(()) } else { Err(listed) }
+            });
+        }
+    };
+
+    for name in ["bank-in", "bank-out"] {
+        let spec = json!({
+            "type": "sftp",
+            "host": "127.0.0.1",
+            "port": server.address.port(),
+            "username": Sshd::USER,
+            "password": Sshd::PASSWORD,
+            "host_keys": [server.fingerprint("ed25519")],
+        });
+        let path = format!("/api/v1/storages/{name}?wait=enforced&timeout=25s");
+        cluster.api(0).put(&path, &spec).assert_enforced();
+    }
+    await_list("every probe has failed", &|listed| {
+        listed.contains("no login is tried before") && !listed.contains("\"pending\"")
+    });
+    // The second attempt follows after a minute.
+    assert!(server.connections() <= 2, "{}", server.log());
+
+    server.configure("", &[]);
+    for name in ["bank-in", "bank-out"] {
+        cluster.cli(1, &["storage", "test", name], b"").assert_ok();
+    }
+    await_list("the pause has ended", &|listed| {
+        listed.contains("bank-in") && !listed.contains("no login is tried before")
+    });
 }

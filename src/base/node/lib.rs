@@ -8,6 +8,7 @@ mod cluster_handle;
 pub mod enforcement;
 pub mod jobs;
 pub mod local_user;
+pub mod logins;
 pub mod peers;
 mod proposal;
 pub mod reseal;

@@ -186,6 +186,14 @@ pub type Observer = std::sync::Arc<dyn Fn(Step) + Send + Sync>;
 pub trait Connector: Send + Sync {
     /// Connects, verifies the server and logs in. Every wait is bounded.
     async fn connect(&self, observer: &Observer) -> Result<Box<dyn Client>, RemoteError>;
+
+    /// Returns whether idle connections may be used again.
+    fn allows_reuse(&self) -> bool {
+        true
+    }
+
+    /// Notes that a connection has ended with [`Client::was_refused`].
+    fn report_refused_request(&self) {}
 }
 
 /// One logged-in connection.
@@ -197,6 +205,11 @@ pub trait Client: Send + Sync {
     /// Returns whether another operation can start. This is false if the connection is closed, or if a failed or
     /// dropped operation has left it in an unknown state.
     fn is_usable(&self) -> bool;
+
+    /// Returns whether the server has refused the credential since the login, in a protocol that repeats it.
+    fn was_refused(&self) -> bool {
+        false
+    }
 
     /// Makes one cheap round trip, to find out whether an idle connection still works.
     async fn ping(&self) -> Result<(), RemoteError>;

@@ -6,6 +6,7 @@ use argosy_model::catalog::{self, ClientTls, Kind, Object, RemoteSettings, Secre
 use argosy_net::dial::{AddressPolicy, Dialer, Proxy};
 use argosy_net::gateway::Gateway;
 use argosy_net::outbound::{client_config, plain_config};
+use argosy_node::logins::{Initiator, Logins};
 use argosy_storage::object::{RequestObserver, Unseal};
 use argosy_storage::{Backend, Environment};
 use argosy_util::error::Message;
@@ -18,6 +19,7 @@ use crate::backend::RemoteBackend;
 use crate::client::{Client, Connector, Observer, RemoteError};
 use crate::ftp::{FtpConnector, FtpSecurity};
 use crate::http::{Dialect, HttpConnector, HttpLogin};
+use crate::limited::LimitedConnector;
 pub use crate::metered::ConnectionCount;
 use crate::metered::MeteredConnector;
 use crate::pool::Pool;
@@ -36,16 +38,23 @@ pub struct RemoteContext {
     pub requests: RequestObserver,
     /// Counts the open connections.
     pub connections: ConnectionCount,
+    /// Limits the attempts with a refused credential. It is `None` outside a cluster.
+    pub logins: Option<Logins>,
 }
 
 /// Builds the backend of a remote storage. It connects on first use.
 pub fn backend(storage: &Arc<Object<Storage>>, environment: Environment, context: RemoteContext) -> Arc<dyn Backend> {
     let settings = storage.spec.remote().cloned().unwrap_or_default();
-    let connector = Arc::new(MeteredConnector {
-        inner: connector(storage.clone(), context.unseal, context.gateways),
+    let mut connector: Arc<dyn Connector> = Arc::new(MeteredConnector {
+        inner: connector(storage.clone(), context.unseal.clone(), context.gateways),
         requests: context.requests,
         connections: context.connections,
     });
+    if let Some(logins) = context.logins {
+        let limited = LimitedConnector::new(connector, storage.clone(), context.unseal, logins, Initiator::Cluster);
+        connector = Arc::new(limited);
+    }
+
     let pool = Pool::new(
         connector,
         settings.max_connections as usize,

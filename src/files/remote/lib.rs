@@ -11,6 +11,7 @@ pub mod connect;
 pub mod factory;
 pub mod ftp;
 pub mod http;
+pub mod limited;
 mod metered;
 pub mod pool;
 pub mod probe;

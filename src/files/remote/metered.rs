@@ -80,6 +80,10 @@ impl Client for MeteredClient {
         self.inner.is_usable()
     }
 
+    fn was_refused(&self) -> bool {
+        self.inner.was_refused()
+    }
+
     async fn ping(&self) -> Result<(), RemoteError> {
         measure(&self.requests, "ping", self.inner.ping()).await
     }

@@ -4,8 +4,6 @@ use std::ops::Deref;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use argosy_model::clock::Clock;
-use argosy_util::backoff;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -24,10 +22,6 @@ const PING_BEFORE_CHANGE_AFTER: Duration = Duration::from_millis(100);
 const PING_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause after a failure to connect.
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);
-/// Pause after a refused login. It doubles with each refusal, because partners lock accounts and ban addresses.
-const FIRST_LOGIN_DELAY: Duration = Duration::from_secs(30);
-/// Maximum of that pause.
-const MAX_LOGIN_DELAY: Duration = Duration::from_secs(15 * 60);
 
 /// Opens connections on demand, up to a limit, and reuses them.
 pub struct Pool {
@@ -37,7 +31,7 @@ pub struct Pool {
     max_wait: Duration,
     /// One permit per lease. A connection is opened only if none is idle, so this also limits the connections.
     permits: Arc<Semaphore>,
-    /// Held while connecting with credentials that are not known to work, so that a wrong password is sent once.
+    /// Held while connecting to a server that is not known to work, so that all callers share one failure.
     first_login: tokio::sync::Mutex<()>,
     state: Mutex<State>,
 }
@@ -50,8 +44,6 @@ struct State {
     is_expiring: bool,
     /// Whether the last attempt to connect succeeded.
     is_working: bool,
-    /// Refused logins since the last accepted one.
-    refusals: u32,
     /// The last failure to connect, which is returned until the given time.
     failure: Option<(RemoteError, Instant)>,
 }
@@ -128,13 +120,16 @@ impl Pool {
         self.state.lock().is_working
     }
 
-    /// Allows one attempt to connect now. If that login is refused too, the pauses continue to grow.
+    /// Ends the pause after a failure to connect. That after a refused login is the connector's.
     pub fn end_backoff(&self) {
         self.state.lock().failure = None;
     }
 
     async fn reuse(&self, ping_after: Duration) -> Option<Arc<dyn Client>> {
         loop {
+            if !self.connector.allows_reuse() {
+                self.state.lock().idle.clear();
+            }
             let (client, since) = self.state.lock().idle.pop()?;
             if !client.is_usable() {
                 continue;
@@ -142,8 +137,15 @@ impl Pool {
             if since.elapsed() < ping_after || within(PING_TIMEOUT, "a reply", client.ping()).await.is_ok() {
                 return Some(client);
             }
+            self.check_refusal(&*client);
             // The others have been idle for even longer.
             self.state.lock().idle.retain(|(_, other)| *other > since);
+        }
+    }
+
+    fn check_refusal(&self, client: &dyn Client) {
+        if client.was_refused() {
+            self.connector.report_refused_request();
         }
     }
 
@@ -163,26 +165,12 @@ impl Pool {
             (!state.is_working).then_some(turn)
         };
 
-        let mut result = self.connector.connect(&self.observer).await;
+        let result = self.connector.connect(&self.observer).await;
 
         let mut state = self.state.lock();
         state.is_working = result.is_ok();
-        state.failure = match &mut result {
-            Ok(_) => {
-                state.refusals = 0;
-                None
-            }
-            Err(RemoteError::LoginRefused(reason)) => {
-                state.refusals = state.refusals.saturating_add(1);
-                let delay = backoff::delay(FIRST_LOGIN_DELAY, MAX_LOGIN_DELAY, state.refusals);
-                let next = (Clock::system().now() + delay).to_rfc3339();
-                reason.detail += &format!(
-                    " (no new login is tried before {next}, unless you change or test the storage, or run its transfer)"
-                );
-                Some((RemoteError::LoginRefused(reason.clone()), Instant::now() + delay))
-            }
-            Err(error) => Some((error.clone(), Instant::now() + RECONNECT_DELAY)),
-        };
+        let failure = result.as_ref().err().cloned();
+        state.failure = failure.map(|error| (error, Instant::now() + RECONNECT_DELAY));
 
         result.map(Arc::from)
     }
@@ -223,6 +211,7 @@ impl Deref for Lease {
 
 impl Drop for Lease {
     fn drop(&mut self) {
+        self.pool.check_refusal(&*self.client);
         if self.client.is_usable()
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
@@ -397,25 +386,18 @@ pub(crate) mod tests {
     }
 
     #[tokio::test]
-    async fn refused_login_is_repeated_only_after_growing_pauses() {
+    async fn callers_share_a_failure_to_connect() {
         let (server, pool) = pool(8, Duration::from_secs(60));
         server.refuses.store(true, SeqCst);
         // A caller that stops waiting.
         assert!(pool.get().now_or_never().is_none());
-        for (pause, logins) in [(0, 1), (15, 1), (15, 2), (40, 2), (20, 3)] {
-            let_pass(&pool, Duration::from_secs(pause));
-            for result in join_all((0..8).map(|_| pool.get())).await {
-                assert!(
-                    matches!(result, Err(RemoteError::LoginRefused(reason)) if reason.detail.contains("tried before"))
-                );
-            }
-            assert_eq!(server.logins.load(SeqCst), logins, "after {pause} s");
-        }
+        assert!(join_all((0..8).map(|_| pool.get())).await.iter().all(Result::is_err));
+        assert_eq!(server.logins.load(SeqCst), 1);
         pool.end_backoff();
         assert!(join_all((0..8).map(|_| pool.get())).await.iter().all(Result::is_err));
-        assert_eq!(server.logins.load(SeqCst), 4);
+        assert_eq!(server.logins.load(SeqCst), 2);
         server.refuses.store(false, SeqCst);
-        let_pass(&pool, MAX_LOGIN_DELAY);
+        let_pass(&pool, RECONNECT_DELAY);
         assert!(join_all((0..8).map(|_| pool.get())).await.iter().all(Result::is_ok));
     }
 }

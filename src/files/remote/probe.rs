@@ -158,7 +158,6 @@ mod tests {
         assert_eq!(server.logins.load(SeqCst), 1);
         assert!(required.check().await.is_err());
 
-        let_pass(&pool, Duration::from_secs(10));
         assert!(pool.get().await.is_err());
         assert!(probe.check().await.unwrap_err().to_string().contains("wrong password"));
 

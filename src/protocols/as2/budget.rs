@@ -208,7 +208,13 @@ mod tests {
         As2Partner::insert(&mut view, "acme", spec);
         let view = Arc::new(view);
         let node = FakeCluster::with_views(Arc::new(move || view.clone())).handle(Clock::system());
-        let as2 = crate::As2::new(node, &std::env::temp_dir(), Box::new(|_| panic!("nothing is sent")));
+        let logins = argosy_node::logins::Logins::new(node.clone());
+        let as2 = crate::As2::new(
+            node,
+            logins,
+            &std::env::temp_dir(),
+            Box::new(|_| panic!("nothing is sent")),
+        );
         let mut headers = http::HeaderMap::new();
         headers.insert("as2-from", http::HeaderValue::from_static("acme"));
         headers.insert("as2-to", http::HeaderValue::from_static("us"));

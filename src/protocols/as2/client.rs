@@ -8,6 +8,7 @@ use argosy_model::catalog::{As2Settings, HttpUrl, Kind};
 use argosy_net::dial::{AddressPolicy, Dialer};
 use argosy_net::http_client::{self, OpenError, Tls};
 use argosy_net::outbound::client_config;
+use argosy_node::logins::{Initiator, Login};
 use argosy_util::connection::describe;
 use argosy_util::error::{Explain, Message};
 use base64::Engine;
@@ -17,6 +18,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use http::{Method, StatusCode, Uri, header};
 use http_body_util::{BodyExt, Limited, StreamBody};
 use hyper::body::Frame;
+use zeroize::Zeroizing;
 
 use crate::blob::{Blob, CHUNK_BYTES};
 use crate::mime::{Headers, quote};
@@ -92,6 +94,8 @@ pub struct Connection {
     connection: http_client::Connection,
     request: http::request::Builder,
     timeout: Duration,
+    /// Set if the request has a password.
+    login: Option<Login>,
 }
 
 /// A partner's response.
@@ -100,10 +104,52 @@ pub struct Reply {
     pub headers: Headers,
     /// Empty if it is too large or incomplete.
     pub body: Bytes,
+    /// Set if the partner has refused our password, to why and until when it is not sent again.
+    pub refused_login: Option<Message>,
 }
 
 impl As2 {
-    pub(crate) async fn connect(&self, partner: &As2Partner, url: &HttpUrl) -> Result<Connection, Error> {
+    /// Returns `USER:PASSWORD`, if a request to `url` has them.
+    async fn user_and_password(
+        &self,
+        partner: &As2Partner,
+        url: &HttpUrl,
+    ) -> Result<Option<Zeroizing<Vec<u8>>>, Error> {
+        let spec = &partner.spec;
+        let Some(user) = &spec.username else { return Ok(None) };
+        if !spec.url.iter().any(|own| has_same_origin(url, own)) {
+            return Ok(None);
+        }
+        let password = self
+            .unseal(Kind::Partner, &partner.name, spec.password.as_ref())
+            .await?;
+        Ok(password.map(|password| Zeroizing::new([user.as_bytes(), b":", password.as_slice()].concat())))
+    }
+
+    /// Fails during the pause after the partner has refused `pair`.
+    async fn begin_login(&self, partner: &As2Partner, pair: &[u8], initiator: Initiator) -> Result<Login, Error> {
+        let tenant = partner.tenant.as_ref().map_or("", |tenant| tenant.as_str());
+        let url = partner.spec.url.as_ref().map(HttpUrl::to_string).unwrap_or_default();
+        let credential = self.logins.identify(&[tenant.as_bytes(), url.as_bytes(), pair]);
+        let credential = credential.map_err(Error::Unavailable)?;
+        self.logins
+            .begin(credential, initiator)
+            .await
+            .map_err(Error::Unavailable)
+    }
+
+    pub(crate) async fn connect(
+        &self,
+        partner: &As2Partner,
+        url: &HttpUrl,
+        initiator: Initiator,
+    ) -> Result<Connection, Error> {
+        let pair = self.user_and_password(partner, url).await?;
+        let mut login = None;
+        if let Some(pair) = &pair {
+            login = Some(self.begin_login(partner, pair, initiator).await?);
+        }
+
         let spec = &partner.spec;
         let host = url.host().to_ascii_lowercase();
         let port = url.port();
@@ -153,15 +199,10 @@ impl As2 {
         let target = url.uri().path_and_query().map_or("/", |target| target.as_str());
         let mut request = http_client::request(Method::POST, authority, target).header(header::CONNECTION, "close");
 
-        if let Some(user) = spec.username.as_ref()
-            && spec.url.iter().any(|own| has_same_origin(url, own))
-            && let Some(password) = self
-                .unseal(Kind::Partner, &partner.name, spec.password.as_ref())
-                .await?
-        {
+        if let Some(pair) = &pair {
             request = request.header(
                 header::AUTHORIZATION,
-                format!("Basic {}", STANDARD.encode([user.as_bytes(), b":", &password].concat())),
+                format!("Basic {}", STANDARD.encode(pair.as_slice())),
             );
         }
 
@@ -169,6 +210,7 @@ impl As2 {
             connection,
             request,
             timeout: spec.timeout.0,
+            login,
         })
     }
 }
@@ -176,6 +218,24 @@ impl As2 {
 impl Connection {
     /// Sends the request, with a `Content-Length` because some partners refuse chunks. After a failure, it may have arrived.
     pub async fn post(mut self, headers: &Headers, body: Blob) -> Result<Reply, Error> {
+        let login = self.login.take();
+        let mut reply = self.exchange(headers, body).await?;
+
+        match login {
+            Some(login) if reply.status.is_success() => login.record_success().await,
+            Some(login) if reply.status == StatusCode::UNAUTHORIZED => {
+                let reason = Message::hinted(
+                    "the partner has refused the login",
+                    "check `as2.username` and `as2.password`",
+                );
+                reply.refused_login = Some(login.record_refusal(reason).await);
+            }
+            _ => {}
+        }
+        Ok(reply)
+    }
+
+    async fn exchange(mut self, headers: &Headers, body: Blob) -> Result<Reply, Error> {
         let failed = |error: &(dyn std::error::Error + 'static)| {
             Error::Unavailable(Message::new(format!("the request failed: {}", describe(error))))
         };
@@ -216,6 +276,7 @@ impl Connection {
                 status: head.status,
                 headers: Headers::from_http(&head.headers),
                 body,
+                refused_login: None,
             })
         };
 

@@ -33,6 +33,7 @@ use argosy_model::catalog::{As2Settings, Kind, ObjectId, OperationalOp, Rejectio
 use argosy_model::ids::Name;
 use argosy_model::ingress::PerIngress;
 use argosy_net::gateway::Gateway;
+use argosy_node::logins::Logins;
 use argosy_node::{CommitError, NodeHandle};
 use argosy_util::crypto::sha256;
 use argosy_util::error::Message;
@@ -63,6 +64,7 @@ pub type GatewaySource = Box<dyn Fn(&Name) -> Arc<dyn Gateway> + Send + Sync>;
 /// The AS2 endpoint of a node.
 pub struct As2 {
     node: NodeHandle,
+    logins: Logins,
     spool_dir: Arc<Path>,
     gateway: GatewaySource,
     budgets: PerIngress<Budgets>,
@@ -71,9 +73,10 @@ pub struct As2 {
 
 impl As2 {
     /// Creates the endpoint. Messages in flight are encrypted files without a name in `spool_dir`.
-    pub fn new(node: NodeHandle, spool_dir: &Path, gateway: GatewaySource) -> Arc<Self> {
+    pub fn new(node: NodeHandle, logins: Logins, spool_dir: &Path, gateway: GatewaySource) -> Arc<Self> {
         Arc::new(Self {
             node,
+            logins,
             spool_dir: spool_dir.into(),
             gateway,
             budgets: PerIngress::default(),

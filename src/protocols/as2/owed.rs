@@ -9,6 +9,7 @@ use argosy_model::catalog::tables::as2_messages::{As2State, Inbound, MessageKey}
 use argosy_model::catalog::{As2Settings, View};
 use argosy_model::ids::Name;
 use argosy_node::jobs::{Job, JobError, Lease};
+use argosy_node::logins::Initiator;
 use argosy_util::backoff;
 use argosy_util::error::Message;
 use argosy_util::task::blocking;
@@ -169,7 +170,7 @@ impl As2 {
             _ => return Err(Error::Unavailable("the URL is no longer allowed".into())),
         };
 
-        let connection = self.connect(partner, &url).await?;
+        let connection = self.connect(partner, &url, Initiator::Cluster).await?;
         match connection.post(&receipt.headers, receipt.entity.body).await?.status {
             status if status.is_success() => Ok(()),
             status => Err(Error::Unavailable(Message::new(format!(

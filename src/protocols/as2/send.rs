@@ -8,6 +8,7 @@ use argosy_events::{As2Subject, Event, EventOutcome, ReasonCode};
 use argosy_model::catalog::tables::as2_messages::{As2State, As2Verdict, MessageKey, Outbound};
 use argosy_model::catalog::{As2Digest, As2Receipt, As2Sending, As2Settings, View};
 use argosy_model::ids::Name;
+use argosy_node::logins::Initiator;
 use argosy_util::error::{Explain, Message, explained};
 use argosy_util::task::blocking;
 use argosy_util::text::{excerpt, plural, sanitize};
@@ -232,6 +233,15 @@ impl As2 {
         file: &Outgoing<'_>,
         content: BoxStream<'_, io::Result<Bytes>>,
     ) -> Result<Progress, SendError> {
+        self.send_for(Initiator::Cluster, file, content).await
+    }
+
+    async fn send_for(
+        &self,
+        initiator: Initiator,
+        file: &Outgoing<'_>,
+        content: BoxStream<'_, io::Result<Bytes>>,
+    ) -> Result<Progress, SendError> {
         let key = file.key();
         let partner = As2Partner::find(&self.node.view(), file.partner).filter(|partner| partner.enabled);
         let target = partner
@@ -244,7 +254,7 @@ impl As2 {
         }
 
         let prepared = self.pack(&partner.spec, file, content).await?;
-        let connection = self.connect(partner, url).await?;
+        let connection = self.connect(partner, url, initiator).await?;
 
         let begin = |message: &mut Outbound| {
             // A receipt may have arrived in the meantime.
@@ -385,6 +395,7 @@ impl As2 {
     ) -> Result<Progress, SendError> {
         let settings = &partner.spec.send;
         let status = reply.as_ref().map(|reply| reply.status);
+        let refused_login = reply.as_ref().and_then(|reply| reply.refused_login.clone());
         let is_asynchronous = failure.is_none() && settings.receipt_url.is_some();
 
         if failure.is_none() && settings.receipt == As2Receipt::None {
@@ -417,14 +428,15 @@ impl As2 {
         if let Some(reason) = failure.clone()
             && (is_busy || is_rejected)
         {
-            return match self
+            let outage = refused_login.or_else(|| is_busy.then(|| Message::new(reason.clone())));
+            let message = self
                 .update(key, &|message| message.sends = message.sends.saturating_sub(1))
-                .await?
-            {
-                message if message.is_held || message.verdict.is_some() => Ok(Progress::Waiting),
-                _ if is_busy => Err(SendError::Unavailable(Message::new(reason))),
-                message if message.sends == 0 => Err(SendError::Rejected(Message::new(reason))),
-                _ => Err(self
+                .await?;
+            return match outage {
+                _ if message.is_held || message.verdict.is_some() => Ok(Progress::Waiting),
+                Some(outage) => Err(SendError::Unavailable(outage)),
+                None if message.sends == 0 => Err(SendError::Rejected(Message::new(reason))),
+                None => Err(self
                     .give_up(
                         key,
                         format!("the message had no receipt, and when it was sent again, {reason}"),
@@ -620,8 +632,12 @@ impl As2 {
         };
         let content = Bytes::from_static(b"This is a test of the AS2 connection. It can be deleted.\r\n");
 
-        self.send(&file, futures_util::stream::iter([Ok(content)]).boxed())
-            .await?;
+        self.send_for(
+            Initiator::Test,
+            &file,
+            futures_util::stream::iter([Ok(content)]).boxed(),
+        )
+        .await?;
         if self
             .outbound(&file.key())
             .is_some_and(|(_, message)| message.problem.is_none())

@@ -57,7 +57,12 @@ pub fn start(cx: &Components) -> Arc<AdminApi> {
     let metrics = cx.node.metrics.clone();
     let supervisor = cx.supervisor.clone();
     let node = cx.node.clone();
-    let test_storage = storage_test::tester(cx.vfs.clone(), object_stores::unsealer(&cx.node), cx.gateways.clone());
+    let test_storage = storage_test::tester(
+        cx.vfs.clone(),
+        object_stores::unsealer(&cx.node),
+        cx.gateways.clone(),
+        cx.logins.clone(),
+    );
 
     AdminApi::new(AdminApiDeps {
         node: cx.node.clone(),

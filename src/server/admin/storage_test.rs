@@ -8,7 +8,9 @@ use argosy_model::catalog::{Object, RemoteSettings, Storage, StorageBackend};
 use argosy_model::clock::Clock;
 use argosy_model::path::VirtualPath;
 use argosy_net::dial::DialStep;
+use argosy_node::logins::{Initiator, Logins};
 use argosy_remote::client::{Client, Connector, Observer, RemoteError, Step, WriteMode};
+use argosy_remote::limited::LimitedConnector;
 use argosy_storage::object::Unseal;
 use argosy_storage::{FileType, Restriction};
 use argosy_util::error::{Explain, Message, explained};
@@ -46,10 +48,11 @@ enum TestError {
 struct Test(Arc<Mutex<StorageTest>>);
 
 /// Returns the function with which the admin API tests a storage.
-pub fn tester(vfs: Vfs, unseal: Unseal, gateways: Arc<argosy_gateway::Links>) -> StorageTester {
+pub fn tester(vfs: Vfs, unseal: Unseal, gateways: Arc<argosy_gateway::Links>, logins: Logins) -> StorageTester {
     Arc::new(move |storage, request: StorageTestOptions| {
         let vfs = vfs.clone();
         let unseal = unseal.clone();
+        let logins = logins.clone();
         let test = Test::default();
         let gateways = gateways.gateways_of(&storage.spec);
 
@@ -59,8 +62,10 @@ pub fn tester(vfs: Vfs, unseal: Unseal, gateways: Arc<argosy_gateway::Links>) ->
             let run = async {
                 match storage.spec.remote() {
                     Some(settings) => {
-                        let connector = argosy_remote::factory::connector(storage.clone(), unseal, gateways);
-                        test.remote(&*connector, &storage.spec, settings, &request).await
+                        let connector = argosy_remote::factory::connector(storage.clone(), unseal.clone(), gateways);
+                        let connector =
+                            LimitedConnector::new(connector, storage.clone(), unseal, logins, Initiator::Test);
+                        test.remote(&connector, &storage.spec, settings, &request).await
                     }
                     None => test.own(&vfs, &storage, request.write).await,
                 }

@@ -89,6 +89,7 @@ fn stored_backend(storage: &Arc<Object<Storage>>, environment: Environment) -> A
             steps: unobserved(),
             requests: Arc::new(|_, _, _| {}),
             connections: ConnectionCount::default(),
+            logins: None,
         };
         return factory::backend(storage, environment, context);
     }

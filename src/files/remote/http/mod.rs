@@ -194,6 +194,10 @@ impl Client for HttpClient {
         self.0.is_usable()
     }
 
+    fn was_refused(&self) -> bool {
+        self.0.was_refused()
+    }
+
     async fn ping(&self) -> Result<(), RemoteError> {
         let url = self.url(b"/", true)?;
         let result = match self.0.connector.dialect {

@@ -76,8 +76,10 @@ pub(super) struct Session {
     pub connector: HttpConnector,
     /// The connection to the storage's origin, unless it is closed or a response is using it.
     idle: Mutex<Option<(Connection, Instant)>>,
-    /// Set after a timeout, or a failure to connect or log in, so that the pool decides about the next attempt.
+    /// Set after a timeout or a failure to connect, so that the pool decides about the next attempt.
     has_failed: AtomicBool,
+    /// Set when the server refuses the credential.
+    was_refused: AtomicBool,
 }
 
 impl Session {
@@ -86,6 +88,7 @@ impl Session {
             connector,
             idle: Mutex::default(),
             has_failed: AtomicBool::new(false),
+            was_refused: AtomicBool::new(false),
         };
         let connection = session.dial(&session.connector.base, observer).await?;
         *session.idle.lock() = Some((connection, Instant::now()));
@@ -93,7 +96,11 @@ impl Session {
     }
 
     pub fn is_usable(&self) -> bool {
-        !self.has_failed.load(Ordering::Relaxed)
+        !self.has_failed.load(Ordering::Relaxed) && !self.was_refused()
+    }
+
+    pub fn was_refused(&self) -> bool {
+        self.was_refused.load(Ordering::Relaxed)
     }
 
     fn is_own_origin(&self, url: &Url) -> bool {
@@ -178,7 +185,7 @@ impl Session {
         let (head, body) = sending.await.map_err(transport_error)?.into_parts();
 
         if is_own_origin && head.status == StatusCode::UNAUTHORIZED {
-            self.has_failed.store(true, Ordering::Relaxed);
+            self.was_refused.store(true, Ordering::Relaxed);
         }
 
         Ok(Response {

@@ -43,7 +43,7 @@ enum Question {
     /// Did the storage pass a probe that started within this time? The sender passes the age of its own failure. An
     /// older probe could predate a fault that all nodes share, and all of them would then leave the rotation.
     PassedWithin(Duration),
-    /// Does the storage pass a new probe? This ends the pause after a refused login.
+    /// Does the storage pass a new probe? This ends the pause after a failure to connect.
     PassesRetry,
 }
 

@@ -116,6 +116,7 @@ impl Fixture {
                     steps: Arc::new(|_| {}),
                     requests: Arc::new(|_, _, _| {}),
                     connections: Default::default(),
+                    logins: None,
                 };
                 factory::backend(storage, environment, context)
             })),

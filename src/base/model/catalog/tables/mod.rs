@@ -13,6 +13,7 @@ pub mod last_applied;
 pub mod migrations;
 pub mod operational;
 pub mod quota_usage;
+pub mod refused_logins;
 pub mod removals;
 pub mod shares;
 pub mod storage_files;

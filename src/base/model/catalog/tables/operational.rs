@@ -17,6 +17,7 @@ use super::handler_cursors::{HandlerCursors, HandlerOp};
 use super::last_applied::LastApplied;
 use super::migrations::{EncryptedSince, Migration, MigrationOp};
 use super::quota_usage::{QuotaOp, QuotaUsage};
+use super::refused_logins::{LoginOp, RefusedLogin};
 use super::removals::{FormerFolders, Removal, RemovalDone};
 use super::shares::{ShareOp, Shares};
 use super::storage_files::{FilesOp, StorageFiles};
@@ -167,6 +168,8 @@ pub struct OperationalState {
     pub suspensions: Table<Suspension>,
     /// The recent AS2 messages.
     pub as2_messages: As2Messages,
+    /// The credentials that the servers of partners have refused.
+    pub refused_logins: Table<RefusedLogin>,
     /// The files that nodes have applied by themselves.
     pub applied_files: AppliedFiles,
     /// What each source has last applied to each object.
@@ -229,6 +232,8 @@ pub enum OperationalOp {
     EraseKey(Name),
     /// Changes the state of an AS2 message.
     As2(Box<As2Op>),
+    /// Records that the server of a partner has refused a credential, or accepts it again.
+    Login(Box<LoginOp>),
     /// Records that a node has tried or applied the file with this hash.
     FileApplied(String),
     /// Asks the job of a schedule for an additional run.
@@ -351,6 +356,7 @@ impl OperationalState {
             OperationalOp::EraseKey(_) => {}
             OperationalOp::FileApplied(hash) => changes.push(self.applied_files.add(hash)),
             OperationalOp::As2(change) => self.as2_messages.apply(change, revision, at, changes)?,
+            OperationalOp::Login(change) => self.refused_logins.apply(change, at, changes),
             OperationalOp::Claim(change) => self.claims.apply(change, at, changes),
             OperationalOp::Share(change) => self.shares.apply(change, at, changes)?,
             OperationalOp::Quota { folder, change } => changes.extend(self.quotas.apply(folder, change, revision, at)),
@@ -397,6 +403,7 @@ impl OperationalState {
             || self.suspensions.restore(key, row)?
             || self.last_applied.restore(key, row)?
             || self.claims.restore(key, row)?
+            || self.refused_logins.restore(key, row)?
             || self.as2_messages.restore(key, row)?
             || self.shares.restore(key, row)?)
     }
