@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use argosy_remote::testing::ftp::{FtpServer, Program};
 use serde_json::json;
 
 use crate::support::{Account, Login, eventually, shared_cluster};
@@ -70,6 +71,29 @@ fn push_needs_a_confirmed_host_key_and_logs_in_with_the_key_on_the_sheet() {
         remote.read_file("pay.csv").ok_or_else(|| "no file".to_owned())
     });
     assert_eq!(content, b"pay");
+    run(&format!("transfer delete {name}-out")).assert_ok();
+    run(&format!("storage delete {name}")).assert_ok();
+}
+
+#[test]
+fn self_signed_server_needs_a_confirmed_certificate() {
+    let cluster = shared_cluster();
+    let server = FtpServer::start(Program::Vsftpd, false);
+    let name = Account::new(&cluster).name.clone();
+    let run = |line: &str| cluster.cli(0, &Vec::from_iter(line.split(' ')), b"");
+    let url = format!("ftpes://127.0.0.1:{}/files", server.port);
+    let create = format!("partner create {name} --server-url {url} --direction out");
+
+    let refusal = run(&create).assert_failed().combined();
+    let fingerprint = refusal.split_whitespace().find(|word| word.len() == 64);
+    let pin = format!("--pinned-certificate {}", fingerprint.expect(&refusal));
+    run(&format!("{create} {pin}")).assert_ok();
+    run(&format!("storage test {name} --write")).assert_ok();
+
+    run(&format!("storage set {name} --pinned-certificate {}", "00".repeat(32))).assert_ok();
+    let report = run(&format!("storage test {name}")).assert_failed().combined();
+    assert!(report.contains(&pin), "{report}");
+
     run(&format!("transfer delete {name}-out")).assert_ok();
     run(&format!("storage delete {name}")).assert_ok();
 }

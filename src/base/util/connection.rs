@@ -19,6 +19,31 @@ pub fn tls_cause<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a rustls::Err
     }
 }
 
+/// A server's certificate that was rejected, but could be pinned.
+#[derive(Debug, thiserror::Error)]
+#[error("{} (its SHA-256 fingerprint is {fingerprint})", describe_distrust(.cause))]
+pub struct UntrustedCertificate {
+    /// SHA-256 of the certificate in hexadecimal.
+    pub fingerprint: String,
+    /// Why no CA verifies it. `None` if other certificates are pinned.
+    pub cause: Option<CertificateError>,
+}
+
+fn describe_distrust(cause: &Option<CertificateError>) -> String {
+    match cause {
+        Some(cause) => describe_certificate(cause),
+        None => "not pinned".to_owned(),
+    }
+}
+
+/// Returns the certificate whose rejection has caused `error`, if it could be pinned.
+pub fn untrusted_certificate<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a UntrustedCertificate> {
+    match tls_cause(error)? {
+        rustls::Error::InvalidCertificate(CertificateError::Other(other)) => other.0.downcast_ref(),
+        _ => None,
+    }
+}
+
 /// Returns whether the peer has answered a TLS handshake in another protocol.
 pub fn is_not_tls(error: &(dyn Error + 'static)) -> bool {
     tls_cause(error) == Some(&InvalidMessage::InvalidContentType.into())
@@ -66,6 +91,7 @@ fn describe_certificate(error: &CertificateError) -> String {
     match error {
         // rustls has sentences for these, with the times or names.
         ExpiredContext { .. } | NotValidYetContext { .. } | NotValidForNameContext { .. } => error.to_string(),
+        Other(other) if other.0.is::<UntrustedCertificate>() => other.0.to_string(),
         Other(other) => words(&other.0),
         _ => words(error),
     }

@@ -172,6 +172,11 @@ pub enum Step {
         /// SHA-256 of the certificate in hexadecimal.
         fingerprint: String,
     },
+    /// The server has presented a certificate that is not trusted.
+    UntrustedCertificate {
+        /// SHA-256 of the certificate in hexadecimal.
+        fingerprint: String,
+    },
     /// The server has sent a login banner or a greeting, which has passed [`printable`].
     Banner(String),
     /// The server has accepted the login with this method, such as `password`.
@@ -194,6 +199,11 @@ pub trait Connector: Send + Sync {
 
     /// Notes that a connection has ended with [`Client::was_refused`].
     fn report_refused_request(&self) {}
+
+    /// Connects and verifies the server, but does not log in.
+    async fn verify(&self, _observer: &Observer) -> Result<(), RemoteError> {
+        Err(RemoteError::Unsupported("connecting without a login"))
+    }
 }
 
 /// One logged-in connection.

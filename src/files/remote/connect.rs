@@ -22,7 +22,7 @@ impl From<DialError> for RemoteError {
     }
 }
 
-/// Performs a TLS handshake on `stream` and verifies that the certificate is valid for `host`.
+/// Performs a TLS handshake on `stream` and verifies the certificate of `host`.
 pub async fn start_tls<S: Stream>(
     dialer: &Dialer,
     stream: S,
@@ -30,7 +30,10 @@ pub async fn start_tls<S: Stream>(
     host: &str,
     observer: &Observer,
 ) -> Result<TlsStream<S>, RemoteError> {
-    let handshake = async { dial::start_tls(&config.into(), host, stream).await.map_err(tls_error) };
+    let handshake = async {
+        let result = dial::start_tls(&config.into(), host, stream).await;
+        result.map_err(|error| tls_error(error, observer))
+    };
     let stream = within(dialer.timeout, "the TLS handshake", handshake).await?;
     report_handshake(stream.get_ref().1, observer);
     Ok(stream)
@@ -45,13 +48,23 @@ pub(crate) fn report_handshake(session: &rustls::ClientConnection, observer: &Ob
     }
 }
 
-pub(crate) fn tls_error(error: std::io::Error) -> RemoteError {
+/// Converts the failure of a handshake, and reports a certificate that could be pinned.
+pub(crate) fn tls_error(error: std::io::Error, observer: &Observer) -> RemoteError {
     let message = printable(error.to_string().as_bytes());
+    if let Some(certificate) = connection::untrusted_certificate(&error) {
+        observer(Step::UntrustedCertificate {
+            fingerprint: certificate.fingerprint.clone(),
+        });
+        let pin = "verify the fingerprint with the server's operator and add it to `tls.pinned_certificates`";
+        let hint = match certificate.cause {
+            Some(_) => format!("check the host name, set `tls.ca_certificates` for a private CA, or {pin}"),
+            None => pin.to_owned(),
+        };
+        return RemoteError::Untrusted(Message::hinted(message, hint));
+    }
+
     match connection::tls_cause(&error) {
-        Some(rustls::Error::InvalidCertificate(_)) => RemoteError::Untrusted(Message::hinted(
-            message,
-            "check the host name, and set `tls.ca_certificates` if the server has a private CA",
-        )),
+        Some(rustls::Error::InvalidCertificate(_)) => RemoteError::Untrusted(Message::new(message)),
         Some(_) => RemoteError::Protocol(Message::new(format!("the TLS handshake failed: {message}"))),
         None if error.kind() == std::io::ErrorKind::InvalidInput => RemoteError::Settings(Message::new(message)),
         None => error.into(),

@@ -100,6 +100,11 @@ impl Connector for LazyConnector {
             .connect(observer)
             .await
     }
+
+    async fn verify(&self, observer: &Observer) -> Result<(), RemoteError> {
+        let connector = self.built.get_or_try_init(|| self.build()).await?;
+        connector.verify(observer).await
+    }
 }
 
 impl LazyConnector {

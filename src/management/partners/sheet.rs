@@ -280,6 +280,11 @@ impl Writer<'_> {
         if let Some(username) = &remote.username {
             section.add("Our user name", username);
         }
+        if let Some(tls) = storage.remote_tls() {
+            for pinned in &tls.pinned_certificates {
+                section.add("Your certificate (SHA-256)", pinned);
+            }
+        }
         if let Some(sftp) = storage.sftp() {
             for pinned in &sftp.host_keys {
                 section.add("Your host key", pinned);

@@ -190,7 +190,8 @@ impl As2 {
         let connection = opened.map_err(|error| match error {
             OpenError::Tls(error) => failed(&Message::hinted(
                 error.to_string(),
-                "if the server has a private CA, set `as2.tls.ca_certificates` (--as2-ca-file)",
+                "if the server has a private CA, set `as2.tls.ca_certificates` (--as2-ca-file); to trust only its \
+                 certificate, confirm the fingerprint and set `as2.tls.pinned_certificates` (--as2-pinned-certificate)",
             )),
             error => failed(&error.to_string()),
         })?;

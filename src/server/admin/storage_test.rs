@@ -172,6 +172,9 @@ impl Test {
     ) -> Result<(), TestError> {
         let test = self.clone();
         let observer: Observer = Arc::new(move |step| test.observe(step));
+        if request.verify_only {
+            return connector.verify(&observer).await.map_err(TestError::Connect);
+        }
         let client = connector.connect(&observer).await.map_err(TestError::Connect)?;
 
         let root = if settings.root.is_empty() { "." } else { &settings.root };
@@ -406,6 +409,10 @@ impl Test {
             }
             Step::Tls { version, fingerprint } => {
                 format!("verified the certificate with the SHA-256 {fingerprint} ({version})")
+            }
+            Step::UntrustedCertificate { fingerprint } => {
+                self.0.lock().unpinned_certificate = Some(fingerprint.clone());
+                format!("the certificate with the SHA-256 {fingerprint} is not trusted")
             }
             Step::Banner(text) => format!("the server sent the banner: {text}"),
             Step::LoggedIn(method) => format!("logged in ({method})"),

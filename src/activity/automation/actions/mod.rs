@@ -140,7 +140,10 @@ impl ActionError {
 
     /// Like [`temporary`](Self::temporary), with advice if `cause` is a TLS error that a setting can resolve.
     pub fn connection(message: impl Display, cause: &(dyn std::error::Error + 'static)) -> Self {
-        let hint = if connection::tls_cause(cause) == Some(&rustls::CertificateError::UnknownIssuer.into()) {
+        let hint = if connection::untrusted_certificate(cause).is_some() {
+            "to trust the server's CA, set `tls.ca_certificates` (--ca-file); to trust only this certificate, confirm \
+             its fingerprint and set `tls.pinned_certificates` (--pinned-certificate)"
+        } else if connection::tls_cause(cause) == Some(&rustls::CertificateError::UnknownIssuer.into()) {
             "to trust the server's CA, set `tls.ca_certificates` (--ca-file)"
         } else if connection::is_not_tls(cause) {
             "the server does not start with TLS on this port, so check the port, and for SMTP `security`"

@@ -92,6 +92,9 @@ pub struct StorageTestOptions {
     /// Test these fields instead of the saved ones, as a PUT would set them. Nothing is saved.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub spec: Option<Value>,
+    /// Stop before the login to a remote server. Only the node itself asks for this.
+    #[serde(skip)]
+    pub verify_only: bool,
 }
 
 /// The result of the test of a storage.
@@ -102,8 +105,59 @@ pub struct StorageTest {
     pub report: TestReport,
     /// The fingerprint of the server's host key, if that is not pinned.
     pub unpinned_host_key: Option<String>,
+    /// The SHA-256 fingerprint of the server's certificate, if that is not trusted.
+    pub unpinned_certificate: Option<String>,
     /// The storage's public key, if the server has refused the login.
     pub refused_public_key: Option<String>,
+}
+
+impl StorageTest {
+    /// Returns what must be pinned for the server to be trusted.
+    pub fn unpinned(&self) -> Option<Unpinned> {
+        let host_key = self.unpinned_host_key.clone().map(Unpinned::HostKey);
+        host_key.or(self.unpinned_certificate.clone().map(Unpinned::Certificate))
+    }
+}
+
+/// The fingerprint of what an untrusted server has presented.
+#[derive(Debug, Clone)]
+pub enum Unpinned {
+    /// An SSH host key.
+    HostKey(String),
+    /// A TLS certificate.
+    Certificate(String),
+}
+
+impl Unpinned {
+    /// Returns the fingerprint.
+    pub fn fingerprint(&self) -> &str {
+        let (Self::HostKey(fingerprint) | Self::Certificate(fingerprint)) = self;
+        fingerprint
+    }
+
+    /// Returns `host key` or `certificate`.
+    pub fn noun(&self) -> &'static str {
+        match self {
+            Self::HostKey(_) => "host key",
+            Self::Certificate(_) => "certificate",
+        }
+    }
+
+    /// Returns the path of the storage's field that pins it.
+    pub fn field(&self) -> &'static str {
+        match self {
+            Self::HostKey(_) => "host_keys",
+            Self::Certificate(_) => "tls.pinned_certificates",
+        }
+    }
+
+    /// Returns the flag that pins it, with its value.
+    pub fn flag(&self) -> String {
+        match self {
+            Self::HostKey(fingerprint) => format!("--host-key {fingerprint}"),
+            Self::Certificate(fingerprint) => format!("--pinned-certificate {fingerprint}"),
+        }
+    }
 }
 
 /// The login with which an identity provider is tested.

@@ -11,6 +11,7 @@ use serde_json::Value;
 use crate::Problem;
 use crate::accounts::{EndpointQuery, InvitationOptions, NewInvitation};
 use crate::changes::{Changed, Planned};
+use crate::diagnostics::Unpinned;
 use crate::options::{DryRun, Idempotency, ReadOptions, WriteOptions};
 
 /// The characters of a generated password. None resembles another, and their number divides 256.
@@ -79,6 +80,8 @@ pub struct Answers {
     pub server_ca: Option<String>,
     /// The fingerprint or public key of the SFTP server. A dry run without it reports the one that the server presents.
     pub host_key: Option<String>,
+    /// The SHA-256 fingerprint of the server's certificate. A dry run without it reports one that no trusted CA verifies.
+    pub pinned_certificate: Option<String>,
     /// The folder below the URL from which files are fetched.
     pub pull_from: Option<String>,
     /// Delete fetched files from the server. By default they stay, and each is fetched once.
@@ -149,12 +152,22 @@ pub struct Onboarded {
     pub summary: Vec<String>,
     /// In a dry run without `host_key`, the fingerprint that the server presents. Confirm it with the partner.
     pub presented_host_key: Option<String>,
+    /// In a dry run without `pinned_certificate`, the fingerprint of a certificate that no trusted CA verifies.
+    pub presented_certificate: Option<String>,
     /// The generated password. It is returned only once.
     pub password: Option<String>,
     /// The invitation. It is returned only once.
     pub invitation: Option<NewInvitation>,
     /// The sheet, except in a dry run.
     pub sheet: Option<PartnerSheet>,
+}
+
+impl Onboarded {
+    /// Returns what must be confirmed and pinned before the partner can be created.
+    pub fn unpinned(&self) -> Option<Unpinned> {
+        let host_key = self.presented_host_key.clone().map(Unpinned::HostKey);
+        host_key.or(self.presented_certificate.clone().map(Unpinned::Certificate))
+    }
 }
 
 /// What a partner needs to know. It addresses the partner as "you", and has no secret.

@@ -4,6 +4,7 @@
 
 mod pooled;
 mod ssrf_guard;
+mod verifier;
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, LazyLock, OnceLock};
@@ -27,6 +28,7 @@ use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 pub use self::pooled::{PooledClient, check_url};
 pub use self::ssrf_guard::ResolveError;
 pub(crate) use self::ssrf_guard::check_address;
+pub use self::verifier::server_verifier;
 use crate::limits::MAX_REDIRECTS;
 use crate::tls::{Identity, TlsIdentityError};
 
@@ -253,7 +255,8 @@ fn server_of(url: &Url) -> Result<String, RequestError> {
 /// # Errors
 /// Fails if there is no usable CA certificate to trust, or if the key does not belong to the client certificate.
 pub fn client_config(tls: &ClientTls, client_key: Option<&[u8]>) -> Result<ClientConfig, RequestError> {
-    let mut config = trusting(tls.authorities()?)?;
+    let mut config = plain_config()?;
+    config.dangerous().set_certificate_verifier(server_verifier(tls)?);
     if let Some(key) = client_key {
         let identity = Identity::load(&tls.client_chain()?, key)?;
         config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(identity.certified_key()));
@@ -266,11 +269,7 @@ pub fn client_config(tls: &ClientTls, client_key: Option<&[u8]>) -> Result<Clien
 /// # Errors
 /// Fails if there is no usable CA certificate to trust.
 pub fn trust_config(tls: &TlsTrust) -> Result<ClientConfig, RequestError> {
-    trusting(tls.authorities()?)
-}
-
-/// Trusts `authorities`, or the CAs of the operating system if there are none.
-fn trusting(authorities: Vec<argosy_model::x509::Certificate>) -> Result<ClientConfig, RequestError> {
+    let authorities = tls.authorities()?;
     if authorities.is_empty() {
         tls_config(&ServerTrust::System)
     } else {
@@ -283,7 +282,8 @@ pub fn plain_config() -> Result<ClientConfig, RequestError> {
     tls_config(&ServerTrust::Authorities(Vec::new()))
 }
 
-fn tls_config(trust: &ServerTrust) -> Result<ClientConfig, RequestError> {
+/// Returns the CAs of the operating system.
+fn system_roots() -> Result<Arc<RootCertStore>, RequestError> {
     /// Read from disk once.
     static SYSTEM_ROOTS: LazyLock<Arc<RootCertStore>> = LazyLock::new(|| {
         let mut roots = RootCertStore::empty();
@@ -291,20 +291,28 @@ fn tls_config(trust: &ServerTrust) -> Result<ClientConfig, RequestError> {
         Arc::new(roots)
     });
 
+    if SYSTEM_ROOTS.is_empty() {
+        return Err(RequestError::NoSystemAuthorities);
+    }
+    Ok(SYSTEM_ROOTS.clone())
+}
+
+fn root_store(authorities: &[Certificate]) -> Result<Arc<RootCertStore>, RequestError> {
+    let mut roots = RootCertStore::empty();
+    for certificate in authorities {
+        roots.add(certificate.der().into())?;
+    }
+    Ok(Arc::new(roots))
+}
+
+fn tls_config(trust: &ServerTrust) -> Result<ClientConfig, RequestError> {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let schemes = provider.signature_verification_algorithms.supported_schemes();
     let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
 
     let builder = match trust {
-        ServerTrust::System if SYSTEM_ROOTS.is_empty() => return Err(RequestError::NoSystemAuthorities),
-        ServerTrust::System => builder.with_root_certificates(SYSTEM_ROOTS.clone()),
-        ServerTrust::Authorities(certificates) => {
-            let mut roots = RootCertStore::empty();
-            for certificate in certificates {
-                roots.add(certificate.der().into())?;
-            }
-            builder.with_root_certificates(roots)
-        }
+        ServerTrust::System => builder.with_root_certificates(system_roots()?),
+        ServerTrust::Authorities(certificates) => builder.with_root_certificates(root_store(certificates)?),
         ServerTrust::Unverified => builder
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(AcceptAnyServerCert(schemes))),

@@ -17,12 +17,14 @@ use std::time::Duration;
 
 use argosy_model::catalog::ClientTls;
 use argosy_model::clock::UnixMillis;
+use argosy_net::Socket;
 use argosy_net::dial::Dialer;
+use argosy_net::outbound::server_verifier;
 use argosy_util::error::Message;
 use async_trait::async_trait;
 use bytes::Bytes;
+use rustls::ClientConfig;
 use rustls::client::{ClientSessionMemoryCache, Resumption};
-use rustls::{ClientConfig, RootCertStore};
 use tokio::io::AsyncWriteExt;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use zeroize::Zeroizing;
@@ -79,19 +81,14 @@ pub struct FtpConnector {
 
 /// Returns settings like `config`, which was built from `tls`, that allow only TLS 1.2.
 pub fn tls12_config(config: &ClientConfig, tls: &ClientTls) -> Option<Arc<ClientConfig>> {
-    static SYSTEM_ROOTS: std::sync::LazyLock<Vec<rustls::pki_types::CertificateDer<'static>>> =
-        std::sync::LazyLock::new(|| rustls_native_certs::load_native_certs().certs);
-    let mut roots = RootCertStore::empty();
-    match tls.authorities().ok()?.as_slice() {
-        [] => roots.add_parsable_certificates(SYSTEM_ROOTS.iter().cloned()),
-        authorities => roots.add_parsable_certificates(authorities.iter().map(|authority| authority.der().into())),
-    };
+    let verifier = server_verifier(tls).ok()?;
     let builder = ClientConfig::builder_with_provider(config.crypto_provider().clone());
     let builder = builder.with_protocol_versions(&[&rustls::version::TLS12]).ok()?;
     let identity = config.client_auth_cert_resolver.clone();
     Some(Arc::new(
         builder
-            .with_root_certificates(roots)
+            .dangerous()
+            .with_custom_certificate_verifier(verifier)
             .with_client_cert_resolver(identity),
     ))
 }
@@ -102,6 +99,16 @@ impl Connector for FtpConnector {
         Ok(Box::new(FtpClient(Arc::new(Mutex::new(
             self.open(observer, None).await?,
         )))))
+    }
+
+    async fn verify(&self, observer: &Observer) -> Result<(), RemoteError> {
+        let (FtpSecurity::Explicit(config) | FtpSecurity::Implicit(config)) = &self.security else {
+            return Ok(());
+        };
+        let report = |step| observer(Step::Dial(step));
+        let socket = self.dialer.connect(&self.host, self.port, &report).await?;
+        let mut control = self.start_control(&self.dialer, socket, Some(config), observer).await?;
+        control.send("QUIT", b"").await.map(drop)
     }
 }
 
@@ -133,33 +140,7 @@ impl FtpConnector {
             }
         };
 
-        let mut control = Control::new(Box::new(socket), dialer.timeout);
-        let is_implicit = matches!(self.security, FtpSecurity::Implicit(_));
-        if !is_implicit {
-            let hint = "if the server expects TLS from the first byte, set `security: implicit`";
-            let greeting = control.reply().await.map_err(|error| advise_unreachable(error, hint))?;
-            check_greeting(&mut control, greeting, observer).await?;
-        }
-
-        if let Some(config) = &tls {
-            if !is_implicit {
-                require_protection(&mut control, "AUTH", "TLS", 234).await?;
-            }
-            let stream = match start_tls(dialer, control.into_stream()?, config.clone(), host, observer).await {
-                Err(RemoteError::Protocol(message)) if is_implicit => {
-                    let hint = "if the server starts without TLS on this port, set `security: explicit`";
-                    return Err(RemoteError::Protocol(Message::hinted(message.detail, hint)));
-                }
-                stream => stream?,
-            };
-            control = Control::new(Box::new(stream), dialer.timeout);
-        }
-
-        if is_implicit {
-            let greeting = control.reply().await?;
-            check_greeting(&mut control, greeting, observer).await?;
-        }
-
+        let mut control = self.start_control(dialer, socket, tls.as_ref(), observer).await?;
         self.log_in(&mut control).await?;
         observer(Step::LoggedIn("password"));
 
@@ -193,6 +174,44 @@ impl FtpConnector {
         };
         session.uses_tickets = session.has_ticket();
         Ok(session)
+    }
+
+    /// Reads the greeting and starts TLS, in the order that `security` requires.
+    async fn start_control(
+        &self,
+        dialer: &Dialer,
+        socket: Socket,
+        tls: Option<&Arc<ClientConfig>>,
+        observer: &Observer,
+    ) -> Result<Control, RemoteError> {
+        let mut control = Control::new(Box::new(socket), dialer.timeout);
+        let is_implicit = matches!(self.security, FtpSecurity::Implicit(_));
+        if !is_implicit {
+            let hint = "if the server expects TLS from the first byte, set `security: implicit`";
+            let greeting = control.reply().await.map_err(|error| advise_unreachable(error, hint))?;
+            check_greeting(&mut control, greeting, observer).await?;
+        }
+
+        if let Some(config) = tls {
+            if !is_implicit {
+                require_protection(&mut control, "AUTH", "TLS", 234).await?;
+            }
+            let stream = match start_tls(dialer, control.into_stream()?, config.clone(), &self.host, observer).await {
+                Err(RemoteError::Protocol(message)) if is_implicit => {
+                    let hint = "if the server starts without TLS on this port, set `security: explicit`";
+                    return Err(RemoteError::Protocol(Message::hinted(message.detail, hint)));
+                }
+                stream => stream?,
+            };
+            control = Control::new(Box::new(stream), dialer.timeout);
+        }
+
+        if is_implicit {
+            let greeting = control.reply().await?;
+            check_greeting(&mut control, greeting, observer).await?;
+        }
+
+        Ok(control)
     }
 }
 

@@ -171,6 +171,62 @@ async fn exercise_all_modes(program: Program) {
 
 #[tokio::test]
 #[ignore = "needs root and vsftpd"]
+async fn vsftpd_with_a_pinned_certificate_from_openssl() {
+    let folder = tempfile::tempdir().unwrap();
+    let arguments = "req -x509 -newkey rsa:2048 -nodes -subj /CN=appliance -keyout key -out certificate";
+    let mut openssl = std::process::Command::new("openssl");
+    let output = openssl
+        .args(arguments.split(' '))
+        .current_dir(&folder)
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let base = folder.path().display();
+    let files = format!("rsa_cert_file={base}/certificate\nrsa_private_key_file={base}/key\n");
+
+    for is_implicit in [false, true] {
+        let server = FtpServer::start_with(Program::Vsftpd, is_implicit, &files);
+        let trusting = |tls: &ClientTls| {
+            let config = Arc::new(argosy_net::outbound::client_config(tls, None).unwrap());
+            let tls12 = tls12_config(&config, tls);
+            let security = if is_implicit {
+                FtpSecurity::Implicit(config)
+            } else {
+                FtpSecurity::Explicit(config)
+            };
+            FtpConnector {
+                tls12,
+                ..connector(server.port, security)
+            }
+        };
+
+        let presented = Arc::new(parking_lot::Mutex::new(Vec::new()));
+        let recorded = presented.clone();
+        let observer: Observer = Arc::new(move |step| {
+            if let Step::UntrustedCertificate { fingerprint } = step {
+                recorded.lock().push(fingerprint);
+            }
+        });
+        let mut tls = ClientTls {
+            ca_certificates: Some(fs::read_to_string(folder.path().join("certificate")).unwrap()),
+            ..ClientTls::default()
+        };
+        assert_fails!(trusting(&tls).verify(&observer).await, Untrusted(_));
+
+        tls.pinned_certificates = presented.lock().clone();
+        let client = trusting(&tls).connect(&unobserved()).await.unwrap();
+        for _ in 0..5 {
+            put(&*client, "files/a", WriteMode::Replace, b"pinned").await.unwrap();
+            assert_eq!(get(&*client, "files/a", 0).await.unwrap(), b"pinned");
+        }
+
+        tls.pinned_certificates = vec!["00".repeat(32)];
+        assert_fails!(trusting(&tls).connect(&unobserved()).await, Untrusted(_));
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs root and vsftpd"]
 async fn vsftpd_with_explicit_tls() {
     let server = FtpServer::start(Program::Vsftpd, false);
     exercise(Program::Vsftpd, &server, FtpSecurity::Explicit(server.tls(&TLS13)), 10).await;

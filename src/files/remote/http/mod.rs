@@ -123,6 +123,10 @@ impl Connector for HttpConnector {
         observer(Step::LoggedIn(self.login_method));
         Ok(Box::new(client))
     }
+
+    async fn verify(&self, observer: &Observer) -> Result<(), RemoteError> {
+        Session::open(self.clone(), observer).await.map(drop)
+    }
 }
 
 struct HttpClient(Arc<Session>);

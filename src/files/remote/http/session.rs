@@ -133,7 +133,9 @@ impl Session {
 
         Connection::open(dialer, tcp, tls).await.map_err(|error| match error {
             OpenError::TlsTimeout => RemoteError::Unreachable(Message::new(error.to_string())),
-            OpenError::Tls(error) => tls_error(error),
+            OpenError::Tls(error) if self.is_own_origin(url) => tls_error(error, observer),
+            // The certificate at the target of a redirect must not be offered as that of the server.
+            OpenError::Tls(error) => tls_error(error, &unobserved()),
             OpenError::Http(error) => transport_error(error),
         })
     }

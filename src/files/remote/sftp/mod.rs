@@ -77,6 +77,12 @@ impl SftpConnector {
 
 #[async_trait]
 impl Connector for SftpConnector {
+    async fn verify(&self, observer: &Observer) -> Result<(), RemoteError> {
+        let ssh = self.handshake(observer).await?;
+        ssh.close().await;
+        Ok(())
+    }
+
     async fn connect(&self, observer: &Observer) -> Result<Box<dyn Client>, RemoteError> {
         let timeout = self.dialer.timeout;
         let mut ssh = self.handshake(observer).await?;

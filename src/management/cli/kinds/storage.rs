@@ -53,7 +53,7 @@ pub enum StorageCommand {
     /// Check step by step that a storage can be reached and listed
     ///
     /// The test runs on the node that you are connected to. For a remote storage, it opens a new connection, logs in,
-    /// and shows the fingerprint of a host key that is not pinned. It writes nothing without `--write`.
+    /// and shows the fingerprint of a host key or certificate that is not trusted. It writes nothing without `--write`.
     Test {
         #[command(flatten)]
         target: NameArg,
@@ -120,14 +120,16 @@ impl Run for StorageCommand {
         let options = StorageTestOptions {
             write,
             folder,
-            spec: None,
+            ..StorageTestOptions::default()
         };
         let test = context.call(TestStorage { name, options }).await?;
 
         let mut notes = String::new();
-        if let Some(fingerprint) = &test.unpinned_host_key {
-            notes += "\n\nConfirm the fingerprint with the server's operator. Then make it the pinned host key:";
-            notes += &format!("\n  argosy storage set {} --host-key {fingerprint}", target.name);
+        if let Some(unpinned) = test.unpinned() {
+            let noun = unpinned.noun();
+            notes +=
+                &format!("\n\nConfirm the fingerprint with the server's operator. Then make it the pinned {noun}:");
+            notes += &format!("\n  argosy storage set {} {}", target.name, unpinned.flag());
         }
         if let Some(key) = &test.refused_public_key {
             notes += &format!("\n\nAsk the server's operator to authorize this public key:\n  {key}");

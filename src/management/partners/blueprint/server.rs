@@ -64,6 +64,9 @@ pub(super) fn spec(answers: &Answers) -> Result<Value, Problem> {
         if answers.server_ca.is_some() {
             return Err(Problem::invalid("server_ca", "does not apply to SFTP"));
         }
+        if answers.pinned_certificate.is_some() {
+            return Err(Problem::invalid("pinned_certificate", "does not apply to SFTP"));
+        }
         spec["host_keys"] = json!(answers.host_key.as_slice());
         spec["private_key"] = json!(answers.server_private_key);
         if answers.server_password.is_none() && answers.server_private_key.is_none() {
@@ -80,6 +83,7 @@ pub(super) fn spec(answers: &Answers) -> Result<Value, Problem> {
         ));
     } else {
         spec["tls"] = json!({ "ca_certificates": answers.server_ca });
+        spec["tls"]["pinned_certificates"] = json!(answers.pinned_certificate.as_slice());
     }
 
     Ok(spec)

@@ -90,6 +90,12 @@ impl DatabaseAction {
             }
         }
 
+        // The database library does its own TLS.
+        if !self.tls.pinned_certificates.is_empty() {
+            let reason = Message::hinted("is not supported for databases", "set `tls.ca_certificates`");
+            return Err(FieldError::new("pinned_certificates", reason).within("tls"));
+        }
+
         self.tls.validate().map_err(|error| error.within("tls"))
     }
 }

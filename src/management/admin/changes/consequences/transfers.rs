@@ -2,8 +2,8 @@
 
 use argosy_model::catalog::{
     AfterDelivery, As2Receipt, As2Settings, Calendar, FtpSecurity, Kind, ObjectKey, Partner, PgpKey, ScanFailurePolicy,
-    Scanner, Script, SftpStorage, Step, Storage, StorageBackend, StorageKey, StoragePath, Transfer,
-    TransferDestination, TransferMode, TransferSource, VaultServer,
+    Scanner, Script, Step, Storage, StorageBackend, StorageKey, StoragePath, Transfer, TransferDestination,
+    TransferMode, TransferSource, VaultServer,
 };
 use argosy_model::ids::Name;
 
@@ -274,19 +274,25 @@ impl Report<'_> {
     }
 
     pub(super) fn pinned_keys(&mut self, name: &Name, old: Option<&Storage>, new: Option<&Storage>) {
-        let Some(new) = new.and_then(Storage::sftp) else { return };
-        let known = old.and_then(Storage::sftp).map(pins).unwrap_or_default();
+        let Some(new) = new else { return };
+        let (host, noun) = match &new.backend {
+            StorageBackend::Sftp(sftp) => (sftp.host.to_string(), "host key"),
+            StorageBackend::Ftp(ftp) => (ftp.host.to_string(), "certificate"),
+            StorageBackend::Webdav(http) | StorageBackend::Http(http) => (http.url.host().to_owned(), "certificate"),
+            _ => return,
+        };
+        let known = old.map(pins).unwrap_or_default();
         let pinned = pins(new);
         if loses(&known, &pinned) {
             let transfers = self.transfers_using(&ObjectKey::new(Kind::Storage, name));
             self.breaks(
                 transfers,
-                format!("fail if {} presents a host key that is no longer pinned", new.host),
+                format!("fail if {host} presents a {noun} that is no longer pinned"),
             );
         }
         if loses(&pinned, &known) {
             let keys = bounded(pinned.iter().map(String::as_str));
-            let predicate = format!("pin {keys} for {}", new.host);
+            let predicate = format!("pin {keys} for {host}");
             self.say(Severity::Notice, self.one(Kind::Storage, name), predicate);
         }
     }
@@ -511,8 +517,11 @@ fn folder(destination: &TransferDestination) -> StoragePath {
     StoragePath::new(&destination.storage_name(), &destination.path)
 }
 
-/// Returns the fingerprints of the pinned host keys, which can also be given as public keys.
-fn pins(storage: &SftpStorage) -> Vec<String> {
+/// Returns the fingerprints of the pinned certificates or host keys. The latter can also be given as public keys.
+fn pins(storage: &Storage) -> Vec<String> {
+    if let Some(tls) = storage.remote_tls() {
+        return tls.pins().unwrap_or_default().iter().map(hex::encode).collect();
+    }
     let fingerprint = |pin: &String| {
         if pin.starts_with("SHA256:") {
             pin.clone()
@@ -520,7 +529,7 @@ fn pins(storage: &SftpStorage) -> Vec<String> {
             argosy_crypto::keys::line_fingerprint(pin)
         }
     };
-    storage.host_keys.iter().map(fingerprint).collect()
+    storage.pins().unwrap_or_default().iter().map(fingerprint).collect()
 }
 
 /// Returns whether the connection to a storage is not encrypted.

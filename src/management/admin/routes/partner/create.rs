@@ -1,7 +1,7 @@
 //! `POST /api/v1/partners/NAME/onboarding`: creates a partner and its objects in one change.
 
 use argosy_api::changes::Changed;
-use argosy_api::diagnostics::StorageTestOptions;
+use argosy_api::diagnostics::{StorageTest, StorageTestOptions, Unpinned};
 use argosy_api::onboarding::{Answers, LoginMethod, OnboardPartner, Onboarded, generate_password};
 use argosy_api::{Problem, ProblemCode};
 use argosy_model::catalog::{Account, Kind, ObjectKey, Precondition, Spec, StoragePath, Transaction, View};
@@ -57,7 +57,7 @@ async fn create(
     if let Some(folder) = &blueprint.default_folder {
         check_empty(call, view, &transaction, folder).boxed().await?;
     }
-    let presented_host_key = presented_host_key(call, &transaction).boxed().await?;
+    let verified = verify_server(call, &transaction).boxed().await?;
     let mut invitation = None;
     if blueprint.login == Some(LoginMethod::Invitation) {
         invitation = add_invitation(call, view, &mut transaction, &request.answers)?;
@@ -82,7 +82,8 @@ async fn create(
     let host = request.query.host.as_deref();
     let mut details = Onboarded {
         summary: blueprint.summary,
-        presented_host_key,
+        presented_host_key: verified.unpinned_host_key,
+        presented_certificate: verified.unpinned_certificate,
         ..Onboarded::default()
     };
     if request.dry_run.dry_run {
@@ -98,12 +99,8 @@ async fn create(
             ..Changed::default()
         });
     }
-    if let Some(fingerprint) = &details.presented_host_key {
-        let reason = Message::hinted(
-            format!("is needed: the server presents {fingerprint}"),
-            "confirm this fingerprint with the partner, and then give it",
-        );
-        return Err(Problem::invalid("host_key", reason));
+    if let Some(unpinned) = details.unpinned() {
+        return Err(needs_pin(&unpinned));
     }
 
     let account = new_account(&transaction).map(|(name, account)| (name.clone(), account.clone()));
@@ -242,21 +239,39 @@ async fn check_empty(call: &Call, view: &View, transaction: &Transaction, folder
     Err(Problem::invalid("folder", reason))
 }
 
-/// Returns the host key that a new SFTP server presents, if none is pinned. No credential is sent to it.
-async fn presented_host_key(call: &Call, transaction: &Transaction) -> Result<Option<String>, Problem> {
+fn needs_pin(unpinned: &Unpinned) -> Problem {
+    let (answer, remark) = match unpinned {
+        Unpinned::HostKey(_) => ("host_key", ""),
+        Unpinned::Certificate(_) => ("pinned_certificate", " and no trusted CA verifies it"),
+    };
+    let reason = Message::hinted(
+        format!("is needed: the server presents {}{remark}", unpinned.fingerprint()),
+        "confirm this fingerprint with the partner, and then give it",
+    );
+    Problem::invalid(answer, reason)
+}
+
+/// Finds the host key or untrusted certificate that a new server presents, if none is pinned. No credential is sent to it.
+async fn verify_server(call: &Call, transaction: &Transaction) -> Result<StorageTest, Problem> {
     let unpinned = transaction.puts.iter().find(|(_, spec)| match spec {
-        Spec::Storage(storage) => storage.sftp().is_some_and(|sftp| sftp.host_keys.is_empty()),
+        Spec::Storage(storage) => storage.pins().is_some_and(|pins| pins.is_empty()),
         _ => false,
     });
     let Some((name, _)) = unpinned else {
-        return Ok(None);
+        return Ok(StorageTest::default());
     };
     // The catalog decides whether the caller may connect there.
     let preview = plan::preview(call, &call.caller, transaction.clone()).await?;
     let storage = find(&preview.after.storages, name)?;
-    let test = run_storage_test(call, storage, StorageTestOptions::default()).await;
-    if test.unpinned_host_key.is_some() {
-        return Ok(test.unpinned_host_key);
+    let needs_host_key = storage.spec.sftp().is_some();
+    let options = StorageTestOptions {
+        verify_only: true,
+        ..StorageTestOptions::default()
+    };
+    let test = run_storage_test(call, storage, options).await;
+    // A CA may verify a TLS server that cannot be reached yet.
+    if !needs_host_key || test.unpinned_host_key.is_some() {
+        return Ok(test);
     }
     let reason = Message::hinted(
         format!(

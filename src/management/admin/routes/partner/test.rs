@@ -344,7 +344,7 @@ impl Tester {
         let options = StorageTestOptions {
             write: write.is_some(),
             folder: write.unwrap_or_default(),
-            spec: None,
+            ..StorageTestOptions::default()
         };
         // The task outlasts the deadline, so that it still removes its file.
         let task = spawn(async move { run_storage_test(&call, storage, options).await });
@@ -352,9 +352,10 @@ impl Tester {
             report: interrupted(),
             ..StorageTest::default()
         });
+        let unpinned = test.unpinned();
         let mut check = of_report(&key, subject, test.report);
-        if let Some(fingerprint) = test.unpinned_host_key {
-            let command = format!("argosy storage set {} --host-key {fingerprint}", key.name);
+        if let Some(unpinned) = unpinned {
+            let command = format!("argosy storage set {} {}", key.name, unpinned.flag());
             check.hint = Some(format!(
                 "confirm the fingerprint with the partner, and then trust it: `{command}`"
             ));

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use argosy_api::diagnostics::Unpinned;
 use argosy_api::onboarding::{Answers, Direction, GetPartnerSheet, LoginMethod, OnboardPartner, SheetFileFormat, Via};
 use argosy_api::options::DryRun;
 use argosy_model::catalog::Kind;
@@ -22,8 +23,8 @@ const HEADINGS: &[(&str, &str)] = &[
     ("They connect to us", "key-file login allowed-network"),
     (
         "We connect to them",
-        "server-url server-user server-password-file server-private-key-file server-ca-file host-key pull-from \
-         delete-pulled push-to gateway",
+        "server-url server-user server-password-file server-private-key-file server-ca-file host-key \
+         pinned-certificate pull-from delete-pulled push-to gateway",
     ),
     ("Our folders", "storage folder move-to send-from"),
     ("OpenPGP", "pgp-key-file pgp our-pgp-key"),
@@ -78,6 +79,9 @@ struct CreateArgs {
     /// Fingerprint of their SFTP server; without it, the server's key is shown for you to confirm
     #[arg(long, value_name = "FINGERPRINT")]
     host_key: Option<String>,
+    /// SHA-256 fingerprint of their server's certificate; without it, one that no CA verifies is shown for you to confirm
+    #[arg(long, value_name = "FINGERPRINT")]
+    pinned_certificate: Option<String>,
     /// Their folder from which we fetch files: absolute, or relative to the login folder; always below a path in the URL
     #[arg(long, value_name = "PATH")]
     pull_from: Option<String>,
@@ -162,6 +166,7 @@ impl CreateArgs {
                 .map(input::read_certificates)
                 .transpose()?,
             host_key: self.host_key,
+            pinned_certificate: self.pinned_certificate,
             pull_from: self.pull_from,
             delete_pulled: self.delete_pulled,
             push_to: self.push_to,
@@ -199,7 +204,8 @@ async fn create(context: &Context, matches: &ArgMatches, spec: Fields) -> Result
 
     let outcome = if answers.route.is_some() { "updated" } else { "created" };
     let message = format!("{} {outcome}", resource::label(Kind::Partner, &name));
-    let may_lack_host_key = answers.server_url.is_some() && answers.host_key.is_none();
+    let may_lack_pin =
+        answers.server_url.is_some() && answers.host_key.is_none() && answers.pinned_certificate.is_none();
 
     let mut operation = OnboardPartner {
         name,
@@ -210,13 +216,18 @@ async fn create(context: &Context, matches: &ArgMatches, spec: Fields) -> Result
         answers,
     };
 
-    if may_lack_host_key && !change.dry_run && confirm::is_interactive() {
+    if may_lack_pin && !change.dry_run && confirm::is_interactive() {
         let planned = context.call(operation.clone()).await.map_err(name_flag)?;
-        if let Some(fingerprint) = &planned.details.presented_host_key {
+        if let Some(unpinned) = planned.details.unpinned() {
             confirm::prompt(&format!(
-                "The server presents the host key {fingerprint}. Has the partner confirmed it?"
+                "The server presents the {} {}. Has the partner confirmed it?",
+                unpinned.noun(),
+                unpinned.fingerprint()
             ))?;
-            operation.answers.host_key = Some(fingerprint.clone());
+            match unpinned {
+                Unpinned::HostKey(fingerprint) => operation.answers.host_key = Some(fingerprint),
+                Unpinned::Certificate(fingerprint) => operation.answers.pinned_certificate = Some(fingerprint),
+            }
         }
     }
 
@@ -231,9 +242,11 @@ async fn create(context: &Context, matches: &ArgMatches, spec: Fields) -> Result
 
     let details = &changed.details;
     let mut lines = details.summary.clone();
-    if let Some(fingerprint) = &details.presented_host_key {
+    if let Some(unpinned) = details.unpinned() {
         lines.push(format!(
-            "Confirm the server's host key with the partner, and add --host-key {fingerprint}"
+            "Confirm the server's {} with the partner, and add {}",
+            unpinned.noun(),
+            unpinned.flag()
         ));
     }
     if let Some(password) = &details.password {

@@ -8,6 +8,7 @@ use argosy_api::onboarding::{Answers, Direction, LoginMethod, OnboardPartner, On
 use argosy_api::options::DryRun;
 use argosy_model::catalog::{ANY, PgpKey, SharedObjects, Tenant};
 use argosy_model::ids::Name;
+use argosy_model::x509::parse_fingerprint;
 
 use super::connection::{Handover, settings};
 use super::sheet;
@@ -19,7 +20,7 @@ use crate::review::{self, Review};
 /// Maximum number of objects of one kind that are offered.
 const MAX_OBJECTS: usize = 500;
 
-/// The value of the field `confirm`, unless that is the fingerprint of the host key that the review has shown.
+/// The value of the field `confirm`, unless that is the fingerprint that the review has shown.
 const CONFIRMED: &str = "yes";
 
 /// The inputs whose name is not that of the field that the API may reject.
@@ -245,9 +246,13 @@ fn read_server(form: &Fields, answers: &mut Answers) -> Result<()> {
         answers.host_key = form.trimmed("host_key");
     } else {
         answers.server_ca = form.trimmed("server_ca");
+        answers.pinned_certificate = form.trimmed("pinned_certificate");
     }
 
-    if form.has("confirm") && !form.is("confirm", CONFIRMED) {
+    // Only the fingerprint of a certificate is hexadecimal.
+    if parse_fingerprint(form.get("confirm")).is_some() {
+        answers.pinned_certificate = form.trimmed("confirm");
+    } else if form.has("confirm") && !form.is("confirm", CONFIRMED) {
         answers.host_key = form.trimmed("confirm");
     }
 
@@ -302,7 +307,10 @@ async fn submit(ctx: Context) -> Result {
     if let Some(plan) = &details.planned.plan {
         let mut review = Review::new(plan, &[]);
         review.warnings.extend(reply.warnings.iter().cloned());
-        review.confirmation = details.presented_host_key.as_deref().unwrap_or(CONFIRMED).to_owned();
+        review.confirmation = match details.unpinned() {
+            Some(unpinned) => unpinned.fingerprint().to_owned(),
+            None => CONFIRMED.to_owned(),
+        };
         let title = format!("Create {noun} {name}");
         return render(&ReviewDialog { title, details, review });
     }

@@ -2,10 +2,10 @@
 
 use argosy_api::diagnostics::{
     ScannerTestOptions, SmtpTestOptions, StorageTestOptions, TestLogin, TestProvider, TestReport, TestScanner,
-    TestSmtpServer, TestStorage, UserAccess,
+    TestSmtpServer, TestStorage, Unpinned, UserAccess,
 };
 use argosy_api::field;
-use argosy_model::catalog::{Operation, Operations, SftpStorage, Storage};
+use argosy_model::catalog::{ClientTls, FtpStorage, Operation, Operations, SftpStorage, Storage};
 
 use crate::prelude::*;
 
@@ -21,14 +21,21 @@ pub struct Trial<'a> {
     spec: Value,
     /// The steps and the error.
     pub report: TestReport,
-    unpinned_host_key: Option<String>,
+    unpinned: Option<Unpinned>,
     is_key_refused: bool,
     access: Option<UserAccess>,
 }
 
 impl Trial<'_> {
-    fn has_pinned_host_key(&self) -> bool {
-        self.spec[field!(SftpStorage, host_keys)].get(0).is_some()
+    fn has_pin(&self) -> bool {
+        let host_keys = &self.spec[field!(SftpStorage, host_keys)];
+        let certificates = &self.spec[field!(FtpStorage, tls)][field!(ClientTls, pinned_certificates)];
+        host_keys.get(0).is_some() || certificates.get(0).is_some()
+    }
+
+    /// Returns whether the test has stopped at a host key, which is expected. A certificate can fail in several ways.
+    fn lacks_host_key(&self) -> bool {
+        matches!(self.unpinned, Some(Unpinned::HostKey(_)))
     }
 }
 
@@ -43,7 +50,7 @@ pub async fn run<'a>(ctx: &'a Context, kind: Kind, name: &str, spec: Value) -> R
         kind,
         spec,
         report: TestReport::default(),
-        unpinned_host_key: None,
+        unpinned: None,
         is_key_refused: false,
         access: None,
     };
@@ -67,7 +74,7 @@ pub async fn run<'a>(ctx: &'a Context, kind: Kind, name: &str, spec: Value) -> R
                     },
                 })
                 .await?;
-            trial.unpinned_host_key = test.unpinned_host_key;
+            trial.unpinned = test.unpinned();
             trial.is_key_refused = test.refused_public_key.is_some();
             test.report
         }

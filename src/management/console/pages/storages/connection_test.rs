@@ -1,4 +1,4 @@
-//! The connection test of a storage, and pinning the host key that it shows.
+//! The connection test of a storage, and pinning the host key or certificate that it shows.
 
 use argosy_api::diagnostics::{StorageTest, StorageTestOptions, TestStorage};
 use argosy_model::catalog::{Storage, Transfer};
@@ -43,7 +43,7 @@ impl<'a> TestPage<'a> {
     }
 
     fn has_pinned_key(&self) -> bool {
-        self.storage.spec.sftp().is_some_and(|sftp| !sftp.host_keys.is_empty())
+        self.storage.spec.pins().is_some_and(|pins| !pins.is_empty())
     }
 
     async fn load(ctx: &'a Context, name: &str) -> Result<Self> {
@@ -64,19 +64,24 @@ async fn show(ctx: Context, Path(name): Path<String>) -> Result {
     render(&TestPage::load(&ctx, &name).await?)
 }
 
-/// Runs a test, after pinning the host key `pin` if the form has one.
+/// Runs a test, after pinning the fingerprint `pin` if the form has one.
 async fn test(ctx: Context, Path(name): Path<String>) -> Result {
     if ctx.form.has("pin") {
         // The key is that of the server which was tested, so the storage must not have changed since.
         let revision = Some(ctx.form.get("revision"));
-        let spec = json!({ "host_keys": [ctx.form.get("pin")] });
+        let pins = [ctx.form.get("pin")];
+        let spec = if ctx.form.has("tls") {
+            json!({ "tls": { "pinned_certificates": pins } })
+        } else {
+            json!({ "host_keys": pins })
+        };
         ctx.patch(Kind::Storage, &name, spec, revision).await?;
     }
     let mut page = TestPage::load(&ctx, &name).await?;
     let options = StorageTestOptions {
         write: ctx.form.has("write"),
         folder: page.folder(),
-        spec: None,
+        ..StorageTestOptions::default()
     };
     let name = page.storage.name.clone();
     page.test = Some(ctx.call(TestStorage { name, options }).await?);

@@ -15,7 +15,7 @@ pub use self::capabilities::{Listings, StorageCapabilities};
 pub use self::location::StorageLocation;
 pub use self::object::*;
 pub use self::remote::*;
-use crate::catalog::{FieldError, KindMetadata, Partner, Ref, Resource, Scanner, Tenant, VaultServer};
+use crate::catalog::{ClientTls, FieldError, KindMetadata, Partner, Ref, Resource, Scanner, Tenant, VaultServer};
 use crate::ids::Name;
 use crate::path::{PathError, VirtualPath};
 use crate::units::ByteSize;
@@ -274,6 +274,23 @@ impl Storage {
         match &self.backend {
             StorageBackend::Sftp(sftp) => Some(sftp),
             _ => None,
+        }
+    }
+
+    /// Returns the TLS settings of a remote storage, if it uses TLS.
+    pub fn remote_tls(&self) -> Option<&ClientTls> {
+        match &self.backend {
+            StorageBackend::Ftp(ftp) if ftp.security != FtpSecurity::None => Some(&ftp.tls),
+            StorageBackend::Webdav(http) | StorageBackend::Http(http) if http.url.is_https() => Some(&http.tls),
+            _ => None,
+        }
+    }
+
+    /// Returns the host keys or certificates that are pinned, or `None` if the storage can have neither.
+    pub fn pins(&self) -> Option<&[String]> {
+        match self.sftp() {
+            Some(sftp) => Some(sftp.host_keys.as_slice()),
+            None => self.remote_tls().map(|tls| tls.pinned_certificates.as_slice()),
         }
     }
 
