@@ -104,6 +104,7 @@ fn record_banners(storage: Name, recorded: Arc<Mutex<RecordedBanner>>, journal: 
 
 #[cfg(test)]
 mod tests {
+    use argosy_model::catalog::tables::refused_logins::Certainty;
     use std::sync::atomic::Ordering::SeqCst;
 
     use argosy_catalog::Catalog;
@@ -126,7 +127,7 @@ mod tests {
         if is_accepted {
             login.record_success().await;
         } else {
-            login.record_refusal("wrong password".into()).await;
+            login.record_refusal("wrong password".into(), Certainty::Certain).await;
         }
         true
     }

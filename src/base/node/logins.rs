@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use argosy_cluster::NodeId;
 use argosy_model::catalog::OperationalOp;
-use argosy_model::catalog::tables::refused_logins::{LoginOp, RefusedLogin};
+use argosy_model::catalog::tables::refused_logins::{Certainty, LoginOp, RefusedLogin};
 use argosy_util::crypto::sha256;
 use argosy_util::error::Message;
 use parking_lot::Mutex;
@@ -299,10 +299,10 @@ impl Login {
     }
 
     /// Records that the server has refused the credential. Returns `reason` with the end of the pause.
-    pub async fn record_refusal(self, reason: Message) -> Message {
+    pub async fn record_refusal(self, reason: Message, certainty: Certainty) -> Message {
         let logins = &self.logins;
         let earlier = logins.refusal(&self.credential).map_or(0, |refusal| refusal.count);
-        let refusal = RefusedLogin::new(earlier.saturating_add(1), reason, logins.node.clock.now());
+        let refusal = RefusedLogin::new(earlier.saturating_add(1), reason, certainty, logins.node.clock.now());
         let message = refusal.to_message();
 
         logins.add_pending(&self.credential, refusal);

@@ -49,6 +49,10 @@ pub enum RemoteError {
     #[error("the login was refused: {0}")]
     #[hint(transparent)]
     LoginRefused(Message),
+    /// The server has received the credentials, and then closed the connection or reported a temporary failure.
+    #[error("the login failed: {0}")]
+    #[hint(transparent)]
+    LoginFailed(Message),
     /// The host key or the certificate is not trusted.
     #[error("the remote server is not trusted: {0}")]
     #[hint(transparent)]

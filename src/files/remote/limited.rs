@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use argosy_model::catalog::tables::refused_logins::Certainty;
 use argosy_model::catalog::{Kind, Object, Secret, Storage, StorageBackend};
 use argosy_node::logins::{CredentialId, Initiator, Logins};
 use argosy_storage::object::Unseal;
@@ -93,11 +94,18 @@ impl Connector for LimitedConnector {
                 login.record_success().await;
                 Ok(client)
             }
-            Err(RemoteError::LoginRefused(reason)) => {
-                Err(RemoteError::LoginRefused(login.record_refusal(reason).await))
-            }
+            Err(RemoteError::LoginRefused(reason)) => Err(RemoteError::LoginRefused(
+                login.record_refusal(reason, Certainty::Certain).await,
+            )),
+            Err(RemoteError::LoginFailed(reason)) => Err(RemoteError::LoginRefused(
+                login.record_refusal(reason, Certainty::Uncertain).await,
+            )),
             Err(error) => Err(error),
         }
+    }
+
+    async fn verify(&self, observer: &Observer) -> Result<(), RemoteError> {
+        self.inner.verify(observer).await
     }
 
     fn allows_reuse(&self) -> bool {

@@ -40,6 +40,8 @@ pub struct Pool {
 struct State {
     /// The most recently used is last.
     idle: Vec<(Arc<dyn Client>, Instant)>,
+    /// The number of connections that are in use.
+    leased: usize,
     /// Whether a task is closing expired connections.
     is_expiring: bool,
     /// Whether the last attempt to connect succeeded.
@@ -100,11 +102,14 @@ impl Pool {
         let reused = self.reuse(ping_after).await;
         let pool = self.clone();
         let is_reused = reused.is_some();
-        let lease = move |client| Lease {
-            client,
-            pool,
-            is_reused,
-            _permit: permit,
+        let lease = move |client| {
+            pool.state.lock().leased += 1;
+            Lease {
+                client,
+                pool,
+                is_reused,
+                _permit: permit,
+            }
         };
         if let Some(client) = reused {
             return Ok(lease(client));
@@ -157,8 +162,10 @@ impl Pool {
 
         let _turn = {
             let state = self.state.lock();
+            // Some servers refuse a login that exceeds their limit on connections. Only an attempt without other
+            // connections can tell that from a wrong credential, and few attempts are allowed.
             if let Some((error, until)) = &state.failure
-                && Instant::now() < *until
+                && (Instant::now() < *until || matches!(error, RemoteError::LoginRefused(_)) && state.leased > 0)
             {
                 return Err(error.clone());
             }
@@ -211,6 +218,7 @@ impl Deref for Lease {
 
 impl Drop for Lease {
     fn drop(&mut self) {
+        self.pool.state.lock().leased -= 1;
         self.pool.check_refusal(&*self.client);
         if self.client.is_usable()
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
@@ -399,5 +407,18 @@ pub(crate) mod tests {
         server.refuses.store(false, SeqCst);
         let_pass(&pool, RECONNECT_DELAY);
         assert!(join_all((0..8).map(|_| pool.get())).await.iter().all(Result::is_ok));
+    }
+
+    #[tokio::test]
+    async fn refused_login_is_not_repeated_while_other_connections_are_in_use() {
+        let (server, pool) = pool(4, Duration::from_secs(60));
+        let _first = pool.get().await.unwrap();
+        server.refuses.store(true, SeqCst);
+
+        for _ in 0..2 {
+            assert!(pool.get().await.is_err());
+            let_pass(&pool, RECONNECT_DELAY);
+        }
+        assert_eq!(server.logins.load(SeqCst), 2);
     }
 }

@@ -392,7 +392,7 @@ fn check_transfer(status: &TransferStatus, held: u64) -> Vec<Check> {
     match status.state {
         TransferState::Blocked => {
             let clause = format!("is blocked: {}", status.error.as_deref().unwrap_or_default());
-            checks.push(check(Failed, &clause, "test the partner to find the cause"));
+            checks.push(check(Failed, &clause, "correct the cause, and then test the partner"));
         }
         TransferState::Paused => checks.push(check(Warning, "is paused", "resume it")),
         TransferState::Unassigned | TransferState::Unreachable => {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use argosy_model::catalog::tables::refused_logins::Certainty;
 use argosy_model::catalog::{As2Settings, HttpUrl, Kind};
 use argosy_net::dial::{AddressPolicy, Dialer};
 use argosy_net::http_client::{self, OpenError, Tls};
@@ -229,7 +230,7 @@ impl Connection {
                     "the partner has refused the login",
                     "check `as2.username` and `as2.password`",
                 );
-                reply.refused_login = Some(login.record_refusal(reason).await);
+                reply.refused_login = Some(login.record_refusal(reason, Certainty::Certain).await);
             }
             _ => {}
         }

@@ -82,6 +82,8 @@ pub struct Answers {
     pub host_key: Option<String>,
     /// The SHA-256 fingerprint of the server's certificate. A dry run without it reports one that no trusted CA verifies.
     pub pinned_certificate: Option<String>,
+    /// Allow SHA-1 and CBC, for an SFTP server that has nothing else.
+    pub legacy_algorithms: bool,
     /// The folder below the URL from which files are fetched.
     pub pull_from: Option<String>,
     /// Delete fetched files from the server. By default they stay, and each is fetched once.

@@ -252,7 +252,14 @@ impl FtpConnector {
     async fn log_in(&self, control: &mut Control) -> Result<(), RemoteError> {
         let mut reply = control.send("USER", self.username.as_bytes()).await?;
         if reply.code == 331 {
-            reply = send_secret(control, "PASS", &self.password).await?;
+            // Some servers answer a wrong password by closing the connection.
+            reply = match send_secret(control, "PASS", &self.password).await {
+                Err(RemoteError::Unreachable(reason)) => return Err(RemoteError::LoginFailed(reason)),
+                reply => reply?,
+            };
+            if (400..500).contains(&reply.code) {
+                return Err(RemoteError::LoginFailed(Message::new(reply.message())));
+            }
         }
 
         match (reply.code, &self.account) {
@@ -270,11 +277,13 @@ impl FtpConnector {
 
         match reply.code {
             202 | 230 | 232 => Ok(()),
-            400.. if matches!(self.security, FtpSecurity::Plain) => Err(RemoteError::LoginRefused(Message::hinted(
+            // No password has been sent, or it has been accepted.
+            400..500 => Err(RemoteError::Unreachable(Message::new(reply.message()))),
+            500.. if matches!(self.security, FtpSecurity::Plain) => Err(RemoteError::LoginRefused(Message::hinted(
                 reply.message(),
                 "check `username` and `password`, and set `security: explicit` if the server requires TLS",
             ))),
-            400.. => Err(RemoteError::LoginRefused(Message::new(reply.message()))),
+            500.. => Err(RemoteError::LoginRefused(Message::new(reply.message()))),
             _ => Err(reply.error()),
         }
     }

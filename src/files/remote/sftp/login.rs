@@ -116,14 +116,21 @@ pub fn ssh_error(error: russh::Error) -> RemoteError {
     match error {
         Error::IO(error) => error.into(),
         Error::Disconnect | Error::HUP | Error::SendError | Error::RecvError => closed(),
-        Error::NoCommonAlgo { mut ours, theirs, .. } => {
+        Error::NoCommonAlgo {
+            mut ours, mut theirs, ..
+        } => {
             // These announce extensions, and are no algorithms.
-            ours.retain(|name| !name.starts_with("ext-info-") && !name.starts_with("kex-strict-"));
+            for names in [&mut ours, &mut theirs] {
+                names.retain(|name| !name.starts_with("ext-info-") && !name.starts_with("kex-strict-"));
+            }
+
             let offered = printable(theirs.join(", ").as_bytes());
             let mut hint = format!("ask its operator to enable one of {}", ours.join(", "));
             let mut legacy = AlgorithmList::ALL.into_iter().flat_map(AlgorithmList::legacy);
             if legacy.any(|name| theirs.iter().any(|their| their == name)) {
-                hint = format!("set `legacy_algorithms` to allow SHA-1 and CBC for this server, or {hint}");
+                hint = format!(
+                    "set `legacy_algorithms` (`--legacy-algorithms`) to allow SHA-1 and CBC for this server, or {hint}"
+                );
             }
             let detail = format!("it offers only SSH algorithms that are not enabled: {offered}");
             RemoteError::Protocol(Message::hinted(detail, hint))
@@ -242,14 +249,14 @@ impl SftpConnector {
                 let offered: Vec<&str> = offered.iter().map(Into::into).collect();
                 return Err(RemoteError::LoginRefused(Message::hinted(
                     format!(
-                        "the server asks for: {}",
+                        "the server has not accepted our credentials; it allows: {}",
                         if offered.is_empty() {
                             "nothing more".to_owned()
                         } else {
                             offered.join(", ")
                         }
                     ),
-                    "check `username`, `password` and `private_key`",
+                    "check `username`, `password` and `private_key`; set a new password with `--password-file`",
                 )));
             }
         }

@@ -154,7 +154,7 @@ fn via(answers: &Answers) -> Result<Option<Via>, Problem> {
             | ("allowed_networks", Some(Via::Server)) => "applies only if the partner connects to us",
             (
                 "server_url" | "server_user" | "server_password" | "server_private_key" | "server_ca" | "host_key"
-                | "pinned_certificate" | "pull_from" | "delete_pulled" | "push_to",
+                | "pinned_certificate" | "legacy_algorithms" | "pull_from" | "delete_pulled" | "push_to",
                 Some(Via::Login | Via::As2),
             )
             | ("gateway", Some(Via::Login)) => "applies only if we connect to the partner's server",

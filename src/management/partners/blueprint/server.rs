@@ -68,12 +68,15 @@ pub(super) fn spec(answers: &Answers) -> Result<Value, Problem> {
             return Err(Problem::invalid("pinned_certificate", "does not apply to SFTP"));
         }
         spec["host_keys"] = json!(answers.host_key.as_slice());
+        spec["legacy_algorithms"] = json!(answers.legacy_algorithms);
         spec["private_key"] = json!(answers.server_private_key);
         if answers.server_password.is_none() && answers.server_private_key.is_none() {
             spec["generate_key"] = json!("ed25519");
         }
     } else if answers.host_key.is_some() {
         return Err(Problem::invalid("host_key", "applies only to SFTP"));
+    } else if answers.legacy_algorithms {
+        return Err(Problem::invalid("legacy_algorithms", "applies only to SFTP"));
     } else if answers.server_private_key.is_some() {
         return Err(Problem::invalid("server_private_key", "applies only to SFTP"));
     } else if spec["username"].is_string() && answers.server_password.is_none() {

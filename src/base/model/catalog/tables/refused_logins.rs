@@ -16,10 +16,22 @@ const SECOND_ATTEMPT_DELAY: Duration = Duration::from_secs(60);
 const THIRD_ATTEMPT_DELAY: Duration = Duration::from_secs(6 * 3600);
 /// The pause doubles up to this.
 const MAX_DELAY: Duration = Duration::from_secs(24 * 3600);
+/// The same pauses after a login that the server has broken off. Its fault may well be temporary.
+const THIRD_UNCERTAIN_DELAY: Duration = Duration::from_secs(15 * 60);
+const MAX_UNCERTAIN_DELAY: Duration = Duration::from_secs(3600);
 /// A credential is forgotten if nothing has tried it for this long after its pause.
 const RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
 /// Maximum number of credentials that are remembered.
 const MAX_CREDENTIALS: usize = 20_000;
+
+/// Whether a server has said that a credential is wrong.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Certainty {
+    /// It has.
+    Certain,
+    /// It has received the credential, and then closed the connection or reported a temporary failure.
+    Uncertain,
+}
 
 /// The refusals of one credential since it was last accepted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,10 +52,11 @@ impl Row for RefusedLogin {
 
 impl RefusedLogin {
     /// Returns the state after the refusal with the number `count`, which starts at 1.
-    pub fn new(count: u32, reason: Message, at: UnixMillis) -> Self {
-        let delay = match count {
-            0 | 1 => SECOND_ATTEMPT_DELAY,
-            _ => backoff::delay(THIRD_ATTEMPT_DELAY, MAX_DELAY, count - 1),
+    pub fn new(count: u32, reason: Message, certainty: Certainty, at: UnixMillis) -> Self {
+        let delay = match certainty {
+            _ if count <= 1 => SECOND_ATTEMPT_DELAY,
+            Certainty::Certain => backoff::delay(THIRD_ATTEMPT_DELAY, MAX_DELAY, count - 1),
+            Certainty::Uncertain => backoff::delay(THIRD_UNCERTAIN_DELAY, MAX_UNCERTAIN_DELAY, count - 1),
         };
         Self {
             count,

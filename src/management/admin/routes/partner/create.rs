@@ -278,7 +278,9 @@ async fn verify_server(call: &Call, transaction: &Transaction) -> Result<Storage
             "could not be read from the server: {}",
             test.report.error.unwrap_or_default()
         ),
-        "check the URL, or give the fingerprint that the partner has sent",
+        test.report
+            .hint
+            .unwrap_or_else(|| "check the URL, or give the fingerprint that the partner has sent".to_owned()),
     );
     Err(Problem::invalid("host_key", reason))
 }

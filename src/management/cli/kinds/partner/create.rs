@@ -82,6 +82,9 @@ struct CreateArgs {
     /// SHA-256 fingerprint of their server's certificate; without it, one that no CA verifies is shown for you to confirm
     #[arg(long, value_name = "FINGERPRINT")]
     pinned_certificate: Option<String>,
+    /// Allow SHA-1 and CBC, for an SFTP server that has nothing else
+    #[arg(long)]
+    legacy_algorithms: bool,
     /// Their folder from which we fetch files: absolute, or relative to the login folder; always below a path in the URL
     #[arg(long, value_name = "PATH")]
     pull_from: Option<String>,
@@ -167,6 +170,7 @@ impl CreateArgs {
                 .transpose()?,
             host_key: self.host_key,
             pinned_certificate: self.pinned_certificate,
+            legacy_algorithms: self.legacy_algorithms,
             pull_from: self.pull_from,
             delete_pulled: self.delete_pulled,
             push_to: self.push_to,

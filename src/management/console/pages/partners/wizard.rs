@@ -244,6 +244,7 @@ fn read_server(form: &Fields, answers: &mut Answers) -> Result<()> {
     if protocol == "sftp" {
         answers.server_private_key = form.trimmed("server_private_key");
         answers.host_key = form.trimmed("host_key");
+        answers.legacy_algorithms = form.has("legacy_algorithms");
     } else {
         answers.server_ca = form.trimmed("server_ca");
         answers.pinned_certificate = form.trimmed("pinned_certificate");
