@@ -119,6 +119,7 @@ impl Components {
                 unsealer: unsealer(node.clone()),
             })),
             arrival_hook: Some(arrivals.hook(node.clone())),
+            node: Some(node.clone()),
             tracker: Some(tracker.clone()),
             pending_transfers: Some(argosy_transfer::select::pending_transfers),
             ..object_stores::hooks(

@@ -51,6 +51,7 @@ impl PeerEndpoint {
         cx.replication.add_routes(&mut router);
         cx.tracker.add_route(&mut router);
         cx.transfers.add_route(&mut router, &cx.tracker);
+        cx.vfs.add_route(&mut router);
         let _ = self.router.set(router);
     }
 }

@@ -249,7 +249,8 @@ fn killed_client_publishes_nothing_and_leaves_no_files() {
             Err(output.combined())
         }
     });
-    assert!(listing.contains(" 10 "), "{listing}");
+    // One byte less than is stored.
+    assert!(listing.contains(" 9 "), "{listing}");
 }
 
 #[test]

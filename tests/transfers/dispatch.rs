@@ -215,8 +215,8 @@ fn distant_clients_can_check_their_uploads_and_cause_no_duplicate() {
     let cluster = shared_cluster();
     let mut fixture = Fixture::new(&cluster);
     let destination = json!({"name": "{sender}-{name}", "overwrite": "rename"});
-    // Longer than the default, because the machine may be busy.
-    fixture.put(json!({"source": {"linger": "15s"}, "destinations": destination}));
+    // Each file is taken at once, and lingers for longer than by default, because the machine may be busy.
+    fixture.put(json!({"source": {"stable_for": "0s", "linger": "15s"}, "destinations": destination}));
     let owner = fixture.await_owner(0, None);
     let folder = tempfile::tempdir().unwrap();
     let login = Login::new(&cluster, &fixture.account, (owner + 1) % 3);

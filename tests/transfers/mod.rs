@@ -4,6 +4,7 @@ pub mod as2;
 mod dispatch;
 mod dmz;
 pub mod failures;
+mod handover;
 mod partners;
 mod quirks;
 mod schedule;

@@ -52,6 +52,12 @@ impl Tracking {
         }
     }
 
+    /// Returns the start of the second in which the file got its ID.
+    pub fn time(&self) -> Option<UnixMillis> {
+        let seconds = u32::from_str_radix(self.id.get(..8)?, 16).ok()?;
+        Some(UnixMillis(i64::from(seconds) * 1000))
+    }
+
     /// Returns whether both were derived from the same identity, at any time.
     pub fn is_derived_like(&self, other: &Self) -> bool {
         self.id.get(8..) == other.id.get(8..)
@@ -113,6 +119,9 @@ pub struct Placement {
     pub tracking: Tracking,
     /// Its copy there.
     pub copy: FileCopy,
+    /// Where it was before, if it was renamed or moved there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub renamed_from: Option<StoragePath>,
 }
 
 /// Knows which file is where. A lookup that fails finds nothing, because no file operation may depend on tracking.

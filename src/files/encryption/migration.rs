@@ -505,9 +505,10 @@ impl<'a> Run<'a> {
             && !entries.is_empty()
         {
             let mut files = Vec::new();
-            for entry in entries.iter().filter(|entry| {
-                !entry.attributes.partial && !entry.attributes.is_reservation() && !is_nfs_deleted(&entry.name)
-            }) {
+            for entry in entries
+                .iter()
+                .filter(|entry| !entry.attributes.is_reservation() && !is_nfs_deleted(&entry.name))
+            {
                 match (folder.join(&entry.name), entry.attributes.file_type) {
                     (Ok(_), FileType::Folder) if entry.name == KEYS_FOLDER => {}
                     (Ok(path), FileType::Folder) => folders.push(path),

@@ -110,7 +110,7 @@ pub trait Backend: TransferBackend {
     fn capabilities(&self) -> Capabilities;
 
     /// Returns the attributes of the client's own upload at the path, or else of the published entry, or else of the
-    /// owner's interrupted upload (marked as `partial`). Follows a final symbolic link if `follow` is set.
+    /// owner's [partial](crate::FileType::Partial) upload. Follows a final symbolic link if `follow` is set.
     async fn stat(&self, request: &Request, follow: bool) -> Result<Attributes, StorageError>;
 
     /// Opens a folder. The listing includes the client's own uploads and never the staging folder.
@@ -147,6 +147,9 @@ pub trait Backend: TransferBackend {
 
     /// Removes a file, a link or an unfinished upload. Returns the size if it was a published file.
     async fn remove(&self, request: &Request) -> Result<Option<u64>, StorageError>;
+
+    /// Removes the client's own upload or the owner's partial upload, but never a published file. Requires `Write`.
+    async fn remove_upload(&self, request: &Request) -> Result<(), StorageError>;
 
     /// Renames an entry within the storage, after [`Caller::authorize_rename`](crate::Caller::authorize_rename).
     /// Replacing a target requires both `overwrite` and the `Overwrite` permission.

@@ -13,11 +13,16 @@ use crate::StorageError;
 
 /// Type of a file system entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[expect(missing_docs, reason = "self-explanatory")]
 pub enum FileType {
+    /// A complete regular file, or the client's own upload while it is open.
     File,
+    /// A folder.
     Folder,
+    /// A symbolic link.
     Link,
+    /// The data of an interrupted upload, which its account can resume or remove, but not read.
+    Partial,
+    /// A device, a pipe or a socket.
     Other,
 }
 
@@ -46,8 +51,6 @@ pub struct Attributes {
     /// Opaque tag that, together with the size, distinguishes versions of a file, even within one millisecond. It is
     /// the same on all nodes. 0 if unknown. On a file system, only replacing the file changes the upper 32 bits.
     pub version_tag: u64,
-    /// Whether this is the partial data of an interrupted upload, which cannot be read.
-    pub partial: bool,
 }
 
 impl Attributes {
@@ -64,7 +67,6 @@ impl Attributes {
             changed: modified,
             links: 1,
             version_tag: 0,
-            partial: false,
         }
     }
 

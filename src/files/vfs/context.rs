@@ -16,6 +16,8 @@ use argosy_storage::{Backend, Caller, ClientId, Location, MountedPath, Policy, R
 use argosy_util::error::Message;
 use parking_lot::Mutex;
 
+use super::upload::allowance::Allowance;
+use super::upload::partial::PartialView;
 use super::{FileType, Inner, VfsError};
 
 /// Context of one VFS operation.
@@ -29,8 +31,11 @@ pub(super) struct OpContext {
     pub(super) denies_overwrite: bool,
     /// The permission of an edit, which stands in for reading and replacing the file when the edit is made in a copy.
     pub(super) edit_permission: Option<Operation>,
-    /// A file that the account has just uploaded, and whose attributes it may therefore set.
-    pub(super) recent_upload: Option<VirtualPath>,
+    /// The account's own uploads, on which `write` stands in for other permissions.
+    pub(super) allowances: Vec<Arc<Allowance>>,
+    /// Whether the client never comes back to a file that has arrived.
+    pub(super) hands_over_at_once: bool,
+    pub(super) partial_view: PartialView,
     /// The file that the events are about.
     pub(super) tracking: Option<argosy_events::tracking::Tracking>,
     /// Protocol name recorded in events, together with `peer`.
@@ -138,7 +143,9 @@ impl OpContext {
             records_arrivals: true,
             denies_overwrite: false,
             edit_permission: None,
-            recent_upload: None,
+            allowances: Vec::new(),
+            hands_over_at_once: false,
+            partial_view: PartialView::Hidden,
             tracking: None,
             protocol,
             peer,
@@ -260,7 +267,9 @@ impl OpContext {
     pub(super) fn locate_authorized(&self, operation: Operation, path: &VirtualPath) -> Result<MountedPath, VfsError> {
         let access = self.access()?;
         match self.locate(path)? {
-            Some(mounted) => authorize(&access, operation, path).map(|()| mounted),
+            Some(mounted) => {
+                authorize(&access, self.required_permission(&access, operation, path), path).map(|()| mounted)
+            }
             None if mount_relation(&access, path) == MountRelation::Ordinary => {
                 Err(self.unmounted_path_error(&access, path))
             }
@@ -342,12 +351,8 @@ impl Policy for OpContext {
             Operation::Read | Operation::Write | Operation::Overwrite => self.edit_permission.unwrap_or(operation),
             _ => operation,
         };
-        let is_own = operation == Operation::SetAttributes && self.recent_upload.as_ref() == Some(path);
-        authorize(
-            &*self.access()?,
-            if is_own { Operation::Write } else { operation },
-            path,
-        )
+        let access = self.access()?;
+        authorize(&access, self.required_permission(&access, operation, path), path)
     }
 
     /// Requires the list permission on the parent, or any permission on the path itself.

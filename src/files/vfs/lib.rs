@@ -8,6 +8,7 @@
 //!   symbolic link, the resolved path is authorized too.
 //! - A new or truncated file is staged and published on commit. An interrupted one is a *partial upload*, which the
 //!   account can see, remove, or resume by opening it for writing without truncation.
+//! - `write` is enough to finish, verify or withdraw an upload of the account's own, until it has been handed over.
 //! - An existing file that cannot be changed in place is edited in a copy, which a sync or the commit publishes.
 //! - The VFS makes no system calls. Each operation is one call to the [backend](argosy_storage::Backend) of a storage,
 //!   which asks back for the permissions that depend on what it finds.
@@ -53,7 +54,6 @@ use argosy_storage::{Environment, MountedPath, NewName, Policy};
 use argosy_util::error::Message;
 use bytes::Bytes;
 use context::{MountRelation, OpContext, check_new_name};
-pub use events::arrival::ArrivalHook;
 pub use events::audit::failed_outcome;
 pub use events::tracking::PendingTransfers;
 use file::{BackendFile, FileKind, OpenFileInner};
@@ -75,6 +75,9 @@ use storages::health::{Health, HealthMonitor};
 pub use system::SystemCaller;
 pub use system::endpoint::Endpoint;
 use tokio::sync::Semaphore;
+use upload::allowance::Purpose;
+pub use upload::handover::{ArrivalHook, Departure, FileArrival, Handover};
+use upload::partial::{Overlap, PartialView};
 pub use upload::resumable::ResumableUpload;
 pub use upload::scan::{ScanRequest, ScanVerdict, Scanner};
 
@@ -91,6 +94,8 @@ pub struct Vfs {
     peer: Option<SocketAddr>,
     /// Whether files that are created or renamed through this handle are recorded as `file-arrived`.
     records_arrivals: bool,
+    hands_over_at_once: bool,
+    partial_view: PartialView,
 }
 
 /// What the VFS needs from the crates above it. A node provides everything; a test only what it uses.
@@ -102,6 +107,8 @@ pub struct VfsHooks {
     pub scanner: Option<Arc<dyn Scanner>>,
     /// Called for each `file-arrived` on this node, and for each file that a transfer publishes from it.
     pub arrival_hook: Option<ArrivalHook>,
+    /// Asks the other nodes about their recent uploads.
+    pub node: Option<argosy_node::NodeHandle>,
     /// Knows the tracking IDs of files. Without it, events have none.
     pub tracker: Option<Arc<dyn argosy_events::tracking::Tracker>>,
     /// Yields the field `pending` of events.
@@ -133,7 +140,7 @@ struct Inner {
     background_hashes: Arc<Semaphore>,
     /// Next ID for [`Vfs::for_client`].
     next_client: AtomicU64,
-    recent_uploads: upload::recent_uploads::RecentUploads,
+    recent_uploads: upload::handover::RecentUploads,
     confirmed_downloads: handle::after_download::ConfirmedDownloads,
     /// Keeps an account from filling the queue of a scanner.
     scan_permits: argosy_session::permits::AccountPermits,
@@ -209,6 +216,8 @@ impl Vfs {
             client: Some(0),
             peer: None,
             records_arrivals: true,
+            hands_over_at_once: false,
+            partial_view: PartialView::Hidden,
         }
     }
 
@@ -253,6 +262,8 @@ impl Vfs {
         );
         let mut context = OpContext::new(self.inner.clone(), session.clone(), origin, self.client);
         context.records_arrivals = self.records_arrivals;
+        context.hands_over_at_once = self.hands_over_at_once;
+        context.partial_view = self.partial_view.clone();
         context
     }
 
@@ -284,7 +295,7 @@ impl Vfs {
                 file.size = edit.and_then(|edit| edit.changed_size()).unwrap_or(file.size);
                 Ok(file)
             }
-            result => result,
+            result => context.present_at(path, result?),
         }
     }
 
@@ -338,8 +349,17 @@ impl Vfs {
         path: &VirtualPath,
         options: &OpenOptions,
     ) -> Result<OpenFile, VfsError> {
-        let context = self.context(session);
-        let result = Self::open_file(&context, path, options).await;
+        let mut context = self.context(session);
+        let mut result = Self::open_file(&context, path, options).await;
+
+        if matches!(result, Err(VfsError::Denied(Operation::Overwrite | Operation::Append)))
+            && let Some(allowance) = context.allow(Purpose::Change, path).boxed().await
+        {
+            context.remember_upload(&allowance.location, allowance.upload.clone());
+            context.note_use(&allowance.location);
+            result = Self::open_file(&context, path, options).boxed().await;
+        }
+
         match &result {
             Err(error) if options.write && options.create => context.record_refused_upload(path, error),
             Err(error) => context.record(FileVerb::OpenFailed, path, None, Some(error)),
@@ -380,8 +400,11 @@ impl Vfs {
             return Err(VfsError::IsFolder);
         }
 
+        // Under an allowance, a file is edited in a copy, so that nothing changes after the allowance has ended.
+        let is_allowed_edit = !context.allowances.is_empty() && !options.truncate;
+        let needs_copy = options.write && (is_allowed_edit || !context.scanners(&request.mounted)?.is_empty());
         let options = &OpenOptions {
-            inspect: options.inspect || options.write && !context.scanners(&request.mounted)?.is_empty(),
+            inspect: options.inspect || needs_copy,
             ..options.clone()
         };
 
@@ -393,6 +416,10 @@ impl Vfs {
             let file = backend.open_for_reading(&request).await?;
             if file.open_result().is_resumed {
                 return Err(VfsError::Denied(Operation::Read));
+            }
+
+            if let Some(attributes) = &file.open_result().attributes {
+                context.check_allowance(attributes);
             }
 
             let context = context.about_opened(file.open_result()).await;
@@ -413,7 +440,16 @@ impl Vfs {
             kind = FileKind::Edit;
         }
 
+        let overlap = match Overlap::of(&context, &*file).await {
+            Ok(overlap) => overlap,
+            Err(error) => {
+                file.release(true).await;
+                return Err(error);
+            }
+        };
+
         let mut file = OpenFileInner::new(&context, BackendFile::Writing(file), kind, options.append, slot);
+        file.overlap = overlap.into();
         file.is_reading_partial = options.read && file.file.open_result().is_resumed;
         file.ends_when_published = !edits_in_place;
         file.charge_creation().await.map(OpenFile::new)
@@ -448,40 +484,50 @@ impl Vfs {
         follow: bool,
     ) -> Result<(), VfsError> {
         let change = change.clone();
-        let apply = |mut context: OpContext, path| async move {
-            if change.size.is_none() {
-                context.allow_for_recent_upload(&path).await;
-            }
-            // `Write` is enough for the session's own upload. Which permission applies is known only after the lookup.
-            let mounted = context.locate_authorized(Operation::SetAttributes, &path);
-            let mounted = mounted.or_else(|error| context.locate_authorized(Operation::Write, &path).or(Err(error)))?;
-
-            if let Some(edit) = context.own_edit(&mounted).await
-                && follow
-                && (change.size.is_some() || edit.changed_size().is_some())
-            {
-                return edit.set_attributes(&change).await;
-            }
-
-            // Resizing a published file needs `Overwrite`, but resizing the client's own upload does not.
-            let edits_in_place = context.inner.backend(&mounted.storage).capabilities().edits_in_place;
-            let needs_copy = change.size.is_some() && (!edits_in_place || !context.scanners(&mounted)?.is_empty());
-            let mut in_place = context.clone();
-            in_place.denies_overwrite = needs_copy;
-            let (backend, request) = in_place.request(mounted);
-
-            let apply = backend.set_attributes(&request, &change, follow);
-            match context.charge_resize(&request.mounted, change.size, apply).await {
-                Err(VfsError::Denied(Operation::Overwrite)) if needs_copy && follow => {
-                    Self::resize_by_copy(&context, &path, &change).await
-                }
-                result => result,
+        let apply = |context: OpContext, path: VirtualPath| async move {
+            let apply = |context| Self::apply_attributes(context, &path, &change, follow);
+            match change.size {
+                Some(_) => apply(context).await,
+                None => context.describe_upload(&path, apply).await,
             }
         };
 
         self.context(session)
             .change_path(FileVerb::AttributesSet, path, apply)
             .await
+    }
+
+    async fn apply_attributes(
+        context: OpContext,
+        path: &VirtualPath,
+        change: &AttributeChange,
+        follow: bool,
+    ) -> Result<(), VfsError> {
+        // `Write` is enough for the session's own upload. Which permission applies is known only after the lookup.
+        let mounted = context.locate_authorized(Operation::SetAttributes, path);
+        let mounted = mounted.or_else(|error| context.locate_authorized(Operation::Write, path).or(Err(error)))?;
+
+        if let Some(edit) = context.own_edit(&mounted).await
+            && follow
+            && (change.size.is_some() || edit.changed_size().is_some())
+        {
+            return edit.set_attributes(change).await;
+        }
+
+        // Resizing a published file needs `Overwrite`, but resizing the client's own upload does not.
+        let edits_in_place = context.inner.backend(&mounted.storage).capabilities().edits_in_place;
+        let needs_copy = change.size.is_some() && (!edits_in_place || !context.scanners(&mounted)?.is_empty());
+        let mut in_place = context.clone();
+        in_place.denies_overwrite = needs_copy;
+        let (backend, request) = in_place.request(mounted);
+
+        let apply = backend.set_attributes(&request, change, follow);
+        match context.charge_resize(&request.mounted, change.size, apply).await {
+            Err(VfsError::Denied(Operation::Overwrite)) if needs_copy && follow => {
+                Self::resize_by_copy(&context, path, change).await
+            }
+            result => result,
+        }
     }
 
     /// Creates a folder. Its parent must exist.
@@ -536,13 +582,56 @@ impl Vfs {
             .clone()
             .change(async move {
                 let context = context.about(&path).await;
-                let result = Self::remove_file(&context, &path, expected).await;
+                let result = match Self::remove_file(&context, &path, expected).await {
+                    Err(VfsError::Denied(Operation::Delete)) if expected.is_none() => {
+                        Self::withdraw(context.clone(), &path).boxed().await
+                    }
+                    result => result,
+                };
                 let mut event = context.describe(FileVerb::Deleted, &path, None, result.as_ref().err());
                 event.details.size = result.as_ref().ok().copied().flatten();
                 context.emit(event);
                 result.map(|_| ())
             })
             .await
+    }
+
+    /// Removes an upload that the account has not handed over, for which `write` is enough.
+    async fn withdraw(mut context: OpContext, path: &VirtualPath) -> Result<Option<u64>, VfsError> {
+        let denied = VfsError::Denied(Operation::Delete);
+        let Ok(mounted) = context.locate_entry(Operation::Write, path, denied.clone()) else {
+            return Err(denied);
+        };
+
+        let is_published = match context.stat_stored(mounted.clone()).await {
+            Ok(found) => found.file_type != FileType::Partial && !found.is_reservation(),
+            Err(VfsError::NotFound) => false,
+            Err(error) => return Err(error),
+        };
+        if !is_published {
+            let (backend, request) = context.request(mounted);
+            return backend.remove_upload(&request).await.map(|()| None);
+        }
+
+        let allowance = context.allow(Purpose::Change, path).await.ok_or(denied)?;
+        Self::remove_file(&context, path, allowance.version()).await
+    }
+
+    /// Removes the empty file that an interrupted upload was to replace, so that it is not taken for the content.
+    async fn remove_placeholder(context: &OpContext) {
+        let Some(allowance) = context.allowances.iter().find(|allowance| allowance.is_placeholder()) else {
+            return;
+        };
+
+        let path = &allowance.location.mounted.path;
+        let context = context.for_new_operation().without_client().about(path).await;
+        if context.recheck_allowance().await.is_ok()
+            && let Ok(size) = Self::remove_file(&context, path, allowance.version()).await
+        {
+            let mut event = context.describe(FileVerb::Deleted, path, None, None);
+            event.details.size = size;
+            context.emit(event);
+        }
     }
 
     /// Returns the size of what was removed, if it was a published file.
@@ -649,7 +738,7 @@ impl Vfs {
                 .clone()
                 .change(async move {
                     let placed = context.find_placement(context.storage_location(&from)).await;
-                    let result = Self::rename_entry(&context, &from, &to, overwrite).await;
+                    let result = Self::rename_with_allowances(context.clone(), &from, &to, overwrite).await;
                     context
                         .record_new_name((FileVerb::Renamed, ArrivalRoute::Rename), (&from, &to), placed, result)
                         .await
@@ -672,6 +761,29 @@ impl Vfs {
         let (from, to) = pair?;
         check_new_name(&to)?;
         Ok((from, to))
+    }
+
+    /// Renames an entry. Its source and the file that it replaces can be uploads that the account has not handed over.
+    async fn rename_with_allowances(
+        mut context: OpContext,
+        from: &VirtualPath,
+        to: &VirtualPath,
+        overwrite: bool,
+    ) -> Result<NewName, VfsError> {
+        if context.authorize(Operation::Rename, from).is_err() {
+            context.allow(Purpose::Change, from).boxed().await;
+        } else if context.is_withdrawal(from, to).boxed().await {
+            context.allow(Purpose::Change, from).boxed().await;
+            context.authorize(Operation::Delete, from)?;
+        }
+
+        let result = Self::rename_entry(&context, from, to, overwrite).await;
+        if matches!(result, Err(VfsError::Denied(Operation::Overwrite)))
+            && context.allow(Purpose::Change, to).boxed().await.is_some()
+        {
+            return Self::rename_entry(&context, from, to, overwrite).boxed().await;
+        }
+        result
     }
 
     async fn rename_entry(

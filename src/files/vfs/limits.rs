@@ -46,10 +46,14 @@ pub const RATE_RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Minimum number of rate limit buckets before unused ones are pruned.
 pub const MIN_BUCKETS_BEFORE_PRUNE: usize = 64;
 
-/// How long after an upload its account may set the file's times and mode.
+/// How long a node remembers an upload, so that its account may hash the file and set its times and mode.
 pub const RECENT_UPLOAD_TTL: Duration = Duration::from_secs(300);
-/// Number of uploads per account for which a node remembers that.
-pub const MAX_RECENT_UPLOADS: usize = 256;
+/// Number of uploads per account, and per connection, that a node remembers.
+pub const MAX_RECENT_UPLOADS: usize = 8192;
+/// How long after its arrival the sender of a file can keep a transfer waiting by using it.
+pub const MAX_HANDOVER_DELAY: Duration = Duration::from_secs(3600);
+/// Timeout for asking the other nodes about an upload.
+pub const RECENT_UPLOAD_QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of one account's files in a quarantine.
 pub const MAX_QUARANTINED_FILES: usize = 100;
 /// How long a login waits for the storage of its start folder.

@@ -129,14 +129,13 @@ impl Vfs {
         change: impl FnOnce(&[u8]) -> Bytes + Send + 'static,
         times: Option<(UnixMillis, UnixMillis)>,
     ) -> Result<(), VfsError> {
-        let change = |mut context: OpContext, path| async move {
-            context.allow_for_recent_upload(&path).await;
-            let operation = context
-                .recent_upload
-                .as_ref()
-                .map_or(Operation::SetAttributes, |_| Operation::Write);
-            let (backend, request) = context.request(context.locate_authorized(operation, &path)?);
-            backend.update_properties(&request, Box::new(change), times).await
+        let change = |context: OpContext, path: VirtualPath| async move {
+            let path = &path;
+            let update = |context: OpContext| async move {
+                let (backend, request) = context.request(context.locate_authorized(Operation::SetAttributes, path)?);
+                backend.update_properties(&request, Box::new(change), times).await
+            };
+            context.describe_upload(path, update).await
         };
         self.context(session)
             .change_path(FileVerb::AttributesSet, path, change)

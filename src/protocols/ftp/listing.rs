@@ -80,7 +80,7 @@ impl FactSet {
 /// upload.
 pub(super) fn perm_fact(permissions: &Permissions, attributes: &Attributes, path: &VirtualPath) -> Option<String> {
     match attributes.file_type {
-        FileType::File if !attributes.partial => Some(perm_letters([
+        FileType::File => Some(perm_letters([
             ('a', permissions.allows_file(Operation::Append, path)),
             ('d', permissions.allows(Operation::Delete, path)),
             ('f', permissions.allows_file(Operation::Rename, path)),
@@ -103,7 +103,7 @@ pub(super) fn perm_fact(permissions: &Permissions, attributes: &Attributes, path
                 ('p', permissions.allows(Operation::Delete, &child)),
             ]))
         }
-        FileType::File | FileType::Link | FileType::Other => None,
+        FileType::Link | FileType::Partial | FileType::Other => None,
     }
 }
 
@@ -124,7 +124,7 @@ pub fn format_facts(
     for (fact, _) in FACT_NAMES.iter().zip(facts.0).filter(|(_, enabled)| *enabled) {
         let value = match *fact {
             "type" => match attributes.file_type {
-                FileType::File => "file".to_owned(),
+                FileType::File | FileType::Partial => "file".to_owned(),
                 FileType::Folder => "dir".to_owned(),
                 FileType::Link => "OS.unix=symlink".to_owned(),
                 FileType::Other => "OS.unix=other".to_owned(),
@@ -133,7 +133,7 @@ pub fn format_facts(
                 Some(letters) => letters.to_owned(),
                 None => continue,
             },
-            "size" if attributes.file_type != FileType::File => continue,
+            "size" if !matches!(attributes.file_type, FileType::File | FileType::Partial) => continue,
             "size" => attributes.size.to_string(),
             "modify" => time::format(attributes.modified),
             "UNIX.mode" => format!("{:04o}", attributes.mode & 0o7777),
@@ -368,7 +368,6 @@ mod tests {
             changed: UnixMillis::from_rfc3339("2026-11-23T10:05:00Z").unwrap(),
             links: 1,
             version_tag: 0,
-            partial: false,
         }
     }
 

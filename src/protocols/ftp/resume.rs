@@ -1,13 +1,11 @@
-//! Keeps a partial upload from looking complete.
+//! Finds out where the data of a client starts that resumes a partial upload.
 //!
-//! An upload can be interrupted after its last byte. If SIZE reported all of it, a client that resumes would send nothing and
-//! report success, and the file would never be published. So one byte less is reported, and the repeated byte must
-//! equal the stored one.
+//! The VFS reports one byte less than is stored. FTP has no offsets in its data, so the repeated byte must equal the stored one.
 
 use std::sync::Arc;
 
 use argosy_model::path::VirtualPath;
-use argosy_vfs::{Attributes, VfsError};
+use argosy_vfs::{Attributes, FileType, VfsError};
 use parking_lot::Mutex;
 
 use crate::status;
@@ -24,15 +22,11 @@ pub(super) fn forget_size(context: &CommandContext, path: &VirtualPath) -> Optio
     Some(size)
 }
 
-/// Returns the attributes for SIZE and MLST. A client that cannot resume does not see a partial upload, so it starts again.
+/// Returns the attributes for SIZE and MLST.
 pub(super) async fn reported_attributes(context: &CommandContext, path: &VirtualPath) -> Result<Attributes, VfsError> {
     forget_size(context, path);
-    let mut attributes = context.vfs.attributes(&context.session, path, true).await?;
-    if attributes.partial {
-        if context.software == ClientSoftware::NcFtp {
-            return Err(VfsError::NotFound);
-        }
-        attributes.size = attributes.size.saturating_sub(1);
+    let attributes = context.vfs.attributes(&context.session, path, true).await?;
+    if attributes.file_type == FileType::Partial {
         *context.reported_size.lock() = Some((path.clone(), attributes.size));
     }
     Ok(attributes)
@@ -61,8 +55,9 @@ pub(super) async fn start_of_overlap(
         ));
     }
 
-    let stored = match context.vfs.attributes(&context.session, path, true).await {
-        Ok(attributes) if attributes.partial => Some(attributes.size),
+    // A client that cannot resume does not see the partial upload, but must not append to it either.
+    let stored = match context.vfs.with_resume().attributes(&context.session, path, true).await {
+        Ok(attributes) if attributes.file_type == FileType::Partial => Some(attributes.size + 1),
         Ok(_) | Err(VfsError::NotFound | VfsError::NotFolder | VfsError::Denied(_) | VfsError::OutOfTokenScope(_)) => {
             None
         }
@@ -77,7 +72,7 @@ pub(super) async fn start_of_overlap(
     let refusal = match (reported, stored) {
         // The upload may have grown since, if its connection had not failed yet.
         (Some(size), Some(_)) => return Ok(Some(size)),
-        (None, None | Some(0)) => return Ok(None),
+        (None, None) => return Ok(None),
         (Some(_), None) => "The file has changed since its size was reported; send SIZE again.",
         (None, Some(_)) => "An upload of this file was interrupted; send SIZE before APPE to resume it, or delete it.",
     };

@@ -269,11 +269,7 @@ async fn store(
     let offset = overlap_start.unwrap_or(task.transfer.offset);
     let mut overlap = offset..offset;
     if offset > 0 || overlap_start.is_some() {
-        let size = file
-            .attributes()
-            .await
-            .map_err(|error| task.vfs_error_reply(&error))?
-            .size;
+        let size = file.stored_size().await.map_err(|error| task.vfs_error_reply(&error))?;
         if offset > size {
             return Err(Reply::new(
                 554,

@@ -264,6 +264,7 @@ pub async fn serve(service: Arc<HttpService>, settings: Arc<Object<Service>>, ac
                         as2::record_rejection(&connection, &format!("the request is not valid HTTP: {error}"));
                     }
                 }
+                connection.vfs.note_departure(&connection.service.name, peer, argosy_vfs::Departure::Close);
                 return;
             }
             () = connection.too_many_failures.notified() => true,

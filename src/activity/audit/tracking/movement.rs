@@ -89,7 +89,8 @@ pub(super) fn movements(event: &Event, time: UnixMillis) -> Vec<Movement> {
         return Vec::new();
     };
 
-    let placement = |location| Placement {
+    let placement = |location, renamed_from| Placement {
+        renamed_from,
         tracking: tracking.clone(),
         copy: FileCopy {
             location,
@@ -99,12 +100,12 @@ pub(super) fn movements(event: &Event, time: UnixMillis) -> Vec<Movement> {
         },
     };
 
-    let removed = effect.removed.map(|location| Movement {
-        placement: placement(location),
+    let removed = effect.removed.clone().map(|location| Movement {
+        placement: placement(location, None),
         is_present: false,
     });
     let created = effect.created.map(|location| Movement {
-        placement: placement(location),
+        placement: placement(location, effect.removed),
         is_present: true,
     });
 

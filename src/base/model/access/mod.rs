@@ -248,6 +248,15 @@ impl Access {
         }
     }
 
+    /// Returns whether a grant denies `operation` at `path`, rather than none allowing it.
+    pub fn has_denial(&self, operation: Operation, path: &VirtualPath) -> bool {
+        let (Some(effective), match_path) = self.locate(path) else {
+            return false;
+        };
+        let covers = |scope: &GrantScope, denies| match_path.is_covered_by(scope, denies);
+        self.evaluate(effective, operation, covers) == Some(false)
+    }
+
     /// Returns whether `operation` would change a read-only storage.
     fn is_read_only_for(&self, mount: &Mount, operation: Operation) -> bool {
         !matches!(operation, Operation::Read | Operation::List) && self.is_read_only(mount)

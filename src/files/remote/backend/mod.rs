@@ -116,6 +116,18 @@ impl RemoteBackend {
         Ok(())
     }
 
+    /// Ends the client's own upload at the path. Returns whether there was one.
+    async fn discard_own_upload(&self, request: &Request) -> bool {
+        let Some((upload, _)) = self.own_upload(request) else {
+            return false;
+        };
+        upload.fail(&StorageError::Unsupported(
+            "the file was removed before it was closed".into(),
+        ));
+        upload.release(false).await;
+        true
+    }
+
     async fn open_download(&self, request: &Request, options: &OpenOptions) -> Result<Download, StorageError> {
         let server = self.server.clone();
         let location = Location::from(request.mounted.clone());
@@ -293,15 +305,9 @@ impl Backend for RemoteBackend {
 
     async fn remove(&self, request: &Request) -> Result<Option<u64>, StorageError> {
         request.authorize(Operation::Delete)?;
-        let own = self.own_upload(request);
-        if let Some((upload, _)) = &own {
-            upload.fail(&StorageError::Unsupported(
-                "the file was removed before it was closed".into(),
-            ));
-            upload.release(false).await;
-        }
+        let had_upload = self.discard_own_upload(request).await;
         let found = match self.server.existing(&request.mounted).await {
-            Err(StorageError::NotFound) if own.is_some() => return Ok(None),
+            Err(StorageError::NotFound) if had_upload => return Ok(None),
             found => found?,
         };
         if found.file_type == FileType::Folder {
@@ -309,6 +315,12 @@ impl Backend for RemoteBackend {
         }
         self.server.remove(&self.server.path(&request.mounted)?).await?;
         Ok(Some(found.size.unwrap_or(0)))
+    }
+
+    async fn remove_upload(&self, request: &Request) -> Result<(), StorageError> {
+        request.authorize(Operation::Write)?;
+        let is_removed = self.discard_own_upload(request).await;
+        is_removed.then_some(()).ok_or(StorageError::NotFound)
     }
 
     async fn rename(&self, request: &Request, to: &MountedPath, overwrite: bool) -> Result<NewName, StorageError> {

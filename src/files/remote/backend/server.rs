@@ -125,7 +125,9 @@ pub(super) fn check_file(entry: &RemoteAttributes) -> Result<(), StorageError> {
     match entry.file_type {
         FileType::File => Ok(()),
         FileType::Folder => Err(StorageError::IsFolder),
-        FileType::Link | FileType::Other => Err(StorageError::unsupported("opening links and special files")),
+        FileType::Link | FileType::Partial | FileType::Other => {
+            Err(StorageError::unsupported("opening links and special files"))
+        }
     }
 }
 

@@ -287,6 +287,9 @@ fn changes() -> Vec<Row> {
             => t.backend.remove_folder(&t.at("folder")).await;
         "Backend::remove", ALL, [entry("file", Delete)]
             => t.backend.remove(&t.at("file")).await;
+        "Backend::remove_upload", ALL, [entry("new", Write)]
+            { t.write("new", "wct").await?; }
+            => t.backend.remove_upload(&t.at("new")).await;
         "Backend::remove of the own upload", ALL, [entry("new", Delete)]
             { t.write("new", "wct").await?; }
             => t.backend.remove(&t.at("new")).await;

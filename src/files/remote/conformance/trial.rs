@@ -291,7 +291,7 @@ impl Trial<'_> {
                 .backend
                 .stat(&self.at("new"), false)
                 .await
-                .map(|found| (found.size, found.partial));
+                .map(|found| (found.size, found.file_type));
             let has_resumable = self.backend.has_resumable(&self.at(""), ID).await?;
             lines.push(format!("{upload:?} {has_resumable}"));
         }

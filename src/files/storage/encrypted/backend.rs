@@ -30,9 +30,9 @@ const CONCURRENT_HEADERS: usize = 16;
 /// Returns the attributes of the content if they follow from the stored ones, even during a migration.
 fn convert(stored: &Attributes, own: Option<&Arc<Upload>>) -> Option<Attributes> {
     let size = match own.map(|upload| upload.size()) {
+        _ if stored.file_type == FileType::Partial => plain_size(intact_size(stored.size)),
         _ if stored.file_type != FileType::File => stored.size,
         Some(size) => size,
-        None if stored.partial => plain_size(intact_size(stored.size)),
         None => return None,
     };
     Some(Attributes { size, ..stored.clone() })
@@ -143,6 +143,13 @@ impl Backend for EncryptedBackend {
         let removed = self.inner.remove(request).await?;
         own.inspect(|upload| upload.mark_removed());
         Ok(removed.map(|size| plain.size(size)))
+    }
+
+    async fn remove_upload(&self, request: &Request) -> Result<(), StorageError> {
+        let own = self.own_upload(request);
+        self.inner.remove_upload(request).await?;
+        own.inspect(|upload| upload.mark_removed());
+        Ok(())
     }
 
     async fn rename(&self, request: &Request, to: &MountedPath, overwrite: bool) -> Result<NewName, StorageError> {

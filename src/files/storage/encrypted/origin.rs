@@ -91,7 +91,7 @@ impl Origins {
 impl EncryptedBackend {
     /// Returns whether a migration may have written the file. No other file has its header read for its version.
     pub(super) fn may_be_rewritten(&self, storage: &Storage, stored: &Attributes) -> bool {
-        if storage.is_remote() || stored.file_type != FileType::File || stored.partial {
+        if storage.is_remote() || stored.file_type != FileType::File {
             return false;
         }
         let view = (self.view)();

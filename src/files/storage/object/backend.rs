@@ -282,6 +282,13 @@ impl Backend for ObjectBackend {
         Ok(Some(object.size))
     }
 
+    async fn remove_upload(&self, request: &Request) -> Result<(), StorageError> {
+        request.authorize(Operation::Write)?;
+        let uploads = self.uploads().await?;
+        let is_removed = uploads.remove_own(request).await || uploads.remove_partial(request).await?;
+        is_removed.then_some(()).ok_or(StorageError::NotFound)
+    }
+
     async fn rename(&self, request: &Request, to: &MountedPath, overwrite: bool) -> Result<NewName, StorageError> {
         let client = self.client().await?;
         let from = &request.mounted;

@@ -130,6 +130,10 @@ impl Backend for PosixBackend {
         self.run(request, path_ops::remove).await
     }
 
+    async fn remove_upload(&self, request: &Request) -> Result<(), StorageError> {
+        self.run(request, path_ops::remove_upload).await
+    }
+
     async fn rename(&self, request: &Request, to: &MountedPath, overwrite: bool) -> Result<NewName, StorageError> {
         let to = to.clone();
         self.run(request, move |context, from| {

@@ -106,7 +106,9 @@ fn open_resolved(
         Some(FileType::Folder) => Err(StorageError::IsFolder),
         Some(_) if exclusive => Err(StorageError::Exists),
         Some(FileType::Link) => Err(StorageError::NotFound),
-        Some(FileType::Other) => Err(StorageError::Unsupported("not a regular file or folder".into())),
+        Some(FileType::Partial | FileType::Other) => {
+            Err(StorageError::Unsupported("not a regular file or folder".into()))
+        }
         Some(FileType::File) if options.truncate => opener.open_truncated(resolved),
         Some(FileType::File) => opener.open_existing(resolved),
         None => opener.open_missing(resolved, exclusive),

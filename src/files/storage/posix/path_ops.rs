@@ -238,6 +238,17 @@ pub(super) fn remove(context: &OpContext, mounted: MountedPath) -> Result<Option
     }
 }
 
+/// Removes the session's own upload or a partial upload.
+pub(super) fn remove_upload(context: &OpContext, mounted: MountedPath) -> Result<(), StorageError> {
+    let resolved = context.resolve_entry(Operation::Write, mounted, StorageError::IsFolder)?;
+    if let Some(staged) = own_upload(context, &resolved) {
+        return staged.discard(context).map(drop);
+    }
+
+    let is_removed = partial::remove(context, &resolved)?;
+    is_removed.then_some(()).ok_or(StorageError::NotFound)
+}
+
 /// Changes attributes of a published file through a handle.
 pub(super) fn set_attributes_in_place(
     fd: &OwnedFd,

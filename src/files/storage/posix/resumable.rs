@@ -109,7 +109,7 @@ pub(super) fn create(context: &OpContext, mounted: MountedPath, new: &NewUpload,
         None => false,
         Some(FileType::File) => true,
         Some(FileType::Folder) => return Err(StorageError::IsFolder),
-        Some(FileType::Link | FileType::Other) => {
+        Some(FileType::Link | FileType::Partial | FileType::Other) => {
             return Err(StorageError::Unsupported("not a regular file or folder".into()));
         }
     };

@@ -194,7 +194,7 @@ impl Draft {
     pub async fn stat(&self, location: &Location) -> Result<Option<Attributes>, VfsError> {
         let (backend, request) = self.own_request(location);
         match backend.stat(&request, true).await {
-            Ok(found) if found.file_type == FileType::File && !found.partial => Ok(Some(found)),
+            Ok(found) if found.file_type == FileType::File => Ok(Some(found)),
             Ok(_) | Err(VfsError::NotFound) => Ok(None),
             Err(error) => Err(error),
         }
@@ -222,6 +222,7 @@ impl Draft {
         let Some(current) = self.stat(&self.location()).await? else {
             return Ok(false);
         };
+        self.context.check_allowance(&current);
         if !is_same_version(&current, &self.base) {
             self.close_base();
         }
@@ -248,6 +249,7 @@ impl Draft {
             }
         };
         self.base = file.open_result().attributes.clone().ok_or(VfsError::NotFound)?;
+        self.context.check_allowance(&self.base);
         self.reader = Some(Reader {
             _tracked: self.context.track(&file),
             file: file.clone(),

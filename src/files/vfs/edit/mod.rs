@@ -194,11 +194,7 @@ impl OpContext {
 
     /// Returns where `mounted` leads on its storage.
     async fn resolve_on_storage(&self, mounted: &MountedPath) -> StoragePath {
-        let (backend, request) = self.request(mounted.clone());
-        storage_path(&Location {
-            path: backend.resolve(&request).await.unwrap_or_else(|_| mounted.path.clone()),
-            mounted: request.mounted,
-        })
+        storage_path(&self.resolve(mounted.clone()).await)
     }
 
     /// Returns the client's edits of the file at `mounted`, or of the files in that folder.

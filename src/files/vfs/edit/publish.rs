@@ -61,6 +61,7 @@ impl Draft {
             let storage = &published.location.mounted.storage.name;
             inner.health.record_upload_success(storage, &inner.journal);
 
+            self.context.renew_allowance(&published.attributes);
             self.base = published.attributes.clone();
             if is_replacement || published.replaced_size.is_none() || self.unreported.is_some() {
                 self.unreported = Some(published);

@@ -7,30 +7,31 @@ use std::sync::Arc;
 use argosy_events::tracking::Placement;
 use argosy_events::{ArrivalRoute, Event, FileOperation, FileVerb};
 use argosy_model::catalog::{Operation, SETTINGS_NAME, StoragePath, TemporaryNames};
-use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_session::Session;
 use argosy_storage::{Location, NewName, PrefixHash};
 
+use futures_util::FutureExt;
+
 use crate::context::OpContext;
-use crate::{FileType, Inner, Vfs, VfsError};
-
-/// Receives the storage of a file that has arrived, and its path there. It must not block.
-pub type ArrivalHook = Box<dyn Fn(&Name, &VirtualPath) + Send + Sync>;
-
-impl Inner {
-    pub(crate) fn announce_arrival(&self, storage: &Name, path: &VirtualPath) {
-        if let Some(hook) = self.hooks.arrival_hook.as_ref() {
-            hook(storage, path);
-        }
-    }
-}
+use crate::{FileType, Vfs, VfsError};
 
 impl OpContext {
     /// Records an operation, and announces it if it is an arrival.
     pub(crate) fn emit(&self, event: FileOperation) {
-        let details = (event.verb == FileVerb::Arrived).then_some(&event.details);
-        let arrival = details.and_then(|details| details.storage.clone().zip(details.storage_path.clone()));
+        let arrival = match event.verb {
+            FileVerb::Arrived => event.location().zip(event.details.size),
+            _ => None,
+        };
+        let removal = match event.verb {
+            FileVerb::Deleted | FileVerb::Renamed
+                if event.details.size.is_some() && event.target.as_ref() != Some(&event.path) =>
+            {
+                event.location()
+            }
+            _ => None,
+        };
+        let is_renamed = event.details.via == Some(ArrivalRoute::Rename);
         let may_move = event.details.tracking.is_some() && event.verb != FileVerb::Downloaded;
         let event = Event::FileOperation(event);
         if let Some(tracker) = self.inner.hooks.tracker.as_ref()
@@ -40,8 +41,12 @@ impl OpContext {
         }
         let account = self.session.object_id(&(self.inner.view)());
         self.inner.journal.record_for(account, event);
-        if let Some((storage, path)) = arrival {
-            self.inner.announce_arrival(&storage, &path);
+
+        if let Some(location) = removal {
+            self.note_removal(location);
+        }
+        if let Some((location, size)) = arrival {
+            self.note_arrival(location, size, is_renamed);
         }
     }
 }
@@ -89,7 +94,8 @@ impl Vfs {
         context
             .clone()
             .change(async move {
-                let attributes = Some(backend.stat(&request, false).await?).filter(|attributes| !attributes.partial);
+                let attributes =
+                    Some(backend.stat(&request, false).await?).filter(|found| found.file_type != FileType::Partial);
 
                 let location = Location {
                     path: backend.resolve(&request).await?,
@@ -116,13 +122,16 @@ impl Vfs {
 impl OpContext {
     /// Returns whether a complete file that appears at `path` has arrived.
     pub(crate) fn is_final_name(&self, path: &VirtualPath) -> bool {
+        self.records_arrivals && !self.is_temporary_name(path)
+    }
+
+    pub(crate) fn is_temporary_name(&self, path: &VirtualPath) -> bool {
         let view = (self.inner.view)();
         let name = path.file_name().unwrap_or_default();
-        let is_temporary = match view.settings.get(SETTINGS_NAME) {
+        match view.settings.get(SETTINGS_NAME) {
             Some(settings) => settings.spec.temporary_names.contains(name),
             None => TemporaryNames::default().contains(name),
-        };
-        self.records_arrivals && !is_temporary
+        }
     }
 
     /// Records the arrival of the file that `event` describes.
@@ -152,10 +161,20 @@ impl OpContext {
     ) -> Result<(), VfsError> {
         let attributes = result.as_ref().ok().and_then(|new_name| new_name.attributes.as_ref());
 
+        // The tracker can lag behind a client that has uploaded the file through another node.
+        let own_tracking = match &result {
+            Ok(renamed) if verb == FileVerb::Renamed => {
+                self.follow_rename(from, renamed, placed.as_ref()).boxed().await
+            }
+            _ => None,
+        };
+
         let mut context = self.clone();
         let file = attributes.filter(|file| file.file_type == FileType::File);
         context.tracking = match file {
-            Some(file) => super::tracking::identify(placed, file).or_else(|| self.new_tracking()),
+            Some(file) => own_tracking
+                .or_else(|| super::tracking::identify(placed, file))
+                .or_else(|| self.new_tracking()),
             None => {
                 if result.is_err() {
                     placed.map(|placed| placed.tracking)

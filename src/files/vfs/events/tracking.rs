@@ -101,7 +101,7 @@ impl OpContext {
 
         let folder = self.storage_location(&renamed.path)?;
         let deadline = tokio::time::Instant::now() + MAX_MOVED_FILES_WAIT;
-        for Placement { tracking, copy } in self
+        for Placement { tracking, copy, .. } in self
             .inner
             .hooks
             .tracker

@@ -12,7 +12,8 @@ use futures_util::FutureExt;
 use super::{FileKind, OpenFileInner};
 use crate::context::OpContext;
 use crate::task::start;
-use crate::{Attributes, VfsError};
+use crate::upload::handover::RecentUpload;
+use crate::{Attributes, FileVersion, Vfs, VfsError};
 
 /// What must be known about a file before its backend closes it.
 struct Closing {
@@ -98,11 +99,25 @@ impl OpenFileInner {
             inner
                 .health
                 .record_upload_success(&self.mounted().storage.name, &inner.journal);
-            self.context.remember_upload(published);
+            let own = RecentUpload::new(&published.attributes, upload.tracking.clone(), inner.clock.now());
+            self.context.remember_upload(&published.location, own);
             closing = Closing {
                 location: published.location.clone(),
                 is_whole_file: true,
             };
+        }
+
+        // An edit leaves the content the account's own only if it was before.
+        if let Ok(Committed::InPlace(Some(edited))) = &result
+            && self.bytes_transferred().1 > 0
+            && self
+                .context
+                .allowances
+                .iter()
+                .any(|allowance| allowance.version() == Some(FileVersion::of(edited)))
+        {
+            let own = RecentUpload::new(edited, upload.tracking.clone(), self.context.inner.clock.now());
+            self.context.remember_upload(&closing.location, own);
         }
 
         let is_upload = self.is_upload(&closing, result.as_ref().err());
@@ -126,7 +141,8 @@ impl OpenFileInner {
     async fn publish(&self, upload: &OpContext) -> Result<Committed, VfsError> {
         let check = async {
             self.check_commit()?;
-            upload.scan(self.writer()?).await
+            upload.scan(self.writer()?).await?;
+            upload.recheck_allowance().boxed().await
         };
         if let Err(error) = check.await {
             self.settle_in_place(self.file.state(), None);
@@ -224,6 +240,7 @@ impl OpenFileInner {
             if let Ok(writer) = file.writer() {
                 writer.release(file.keeps_partial()).await;
                 file.trim_partials().await;
+                Vfs::remove_placeholder(&file.context).boxed().await;
             } else if let Some(event) = &mut aborted.download {
                 event.details.sha256 = file.download_hash(event).await;
             }

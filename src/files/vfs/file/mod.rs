@@ -3,7 +3,7 @@
 mod close;
 mod created;
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use argosy_events::tracking::Tracking;
@@ -24,8 +24,12 @@ use super::handle::authz::CachedPermission;
 use super::handle::limits::OpenSlot;
 use super::limits::{MAX_READ_BYTES, MAX_WRITE_BYTES};
 use super::quota::{FileQuota, Growth, TrackedFile};
+use super::upload::partial::Overlap;
 use super::upload::scan::ScanLimit;
 use super::{AttributeChange, PendingDownload, VfsError};
+
+/// The least time between two reports that a file is in use.
+const USE_INTERVAL_MILLIS: i64 = 1_000;
 
 /// The files that need special treatment at a sync or commit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -106,6 +110,10 @@ pub(super) struct OpenFileInner {
     pub(super) is_successor: AtomicBool,
     /// Whether the client asked to read the interrupted upload that it has opened.
     pub(super) is_reading_partial: bool,
+    /// When the transfers were last told that the file is in use, in Unix milliseconds.
+    last_use: AtomicI64,
+    /// Set for a resumed upload until its first write.
+    pub(super) overlap: Mutex<Option<Overlap>>,
     /// Set for a published file that is open only for reading, if files are hashed.
     pub(super) download_hash: Option<Box<DownloadHash>>,
     pub(super) quota: Option<Box<FileQuota>>,
@@ -179,6 +187,8 @@ impl OpenFileInner {
             _hold: pending_download.as_ref().and_then(PendingDownload::hold_earlier),
             pending_download,
             is_reading_partial: false,
+            overlap: Mutex::default(),
+            last_use: AtomicI64::new(context.inner.clock.now().0),
             // A resumed upload cannot be read, because its data is incomplete and has not been scanned.
             read_permission: (info.granted.read() && !info.is_resumed).then(|| CachedPermission::new(Operation::Read)),
             write_permission: info.granted.write().map(CachedPermission::new),
@@ -260,6 +270,8 @@ impl OpenFileInner {
 
     /// Writes one chunk that [`check_write`](Self::check_write) has accepted.
     pub(super) async fn write(&self, offset: u64, chunk: Bytes) -> Result<(), VfsError> {
+        self.note_use();
+
         let length = chunk.len() as u64;
         let turn = self.admit(Growth::Write { offset, length }).await?;
         let mut write = self.writer()?.write_at(offset, chunk);
@@ -271,6 +283,17 @@ impl OpenFileInner {
         }
         self.count_written(offset, length);
         Ok(())
+    }
+
+    /// Keeps the transfers from taking an earlier version while its sender is writing the next one.
+    fn note_use(&self) {
+        let now = self.context.inner.clock.now().0;
+        if self.file.open_result().existing_size.is_some()
+            && now - self.last_use.load(Ordering::Relaxed) >= USE_INTERVAL_MILLIS
+        {
+            self.last_use.store(now, Ordering::Relaxed);
+            self.context.note_use(&self.location());
+        }
     }
 
     /// Lets the storage copy up to `length` bytes from `source`. See [`WritableFile::copy_from`].
@@ -325,6 +348,7 @@ impl OpenFileInner {
             return self.context.charge_resize(self.mounted(), change.size, apply).await;
         }
         if let Some(size) = change.size {
+            *self.overlap.lock() = None;
             self.admit(Growth::Resize(size)).await?;
         }
         apply.await?;

@@ -112,8 +112,15 @@ impl OpenFileInner {
         let location = location.as_ref().unwrap_or(&self.file.open_result().location);
 
         check_mounted(access, &location.mounted, permission.operation, "file")?;
+        // An allowance is checked when the data is published, so that an upload can outlast it.
+        let is_allowed_write = permission.operation != Operation::Read && !context.allowances.is_empty();
         for path in location.paths() {
-            authorize(access, permission.operation, path)?;
+            let operation = if is_allowed_write {
+                Operation::Write
+            } else {
+                context.required_permission(access, permission.operation, path)
+            };
+            authorize(access, operation, path)?;
             context.check_file_filters_in(access, path)?;
         }
 

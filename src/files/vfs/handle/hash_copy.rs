@@ -6,14 +6,17 @@
 use std::sync::Arc;
 
 use argosy_events::FileVerb;
+use argosy_model::catalog::Operation;
 use argosy_model::path::VirtualPath;
 use argosy_session::Session;
+use argosy_storage::Policy;
 use argosy_util::error::Message;
 use aws_lc_rs::digest;
 
 use super::OpenFile;
 use crate::file::OpenFileInner;
 use crate::limits::{BULK_READ_BYTES, BULK_STEP_BYTES};
+use crate::upload::allowance::Purpose;
 use crate::{OpenOptions, Vfs, VfsError};
 
 /// Largest possible file offset. The kernel rejects a read whose range extends beyond it, even if the file is much
@@ -48,20 +51,23 @@ pub struct HashRequest {
 }
 
 impl Vfs {
-    /// Hashes the file at `path`, like [`OpenFile::hashes`]. Requires the read permission.
+    /// Hashes the file at `path`, like [`OpenFile::hashes`]. Requires the read permission, unless it is all of a file that
+    /// the account has just uploaded.
     pub async fn hashes(
         &self,
         session: &Arc<Session>,
         path: &VirtualPath,
         request: HashRequest,
     ) -> Result<Vec<u8>, VfsError> {
-        let context = self.context(session);
-        let options = OpenOptions {
-            read: true,
-            ..OpenOptions::default()
-        };
+        let mut context = self.context(session);
 
-        let opened = Self::open_file(&context, path, &options).await;
+        // The hashes of small ranges would reveal the content.
+        let is_whole_file = request.start == 0 && request.length.is_none() && request.block_size.is_none();
+        if is_whole_file && context.authorize(Operation::Read, path).is_err() {
+            context.allow(Purpose::Verify, path).await;
+        }
+
+        let opened = Self::open_file(&context, path, &OpenOptions::reading()).await;
         let result = match opened {
             Ok(file) => {
                 let hashes = file.hashes(request).await;

@@ -187,6 +187,19 @@ impl OpenFile {
     /// dropped.
     pub async fn write_at(&self, offset: u64, chunk: Bytes) -> Result<(), VfsError> {
         let file = self.current().await?;
+
+        let overlap = if chunk.is_empty() {
+            None
+        } else {
+            file.overlap.lock().take()
+        };
+        let (offset, chunk) = match overlap {
+            Some(overlap) => overlap
+                .trim(offset, chunk, file.append)
+                .inspect_err(|error| file.fail(error))?,
+            None => (offset, chunk),
+        };
+
         let checked = file.check_write(offset, chunk.len());
         checked.inspect_err(|error| file.mark_incomplete(error))?;
         let charge = file.throttle(Direction::Upload, chunk.len() as u64).await;
@@ -219,7 +232,15 @@ impl OpenFile {
     /// Resumes an upload at `size` bytes, which must not exceed its current size, and discards any later data from
     /// before the interruption. An existing file is edited, and is not truncated.
     pub async fn resume_at(&self, size: u64) -> Result<(), VfsError> {
-        self.current().await?.writer()?.resume_at(size).await
+        let file = self.current().await?;
+        *file.overlap.lock() = None;
+        file.writer()?.resume_at(size).await
+    }
+
+    /// Returns the size, including all that a resumed upload has stored. The caller's data must start there.
+    pub async fn stored_size(&self) -> Result<u64, VfsError> {
+        *self.inner().overlap.lock() = None;
+        Ok(self.attributes().await?.size)
     }
 
     /// Returns whether a resumed upload is known to have `data` at `offset`. Must be called before the first write.
@@ -249,7 +270,13 @@ impl OpenFile {
     /// Returns the current attributes of the file.
     pub async fn attributes(&self) -> Result<Attributes, VfsError> {
         self.inner().context.check_active()?;
-        self.current().await?.file.attributes().await
+
+        let file = self.current().await?;
+        let mut attributes = file.file.attributes().await?;
+        if let Some(overlap) = &mut *file.overlap.lock() {
+            attributes.size = overlap.report(attributes.size);
+        }
+        Ok(attributes)
     }
 
     /// Returns the attributes that an existing file had when it was opened, or the current attributes of a staged

@@ -99,7 +99,7 @@ impl LatestListing {
             let is_confirmed = listed.lock().is_confirmed;
             match entry {
                 None => self.forget(),
-                Some(other) if other.file_type != FileType::File || other.partial => {}
+                Some(other) if other.file_type != FileType::File => {}
                 Some(file) if is_confirmed => return context.authorize_stat(path).map(|()| file),
                 Some(file) => expected = Some(file),
             }

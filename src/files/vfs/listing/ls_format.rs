@@ -60,7 +60,7 @@ pub fn push_name(line: &mut Vec<u8>, name: &[u8]) {
 fn format_mode(attributes: &Attributes) -> String {
     let mut text = String::with_capacity(10);
     text.push(match attributes.file_type {
-        FileType::File => '-',
+        FileType::File | FileType::Partial => '-',
         FileType::Folder => 'd',
         FileType::Link => 'l',
         FileType::Other => 'p',
@@ -112,7 +112,6 @@ mod tests {
                 changed: UnixMillis::from_rfc3339("2026-11-23T10:05:00.25Z").unwrap(),
                 links: 1,
                 version_tag: 0,
-                partial: false,
             },
         }
     }

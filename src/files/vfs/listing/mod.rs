@@ -161,7 +161,13 @@ impl Listing {
             let mut batch = stored.folder.next(max - entries.len()).await?;
             self.context.show_own_edits(&stored.mounted, &mut batch).await;
             let is_end = batch.is_empty();
-            entries.extend(batch.into_iter().filter(|entry| !stored.is_hidden(&entry.name)));
+            for Entry { name, attributes } in batch {
+                if let Some(attributes) = self.context.present(attributes)
+                    && !stored.is_hidden(&name)
+                {
+                    entries.push(Entry { name, attributes });
+                }
+            }
             if is_end || !entries.is_empty() {
                 break;
             }

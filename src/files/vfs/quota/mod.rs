@@ -227,13 +227,13 @@ impl Inner {
             stack.push((path.clone(), Some(listing)));
             for entry in entries
                 .iter()
-                .filter(|entry| !entry.attributes.partial && entry.name != KEYS_FOLDER)
+                .filter(|entry| entry.attributes.file_type != FileType::Partial && entry.name != KEYS_FOLDER)
             {
                 entry_count += i64::from(entry.attributes.file_type != FileType::File);
                 match entry.attributes.file_type {
                     FileType::File => total = total + Amount::file(entry.attributes.size),
                     FileType::Folder => stack.extend(path.join(&entry.name).map(|path| (path, None))),
-                    FileType::Link | FileType::Other => {}
+                    FileType::Link | FileType::Partial | FileType::Other => {}
                 }
             }
         }

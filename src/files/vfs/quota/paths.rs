@@ -16,7 +16,7 @@ fn file_amount(size: Option<u64>) -> Amount {
 }
 
 fn file_size(attributes: &Attributes) -> Option<u64> {
-    (attributes.file_type == FileType::File && !attributes.partial).then_some(attributes.size)
+    (attributes.file_type == FileType::File).then_some(attributes.size)
 }
 
 fn difference(left: &Targets, right: &Targets) -> Targets {

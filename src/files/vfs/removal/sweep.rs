@@ -84,7 +84,9 @@ impl Sweep<'_> {
                         FileType::Folder => unlisted.push(path),
                         // A link cannot be moved without its folder.
                         FileType::Link => changes.push(self.clear_file(path, from, None)),
-                        FileType::File | FileType::Other => changes.push(self.clear_file(path, from, to)),
+                        FileType::File | FileType::Partial | FileType::Other => {
+                            changes.push(self.clear_file(path, from, to))
+                        }
                     }
                 }
                 for result in join_all(changes).await {

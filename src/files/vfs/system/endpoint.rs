@@ -88,7 +88,7 @@ impl Endpoint {
     /// Returns the version of a file, or `None` if the storage has stated that no regular file is there.
     pub async fn version(&self, path: &VirtualPath) -> Result<Option<FileVersion>, VfsError> {
         match self.0.attributes(path).await {
-            Ok(found) if found.file_type == FileType::File && !found.partial => Ok(Some(FileVersion::of(&found))),
+            Ok(found) if found.file_type == FileType::File => Ok(Some(FileVersion::of(&found))),
             Ok(_) | Err(VfsError::NotFound | VfsError::NotFolder) => Ok(None),
             Err(error) => Err(error),
         }
@@ -110,7 +110,7 @@ impl Endpoint {
             self.0.inner.record_unlimited(&target.mounted, moved);
         }
         if !how.is_unused {
-            self.0.inner.announce_arrival(&self.storage().name, to);
+            self.0.inner.announce_arrival(&self.storage().name, to.clone().into());
         }
         Ok(())
     }
@@ -231,7 +231,9 @@ impl Endpoint {
         self.0
             .inner
             .record_unlimited(&self.0.request(target)?.1.mounted, change);
-        self.0.inner.announce_arrival(&self.storage().name, target);
+        self.0
+            .inner
+            .announce_arrival(&self.storage().name, target.clone().into());
         Ok(())
     }
 

@@ -242,6 +242,11 @@ pub(super) struct User {
     pub(super) session: Arc<Session>,
 }
 
+/// Adds the byte that a client is not told of a partial upload.
+fn stored_size(seen: &Attributes) -> u64 {
+    seen.size + u64::from(seen.file_type == crate::FileType::Partial)
+}
+
 /// Returns options that create or truncate a file.
 pub(super) fn writing() -> OpenOptions {
     OpenOptions {
@@ -271,7 +276,7 @@ pub(super) fn reading() -> OpenOptions {
 impl User {
     pub(super) fn new(fixture: &Fixture, vfs: &Vfs, account: &str) -> Self {
         Self {
-            vfs: vfs.clone(),
+            vfs: vfs.with_resume(),
             session: fixture.session(account),
         }
     }
@@ -315,8 +320,11 @@ impl User {
         self.vfs.attributes(&self.session, &path(virtual_path), false).await
     }
 
+    /// Returns the number of bytes that are stored.
     pub(super) async fn size(&self, virtual_path: &str) -> Result<u64, VfsError> {
-        self.lstat(virtual_path).await.map(|attributes| attributes.size)
+        let vfs = self.vfs.with_resume();
+        let found = vfs.attributes(&self.session, &path(virtual_path), false).await?;
+        Ok(stored_size(&found))
     }
 
     pub(super) async fn remove(&self, virtual_path: &str) -> Result<(), VfsError> {
@@ -346,7 +354,10 @@ impl User {
                 return names;
             }
             for entry in entries {
-                names.push((String::from_utf8_lossy(&entry.name).into_owned(), entry.attributes.size));
+                names.push((
+                    String::from_utf8_lossy(&entry.name).into_owned(),
+                    stored_size(&entry.attributes),
+                ));
             }
         }
     }

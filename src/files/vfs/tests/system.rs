@@ -82,7 +82,11 @@ async fn transfer_is_counted_and_announced_and_its_temporary_files_survive_clean
     let arrivals = Arc::new(Mutex::new(Vec::new()));
     let announced = arrivals.clone();
     let vfs = fixture.node_with_hooks(VfsHooks {
-        arrival_hook: Some(Box::new(move |_, path| announced.lock().push(path.to_string()))),
+        arrival_hook: Some(Box::new(move |_, arrival| {
+            if arrival.handover.is_none_or(|handover| handover.is_present) {
+                announced.lock().push(arrival.path.to_string());
+            }
+        })),
         ..VfsHooks::default()
     });
     let alice = User::new(&fixture, &vfs, "alice");

@@ -193,10 +193,7 @@ impl TreeOps<'_> {
             (true, FileType::Folder) => self.walk(root).await?,
             _ => Vec::new(),
         };
-        entries.retain(|entry| {
-            let Attributes { file_type, partial, .. } = entry.attributes;
-            !partial && matches!(file_type, FileType::File | FileType::Folder)
-        });
+        entries.retain(|entry| matches!(entry.attributes.file_type, FileType::File | FileType::Folder));
 
         // Change a folder after its contents, because it may lose the search permission.
         let entries = entries.into_iter().rev().map(|entry| (entry.path, entry.attributes));
@@ -505,7 +502,7 @@ impl TreeOps<'_> {
 
             let result = match &attributes {
                 None => self.vfs.remove_folder(self.session, &path).await,
-                Some(attributes) if copied && (attributes.file_type != FileType::File || attributes.partial) => {
+                Some(attributes) if copied && attributes.file_type != FileType::File => {
                     Err(not_moved_error("links and partial uploads are not copied"))
                 }
                 Some(attributes) if copied => self.remove_unchanged(&path, attributes).await,
@@ -671,11 +668,11 @@ impl TreeOps<'_> {
                     }
                     made.map(|()| Some(Created::Folder(target.clone())))
                 }
-                FileType::File if !entry.attributes.partial => {
+                FileType::File => {
                     let published = self.publish_copy(&entry.path, &target, false).await;
                     published.map(|attributes| Some(Created::File(target.clone(), attributes?)))
                 }
-                FileType::File | FileType::Link | FileType::Other => continue,
+                FileType::Link | FileType::Partial | FileType::Other => continue,
             };
 
             match result {

@@ -130,7 +130,7 @@ impl Vfs {
         // The VFS for requests hides the client's unfinished uploads, which must not be copied in part.
         let vfs = &self.for_requests();
         let source = vfs.attributes(session, from, false).await?;
-        if source.partial || !matches!(source.file_type, FileType::File | FileType::Folder) {
+        if !matches!(source.file_type, FileType::File | FileType::Folder) {
             let reason = "only complete files and folders can be moved to another storage or to a scanned folder";
             return Err(VfsError::Unsupported(reason.into()));
         }

@@ -244,6 +244,7 @@ impl Connection {
 
     pub(super) async fn reinitialize(&mut self, reply: Reply) -> Result<(), ConnectionEndError> {
         self.data_endpoint = None;
+        self.note_logout();
         if let Some(registered) = self.registered.take() {
             self.service
                 .node

@@ -56,6 +56,7 @@ impl Connection {
                 Ok(())
             }
             Action::Quit(reply) => {
+                self.note_logout();
                 self.send_reply(&reply).await?;
                 self.control.close().await;
                 Err(ConnectionEndError::Quit)
@@ -280,10 +281,27 @@ impl Connection {
         self.send_reply(&reply).await
     }
 
+    /// Hands the session's files over.
+    pub(super) fn note_logout(&self) {
+        if let Some(registered) = &self.registered {
+            let session = registered.session();
+            self.service
+                .node
+                .vfs
+                .note_departure(&session.service, session.peer, argosy_vfs::Departure::Logout);
+        }
+    }
+
     fn context(&self) -> Option<CommandContext> {
         let registered = self.registered.as_ref()?;
+        // NcFTP can damage an upload that it resumes.
+        let vfs = match self.state.software {
+            crate::wire::command::ClientSoftware::NcFtp => self.service.node.vfs.clone(),
+            _ => self.service.node.vfs.with_resume(),
+        };
+
         Some(CommandContext {
-            vfs: self.service.node.vfs.clone(),
+            vfs,
             session: registered.session().clone(),
             clock: self.service.node.clock.clone(),
             reported_size: self.reported_size.clone(),

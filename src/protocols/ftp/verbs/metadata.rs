@@ -21,7 +21,7 @@ pub(super) async fn run_task(context: &CommandContext, task: VfsTask) -> TaskRes
         VfsTask::Size(path) => {
             let attributes = reported_attributes(context, &path).await?;
             match attributes.file_type {
-                FileType::File => Ok(Reply::new(213, attributes.size.to_string()).into()),
+                FileType::File | FileType::Partial => Ok(Reply::new(213, attributes.size.to_string()).into()),
                 FileType::Folder => Err(VfsError::IsFolder),
                 FileType::Link | FileType::Other => Err(VfsError::NotFound),
             }

@@ -46,6 +46,8 @@ fn hidden_prompts(instructions: String, prompts: &[&'static str]) -> Auth {
 /// certificates and certificates outside their validity period, which russh rejects without calling the handler.
 impl Drop for ConnectionHandler {
     fn drop(&mut self) {
+        self.note_end();
+
         if let Some((user, method)) = self.login.abandoned_attempt() {
             match self.declined_offer.take() {
                 Some(reason) => self.record_failure(user, "publickey", reason),

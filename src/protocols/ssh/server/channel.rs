@@ -128,7 +128,7 @@ impl Subsystem {
         let inbox = Inbox::new(flow.clone());
 
         let serving = sftp::serve(sftp::SftpChannel {
-            vfs: node.vfs.for_client(),
+            vfs: node.vfs.for_client().with_resume(),
             session: session.clone(),
             clock: node.clock.clone(),
             inbox: inbox.clone(),

@@ -79,6 +79,7 @@ pub(super) async fn serve(service: Arc<SshService>, prepared: Arc<PreparedConfig
         notifications,
     );
 
+    let has_finished = handler.has_finished.clone();
     let sent_disconnect = watch::Sender::new(false);
     handler.publish_on_logout = settings
         .ssh
@@ -153,6 +154,10 @@ pub(super) async fn serve(service: Arc<SshService>, prepared: Arc<PreparedConfig
         termination = supervisor.watch() => termination,
     };
 
+    // Many libraries close their channels and then the socket, without a disconnect message.
+    let is_logout = termination.disconnect.is_none()
+        && (*sent_disconnect.borrow() || has_finished.load(std::sync::atomic::Ordering::SeqCst));
+
     if let Some((code, text)) = termination.disconnect {
         let disconnected = timeout(DISCONNECT_TIMEOUT, async {
             send_disconnect(&handle, code, text).await;
@@ -167,6 +172,16 @@ pub(super) async fn serve(service: Arc<SshService>, prepared: Arc<PreparedConfig
 
     drop(sent_disconnect);
     let _ = timeout(COMPLETION_TIMEOUT, supervisor.wait_for_channels()).await;
+
+    if let Some(registered) = &supervisor.registered
+        && is_logout
+    {
+        let session = registered.session();
+        service
+            .node
+            .vfs
+            .note_departure(&session.service, session.peer, argosy_vfs::Departure::Logout);
+    }
 
     match &supervisor.registered {
         Some(registered) => service.node.record_session_end(registered, termination.reason),

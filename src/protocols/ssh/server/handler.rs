@@ -68,9 +68,18 @@ pub(super) struct ConnectionHandler {
     closed_channels: usize,
     /// Set if the soft limit on closed channels has been reached and only the newest channel can be running a program.
     is_last: Arc<AtomicBool>,
+    /// Set at the end of the connection if the client had finished with all of its channels.
+    pub(super) has_finished: Arc<AtomicBool>,
 }
 
 impl ConnectionHandler {
+    /// Notes whether the client has left in the middle of its work.
+    pub(super) fn note_end(&self) {
+        let has_finished = self.channels.values().all(OpenChannel::is_finished);
+        self.has_finished
+            .store(has_finished, std::sync::atomic::Ordering::SeqCst);
+    }
+
     pub(super) fn new(
         service: Arc<SshService>,
         prepared: Arc<PreparedConfig>,
@@ -107,6 +116,7 @@ impl ConnectionHandler {
             announcement: Announcement::default(),
             min_window: 0,
             closed_channels: 0,
+            has_finished: Arc::default(),
             is_last: Arc::default(),
         }
     }

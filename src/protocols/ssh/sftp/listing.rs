@@ -57,7 +57,7 @@ fn count_fitting(names: &[NameEntry]) -> usize {
 /// Returns the file type bits of a mode, as in stat(2).
 fn type_bits(file_type: FileType) -> u32 {
     match file_type {
-        FileType::File => 0o100_000,
+        FileType::File | FileType::Partial => 0o100_000,
         FileType::Folder => 0o040_000,
         FileType::Link => 0o120_000,
         FileType::Other => 0o010_000,
@@ -132,7 +132,6 @@ mod tests {
                 changed: UnixMillis::from_rfc3339("2026-11-23T10:05:00Z").unwrap(),
                 links: 1,
                 version_tag: 0,
-                partial: false,
             },
         }
     }

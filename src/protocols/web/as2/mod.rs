@@ -205,8 +205,12 @@ async fn open_and_store(connection: &Arc<Connection>, as2: &Arc<As2>, request: R
         .fold(principal, Principal::with_client_certificate);
     match auth::start_session(connection, principal, "as2", slot).await {
         Ok(guard) => {
-            as2.store(&message, &connection.vfs.with_protocol("as2"), guard.session())
-                .await
+            as2.store(
+                &message,
+                &connection.vfs.with_protocol("as2").with_immediate_handover(),
+                guard.session(),
+            )
+            .await
         }
         Err(LoginError::Rejected(reason)) => as2.forbid_message(&message, &reason.text),
         Err(LoginError::TooManySessions(reason)) => as2.postpone_message(&message, reason),

@@ -43,7 +43,7 @@ pub async fn put(ctx: &RequestContext<'_>, body: &mut Incoming) -> Result<Respon
     }
 
     let path = ctx.path();
-    let existing = ctx.lookup_complete(path).await?;
+    let existing = ctx.lookup(path).await?;
     if ctx.target.trailing_slash
         || existing
             .as_ref()
@@ -155,7 +155,7 @@ pub async fn mkcol(ctx: &RequestContext<'_>, body: &mut Incoming) -> Result<Resp
         return Err(response::error(StatusCode::UNSUPPORTED_MEDIA_TYPE, "body", detail));
     }
     let path = ctx.path();
-    if ctx.lookup_complete(path).await?.is_some() {
+    if ctx.lookup(path).await?.is_some() {
         return Err(method_not_allowed());
     }
     ctx.require_parent(path).await?;
@@ -329,7 +329,7 @@ pub async fn copy_or_move(ctx: &RequestContext<'_>, is_move: bool) -> Result<Res
         check_disjoint(&from.path, &to.path)?;
     }
 
-    let existing = ctx.lookup_complete(&to).await?;
+    let existing = ctx.lookup(&to).await?;
     let mut changes = vec![Change {
         path: &to,
         recursive: true,

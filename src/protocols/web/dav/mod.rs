@@ -94,18 +94,13 @@ impl RequestContext<'_> {
         }
     }
 
-    /// Like [`lookup`](Self::lookup), but ignores partial uploads, which never block an operation.
-    async fn lookup_complete(&self, path: &VirtualPath) -> Result<Option<Attributes>, ErrorResponse> {
-        Ok(self.lookup(path).await?.filter(|attributes| !attributes.partial))
-    }
-
     /// Fails with 409 if the parent folder of `path` does not exist.
     async fn require_parent(&self, path: &VirtualPath) -> Result<(), ErrorResponse> {
         let Some(parent) = path.parent() else { return Ok(()) };
         match self.attributes(&parent).await {
             Ok(attributes) if attributes.file_type == FileType::Folder => Ok(()),
-            Ok(attributes) if !attributes.partial => Err(self.error_response(&VfsError::NotFolder)),
-            Ok(_) | Err(VfsError::NotFound | VfsError::NotFolder) => {
+            Ok(_) => Err(self.error_response(&VfsError::NotFolder)),
+            Err(VfsError::NotFound | VfsError::NotFolder) => {
                 let detail = Message::hinted(format!("the folder `{parent}` does not exist"), "create it first");
                 Err(response::error(StatusCode::CONFLICT, "parent-not-found", &detail))
             }

@@ -238,7 +238,7 @@ async fn check_http_preconditions(ctx: &RequestContext<'_>) -> Result<(), ErrorR
     if !names.iter().any(|name| headers.contains_key(*name)) {
         return Ok(());
     }
-    let existing = ctx.lookup_complete(ctx.path()).await?;
+    let existing = ctx.lookup(ctx.path()).await?;
     if conditions::are_met(&ctx.head.method, headers, existing.as_ref()) {
         return Ok(());
     }

@@ -254,7 +254,6 @@ pub async fn handle_server_root(head: &Parts, body: &mut Incoming, now: UnixMill
         changed: now,
         links: 1,
         version_tag: 0,
-        partial: false,
     };
 
     let dav_root = format!("{}/", super::PREFIX);

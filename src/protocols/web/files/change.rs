@@ -23,8 +23,7 @@ impl<'a> RequestContext<'a> {
         }
     }
 
-    /// Evaluates the request's preconditions. If `follow` is set, they apply to the target of a symbolic link. A
-    /// partial upload counts as a missing file.
+    /// Evaluates the request's preconditions. If `follow` is set, they apply to the target of a symbolic link.
     pub(super) async fn check_preconditions(
         &self,
         head: &http::request::Parts,
@@ -34,7 +33,7 @@ impl<'a> RequestContext<'a> {
             return Ok(());
         }
         let attributes = match self.vfs().attributes(self.session(), self.path(), follow).await {
-            Ok(attributes) => Some(attributes).filter(|attributes| !attributes.partial),
+            Ok(attributes) => Some(attributes),
             Err(VfsError::NotFound) => None,
             Err(error) => return Err(self.error_response(&error)),
         };

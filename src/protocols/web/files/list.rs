@@ -241,7 +241,6 @@ mod tests {
             changed: UnixMillis(0),
             links: 1,
             version_tag: 0,
-            partial: false,
         };
         let entry = |number: usize| Entry {
             name: format!("{number:0>200}").into(),

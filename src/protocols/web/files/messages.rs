@@ -96,9 +96,6 @@ pub struct Entry {
     size: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     etag: Option<String>,
-    /// True if the entry is a partial upload rather than a complete file.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    partial: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub checksum: Option<Checksum>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -114,14 +111,13 @@ impl Entry {
                 FileType::File => "file",
                 FileType::Folder => "folder",
                 FileType::Link => "link",
-                FileType::Other => "other",
+                FileType::Partial | FileType::Other => "other",
             },
             modified: attributes.modified,
             mode: format!("{:04o}", attributes.mode),
             href: super::href(path, attributes.file_type == FileType::Folder),
             size: is_file.then_some(attributes.size),
             etag: is_file.then(|| conditions::etag(attributes)),
-            partial: attributes.partial,
             checksum: None,
             quota: None,
         }

@@ -73,7 +73,7 @@ pub(super) async fn put(
     }
 
     context.check_preconditions(head, true).await?;
-    let existed = context.attributes().await.is_ok_and(|attributes| !attributes.partial);
+    let existed = context.attributes().await.is_ok();
     let create_only = head.headers.get(header::IF_NONE_MATCH).is_some_and(|tag| tag == "*");
 
     let options = OpenOptions {

@@ -367,7 +367,7 @@ impl FolderPage<'_> {
                 ("file", Some(href), format_size(attributes.size))
             }
             FileType::Link => ("link", Some(format!("/files{encoded_path}")), String::new()),
-            FileType::Other => ("other", None, String::new()),
+            FileType::Partial | FileType::Other => ("other", None, String::new()),
         };
 
         let remove = match attributes.file_type {
@@ -377,7 +377,7 @@ impl FolderPage<'_> {
         let can_open = match attributes.file_type {
             FileType::Folder => permissions.allows(Operation::List, &path),
             FileType::File => permissions.can_read(&path),
-            FileType::Link | FileType::Other => permissions.allows(Operation::Read, &path),
+            FileType::Link | FileType::Partial | FileType::Other => permissions.allows(Operation::Read, &path),
         };
 
         // Downloading a folder is pointless if the account can list it but not read anything in it.

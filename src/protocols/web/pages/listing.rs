@@ -375,7 +375,6 @@ mod tests {
                 changed: UnixMillis(i64::try_from(size).unwrap()),
                 links: 1,
                 version_tag: 0,
-                partial: false,
             },
         }
     }

@@ -278,7 +278,7 @@ async fn partial_upload_is_not_copied_and_does_not_block_put() {
             .request("GET", &tree_url(&format!("/d/{name}?stat")), &[], b"")
             .await
             .json();
-        assert_eq!(stat["partial"], true, "{stat}");
+        assert_eq!(stat["status"], 404, "{stat}");
         let to = format!("/dav/also-without-{name}");
         for (method, target, headers) in [
             ("POST", tree_url(&format!("/d?copy-to=/without-{name}")), &[][..]),

@@ -3,6 +3,7 @@
 //! It counts events, because a file may be gone by its due time. The source of a transfer is also listed, so that the result
 //! does not depend on whether the transfer has run.
 
+use std::collections::HashMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,9 +11,11 @@ use std::time::Duration;
 use argosy_audit::tracking::FileTracker;
 use argosy_audit::{AuditIndex, Search};
 use argosy_events::filter::Filter;
-use argosy_events::{Event, EventType, FileVerb, RecordedEvent};
+use argosy_events::{ArrivalRoute, Event, EventOutcome, EventType, FileVerb, RecordedEvent};
 use argosy_model::catalog::tables::suspensions::Suspension;
-use argosy_model::catalog::{Calendar, ExpectedFile, Kind, ObjectId, ObjectKey, StoragePath, Transfer, View};
+use argosy_model::catalog::{
+    Calendar, ExpectedFile, Kind, ObjectId, ObjectKey, StoragePath, TemporaryNames, Transfer, View,
+};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
@@ -45,12 +48,17 @@ const SOURCE_EVENTS: &[EventType] = &[
     EventType::TransferFailed,
 ];
 
+const RENAME_EVENTS: &[EventType] = &[EventType::File(FileVerb::Renamed)];
+
 /// The events that put a file into a folder.
 const FOLDER_EVENTS: &[EventType] = &[
     EventType::File(FileVerb::Arrived),
     EventType::File(FileVerb::Moved),
     EventType::TransferDelivered,
 ];
+
+/// Maximum number of listed files that one count looks at.
+const MAX_LISTED: usize = 100_000;
 
 /// The kind of job that watches expected files.
 #[derive(Clone)]
@@ -79,6 +87,7 @@ struct Config {
     time_zone: String,
     holidays: Calendar,
     suspension: Option<Suspension>,
+    temporary_names: TemporaryNames,
 }
 
 impl Config {
@@ -94,27 +103,63 @@ impl Config {
         include.is_empty() || include.iter().any(|pattern| pattern.matches(name))
     }
 
+    /// Returns whether a file that appears at `location` at `time` counts.
+    fn counts(&self, location: &StoragePath, time: UnixMillis) -> bool {
+        let Some(folder) = &self.folder else {
+            return false;
+        };
+        let StoragePath { storage, path } = location;
+
+        let is_recursive = self
+            .transfer
+            .as_ref()
+            .map_or(self.spec.recursive, |transfer| transfer.source.recursive);
+        let is_inside = if is_recursive {
+            path.is_within(&folder.path)
+        } else {
+            path.parent().as_ref() == Some(&folder.path)
+        };
+        *storage == folder.storage && is_inside && self.includes(path, time)
+    }
+
+    /// Returns the new path of a file that `event` has renamed at `time`, and how it has counted before.
+    fn recounted(&self, event: &Event, time: UnixMillis) -> Option<(VirtualPath, Arrival)> {
+        let Event::FileOperation(operation) = event else {
+            return None;
+        };
+        let from = operation.location()?;
+        let to = operation.target_location()?;
+
+        let is_temporary = self.temporary_names.contains(from.path.file_name()?);
+        if operation.outcome != EventOutcome::Success || is_temporary || !self.counts(&from, time) {
+            return None;
+        }
+
+        // An ID has only the second of the upload, and a period excludes its start.
+        let uploaded = event.tracking()?.time()? + Duration::from_millis(1);
+        let upload = Arrival {
+            path: from.path,
+            time: uploaded.min(time),
+        };
+        Some((to.path, upload))
+    }
+
     /// Returns the file that `event`, which was recorded at `time`, has put into the folder of the account, if it counts.
     fn put_into_folder(&self, event: &Event, time: UnixMillis) -> Option<Arrival> {
-        let folder = self.folder.as_ref()?;
-        let StoragePath { storage, path } = match event {
+        let location = match event {
             Event::FileOperation(operation) if operation.verb == FileVerb::Arrived => operation.location()?,
             Event::FileOperation(operation) if operation.verb == FileVerb::Moved => operation.target_location()?,
             Event::TransferDelivered { file } => file.target_location()?,
             _ => return None,
         };
-        let is_inside = if self.spec.recursive {
-            path.is_within(&folder.path)
-        } else {
-            path.parent()? == folder.path
-        };
-        if storage != folder.storage || !is_inside || !self.includes(&path, time) {
+        if !self.counts(&location, time) {
             return None;
         }
+
         // An upload counts once, however often it is renamed. The outputs of a transfer share their ID.
         let path = match (event, event.tracking_id()) {
             (Event::FileOperation(_), Some(id)) => VirtualPath::default().join(id.as_bytes()).ok()?,
-            _ => path,
+            _ => location.path,
         };
         Some(Arrival { path, time })
     }
@@ -146,10 +191,11 @@ impl WatchedFolder for Arrivals {
         };
 
         // The listing comes first, because a file that has left before it has an event by then.
+        let mut listed = Vec::new();
         if let Some(selector) = &self.selector {
             let mut count = |file: &SourceFile| {
-                if file.arrived > since && config.includes(&file.path, file.arrived) {
-                    visit(Arrival {
+                if file.arrived > since && config.includes(&file.path, file.arrived) && listed.len() < MAX_LISTED {
+                    listed.push(Arrival {
                         path: file.path.clone(),
                         time: file.arrived,
                     });
@@ -164,10 +210,52 @@ impl WatchedFolder for Arrivals {
         self.index.catch_up().await;
 
         let path = String::from_utf8_lossy(folder.path.as_bytes());
-        let (condition, types) = match &config.spec.transfer {
-            Some(transfer) => (("transfer", transfer.as_str()), SOURCE_EVENTS),
-            None => (("path", &*path), FOLDER_EVENTS),
+
+        // A file that was renamed counts under its first name, at the time of its upload.
+        let mut uploads = HashMap::<VirtualPath, Arrival>::new();
+        let mut note_rename = |recorded: RecordedEvent, time| {
+            if let Some((to, upload)) = config.recounted(&recorded.event, time) {
+                let first = uploads.remove(&upload.path).unwrap_or(upload);
+                uploads.insert(to, first);
+            }
         };
+        self.search(("path", &path), RENAME_EVENTS, since, &mut note_rename)
+            .await?;
+
+        if let Some(transfer) = &config.spec.transfer {
+            let mut count = |file: Arrival| visit(uploads.get(&file.path).cloned().unwrap_or(file));
+            listed.into_iter().for_each(&mut count);
+
+            let mut count_taken = |recorded, _| config.taken_from_source(&recorded).into_iter().for_each(&mut count);
+            return self
+                .search(("transfer", transfer.as_str()), SOURCE_EVENTS, since, &mut count_taken)
+                .await;
+        }
+
+        let mut count = |RecordedEvent { event, .. }, time| {
+            if let Some(mut file) = config.put_into_folder(&event, time) {
+                if let Event::FileOperation(operation) = &event
+                    && operation.details.via == Some(ArrivalRoute::Rename)
+                    && let Some(upload) = operation.location().and_then(|to| uploads.get(&to.path))
+                {
+                    file.time = upload.time.min(time);
+                }
+                visit(file);
+            }
+        };
+        self.search(("path", &path), FOLDER_EVENTS, since, &mut count).await
+    }
+}
+
+impl Arrivals {
+    /// Calls `visit` with each event since `since` that meets `condition`, and its time. The oldest comes first.
+    async fn search(
+        &self,
+        condition: (&str, &str),
+        types: &[EventType],
+        since: UnixMillis,
+        visit: &mut (dyn FnMut(RecordedEvent, UnixMillis) + Send),
+    ) -> Result<(), StateError> {
         let mut filter = Filter::parse([condition], since, &TimeZone::UTC)?;
         filter.set_types(types);
         filter.since = Some(since);
@@ -187,16 +275,8 @@ impl WatchedFolder for Arrivals {
             };
 
             for record in &page.events {
-                let Some(recorded) = record.decode() else { continue };
-                let file = if config.spec.transfer.is_some() {
-                    config.taken_from_source(&recorded)
-                } else {
-                    record
-                        .time()
-                        .and_then(|time| config.put_into_folder(&recorded.event, time))
-                };
-                if let Some(file) = file {
-                    visit(file);
+                if let Some((recorded, time)) = record.decode().zip(record.time()) {
+                    visit(recorded, time);
                 }
             }
 
@@ -233,6 +313,7 @@ impl ExpectedFileJob {
             revisions: Vec::new(),
             time_zone: spec.time_zone(&view),
             holidays: view.holidays(spec.holidays.as_ref()),
+            temporary_names: view.settings().temporary_names,
             suspension: view.suspension(Kind::ExpectedFile, name),
             spec,
         };
@@ -267,6 +348,7 @@ impl ExpectedFileJob {
         let context = SelectorContext {
             clock: self.node.clock.clone(),
             views: self.node.views(),
+            arrivals: Arc::default(),
             used_markers: UsedMarkers::default(),
             // The transfer reports a missing folder.
             has_dated_folder: true,
@@ -401,6 +483,7 @@ mod tests {
             time_zone: "UTC".to_owned(),
             holidays: Calendar::default(),
             suspension: None,
+            temporary_names: TemporaryNames::default(),
         };
         let arrived_at = UnixMillis::from_rfc3339("2027-01-31T23:59:59Z").unwrap();
         for (transfer, path, arrived_at, counts) in [

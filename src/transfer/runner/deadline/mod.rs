@@ -30,6 +30,7 @@ const RECOVERY_INTERVAL: i64 = 60_000;
 const MAX_OVERDUE: usize = 10;
 
 /// A file that counts.
+#[derive(Clone)]
 struct Arrival {
     /// Equal paths count as one file.
     path: VirtualPath,

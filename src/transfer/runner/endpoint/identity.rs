@@ -97,7 +97,7 @@ pub fn compare(expected: FileVersion, evidence: Evidence, found: Found, storage:
 /// Returns the attributes of a file, or `None` if the storage has stated that no regular file is there.
 pub async fn file_attributes(endpoint: &Endpoint, path: &VirtualPath) -> Result<Option<Attributes>, VfsError> {
     match endpoint.caller().attributes(path).await {
-        Ok(found) => Ok(Some(found).filter(|found| found.file_type == FileType::File && !found.partial)),
+        Ok(found) => Ok(Some(found).filter(|found| found.file_type == FileType::File)),
         Err(VfsError::NotFound | VfsError::NotFolder) => Ok(None),
         Err(error) => Err(error),
     }

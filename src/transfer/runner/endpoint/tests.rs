@@ -121,7 +121,8 @@ impl Fixture {
                 factory::backend(storage, environment, context)
             })),
             scanner: Some(Arc::new(WordScanner)),
-            arrival_hook: Some(Box::new(move |_, path| announced.lock().push(path.clone()))),
+            node: None,
+            arrival_hook: Some(Box::new(move |_, arrival| announced.lock().push(arrival.path))),
         };
         let vfs = Vfs::new(Arc::new(move || view.clone()), Clock::system(), journal, 1, hooks);
         Self {

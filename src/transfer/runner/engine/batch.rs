@@ -30,6 +30,7 @@ use super::attempt::Attempt;
 use super::config::Config;
 use super::ledger::{CopyAddress, FileKey, Published};
 use super::queue::{Queue, Work};
+use super::renames::History;
 use super::{ARRIVAL_BATCH, TransferRun};
 use crate::endpoint::encode_version;
 use crate::endpoint::identity::{Evidence, Verdict, compare, find};
@@ -252,7 +253,18 @@ impl TransferRun {
                     let key = FileKey::new(config.source_storage(), &file.path);
                     self.queue.push(key, Work::Refuse(Box::new((file, output))));
                 }
-                None => files.push(file),
+                None if config.spec.batch.zip.is_none() => files.push(file),
+                None => match self.history(config, &file).await {
+                    History::Served(served) if served.is_empty() => files.push(file),
+                    // An earlier archive has the file, so its task only does what follows a delivery.
+                    History::Served(_) => {
+                        let key = FileKey::new(config.source_storage(), &file.path);
+                        self.queue.push(key, Work::Deliver(file));
+                    }
+                    History::Unsettled => scan
+                        .waiting
+                        .add(&file.path, "waits for the attempt under its earlier name"),
+                },
             }
         }
 

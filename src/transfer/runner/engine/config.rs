@@ -155,6 +155,7 @@ impl Config {
         let context = SelectorContext {
             clock: clock.clone(),
             views: run.node.views.clone(),
+            arrivals: run.arrivals.clone(),
             used_markers: run.used_markers.clone(),
             has_dated_folder: spec.source.path != configured.source.path,
         };

@@ -44,7 +44,8 @@ impl TransferRun {
         // Read the requests, the scans and the queue in the order in which a file passes through them, so that the
         // report does not miss a file on its way.
         let wants_run = self.requests.contains(Request::Run);
-        let scans = self.status.scans();
+        let mut scans = self.status.scans();
+        scans.waiting.extend(config.selector.awaited_files());
         let files = self.queue.report(&config);
         let totals = self.status.totals();
 

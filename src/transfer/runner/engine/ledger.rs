@@ -109,6 +109,9 @@ pub(super) struct FileDetails {
     /// Set if `path` is a copy of a file that is sent again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resend: Option<Resend>,
+    /// The destinations that have the file under an earlier name, by their [keys](Resend::destination_key).
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub served: Vec<u64>,
     /// A random value from which the IDs of the file's AS2 messages are derived.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message_seed: Option<String>,
@@ -164,6 +167,7 @@ impl FileDetails {
             unmarked: BTreeMap::new(),
             tracking: None,
             resend: None,
+            served: Vec::new(),
         }
     }
 

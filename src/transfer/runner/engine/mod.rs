@@ -10,6 +10,7 @@
 //! | `queue` | Which file is next, and what waits for an outage |
 //! | `batch` | Which files go together |
 //! | `task`, `attempt` | One file. `attempt::source` says when it is deleted. |
+//! | `renames` | Which destinations have a file under an earlier name |
 //! | `config` | The settings with which an attempt has started |
 //! | `control`, `tracking` | Administrators' requests; tracking IDs and resends |
 //! | `ledger` | What is replicated |
@@ -21,6 +22,7 @@ mod config;
 mod control;
 mod ledger;
 mod queue;
+mod renames;
 mod scans;
 mod status;
 mod task;
@@ -44,7 +46,7 @@ use argosy_model::clock::Clock;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_storage::names::random_bits;
-use argosy_vfs::{Endpoint, Vfs};
+use argosy_vfs::{Endpoint, FileArrival, Vfs};
 use parking_lot::Mutex;
 use serde_json::json;
 use tokio::sync::watch;
@@ -58,10 +60,10 @@ pub use self::ledger::StateStore;
 use self::ledger::{FileKey, FileRow, Ledger};
 use self::queue::{Dependency, Queue};
 use self::status::Status;
-use self::triggers::{Arrivals, Request, Requests};
+use self::triggers::{Request, Requests};
 use crate::endpoint::{Destination, EndpointContext, Handle, PartnerCheck};
 use crate::schedule::{JobState, StateError};
-use crate::select::UsedMarkers;
+use crate::select::{Arrivals, UsedMarkers};
 use crate::steps::Pipeline;
 
 /// Number of arrivals that are looked up at once.
@@ -121,7 +123,7 @@ pub struct TransferRun {
     lookups_differ: AtomicBool,
     /// Set once the records have been loaded.
     config: Mutex<Option<Arc<Config>>>,
-    arrivals: Arrivals,
+    arrivals: Arc<Arrivals>,
     requests: Requests,
     queue: Queue,
     batches: Batches,
@@ -160,7 +162,7 @@ impl TransferRun {
             sequences: tokio::sync::Mutex::default(),
             lookups_differ: AtomicBool::new(false),
             config: Mutex::default(),
-            arrivals: Arrivals::default(),
+            arrivals: Arc::default(),
             requests: Requests::default(),
             queue: Queue::default(),
             batches: Batches::default(),
@@ -179,9 +181,9 @@ impl TransferRun {
         (run, work)
     }
 
-    /// Announces complete files that have arrived on the source storage.
-    pub fn announce(&self, paths: Vec<VirtualPath>) {
-        self.arrivals.add(paths);
+    /// Announces complete files that have arrived on the source storage, or the progress of their senders.
+    pub fn announce(&self, arrivals: Vec<FileArrival>) {
+        self.arrivals.add(arrivals, self.node.clock.now());
     }
 
     async fn follow_configuration(self: &Arc<Self>) -> Result<(), StateError> {
@@ -281,10 +283,10 @@ impl TransferRun {
         {
             self.endpoints.forget_storages();
         }
-        if previous.is_some_and(|previous| previous.source_storage() != config.source_storage()) {
-            self.arrivals.clear();
-        } else {
-            self.arrivals.add(arrivals);
+
+        self.arrivals.configure(&config.spec.source, self.node.clock.now());
+        if previous.is_none_or(|previous| previous.source_storage() == config.source_storage()) {
+            self.announce(arrivals.into_iter().map(FileArrival::from).collect());
         }
     }
 

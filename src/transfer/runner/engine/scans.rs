@@ -24,8 +24,8 @@ impl TransferRun {
             return std::future::pending().await;
         }
         loop {
-            let paths = self.arrivals.take(ARRIVAL_BATCH).await;
-            let lookups: Vec<_> = paths.iter().map(|path| config.selector.arrived(path)).collect();
+            let due = self.arrivals.take(&self.node.clock, ARRIVAL_BATCH).await;
+            let lookups: Vec<_> = due.iter().map(|arrival| config.selector.arrived(arrival)).collect();
             for arrival in join_all(lookups).await {
                 match arrival {
                     Arrival::Ready(file) => {

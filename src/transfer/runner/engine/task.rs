@@ -22,6 +22,7 @@ use super::batch::{Batch, Member};
 use super::config::Config;
 use super::ledger::{FileDetails, FileKey, FileRow};
 use super::queue::{Dependency, Instability, Work};
+use super::renames::{History, UploadKey};
 use super::tracking::ResendOrder;
 use crate::endpoint::identity::{Evidence, Verdict, compare, find};
 use crate::endpoint::{Handle, Salvaged, decode_version};
@@ -193,18 +194,20 @@ impl<'a> Task<'a> {
 
     /// Returns an attempt at a file that has no record, and that scans list under the fingerprint `listed`.
     fn begin(&self, file: SourceFile, listed: u64, tracking: Option<Tracking>) -> Result<Attempt<'a>, StateError> {
-        let endpoint = self.config.source_endpoint()?;
-        let mut details = FileDetails::new(self.config.source_storage(), &file, listed);
+        let details = self.details(&file, listed, tracking)?;
+        self.begin_with(file, details)
+    }
+
+    fn details(&self, file: &SourceFile, listed: u64, tracking: Option<Tracking>) -> Result<FileDetails, StateError> {
+        let mut details = FileDetails::new(self.config.source_storage(), file, listed);
         details.tracking = tracking;
-        details.copy = self.config.new_copy_address(self.run, endpoint)?;
-        Ok(Attempt::new(
-            self.run,
-            self.config,
-            endpoint.clone(),
-            file,
-            details,
-            None,
-        ))
+        details.copy = self.config.new_copy_address(self.run, self.config.source_endpoint()?)?;
+        Ok(details)
+    }
+
+    fn begin_with(&self, file: SourceFile, details: FileDetails) -> Result<Attempt<'a>, StateError> {
+        let endpoint = self.config.source_endpoint()?.clone();
+        Ok(Attempt::new(self.run, self.config, endpoint, file, details, None))
     }
 
     /// Checks `file`, because a listing can be outdated.
@@ -311,7 +314,20 @@ impl<'a> Task<'a> {
 
         let own_output = self.run.find_own_output(self.config, &file).boxed().await;
         let tracking = self.run.identify(self.config, &file).boxed().await;
-        let attempt = self.begin(file, listed, tracking)?;
+
+        let History::Served(served) = self.run.history(self.config, &file).boxed().await else {
+            return Ok(Duration::ZERO);
+        };
+        if !served.is_empty() {
+            self.run.record_served(self.config, &file, tracking.as_ref());
+        }
+        self.run
+            .queue
+            .set_upload(self.key, tracking.as_ref().map(UploadKey::of));
+
+        let mut details = self.details(&file, listed, tracking)?;
+        details.served = served;
+        let attempt = self.begin_with(file, details)?;
         if let Some(output) = own_output {
             return Ok(attempt.fail(loop_reason(&output), 0).boxed().await?);
         }

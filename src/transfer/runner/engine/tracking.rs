@@ -22,10 +22,9 @@ use super::config::{Config, Route};
 use super::control::failed;
 use super::ledger::{FileDetails, FileKey, FileRow, Resend};
 use super::queue::Work;
-use super::triggers::MAX_ARRIVAL_AGE;
 use crate::endpoint::encode_version;
 use crate::endpoint::identity::file_attributes;
-use crate::select::SourceFile;
+use crate::select::{MAX_ARRIVAL_AGE, SourceFile};
 
 /// How long after its announcement the ID of a file may become known. Its event may come from another node.
 const MAX_EVENT_DELAY: Duration = Duration::from_secs(3);

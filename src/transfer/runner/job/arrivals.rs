@@ -5,18 +5,18 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use argosy_audit::tracking::{FileTracker, Movement};
-use argosy_model::catalog::{StoragePath, Transfer};
+use argosy_model::catalog::{StoragePath, Transfer, TransferMode};
 use argosy_model::ids::Name;
-use argosy_model::path::VirtualPath;
 use argosy_node::NodeHandle;
 use argosy_node::peers::PeerRoute;
+use argosy_vfs::FileArrival;
 use parking_lot::Mutex;
 
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
-/// Peer route whose request is the name of a transfer, paths on its source storage, and which files are there.
-pub(super) const ROUTE: PeerRoute<(Name, Vec<VirtualPath>, Vec<Movement>), ()> = PeerRoute::new("transfer-arrivals");
+/// Peer route whose request is the name of a transfer, arrivals on its source storage, and their tracking IDs.
+pub(super) const ROUTE: PeerRoute<(Name, Vec<FileArrival>, Vec<Movement>), ()> = PeerRoute::new("transfer-arrivals");
 /// Maximum number of arrivals that wait to be sent for one transfer.
 const MAX_PENDING: usize = 10_000;
 /// Maximum number of arrivals in one request.
@@ -31,7 +31,7 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
 /// The arrivals that have not been sent yet.
 #[derive(Default)]
 pub struct ArrivalForwarder {
-    pending: Mutex<BTreeMap<Name, Vec<VirtualPath>>>,
+    pending: Mutex<BTreeMap<Name, Vec<FileArrival>>>,
     wake: Notify,
 }
 
@@ -39,15 +39,15 @@ impl ArrivalForwarder {
     /// Returns the hook through which the VFS reports arrivals.
     pub fn hook(self: &Arc<Self>, node: NodeHandle) -> argosy_vfs::ArrivalHook {
         let this = self.clone();
-        Box::new(move |storage: &Name, path: &VirtualPath| {
+        Box::new(move |storage: &Name, arrival: FileArrival| {
             for transfer in node.view().transfers.values() {
-                let Transfer { source, trigger, .. } = &transfer.spec;
-                let is_in_source = source.storage.name() == storage && path.is_within(&source.fixed_path());
-                if is_in_source && trigger.is_continuous() {
+                let Transfer { source, mode, .. } = &transfer.spec;
+                let is_in_source = source.storage.name() == storage && arrival.path.is_within(&source.fixed_path());
+                if is_in_source && *mode != TransferMode::Retention {
                     let mut pending = this.pending.lock();
-                    let paths = pending.entry(transfer.name.clone()).or_default();
-                    if paths.len() < MAX_PENDING {
-                        paths.push(path.clone());
+                    let arrivals = pending.entry(transfer.name.clone()).or_default();
+                    if arrivals.len() < MAX_PENDING {
+                        arrivals.push(arrival.clone());
                     }
                     this.wake.notify_one();
                 }
@@ -60,14 +60,14 @@ impl ArrivalForwarder {
         let mut requests = JoinSet::new();
         let mut sending = BTreeSet::new();
         loop {
-            self.pending.lock().retain(|transfer, paths| {
+            self.pending.lock().retain(|transfer, arrivals| {
                 let is_busy = !sending.insert(transfer.clone());
                 if !is_busy {
                     requests.spawn(send(
                         node.clone(),
                         tracker.clone(),
                         transfer.clone(),
-                        std::mem::take(paths),
+                        std::mem::take(arrivals),
                     ));
                 }
                 is_busy
@@ -80,11 +80,11 @@ impl ArrivalForwarder {
     }
 }
 
-async fn send(node: NodeHandle, tracker: Arc<FileTracker>, transfer: Name, paths: Vec<VirtualPath>) -> Name {
+async fn send(node: NodeHandle, tracker: Arc<FileTracker>, transfer: Name, arrivals: Vec<FileArrival>) -> Name {
     let job = Transfer::job_id(&transfer);
     let started = Instant::now();
 
-    for batch in paths.chunks(MAX_BATCH) {
+    for batch in arrivals.chunks(MAX_BATCH) {
         let storage = node
             .view()
             .transfers
@@ -92,7 +92,7 @@ async fn send(node: NodeHandle, tracker: Arc<FileTracker>, transfer: Name, paths
             .map(|transfer| transfer.spec.source.storage.name().clone());
         let movements = batch
             .iter()
-            .filter_map(|path| tracker.recent(&StoragePath::new(storage.as_ref()?, path)));
+            .filter_map(|arrival| tracker.recent(&StoragePath::new(storage.as_ref()?, &arrival.path)));
         let request = (transfer.clone(), batch.to_vec(), movements.collect());
 
         while started.elapsed() < RETRY_TIMEOUT {

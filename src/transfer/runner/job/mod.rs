@@ -45,9 +45,12 @@ impl Transfers {
         router.add(
             arrivals::ROUTE,
             &(self.clone(), tracker.clone()),
-            |(transfers, tracker), _, (name, paths, movements)| async move {
+            |(transfers, tracker), _, (name, arrivals, movements)| async move {
                 tracker.learn(movements);
-                transfers.get(&name).ok_or(TransferError::NotRunning)?.announce(paths);
+                transfers
+                    .get(&name)
+                    .ok_or(TransferError::NotRunning)?
+                    .announce(arrivals);
                 Ok(())
             },
         );

@@ -3,6 +3,7 @@
 //! A scan streams the listings and keeps only the files that come first, so its memory does not depend on the number of
 //! files. The listings of a remote server are untrusted: names are validated, and depth, size and time are limited.
 
+mod arrivals;
 mod marker;
 mod name;
 mod pending;
@@ -23,10 +24,11 @@ use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::path::VirtualPath;
 use argosy_storage::{Attributes, FileType, StorageError};
 use argosy_util::crypto::short_hash;
-use argosy_vfs::{FileVersion, SystemCaller};
+use argosy_vfs::{FileArrival, FileVersion, SystemCaller};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+pub use self::arrivals::{Arrivals, MAX_ARRIVAL_AGE};
 pub use self::marker::{Marker, MarkerUse, UsedMarkers};
 pub use self::name::{NameContext, NameError, Namer, resolve_name};
 pub use self::pending::pending_transfers;
@@ -151,6 +153,8 @@ pub struct SelectorContext {
     pub clock: Clock,
     /// Returns the current configuration, which has the locks.
     pub views: ViewSource,
+    /// The files that wait for their senders.
+    pub arrivals: Arc<Arrivals>,
     /// The markers that have been used.
     pub used_markers: UsedMarkers,
     /// Whether `source.path` had a date.
@@ -163,6 +167,7 @@ pub struct Selector {
     regex: Option<Pattern>,
     marker: Option<NameTemplate>,
     used_markers: UsedMarkers,
+    arrivals: Arc<Arrivals>,
     /// The names that files get with `after: rename`.
     renamed: Option<NameTemplate>,
     destinations: Vec<TransferDestination>,
@@ -197,6 +202,7 @@ impl Selector {
         let storage = view.storages.get(transfer.source.storage.name());
         let kind = storage.map_or(SourceKind::Remote, |storage| SourceKind::of(&storage.spec));
         let mut selector = Self::with_tree(transfer, kind, Arc::new(caller), context.clock)?;
+        selector.arrivals = context.arrivals;
         selector.used_markers = context.used_markers;
         selector.has_dated_folder = context.has_dated_folder;
         selector.views = Some(context.views);
@@ -232,7 +238,10 @@ impl Selector {
             destination.preserve_time || name.is_some_and(|name| name.is_ok_and(|name| name.uses_modified()))
         };
 
+        // A file that waits for its sender needs no other delay.
+        let is_taken_at_once = source.marker.is_some() || source.stable_for < source.linger;
         let delay = match source.linger.signed_millis() {
+            _ if !is_taken_at_once => 0,
             linger if transfer.batch.zip.is_some() => linger,
             linger if transfer.destinations.iter().any(uses_time) => linger.min(SET_TIME_MILLIS),
             _ => 0,
@@ -244,6 +253,7 @@ impl Selector {
             regex,
             marker: parse(&source.marker)?,
             used_markers: UsedMarkers::default(),
+            arrivals: Arc::default(),
             renamed: parse(&transfer.rename)?,
             destinations: transfer.destinations.clone(),
             has_dated_folder: false,
@@ -266,8 +276,24 @@ impl Selector {
         self.is_in_source(path) && (self.is_marker(path) || self.path_mismatch(path).is_none())
     }
 
-    /// Examines the complete file that has arrived at `path` on the source storage.
-    pub async fn arrived(&self, path: &VirtualPath) -> Arrival {
+    /// Returns whether a sender's file can have been at `path` without leaving the source.
+    pub fn is_upload_path(&self, path: &VirtualPath) -> bool {
+        self.is_in_source(path) && !self.is_renamed(path.file_name().unwrap_or_default())
+    }
+
+    /// Returns the files that wait for their senders. A scan does not note them.
+    pub fn awaited_files(&self) -> Notes {
+        let mut notes = Notes::default();
+        self.arrivals.visit_waiting(self.clock.now(), |path| {
+            if self.watches(path) {
+                notes.add(path, "waits until its sender is done with it");
+            }
+        });
+        notes
+    }
+
+    /// Examines a file on the source storage whose sender is done with it.
+    pub async fn arrived(&self, FileArrival { path, handover }: &FileArrival) -> Arrival {
         if self.is_retention || !self.watches(path) {
             return Arrival::Ignored;
         }
@@ -279,8 +305,14 @@ impl Selector {
             Ok(_) | Err(StorageError::NotFound) => return Arrival::Ignored,
             Err(_) => return Arrival::NeedsScan,
         };
+
+        // Someone else may have begun to write the file during the wait.
+        if handover.is_some_and(|handover| handover.size != file.version.size) {
+            return Arrival::NeedsScan;
+        }
+
         let now = self.clock.now();
-        file.arrived = now;
+        file.arrived = handover.map_or(now, |handover| handover.arrived.min(now));
         file.is_announced = true;
         if self.attribute_mismatch(&file, now).is_some() {
             return Arrival::Ignored;
@@ -414,5 +446,5 @@ impl Selector {
 }
 
 fn is_file(attributes: &Attributes) -> bool {
-    attributes.file_type == FileType::File && !attributes.partial
+    attributes.file_type == FileType::File
 }

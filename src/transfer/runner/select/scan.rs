@@ -347,6 +347,15 @@ impl Collector<'_> {
         };
         let rank = (rank, file.path.clone());
 
+        if let Some(due) = selector.arrivals.waits_until(&file.path, now) {
+            // A run waits for the file. A continuous transfer takes it when it is due.
+            self.scan.stable_at = self.scan.stable_at.max(Some(due.max(stable_at.unwrap_or(due))));
+            if selector.source.strict_order {
+                self.cut_off(rank);
+            }
+            return;
+        }
+
         let Some(reason) = reason else {
             self.scan.pending += 1;
             return self.keep(rank, file);

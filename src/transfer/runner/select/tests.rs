@@ -28,7 +28,6 @@ fn attributes(file_type: FileType, size: u64, modified: i64, changed: i64) -> At
         changed: UnixMillis(changed),
         links: 1,
         version_tag: 0,
-        partial: false,
     }
 }
 
@@ -258,16 +257,26 @@ async fn an_announced_file_does_not_wait_except_for_its_turn() {
         is_announced: true,
         ..file
     };
-    assert_eq!(fixture.selector.arrived(&file.path).await, Arrival::Ready(file));
+    assert_eq!(
+        fixture.selector.arrived(&file.path.clone().into()).await,
+        Arrival::Ready(file)
+    );
     for name in ["sub/a", "../inbox/a", "a.part", ".argosy-a"] {
         let file = fixture.write(name, 1, 0);
-        assert_eq!(fixture.selector.arrived(&file.path).await, Arrival::Ignored, "{name}");
+        assert_eq!(
+            fixture.selector.arrived(&file.path.clone().into()).await,
+            Arrival::Ignored,
+            "{name}"
+        );
     }
 
     let fixture = Fixture::new(json!({"source": {"strict_order": true, "order": "name"}}));
     for name in ["a", "c"] {
         let file = fixture.write(name, 1, 0);
-        assert_eq!(fixture.selector.arrived(&file.path).await, Arrival::NeedsScan);
+        assert_eq!(
+            fixture.selector.arrived(&file.path.clone().into()).await,
+            Arrival::NeedsScan
+        );
     }
     fixture.write("b", 1, -2);
     assert_eq!(fixture.ready().await, ["a"]);
@@ -293,7 +302,7 @@ async fn markers_release_files_and_are_removed_after_them() {
             fixture.selector.remove_spent_markers(&scan).await;
             fixture.tree.attributes(&path).await.is_ok()
         };
-        assert_eq!(fixture.selector.arrived(&path).await, Arrival::NeedsScan);
+        assert_eq!(fixture.selector.arrived(&path.clone().into()).await, Arrival::NeedsScan);
         assert_eq!(fixture.start().await, released);
         assert!(is_left(fixture.scan().await).await);
         released.iter().for_each(|name| fixture.remove(name));

@@ -517,7 +517,7 @@ impl Uploads {
 
     fn visible(&self, record: &Record) -> Option<Attributes> {
         record.is_interrupted(self.environment.clock.now()).then(|| Attributes {
-            partial: true,
+            file_type: crate::FileType::Partial,
             ..Attributes::file(record.stored.length(), record.updated)
         })
     }

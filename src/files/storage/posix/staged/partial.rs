@@ -88,7 +88,7 @@ fn visible_files(context: &OpContext, storage: &Name, folder: &OwnedFd, names: V
     let mut files = stat_all(folder, names);
     files.retain(|staged| staged.is_visible(now));
     for staged in &mut files {
-        staged.metadata.attributes.partial = true;
+        staged.metadata.attributes.file_type = crate::FileType::Partial;
     }
     for left_open in files.iter_mut().filter(|staged| !staged.name.retained) {
         let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::CLOEXEC;

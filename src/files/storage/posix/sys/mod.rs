@@ -335,7 +335,6 @@ fn to_metadata(statx: &Statx) -> Metadata {
             changed: millis(&statx.stx_ctime),
             links: u64::from(statx.stx_nlink),
             version_tag: version_tag(statx),
-            partial: false,
         },
         identity: (
             u64::from(statx.stx_dev_major) << 32 | u64::from(statx.stx_dev_minor),

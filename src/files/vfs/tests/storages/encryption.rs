@@ -62,9 +62,9 @@ async fn interrupt(user: &User, file: OpenFile) -> usize {
     loop {
         user.settle().await;
         if let Ok(attributes) = user.lstat("/a").await
-            && attributes.partial
+            && attributes.file_type == crate::FileType::Partial
         {
-            return attributes.size as usize;
+            return attributes.size as usize + 1;
         }
     }
 }
@@ -234,7 +234,7 @@ async fn resumes_at_the_exact_byte_with_a_new_nonce() {
     for end in [20_001, 20_002, 25_000, 40_000] {
         let user = log_in(&fixture);
         let file = user.open("/a", &appending()).await.unwrap();
-        write(&file, 0, &data[size..end]).await;
+        write(&file, size, &data[size..end]).await;
         size = interrupt(&user, file).await;
         assert_eq!(size, end);
         assert!(nonces.insert(std::fs::read(&fixture.staged_files()[0]).unwrap()[BLOCK_BYTES..][..12].to_vec()));
@@ -249,7 +249,7 @@ async fn resumes_at_the_exact_byte_with_a_new_nonce() {
     assert!(matches!(user.open("/a", &appending()).await, Err(VfsError::Busy(_))));
     let size = user.size("/a").await.unwrap() as usize;
     let file = user.open("/a", &appending()).await.unwrap();
-    write(&file, 0, &data[size..]).await;
+    write(&file, size, &data[size..]).await;
     file.commit().await.unwrap();
     assert!(user.download("/a").await.unwrap() == data);
 }

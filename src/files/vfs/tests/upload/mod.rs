@@ -2,8 +2,10 @@
 
 mod conditions;
 mod handles;
+mod handover;
 mod inspection;
 mod mixed;
+mod partial;
 mod renamed;
 mod resumable;
 mod resume;

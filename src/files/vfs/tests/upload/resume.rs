@@ -138,7 +138,7 @@ async fn resumes_on_another_node() {
         ..resuming()
     };
     let file = other.open("/big", &no_create).await.unwrap();
-    assert_eq!(file.attributes().await.unwrap().size, 5);
+    assert_eq!(file.stored_size().await.unwrap(), 5);
     file.write_at(5, Bytes::from_static(b"6789")).await.unwrap();
     file.commit().await.unwrap();
     assert_eq!(fixture.read_file("big").unwrap(), b"123456789");
@@ -156,7 +156,7 @@ async fn append_continues_at_end_of_partial() {
         ..resuming()
     };
     let file = alice.open("/big", &append).await.unwrap();
-    file.write_at(0, Bytes::from_static(b"678")).await.unwrap();
+    file.write_at(5, Bytes::from_static(b"678")).await.unwrap();
     file.commit().await.unwrap();
     assert_eq!(fixture.read_file("big").unwrap(), b"12345678");
 }
@@ -263,7 +263,7 @@ async fn idle_upload_with_gap_is_listed_and_resumed_at_gap() {
     assert_eq!(later.size("/big").await, Ok(65_536));
     assert_eq!(later.names("/").await, [("big".to_owned(), 65_536)]);
     let file = later.open("/big", &resuming()).await.unwrap();
-    assert_eq!(file.attributes().await.unwrap().size, 65_536);
+    assert_eq!(file.stored_size().await.unwrap(), 65_536);
 }
 
 #[tokio::test]
@@ -278,7 +278,7 @@ async fn takeover_on_same_node_resumes_at_sub_block_gap() {
     assert_eq!(again.size("/big").await, Ok(5));
     assert_eq!(again.names("/").await, [("big".to_owned(), 5)]);
     let resumed = again.open("/big", &resuming()).await.unwrap();
-    assert_eq!(resumed.attributes().await.unwrap().size, 5);
+    assert_eq!(resumed.stored_size().await.unwrap(), 5);
 }
 
 #[tokio::test]

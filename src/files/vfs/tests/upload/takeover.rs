@@ -64,7 +64,7 @@ pub(crate) async fn wait_for(paused: Receiver<()>) {
 async fn publish_elsewhere(fixture: &Fixture, size: u64, rest: &'static [u8]) {
     let other = User::new(fixture, &fixture.node(2), "alice");
     let file = other.open("/big", &resuming()).await.unwrap();
-    assert_eq!(file.attributes().await.unwrap().size, size);
+    assert_eq!(file.stored_size().await.unwrap(), size);
     file.write_at(size, Bytes::from_static(rest)).await.unwrap();
     file.commit().await.unwrap();
     assert!(fixture.staged_files().is_empty());

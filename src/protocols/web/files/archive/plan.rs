@@ -109,7 +109,7 @@ impl Planner<'_> {
             FileType::Folder => Some(0),
             FileType::File if self.permissions.can_read(root) => None,
             FileType::File => return Err(VfsError::Denied(Operation::Read)),
-            FileType::Link | FileType::Other => {
+            FileType::Link | FileType::Partial | FileType::Other => {
                 return Err(VfsError::Unsupported("not a regular file or folder".into()));
             }
         };
@@ -132,7 +132,7 @@ impl Planner<'_> {
             let depth = match entry.attributes.file_type {
                 FileType::Folder => Some(depth + 1),
                 FileType::File if self.permissions.can_read(&path) => None,
-                FileType::File | FileType::Link | FileType::Other => continue,
+                FileType::File | FileType::Link | FileType::Partial | FileType::Other => continue,
             };
             self.add_item(path, format!("{name}/{child_name}"), &entry.attributes, depth)?;
         }

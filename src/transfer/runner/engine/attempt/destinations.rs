@@ -97,6 +97,7 @@ impl Attempt<'_> {
     pub(super) fn routes(&self) -> impl Iterator<Item = &Route> {
         self.config.routes.iter().filter(|route| match self.resend() {
             Some(resend) => resend.destinations.contains(&Resend::destination_key(&route.label())),
+            None if !self.served.is_empty() && self.served.contains(&Resend::destination_key(&route.label())) => false,
             None if self.has_only_markers() => route.has_batch_marker(),
             None => route.spec.takes(self.file.name()),
         })
@@ -461,7 +462,7 @@ impl Destinations for Attempt<'_> {
     fn keys(&self) -> Vec<String> {
         let keys: Vec<_> = self.routes().map(|route| route.key.clone()).collect();
         // An edit has left the file without a destination. It must fail instead of counting as delivered.
-        if keys.is_empty() && !self.config.routes.is_empty() && !self.has_only_markers() {
+        if keys.is_empty() && !self.config.routes.is_empty() && !self.has_only_markers() && self.served.is_empty() {
             return vec![String::new()];
         }
         keys

@@ -50,6 +50,8 @@ pub(super) struct Attempt<'a> {
     subject: Subject,
     pub file: SourceFile,
     tracking: Option<Tracking>,
+    /// As in [`FileDetails`].
+    served: Vec<u64>,
     /// What happens to the source after its delivery.
     disposal: Result<Disposal, Fault>,
     pub record: FileRecord,
@@ -115,6 +117,7 @@ impl<'a> Attempt<'a> {
             key: details.key(),
             subject,
             tracking: details.tracking.clone(),
+            served: details.served.clone(),
             disposal,
             record: FileRecord::new(details, earlier),
             source,

@@ -240,7 +240,7 @@ impl Attempt<'_> {
                     earlier.is_some() && self.source.endpoint().is_remote() || self.source.copies().was_opened();
                 if !has_begun && !may_have_copy && !record.is_some_and(|record| record.has_progress()) {
                     self.save(None).await?;
-                    run.announce(vec![self.file.path.clone()]);
+                    run.announce(vec![self.file.path.clone().into()]);
                     run.request_scan();
                 }
             }

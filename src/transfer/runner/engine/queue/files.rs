@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_api::transfers::FileState;
+use argosy_delivery::Stage;
 use argosy_model::path::VirtualPath;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -13,6 +14,7 @@ use tokio::time::Instant;
 use super::{Dependency, MAX_QUEUED, Shown, Work};
 use crate::engine::config::Config;
 use crate::engine::ledger::{FileKey, FileRow, json_length};
+use crate::engine::renames::UploadKey;
 use crate::select::{Scan, SourceFile};
 
 /// Number of files in flight in addition to `parallel`. They wait for commits, which they share.
@@ -50,6 +52,8 @@ pub(super) struct Active {
     pub has_deferred: Arc<Notify>,
     /// Whether the attempt has left only the destinations of disabled partners.
     pub is_parked: bool,
+    /// What the task delivers, once that is known.
+    pub upload: Option<UploadKey>,
     is_lingering: bool,
     deferred: Vec<Work>,
 }
@@ -76,6 +80,8 @@ pub(super) struct Outage {
 pub(super) struct Files {
     records: HashMap<FileKey, Entry>,
     record_bytes: usize,
+    /// The uploads of the records that may yet publish something.
+    unsettled: HashMap<FileKey, UploadKey>,
     pub failed: u64,
     pub in_doubt: u64,
     pub active: HashMap<FileKey, Active>,
@@ -121,6 +127,14 @@ impl Files {
             None => self.records.remove(&key),
         };
 
+        let is_unsettled = |row: &&FileRow| {
+            row.record.stage == Stage::Sending && matches!(row.state(), FileState::Retrying | FileState::InDoubt)
+        };
+        match row.filter(is_unsettled).and_then(|row| row.file.tracking.as_ref()) {
+            Some(tracking) => self.unsettled.insert(key, UploadKey::of(tracking)),
+            None => self.unsettled.remove(&key),
+        };
+
         self.record_bytes += usize::from(bytes);
         self.record_bytes -= previous.as_ref().map_or(0, |entry| usize::from(entry.bytes));
 
@@ -132,6 +146,18 @@ impl Files {
         ] {
             *count = *count + u64::from(after == Some(state)) - u64::from(before == Some(state));
         }
+    }
+
+    /// Returns a path other than `key` under which `upload` may yet be published.
+    pub(super) fn unsettled_name(&self, upload: UploadKey, key: FileKey) -> Option<FileKey> {
+        let working = self.active.iter().filter(|(_, active)| !active.is_lingering);
+        let working = working.filter_map(|(key, active)| Some((*key, active.upload?)));
+        let recorded = self.unsettled.iter().map(|(key, upload)| (*key, *upload));
+
+        let (other, _) = working
+            .chain(recorded)
+            .find(|(other, its)| *other != key && *its == upload)?;
+        Some(other)
     }
 
     /// Notes that scans now list the recorded version of `key` under another fingerprint.
@@ -338,6 +364,7 @@ impl Files {
                     outages,
                     has_deferred: Arc::default(),
                     is_parked: false,
+                    upload: None,
                     is_lingering: false,
                     deferred,
                 },

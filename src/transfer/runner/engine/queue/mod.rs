@@ -24,6 +24,7 @@ use self::files::{Files, Outage};
 use super::batch::{Batch, Member};
 use super::config::Config;
 use super::ledger::{FileKey, FileRow};
+use super::renames::UploadKey;
 use super::tracking::ResendOrder;
 use crate::endpoint::Handle;
 use crate::select::{Scan, SourceFile};
@@ -221,6 +222,18 @@ impl Queue {
 
     pub(super) fn is_active(&self, key: FileKey) -> bool {
         self.files.lock().active.contains_key(&key)
+    }
+
+    /// Notes which upload an active file is.
+    pub(super) fn set_upload(&self, key: FileKey, upload: Option<UploadKey>) {
+        if let Some(active) = self.files.lock().active.get_mut(&key) {
+            active.upload = upload;
+        }
+    }
+
+    /// Returns a path other than `key` under which `upload` may yet be published.
+    pub(super) fn unsettled_name(&self, upload: UploadKey, key: FileKey) -> Option<FileKey> {
+        self.files.lock().unsettled_name(upload, key)
     }
 
     /// Makes an active file appear in the status.

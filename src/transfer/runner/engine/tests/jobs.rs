@@ -220,7 +220,7 @@ async fn delivered_file_lingers_without_delaying_its_next_version() {
     let (run, _work) = fixture.start();
     for content in ["1", "22"] {
         fixture.write("files/in/a", content);
-        run.announce(vec![path("/in/a")]);
+        run.announce(vec![path("/in/a").into()]);
         eventually("the delivery", || fixture.read("files/out").len() == 1).await;
         eventually("the wait", || run.queue.load().working == 0).await;
         assert_eq!(fixture.collect("files/out"), fixture.read("files/in"));

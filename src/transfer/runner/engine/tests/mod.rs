@@ -96,6 +96,7 @@ impl Tracker for Alice {
         Some(Placement {
             tracking: Tracking::generate(copy.since, "alice".to_owned(), None)?,
             copy,
+            renamed_from: None,
         })
     }
 
@@ -475,7 +476,7 @@ async fn edit_does_not_rename_a_file_that_waits_for_its_turn() {
     let slots = run.config.lock().as_ref().unwrap().slots.clone();
     let _only_slot = slots.acquire().await.unwrap();
     fixture.write("files/in/a", "1");
-    run.announce(vec![path("/in/a")]);
+    run.announce(vec![path("/in/a").into()]);
     eventually("the choice of the name", || fixture.records() == 1).await;
     fixture.edit(json!({"parallel": 2}));
     eventually("the delivery", || fixture.count("transfer-completed") == 1).await;
@@ -576,7 +577,7 @@ async fn arrival_needs_no_stability_and_waits_while_the_transfer_is_paused() {
     fixture.write("files/in/announced", "1");
     fixture.write("files/in/unknown", "2");
     let (run, _work) = fixture.start();
-    run.announce(vec![path("/in/announced")]);
+    run.announce(vec![path("/in/announced").into()]);
     eventually("the start", || !run.report().busy).await;
     assert_eq!(run.arrivals.count(), 1);
     fixture.edit(json!({"paused": false}));

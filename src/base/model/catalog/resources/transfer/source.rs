@@ -57,15 +57,15 @@ pub struct TransferSource {
     /// Only files of at least this size. 1 leaves out the empty files that some senders create first.
     #[serde(default)]
     pub min_size: Option<ByteSize>,
-    /// The time for which a file's size and modification time must stay the same. A file that arrives through
-    /// Argosy waits for it only in a scheduled or manual run.
+    /// The time for which a file must stay unchanged before it is taken, unless its sender is known to be done. With 0,
+    /// a file is taken at once.
     #[serde(default = "default_stable_for")]
     #[schemars(extend("x-max" = "1d", "x-label" = "Unchanged for"))]
     pub stable_for: TimeSpan,
-    /// The time after its arrival for which a file stays in the source, so that its client can check it or set its
-    /// attributes. It does not delay the delivery.
+    /// The time for which a file is left alone after its sender has renamed it or logged out. A file that is taken
+    /// sooner stays in the source for this long.
     #[serde(default = "default_linger")]
-    #[schemars(extend("x-max" = "1m", "x-label" = "Minimum time in the source"))]
+    #[schemars(extend("x-max" = "1m", "x-label" = "Wait after the sender is done"))]
     pub linger: TimeSpan,
     /// Take a file only when this file exists next to it: `{name}.done`, `{stem}.ok`, or a fixed name such as `READY`
     /// for the whole folder. A marker covers the files that were there before it, and is not delivered.

@@ -70,7 +70,9 @@ impl Node {
     async fn stat(&self, name: &str) -> Option<(usize, bool)> {
         match self.backend.stat(&self.at(name), true).await {
             Err(StorageError::NotFound) => None,
-            found => found.map(|found| Some((found.size as usize, found.partial))).unwrap(),
+            found => found
+                .map(|found| Some((found.size as usize, found.file_type == crate::FileType::Partial)))
+                .unwrap(),
         }
     }
 

@@ -1,0 +1,293 @@
+//! Tests of what an account with only `write` may do with its own uploads, and of what transfers are told.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use argosy_events::tracking::PendingTransfer;
+use argosy_model::catalog::testing::object;
+use argosy_model::catalog::{Kind, Object, ObjectId, ObjectKey, Operation, Transfer};
+use bytes::Bytes;
+use parking_lot::Mutex;
+use serde_json::json;
+
+use crate::tests::fixture::{Fixture, User, account, grant, mount, name, path, resuming, writing};
+use crate::{Departure, Handover, HashAlgorithm, HashRequest, OpenOptions, VfsError, VfsHooks};
+
+/// `alice` and `bob` can only write, to the same folder. A transfer with the default times takes its files, except `*.log`.
+struct Inbox {
+    fixture: Fixture,
+    alice: User,
+    bob: User,
+    announced: Arc<Mutex<Vec<Handover>>>,
+}
+
+impl Inbox {
+    fn new() -> Self {
+        let fixture = Fixture::in_memory();
+        for sender in ["alice", "bob"] {
+            let mut spec = account("/alice");
+            spec.home = Some(mount("/", "/alice", Some(vec![grant("/", &[Operation::Write])])));
+            let mut account = Object::clone(&object(sender, spec));
+            account.id = ObjectId::new(&ObjectKey::new(Kind::Account, &account.name), 1, fixture.clock.now());
+            fixture.update_view(|view| {
+                view.accounts.insert(name(sender), Arc::new(account));
+            });
+        }
+
+        let transfer = json!({"source": {"storage": "disk"}, "after": "delete"});
+        let transfer: Transfer = serde_json::from_value(transfer).unwrap();
+        fixture.update_view(|view| {
+            view.transfers.insert(name("route"), object("route", transfer));
+        });
+
+        let announced = Arc::new(Mutex::new(Vec::new()));
+        let log = announced.clone();
+        let node = fixture.node_with_hooks(VfsHooks {
+            arrival_hook: Some(Box::new(move |_, arrival| log.lock().extend(arrival.handover))),
+            pending_transfers: Some(|_, location, _, _| {
+                let is_ignored = [".log", ".tmp"]
+                    .iter()
+                    .any(|end| location.path.to_string().ends_with(end));
+                let route = PendingTransfer {
+                    transfer: name("route"),
+                    destinations: Vec::new(),
+                };
+                Vec::from_iter((!is_ignored).then_some(route))
+            }),
+            ..VfsHooks::default()
+        });
+
+        Self {
+            alice: User::new(&fixture, &node, "alice"),
+            bob: User::new(&fixture, &node, "bob"),
+            fixture,
+            announced,
+        }
+    }
+
+    fn wait(&self, seconds: u64) {
+        let clock = &self.fixture.clock;
+        clock.set(clock.now() + Duration::from_secs(seconds));
+    }
+
+    fn leave(&self, departure: Departure) {
+        let session = &self.alice.session;
+        self.alice.vfs.note_departure(&session.service, session.peer, departure);
+    }
+}
+
+async fn hash(user: &User, file: &str, length: Option<u64>) -> Result<(), VfsError> {
+    let request = HashRequest {
+        hash: HashAlgorithm::Md5,
+        start: 0,
+        length,
+        block_size: None,
+        max_output_bytes: 64,
+    };
+    user.vfs.hashes(&user.session, &path(file), request).await.map(drop)
+}
+
+async fn change(user: &User, how: &str, file: &str) -> Result<(), VfsError> {
+    match how {
+        "replace" => user.upload(file, b"new").await,
+        "remove" => user.remove(file).await,
+        "rename" => user.rename(file, "/other", false).await,
+        "rename over" => {
+            user.upload("/second.tmp", b"new").await?;
+            user.rename("/second.tmp", file, true).await
+        }
+        _ => {
+            let append = how == "append";
+            let file = user.open(file, &OpenOptions { append, ..resuming() }).await?;
+            file.write_at(3, Bytes::from("new")).await?;
+            file.commit().await
+        }
+    }
+}
+
+#[tokio::test]
+async fn sender_can_change_only_its_own_upload_and_only_until_the_handover() {
+    for how in ["replace", "remove", "rename", "rename over", "append", "resume"] {
+        for (case, file, is_allowed) in [
+            ("connected", "/a", true),
+            ("quiet", "/a", false),
+            ("logged out", "/a", false),
+            ("closed", "/a", true),
+            ("closed long ago", "/a", false),
+            ("renamed", "/a", false),
+            ("logged out", "/a.tmp", true),
+            ("quiet", "/a.tmp", true),
+            ("connected", "/without-a-transfer.log", false),
+            ("another sender", "/a", false),
+            ("another sender", "/a.tmp", false),
+            ("replaced outside", "/a", false),
+        ] {
+            let inbox = Inbox::new();
+            let alice = &inbox.alice;
+            match case {
+                "another sender" => inbox.bob.upload(file, b"old").await.unwrap(),
+                "renamed" => {
+                    alice.upload("/a.guid", b"old").await.unwrap();
+                    alice.rename("/a.guid", file, false).await.unwrap();
+                }
+                _ => alice.upload(file, b"old").await.unwrap(),
+            }
+
+            match case {
+                "quiet" => inbox.wait(30),
+                "logged out" => inbox.leave(Departure::Logout),
+                "closed" | "closed long ago" => inbox.leave(Departure::Close),
+                "replaced outside" => {
+                    inbox.fixture.write_file("outside", b"old");
+                    std::fs::rename(inbox.fixture.on_disk("outside"), inbox.fixture.on_disk("a")).unwrap();
+                }
+                _ => {}
+            }
+            inbox.wait(if case == "closed long ago" { 5 } else { 0 });
+
+            let result = change(alice, how, file).await;
+            let is_changed = inbox.fixture.read_file(&file[1..]).as_deref() != Some(b"old");
+            assert_eq!(
+                [result.is_ok(), is_changed],
+                [is_allowed; 2],
+                "{how} {file}, {case}: {result:?}"
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn sender_can_hash_all_of_its_own_upload_but_read_nothing() {
+    let Inbox { alice, bob, .. } = &Inbox::new();
+    alice.upload("/a.tmp", b"secret").await.unwrap();
+    assert_eq!(hash(alice, "/a.tmp", None).await, Ok(()));
+    alice.rename("/a.tmp", "/a", false).await.unwrap();
+    assert_eq!(hash(alice, "/a", None).await, Ok(()));
+
+    let denied = Err(VfsError::Denied(Operation::Read));
+    assert_eq!(hash(alice, "/a", Some(1)).await, denied);
+    assert_eq!(alice.download("/a").await.map(drop), denied);
+    assert_eq!(hash(bob, "/a", None).await, denied);
+}
+
+#[tokio::test]
+async fn sender_can_remove_a_partial_upload_and_learns_that_a_file_is_missing() {
+    let Inbox {
+        alice, bob, fixture, ..
+    } = &Inbox::new();
+    alice.interrupt(alice.start_upload("/a", b"half").await).await;
+
+    assert_eq!(bob.remove("/a").await, Err(VfsError::NotFound));
+    assert_eq!(alice.remove("/a").await, Ok(()));
+    assert_eq!(alice.remove("/a").await, Err(VfsError::NotFound));
+    assert!(fixture.staged_files().is_empty());
+}
+
+#[tokio::test]
+async fn open_file_cannot_change_what_has_been_handed_over_or_replaced_since() {
+    for options in [writing(), resuming()] {
+        for is_replaced in [false, true] {
+            let inbox = Inbox::new();
+            inbox.alice.upload("/a", b"old").await.unwrap();
+            let file = inbox.alice.open("/a", &options).await.unwrap();
+            file.write_at(0, Bytes::from("n")).await.unwrap();
+
+            if is_replaced {
+                std::fs::remove_file(inbox.fixture.on_disk("a")).unwrap();
+                inbox.bob.upload("/a", b"bob's").await.unwrap();
+            } else {
+                inbox.wait(30);
+            }
+
+            let before = inbox.fixture.read_file("a");
+            assert!(file.commit().await.is_err(), "{options:?} {is_replaced}");
+            assert_eq!(inbox.fixture.read_file("a"), before);
+        }
+    }
+}
+
+#[tokio::test]
+async fn slow_replacement_keeps_the_transfer_waiting() {
+    let inbox = Inbox::new();
+    inbox.alice.upload("/a", b"").await.unwrap();
+    inbox.wait(20);
+
+    let file = inbox.alice.open("/a", &writing()).await.unwrap();
+    for offset in 0..3 {
+        inbox.wait(20);
+        file.write_at(offset, Bytes::from("x")).await.unwrap();
+        assert_eq!(inbox.announced.lock().last().unwrap().used, inbox.fixture.clock.now());
+    }
+
+    file.commit().await.unwrap();
+    assert_eq!(inbox.fixture.read_file("a").unwrap(), b"xxx");
+}
+
+#[tokio::test]
+async fn rename_grant_does_not_withdraw_what_has_been_handed_over() {
+    let inbox = Inbox::new();
+    let alice = &inbox.alice;
+    inbox.fixture.update_view(|view| {
+        let mut account = Object::clone(&view.accounts.get("alice").unwrap());
+        account.spec.home.as_mut().unwrap().grants = vec![grant("/", &[Operation::Write, Operation::Rename])];
+        view.accounts.insert(name("alice"), Arc::new(account));
+    });
+
+    alice.upload("/a", b"1").await.unwrap();
+    alice.upload("/b", b"2").await.unwrap();
+    assert_eq!(alice.rename("/a", "/a.tmp", false).await, Ok(()));
+
+    inbox.leave(Departure::Logout);
+    assert_eq!(
+        alice.rename("/b", "/b.tmp", false).await,
+        Err(VfsError::Denied(Operation::Delete))
+    );
+    assert_eq!(alice.rename("/b", "/c", false).await, Ok(()));
+}
+
+#[tokio::test]
+async fn placeholder_is_replaced_by_its_content_or_removed_with_it() {
+    let inbox = Inbox::new();
+    let alice = &inbox.alice;
+    let reserving = User {
+        vfs: alice.vfs.without_arrivals(),
+        ..alice.clone()
+    };
+
+    reserving.upload("/a", b"").await.unwrap();
+    inbox.leave(Departure::Logout);
+    inbox.wait(60);
+    alice.upload("/a", b"content").await.unwrap();
+    assert_eq!(inbox.fixture.read_file("a").unwrap(), b"content");
+
+    reserving.upload("/b", b"").await.unwrap();
+    alice.start_upload("/b", b"cont").await.abort().await;
+    assert_eq!(inbox.fixture.read_file("b"), None);
+}
+
+#[tokio::test]
+async fn transfers_learn_of_each_step_of_the_sender() {
+    let inbox = Inbox::new();
+    let start = inbox.fixture.clock.now();
+    let view = (inbox.alice.vfs.inner.view)();
+    let due = || {
+        let latest = inbox.announced.lock().pop().unwrap();
+        (latest.due(&view.transfers.get("route").unwrap().spec.source).0 - start.0) / 1000
+    };
+
+    inbox.alice.upload("/a", b"1").await.unwrap();
+    assert_eq!(due(), 30);
+
+    inbox.wait(10);
+    let retry = inbox.alice.start_upload("/a", b"2").await;
+    assert_eq!(due(), 40);
+
+    retry.commit().await.unwrap();
+    inbox.leave(Departure::Logout);
+    assert_eq!(due(), 15);
+
+    inbox.alice.upload("/b.guid", b"1").await.unwrap();
+    inbox.wait(9);
+    inbox.alice.rename("/b.guid", "/b", false).await.unwrap();
+    assert_eq!(due(), 24);
+}

@@ -1,0 +1,290 @@
+//! Lets `write` stand in for other permissions on a file that the account itself has uploaded.
+//!
+//! Clients verify an upload by its hash and set its time, some through another connection. Until they have handed it over,
+//! they also replace, resume, rename or remove it. An operation asks for an allowance only if the grants have denied it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use argosy_events::tracking::{LocationRole, Placement};
+use argosy_model::access::Access;
+use argosy_model::catalog::Operation;
+use argosy_model::clock::UnixMillis;
+use argosy_model::path::VirtualPath;
+use argosy_storage::{Attributes, FileType, FileVersion, Location, MountedPath, Policy};
+use parking_lot::Mutex;
+
+use super::handover::{RecentUpload, has_version};
+use crate::VfsError;
+use crate::context::OpContext;
+use crate::events::tracking::stored_at;
+
+/// How long before a transfer takes a file its sender can no longer start to change it.
+const CHANGE_MARGIN: Duration = Duration::from_secs(1);
+/// How far the clock of a storage may be ahead for a tracked file to count as unchanged.
+const CLOCK_MARGIN: Duration = Duration::from_secs(2);
+const FOREVER: UnixMillis = UnixMillis(i64::MAX);
+
+/// What an account wants to do with its upload.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// Hash all of it. The content is not sent.
+    Verify,
+    /// Set its times, mode or properties.
+    Describe,
+    /// Replace, continue, rename or remove it.
+    Change,
+}
+
+impl Purpose {
+    fn covers(self, operation: Operation) -> bool {
+        use Operation::{Append, Delete, Overwrite, Read, Rename, SetAttributes};
+        match self {
+            Self::Verify => operation == Read,
+            Self::Describe => operation == SetAttributes,
+            Self::Change => matches!(operation, Overwrite | Append | Delete | Rename | SetAttributes),
+        }
+    }
+}
+
+/// The right to use one version of an upload for one purpose.
+pub(crate) struct Allowance {
+    purpose: Purpose,
+    pub location: Location,
+    pub upload: RecentUpload,
+    until: Mutex<UnixMillis>,
+    /// `None` once another file has been found at the location.
+    version: Mutex<Option<FileVersion>>,
+}
+
+impl Allowance {
+    pub fn version(&self) -> Option<FileVersion> {
+        *self.version.lock()
+    }
+
+    /// Returns whether the file is empty, and only reserves its name.
+    pub fn is_placeholder(&self) -> bool {
+        is_placeholder(&self.upload)
+    }
+
+    fn covers(&self, operation: Operation, path: &VirtualPath, now: UnixMillis) -> bool {
+        // The file can get any name in its folder.
+        let is_at = |own: &VirtualPath| match operation {
+            Operation::Rename => own.parent() == path.parent(),
+            _ => own == path,
+        };
+        self.purpose.covers(operation)
+            && self.location.paths().any(is_at)
+            && now < *self.until.lock()
+            && self.version().is_some()
+    }
+}
+
+fn is_placeholder(upload: &RecentUpload) -> bool {
+    !upload.has_arrived && upload.handover.size == 0
+}
+
+impl OpContext {
+    pub(crate) fn locate_mounted(&self, path: &VirtualPath) -> Option<MountedPath> {
+        self.locate(path).ok()?
+    }
+
+    /// Returns where `mounted` leads.
+    pub(crate) async fn resolve(&self, mounted: MountedPath) -> Location {
+        let (backend, request) = self.request(mounted);
+        let resolved = backend.resolve(&request).await;
+        Location {
+            path: resolved.unwrap_or_else(|_| request.mounted.path.clone()),
+            mounted: request.mounted,
+        }
+    }
+
+    /// Returns the attributes of what is stored at `mounted`, without the client's unpublished changes.
+    pub(crate) async fn stat_stored(&self, mounted: MountedPath) -> Result<Attributes, VfsError> {
+        let (backend, mut request) = self.request(mounted);
+        request.caller.client = None;
+        backend.stat(&request, false).await
+    }
+
+    /// Allows this operation to use the file at `path` for `purpose`, if it is the account's own upload.
+    pub(crate) async fn allow(&mut self, purpose: Purpose, path: &VirtualPath) -> Option<Arc<Allowance>> {
+        let mounted = self.locate_authorized(Operation::Write, path).ok()?;
+        let file = self.stat_stored(mounted.clone()).await.ok()?;
+        let location = self.resolve(mounted).await;
+
+        let placed = self.find_placement(stored_at(&location)).await;
+        let upload = match self.find_upload(&location, &file, purpose).await {
+            Some(upload) => upload,
+            None => self.find_temporary_upload(&location, &file, placed.as_ref()?)?,
+        };
+
+        // A later file can have the same size, time and identity, because file systems reuse inode numbers.
+        let account = self.session.object_id(&(self.inner.view)());
+        if placed
+            .is_some_and(|placed| placed.copy.since >= upload.handover.arrived && placed.tracking.sender_id != account)
+        {
+            return None;
+        }
+
+        let until = match purpose {
+            Purpose::Verify | Purpose::Describe => FOREVER,
+            Purpose::Change => self.changeable_until(&location, &upload)?,
+        };
+
+        let allowance = Arc::new(Allowance {
+            purpose,
+            location,
+            upload,
+            until: Mutex::new(until),
+            version: Mutex::new(Some(FileVersion::of(&file))),
+        });
+        self.allowances.push(allowance.clone());
+        Some(allowance)
+    }
+
+    /// Finds an older upload that still has its temporary name. It would otherwise keep its client from ever trying again.
+    fn find_temporary_upload(
+        &self,
+        location: &Location,
+        file: &Attributes,
+        placed: &Placement,
+    ) -> Option<RecentUpload> {
+        if self.session.is_visitor() || file.file_type != FileType::File || !self.is_temporary_name(&location.path) {
+            return None;
+        }
+
+        let account = self.session.object_id(&(self.inner.view)())?;
+        let Placement {
+            tracking,
+            copy,
+            renamed_from,
+        } = placed;
+
+        // Whoever renames an untracked file is recorded as its sender.
+        let is_own =
+            tracking.sender_id == Some(account) && copy.role == LocationRole::Uploaded && renamed_from.is_none();
+        let is_unchanged = copy.size == file.size && file.modified.min(file.changed) <= copy.since + CLOCK_MARGIN;
+        (is_own && is_unchanged).then(|| RecentUpload::new(file, Some(tracking.clone()), copy.since))
+    }
+
+    /// Returns until when its sender may change `upload`, or `None` if it has been handed over.
+    ///
+    /// Without a transfer that waits for the sender, the arrival is the handover, because others act on it at once.
+    pub(super) fn changeable_until(&self, location: &Location, upload: &RecentUpload) -> Option<UnixMillis> {
+        if upload.is_handed_over {
+            return None;
+        }
+        if is_placeholder(upload) {
+            return Some(FOREVER);
+        }
+
+        let view = (self.inner.view)();
+        let pending = self.pending_transfers(stored_at(location), Some(upload.handover.size));
+        let transfers = pending
+            .iter()
+            .filter_map(|pending| view.transfers.get(&pending.transfer));
+        let due = transfers
+            .map(|transfer| upload.handover.due(&transfer.spec.source))
+            .min();
+
+        match due {
+            Some(due) => Some(due - CHANGE_MARGIN).filter(|until| self.inner.clock.now() < *until),
+            None if upload.has_arrived => None,
+            None => Some(FOREVER),
+        }
+    }
+
+    /// Returns whether a rename within a folder would keep a transfer from taking a file, as deleting it does.
+    pub(crate) async fn is_withdrawal(&self, from: &VirtualPath, to: &VirtualPath) -> bool {
+        let Some(mounted) = self.locate_mounted(from) else {
+            return false;
+        };
+        if from.parent() != to.parent() || self.authorize(Operation::Delete, from).is_ok() {
+            return false;
+        }
+
+        let is_selected = |path| {
+            !self
+                .pending_transfers(self.storage_location(path), Some(u64::MAX))
+                .is_empty()
+        };
+        if !is_selected(from) || is_selected(to) {
+            return false;
+        }
+
+        let found = self.stat_stored(mounted).await;
+        found.is_ok_and(|found| found.file_type == FileType::File)
+    }
+
+    /// Lets the allowance of an open file last as long as the transfers wait for `upload`.
+    pub(super) fn extend_allowance(&self, location: &Location, upload: &RecentUpload) {
+        for allowance in &self.allowances {
+            if let Some(until) = self.changeable_until(location, upload) {
+                *allowance.until.lock() = until;
+            }
+        }
+    }
+
+    /// Returns the permission that `operation` needs at `path`. No allowance overrides a denial.
+    pub(crate) fn required_permission(&self, access: &Access, operation: Operation, path: &VirtualPath) -> Operation {
+        let covers = |allowance: &Arc<Allowance>| allowance.covers(operation, path, self.inner.clock.now());
+        if self.allowances.iter().any(covers) && !access.has_denial(operation, path) {
+            Operation::Write
+        } else {
+            operation
+        }
+    }
+
+    /// Ends the allowance of an open file unless it was given for `current`, which has the file's name now.
+    pub(crate) fn check_allowance(&self, current: &Attributes) {
+        for allowance in &self.allowances {
+            let mut version = allowance.version.lock();
+            version.take_if(|version| !has_version(&allowance.location, current, *version));
+        }
+    }
+
+    /// Extends the allowance of an open file to the version that it has `published`.
+    pub(crate) fn renew_allowance(&self, published: &Attributes) {
+        for allowance in &self.allowances {
+            if let Some(version) = &mut *allowance.version.lock() {
+                *version = FileVersion::of(published);
+            }
+        }
+    }
+
+    /// Looks at the file that an upload is about to replace under an allowance.
+    pub(crate) async fn recheck_allowance(&self) -> Result<(), VfsError> {
+        let Some(allowance) = self.allowances.first() else {
+            return Ok(());
+        };
+
+        match self.stat_stored(allowance.location.mounted.clone()).await {
+            Ok(current) => self.check_allowance(&current),
+            Err(VfsError::NotFound) => *allowance.version.lock() = None,
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// Runs a change of attributes, for which `write` is enough on the account's own upload.
+    pub(crate) async fn describe_upload<F: Future<Output = Result<(), VfsError>>>(
+        mut self,
+        path: &VirtualPath,
+        change: impl FnOnce(Self) -> F,
+    ) -> Result<(), VfsError> {
+        let allowance = match self.authorize(Operation::SetAttributes, path) {
+            Ok(()) => None,
+            Err(_) => self.allow(Purpose::Describe, path).await,
+        };
+
+        change(self.clone()).await?;
+
+        if let Some(Allowance { location, upload, .. }) = allowance.as_deref()
+            && location.mounted.storage.spec.capabilities().keeps_times
+            && let Ok(file) = self.stat_stored(location.mounted.clone()).await
+        {
+            self.remember_time(location, upload.clone(), &file);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,111 @@
+//! Tests that a transfer takes each upload once, when its sender is done with it.
+
+use serde_json::json;
+
+use super::{Fixture, await_file, await_names, names, put_object};
+use crate::support::{Cluster, Login, concurrent_guard, shared_cluster};
+
+#[test]
+fn pooled_client_finishes_its_uploads_through_any_node() {
+    let cluster = shared_cluster();
+    let mut fixture = Fixture::new(&cluster);
+    let home = json!({"storage": "files", "folder": format!("/{}", fixture.name), "grants": [{"allow": ["write"]}]});
+    fixture
+        .account
+        .update(&cluster, 0, json!({"home": home}))
+        .assert_enforced();
+    // A paused transfer leaves a file in the source after its handover.
+    fixture.put(json!({"source": {"stable_for": "1h"}, "paused": true}));
+
+    let hosts = Vec::from_iter(cluster.nodes.iter().map(|node| node.socket_addr(0).ip()));
+    let login = Login::new(&cluster, &fixture.account, 0);
+    login.python("pooled_uploads.py", json!({"hosts": hosts})).assert_ok();
+    fixture.upload(1, &[("in/logged-out", b"1")]);
+    fixture.put(json!({"paused": false}));
+
+    await_names(&fixture.path("in"), &["unfinished"]);
+    assert_eq!(names(&fixture.path("out")), ["logged-out", "order.csv"]);
+    await_file(&fixture.path("out/order.csv"), b"order");
+    fixture.await_status(0, |status| {
+        let waiting = status["waiting_files"].to_string();
+        waiting.contains("in/unfinished") && waiting.contains("its sender")
+    });
+}
+
+#[test]
+fn late_rename_causes_no_second_delivery() {
+    let cluster = shared_cluster();
+    let mut fixture = Fixture::new(&cluster);
+    fixture.put(json!({"source": {"stable_for": "0s"}, "after": "keep"}));
+    let rename = |node, from: &str, to: &str| {
+        let login = Login::new(&cluster, &fixture.account, node);
+        login.sftp(&format!("rename {from} {to}\n")).assert_ok();
+    };
+
+    fixture.upload(0, &[("in/a", b"1")]);
+    fixture.await_events("transfer-completed", 1);
+    for (count, from, to) in [(2, "in/a", "in/b"), (3, "in/b", "in/c")] {
+        rename(count - 1, from, to);
+        fixture.await_events("transfer-completed", count);
+    }
+    assert_eq!(names(&fixture.path("out")), ["a"]);
+    assert_eq!(fixture.await_events("transfer-skipped", 2).len(), 2);
+
+    // Moving a file into the source is a request to deliver it, and so is another upload of the same content.
+    rename(0, "in/c", "c");
+    rename(0, "c", "in/d");
+    fixture.upload(0, &[("in/e", b"1")]);
+    await_names(&fixture.path("out"), &["a", "d", "e"]);
+}
+
+#[test]
+fn deadline_counts_a_renamed_file_once() {
+    let cluster = shared_cluster();
+    let mut fixture = Fixture::new(&cluster);
+    fixture.put(json!({"paused": true}));
+    let name = fixture.name.clone();
+    let expect = |suffix: &str, count: u32| {
+        let spec = json!({"transfer": name, "cron": "0 0 1 1 *", "min_files": count});
+        put_object(&cluster, &format!("expected-files/{name}-{suffix}"), &spec);
+    };
+    expect("one", 1);
+    expect("three", 3);
+
+    // The first deadline shows when the file has been counted under its first name.
+    fixture.upload(0, &[("in/a.guid", b"1")]);
+    fixture.await_events("deadline-met", 1);
+    let login = Login::new(&cluster, &fixture.account, 1);
+    login.sftp("rename in/a.guid in/a\n").assert_ok();
+    fixture.upload(0, &[("in/b", b"2")]);
+    expect("two", 2);
+    fixture.await_events("deadline-met", 2);
+
+    fixture.upload(0, &[("in/c", b"3")]);
+    let met = fixture.await_events("deadline-met", 3);
+    let arrived_at = |suffix| {
+        let event = met.iter().find(|event| event["deadline"] == format!("{name}-{suffix}"));
+        event.unwrap()["arrived_at"].as_str().unwrap()
+    };
+    assert!(arrived_at("three") > arrived_at("two"), "{met:?}");
+
+    for suffix in ["one", "two", "three"] {
+        let path = format!("/api/v1/expected-files/{name}-{suffix}");
+        cluster.api(0).request("DELETE", &path, &[], b"").unwrap();
+    }
+}
+
+#[test]
+#[ignore = "full: waits for a failover"]
+fn file_is_delivered_although_its_node_dies_during_the_wait() {
+    let _guard = concurrent_guard();
+    let cluster = Cluster::start(3);
+    let mut fixture = Fixture::new(&cluster);
+    fixture.put(json!({"source": {"stable_for": "15s", "linger": "15s"}}));
+    let owner = fixture.await_owner(0, None);
+
+    fixture.upload(owner, &[("in/a", b"1")]);
+    cluster.nodes[owner].kill();
+
+    await_file(&fixture.path("out/a"), b"1");
+    await_names(&fixture.path("in"), &[]);
+}
