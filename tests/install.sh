@@ -148,8 +148,18 @@ install_garage() {
         --no-default-features --features bundled-libs,metrics,lmdb,sqlite --root "$folder" && echo "$wanted" >"$folder/installed"
 }
 
+# Copies the libraries that the Java clients of tests/interop need into test-tools/java-clients.
+install_java_clients() {
+    local wanted=tests/interop/java/pom.xml folder="$target/test-tools/java-clients"
+    { command -v javac && command -v mvn; } || install_packages default-jdk-headless maven || return
+    cmp -s "$wanted" "$folder/installed" && return 0
+    rm -rf "$folder"
+    mvn --batch-mode --quiet --file "$wanted" -Dmaven.repo.local="$target/test-tools/maven-cache" -DoutputDirectory="$folder" \
+        org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies && cp "$wanted" "$folder/installed"
+}
+
 install_full_tools() {
-    install_garage && install_packages python3-jinja2 &&
+    install_garage && install_packages python3-jinja2 && install_java_clients && install_conda_tool rclone rclone=1.73.3 &&
         install_packages mariadb-client-core mariadb-server-core && install_server postgresql postgresql &&
         install_server "samba-ad-dc smbd nmbd winbind" samba-ad-dc samba-ad-provision samba-vfs-modules &&
         install_server c-icap c-icap libc-icap-mod-virus-scan &&

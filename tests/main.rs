@@ -21,6 +21,7 @@ mod files;
 mod ftp;
 mod gateway;
 mod identity;
+mod interop;
 mod notifications;
 mod packaging;
 mod partners;

@@ -47,10 +47,10 @@ def wait_until(condition, probe, seconds=60, interval=0.1):
 class Argosy:
     name = "argosy"
 
-    def __init__(self, folder, network="127.0.9", round_trip=0, nodes=3):
+    def __init__(self, folder, network="127.0.9", round_trip=0, nodes=3, first_host=1):
         """`round_trip` is the delay between any two nodes, in seconds."""
         self.folder, self.processes = folder, []
-        self.addresses = ["%s.%d" % (network, index) for index in range(1, nodes + 1)]
+        self.addresses = ["%s.%d" % (network, index) for index in range(first_host, first_host + nodes)]
         self.round_trip, self.relays = round_trip, {}
         init = self.create_node(0, "init", "--sftp-port", SFTP_PORT)
         self.token = next(line[7:].strip() for line in init.stdout.splitlines() if line.startswith("token: "))
