@@ -121,7 +121,10 @@ fn nodes_and_storages_share_the_pause_after_a_refused_login() {
             "password": Sshd::PASSWORD,
             "host_keys": [server.fingerprint("ed25519")],
         });
-        cluster.api(0).put(&format!("/api/v1/storages/{name}"), &spec).assert_ok();
+        cluster
+            .api(0)
+            .put(&format!("/api/v1/storages/{name}"), &spec)
+            .assert_ok();
     }
     await_list("every probe has failed", &|listed| {
         listed.contains("no login is tried before") && !listed.contains("\"pending\"")

@@ -247,7 +247,7 @@ async fn resumes_at_the_exact_byte_with_a_new_nonce() {
         .set_len(39_000)
         .unwrap();
     assert!(matches!(user.open("/a", &appending()).await, Err(VfsError::Busy(_))));
-    let size = user.size("/a").await.unwrap() as usize;
+    let size = user.lstat("/a").await.unwrap().size as usize;
     let file = user.open("/a", &appending()).await.unwrap();
     write(&file, size, &data[size..]).await;
     file.commit().await.unwrap();
