@@ -76,6 +76,33 @@ fn push_needs_a_confirmed_host_key_and_logs_in_with_the_key_on_the_sheet() {
 }
 
 #[test]
+fn as2_server_needs_a_confirmed_certificate() {
+    let _guard = crate::support::concurrent_guard();
+    let cluster = crate::support::Cluster::start(1);
+    let mut openssl = crate::support::process::command("openssl");
+    openssl.args("req -x509 -newkey rsa:2048 -nodes -keyout /dev/null -subj /CN=initech".split(' '));
+    let certificate = crate::support::process::run(openssl, b"").assert_ok().stdout;
+    let run = |line: &str| cluster.cli(0, &Vec::from_iter(line.split(' ')), certificate.as_bytes());
+
+    // No system trusts the CA of the admin API.
+    let server = cluster.nodes[0].socket_addr(crate::support::cluster::ADMIN_PORT);
+    let create = format!(
+        "partner create initech --via as2 --direction out --as2-local-name US --as2-partner-name THEM \
+         --as2-partner-certificate-file - --as2-url https://{server}/as2"
+    );
+
+    let refusal = run(&create).assert_failed().combined();
+    let fingerprint = refusal
+        .split_whitespace()
+        .find(|word| word.len() == 64)
+        .expect(&refusal);
+    run(&format!("{create} --pinned-certificate {fingerprint}")).assert_ok();
+
+    let partner = cluster.api(0).get("/api/v1/partners/initech").json();
+    assert_eq!(partner["spec"]["as2"]["tls"]["pinned_certificates"][0], fingerprint);
+}
+
+#[test]
 fn self_signed_server_needs_a_confirmed_certificate() {
     let cluster = shared_cluster();
     let server = FtpServer::start(Program::Vsftpd, false);

@@ -154,10 +154,12 @@ fn via(answers: &Answers) -> Result<Option<Via>, Problem> {
             | ("allowed_networks", Some(Via::Server)) => "applies only if the partner connects to us",
             (
                 "server_url" | "server_user" | "server_password" | "server_private_key" | "server_ca" | "host_key"
-                | "pinned_certificate" | "legacy_algorithms" | "pull_from" | "delete_pulled" | "push_to",
+                | "legacy_algorithms" | "pull_from" | "delete_pulled" | "push_to",
                 Some(Via::Login | Via::As2),
             )
-            | ("gateway", Some(Via::Login)) => "applies only if we connect to the partner's server",
+            | ("gateway" | "pinned_certificate", Some(Via::Login)) => {
+                "applies only if we connect to the partner's server"
+            }
             _ => continue,
         };
         return Err(Problem::invalid(&answer, reason));
@@ -703,6 +705,9 @@ impl<'a> Builder<'a> {
         }
         if let Some(gateway) = &self.answers.gateway {
             settings["gateways"] = json!([gateway]);
+        }
+        if let Some(fingerprint) = &self.answers.pinned_certificate {
+            settings["tls"] = json!({ "pinned_certificates": [fingerprint] });
         }
         if self.current["as2"].is_null() && self.allows_private_network() {
             settings["allow_private_network"] = json!(true);

@@ -1,10 +1,14 @@
 //! `POST /api/v1/partners/NAME/onboarding`: creates a partner and its objects in one change.
 
+use std::sync::Arc;
+
 use argosy_api::changes::Changed;
 use argosy_api::diagnostics::{StorageTest, StorageTestOptions, Unpinned};
 use argosy_api::onboarding::{Answers, LoginMethod, OnboardPartner, Onboarded, generate_password};
 use argosy_api::{Problem, ProblemCode};
-use argosy_model::catalog::{Account, Kind, ObjectKey, Precondition, Spec, StoragePath, Transaction, View};
+use argosy_model::catalog::{
+    Account, Kind, Object, ObjectKey, Partner, Precondition, Spec, Storage, StoragePath, Transaction, View,
+};
 use argosy_model::ids::Name;
 use argosy_partners::blueprint::{self, Blueprint};
 use argosy_partners::sheet;
@@ -251,18 +255,62 @@ fn needs_pin(unpinned: &Unpinned) -> Problem {
     Problem::invalid(answer, reason)
 }
 
+/// Returns whether `partner` gets an AS2 URL with TLS, and no pin for it.
+fn has_new_as2_server(view: &View, name: &Name, partner: &Partner) -> bool {
+    let Some(as2) = &partner.as2 else {
+        return false;
+    };
+    let is_known = view.as2_settings(name).is_some_and(|known| known.url == as2.url);
+    !is_known && as2.url.as_ref().is_some_and(|url| url.is_https()) && as2.tls.pinned_certificates.is_empty()
+}
+
+/// Describes the AS2 server of `partner` as a storage, which is reached and verified in the same way.
+fn as2_server(partner: &Object<Partner>) -> Result<Arc<Object<Storage>>, Problem> {
+    let invalid = |reason: String| Problem::invalid("spec.as2.url", reason);
+    let as2 = partner
+        .spec
+        .as2
+        .as_ref()
+        .ok_or_else(|| invalid("is needed".to_owned()))?;
+
+    let spec = json!({
+        "type": "http",
+        "tenant": partner.spec.tenant,
+        "url": as2.url,
+        "tls": { "ca_certificates": as2.tls.ca_certificates },
+        "gateways": as2.gateways,
+        "allow_private_network": as2.allow_private_network,
+        "timeout": "10s",
+    });
+
+    Ok(Arc::new(Object {
+        id: partner.id,
+        name: partner.name.clone(),
+        spec: serde_json::from_value(spec).map_err(|error| invalid(error.to_string()))?,
+        revision: partner.revision,
+        changed_by: partner.changed_by.clone(),
+        changed_at: partner.changed_at,
+    }))
+}
+
 /// Finds the host key or untrusted certificate that a new server presents, if none is pinned. No credential is sent to it.
 async fn verify_server(call: &Call, transaction: &Transaction) -> Result<StorageTest, Problem> {
-    let unpinned = transaction.puts.iter().find(|(_, spec)| match spec {
+    let unpinned = transaction.puts.iter().find(|(name, spec)| match spec {
         Spec::Storage(storage) => storage.pins().is_some_and(|pins| pins.is_empty()),
+        Spec::Partner(partner) => has_new_as2_server(&call.node.view(), name, partner),
         _ => false,
     });
-    let Some((name, _)) = unpinned else {
+    let Some((name, spec)) = unpinned else {
         return Ok(StorageTest::default());
     };
+
     // The catalog decides whether the caller may connect there.
     let preview = plan::preview(call, &call.caller, transaction.clone()).await?;
-    let storage = find(&preview.after.storages, name)?;
+    let storage = match spec {
+        Spec::Partner(_) => as2_server(&*find(&preview.after.partners, name)?)?,
+        _ => find(&preview.after.storages, name)?,
+    };
+
     let needs_host_key = storage.spec.sftp().is_some();
     let options = StorageTestOptions {
         verify_only: true,

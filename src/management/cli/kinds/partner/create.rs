@@ -208,8 +208,8 @@ async fn create(context: &Context, matches: &ArgMatches, spec: Fields) -> Result
 
     let outcome = if answers.route.is_some() { "updated" } else { "created" };
     let message = format!("{} {outcome}", resource::label(Kind::Partner, &name));
-    let may_lack_pin =
-        answers.server_url.is_some() && answers.host_key.is_none() && answers.pinned_certificate.is_none();
+    let may_connect = answers.server_url.is_some() || answers.via == Some(Via::As2);
+    let may_lack_pin = may_connect && answers.host_key.is_none() && answers.pinned_certificate.is_none();
 
     let mut operation = OnboardPartner {
         name,
