@@ -31,7 +31,7 @@ pub(super) struct OpContext {
     pub(super) denies_overwrite: bool,
     /// The permission of an edit, which stands in for reading and replacing the file when the edit is made in a copy.
     pub(super) edit_permission: Option<Operation>,
-    /// The account's own uploads, on which `write` stands in for other permissions.
+    /// The account's own uploads, on which `write` replaces other permissions.
     pub(super) allowances: Vec<Arc<Allowance>>,
     /// Whether the client never comes back to a file that has arrived.
     pub(super) hands_over_at_once: bool,

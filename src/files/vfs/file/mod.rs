@@ -110,7 +110,7 @@ pub(super) struct OpenFileInner {
     pub(super) is_successor: AtomicBool,
     /// Whether the client asked to read the interrupted upload that it has opened.
     pub(super) is_reading_partial: bool,
-    /// When the transfers were last told that the file is in use, in Unix milliseconds.
+    /// When the file was last reported to be in use, in Unix milliseconds.
     last_use: AtomicI64,
     /// Set for a resumed upload until its first write.
     pub(super) overlap: Mutex<Option<Overlap>>,

@@ -242,7 +242,7 @@ pub(super) struct User {
     pub(super) session: Arc<Session>,
 }
 
-/// Adds the byte that a client is not told of a partial upload.
+/// Adds the byte that the reported size of a partial upload lacks.
 fn stored_size(seen: &Attributes) -> u64 {
     seen.size + u64::from(seen.file_type == crate::FileType::Partial)
 }

@@ -1,4 +1,4 @@
-//! Lets `write` stand in for other permissions on a file that the account itself has uploaded.
+//! Makes `write` sufficient instead of other permissions on a file that the account itself has uploaded.
 //!
 //! Clients verify an upload by its hash and set its time, some through another connection. Until they have handed it over,
 //! they also replace, resume, rename or remove it. An operation asks for an allowance only if the grants have denied it.
@@ -160,7 +160,7 @@ impl OpContext {
             renamed_from,
         } = placed;
 
-        // Whoever renames an untracked file is recorded as its sender.
+        // An account that renames an untracked file is recorded as its sender.
         let is_own =
             tracking.sender_id == Some(account) && copy.role == LocationRole::Uploaded && renamed_from.is_none();
         let is_unchanged = copy.size == file.size && file.modified.min(file.changed) <= copy.since + CLOCK_MARGIN;

@@ -64,7 +64,7 @@ pub(crate) struct Overlap {
     /// Its offset, which is also the size that the client sees.
     offset: u64,
     byte: Bytes,
-    /// The first size that the client has been told.
+    /// The first size that was reported to the client.
     reported: Option<u64>,
 }
 

@@ -1,4 +1,4 @@
-//! Tests of what an account with only `write` may do with its own uploads, and of what transfers are told.
+//! Tests of what an account with only `write` may do with its own uploads, and of the reports to transfers.
 
 use std::sync::Arc;
 use std::time::Duration;
