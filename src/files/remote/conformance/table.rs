@@ -352,7 +352,10 @@ fn open_files() -> Vec<Row> {
             { let file = t.write("file", "rw").await?; }
             => file.read_bulk(0, 1).await;
         "WritableFile::copy_from into a rewrite", POSIX, [editing()]
-            { let (file, source) = (t.write("file", "w").await?, t.read("other").await?); }
+            {
+                let file = t.write("file", "w").await?;
+                let source = t.read("other").await?;
+            }
             => file.copy_from(&*source, 0, 3, 1).await;
         "WritableFile::resume_at in a rewrite", POSIX, [editing()]
             { let file = t.write("file", "w").await?; }
