@@ -400,6 +400,11 @@ impl Vfs {
             return Err(VfsError::IsFolder);
         }
 
+        // A retry cannot be compared with a file that it overwrites in place.
+        if context.is_retry() && request.mounted.storage.spec.capabilities().visible_uploads {
+            return Err(VfsError::Denied(Operation::Overwrite));
+        }
+
         // Under an allowance, a file is edited in a copy, so that nothing changes after the allowance has ended.
         let is_allowed_edit = !context.allowances.is_empty() && !options.truncate;
         let needs_copy = options.write && (is_allowed_edit || !context.scanners(&request.mounted)?.is_empty());
@@ -781,6 +786,7 @@ impl Vfs {
         if matches!(result, Err(VfsError::Denied(Operation::Overwrite)))
             && context.allow(Purpose::Change, to).boxed().await.is_some()
         {
+            context.check_retry_file(from).boxed().await?;
             return Self::rename_entry(&context, from, to, overwrite).boxed().await;
         }
         result

@@ -232,6 +232,8 @@ impl Draft {
         precondition: Precondition,
     ) -> Result<Box<Published>, VfsError> {
         let prepare = async {
+            self.context.check_retry_size(self.size())?;
+
             if self.deferred != AttributeChange::default() {
                 file.set_attributes(&self.deferred).await?;
             }

@@ -141,6 +141,9 @@ impl OpenFileInner {
     async fn publish(&self, upload: &OpContext) -> Result<Committed, VfsError> {
         let check = async {
             self.check_commit()?;
+            if upload.is_retry() {
+                upload.check_retry_size(self.file.attributes().await?.size)?;
+            }
             upload.scan(self.writer()?).await?;
             upload.recheck_allowance().boxed().await
         };

@@ -273,6 +273,7 @@ impl OpenFileInner {
         self.note_use();
 
         let length = chunk.len() as u64;
+        let retried = (self.context.is_retry() && !self.append).then(|| chunk.clone());
         let turn = self.admit(Growth::Write { offset, length }).await?;
         let mut write = self.writer()?.write_at(offset, chunk);
         // The write takes its place in the backend's order before the next one is admitted.
@@ -282,6 +283,12 @@ impl OpenFileInner {
             None => write.await?,
         }
         self.count_written(offset, length);
+
+        // Compare only now, because reading first would change the order of the writes.
+        if let Some(chunk) = retried {
+            let checked = self.context.check_retry_data(offset, &chunk).boxed().await;
+            checked.inspect_err(|error| self.fail(error))?;
+        }
         Ok(())
     }
 
@@ -304,6 +311,9 @@ impl OpenFileInner {
         offset: u64,
         mut length: u64,
     ) -> Result<Option<u64>, VfsError> {
+        if self.context.is_retry() {
+            return Ok(None);
+        }
         if self.quota.is_some() {
             length = length.min(source.file.attributes().await?.size.saturating_sub(source_offset));
             if self.append || length == 0 {

@@ -15,6 +15,7 @@ use argosy_storage::{Attributes, FileType, FileVersion, Location, MountedPath, P
 use parking_lot::Mutex;
 
 use super::handover::{RecentUpload, has_version};
+use super::retry::AcknowledgedContent;
 use crate::VfsError;
 use crate::context::OpContext;
 use crate::events::tracking::stored_at;
@@ -52,6 +53,8 @@ pub(crate) struct Allowance {
     purpose: Purpose,
     pub location: Location,
     pub upload: RecentUpload,
+    /// Set if the upload has arrived and is not empty.
+    pub acknowledged: Option<AcknowledgedContent>,
     until: Mutex<UnixMillis>,
     /// `None` once another file has been found at the location.
     version: Mutex<Option<FileVersion>>,
@@ -131,10 +134,12 @@ impl OpContext {
             Purpose::Change => self.changeable_until(&location, &upload)?,
         };
 
+        let is_acknowledged = purpose == Purpose::Change && upload.has_arrived && file.size > 0;
         let allowance = Arc::new(Allowance {
             purpose,
             location,
             upload,
+            acknowledged: is_acknowledged.then(|| AcknowledgedContent::new(file.size)),
             until: Mutex::new(until),
             version: Mutex::new(Some(FileVersion::of(&file))),
         });

@@ -4,4 +4,5 @@ pub(super) mod allowance;
 pub(crate) mod handover;
 pub(crate) mod partial;
 pub(super) mod resumable;
+mod retry;
 pub(super) mod scan;

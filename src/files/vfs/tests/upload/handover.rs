@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use serde_json::json;
 
 use crate::tests::fixture::{Fixture, User, account, grant, mount, name, path, resuming, writing};
-use crate::{Departure, Handover, HashAlgorithm, HashRequest, OpenOptions, VfsError, VfsHooks};
+use crate::{AttributeChange, Departure, Handover, HashAlgorithm, HashRequest, OpenOptions, VfsError, VfsHooks};
 
 /// `alice` and `bob` can only write, to the same folder. A transfer with the default times takes its files, except `*.log`.
 struct Inbox {
@@ -65,6 +65,14 @@ impl Inbox {
         }
     }
 
+    fn grant_rename(&self) {
+        self.fixture.update_view(|view| {
+            let mut account = Object::clone(&view.accounts.get("alice").unwrap());
+            account.spec.home.as_mut().unwrap().grants = vec![grant("/", &[Operation::Write, Operation::Rename])];
+            view.accounts.insert(name("alice"), Arc::new(account));
+        });
+    }
+
     fn wait(&self, seconds: u64) {
         let clock = &self.fixture.clock;
         clock.set(clock.now() + Duration::from_secs(seconds));
@@ -89,11 +97,11 @@ async fn hash(user: &User, file: &str, length: Option<u64>) -> Result<(), VfsErr
 
 async fn change(user: &User, how: &str, file: &str) -> Result<(), VfsError> {
     match how {
-        "replace" => user.upload(file, b"new").await,
+        "replace" => user.upload(file, b"old and new").await,
         "remove" => user.remove(file).await,
         "rename" => user.rename(file, "/other", false).await,
         "rename over" => {
-            user.upload("/second.tmp", b"new").await?;
+            user.upload("/second.tmp", b"old and new").await?;
             user.rename("/second.tmp", file, true).await
         }
         _ => {
@@ -156,6 +164,76 @@ async fn sender_can_change_only_its_own_upload_and_only_until_the_handover() {
     }
 }
 
+/// Sends `content` to `/a` in one of the ways that clients have.
+async fn send(user: &User, how: &str, content: &'static [u8]) -> Result<(), VfsError> {
+    if how == "rename" {
+        user.upload("/a.tmp", content).await?;
+        return user.rename("/a.tmp", "/a", true).await;
+    }
+
+    let options = if how == "truncate" { writing() } else { resuming() };
+    let file = user.open("/a", &options).await?;
+    file.write_at(0, Bytes::from(content)).await?;
+
+    let size = AttributeChange {
+        size: Some(content.len() as u64),
+        ..AttributeChange::default()
+    };
+    match how {
+        "rewrite" => file.set_attributes(&size).await?,
+        "resize by name" => user.vfs.set_attributes(&user.session, &path("/a"), &size).await?,
+        _ => {}
+    }
+    file.commit().await
+}
+
+#[tokio::test]
+async fn waiting_upload_is_replaced_only_by_a_retry() {
+    for how in ["truncate", "rewrite", "resize by name", "rename"] {
+        for (content, is_retry) in [
+            ("order 1", true),
+            ("order 1, continued", true),
+            ("order 2", false),
+            ("order 2, longer", false),
+            ("order", false),
+            ("", false),
+        ] {
+            let inbox = Inbox::new();
+            inbox.alice.upload("/a", b"order 1").await.unwrap();
+
+            let result = send(&inbox.alice, how, content.as_bytes()).await;
+            assert_eq!(result.is_ok(), is_retry, "{how} {content:?}: {result:?}");
+
+            let expected = if is_retry { content } else { "order 1" };
+            assert_eq!(inbox.fixture.read_file("a").unwrap(), expected.as_bytes(), "{how}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn different_file_is_refused_before_the_close() {
+    let Inbox { alice, .. } = &Inbox::new();
+    alice.upload("/a", b"order 1").await.unwrap();
+
+    let file = alice.open("/a", &writing()).await.unwrap();
+    assert_eq!(file.write_at(0, Bytes::from("order ")).await, Ok(()));
+    let refused = file.write_at(6, Bytes::from("2")).await;
+    assert!(matches!(refused, Err(VfsError::Forbidden(_))), "{refused:?}");
+}
+
+#[tokio::test]
+async fn rename_does_not_compare_a_guess_with_another_senders_file() {
+    let inbox = Inbox::new();
+    inbox.grant_rename();
+    inbox.bob.upload("/secret", b"1234").await.unwrap();
+
+    for guess in ["/1", "/2"] {
+        inbox.alice.upload(guess, &guess.as_bytes()[1..]).await.unwrap();
+        let result = inbox.alice.rename("/secret", guess, true).await;
+        assert_eq!(result, Err(VfsError::Denied(Operation::Overwrite)));
+    }
+}
+
 #[tokio::test]
 async fn sender_can_hash_all_of_its_own_upload_but_read_nothing() {
     let Inbox { alice, bob, .. } = &Inbox::new();
@@ -190,7 +268,7 @@ async fn open_file_cannot_change_what_has_been_handed_over_or_replaced_since() {
             let inbox = Inbox::new();
             inbox.alice.upload("/a", b"old").await.unwrap();
             let file = inbox.alice.open("/a", &options).await.unwrap();
-            file.write_at(0, Bytes::from("n")).await.unwrap();
+            file.write_at(0, Bytes::from("old and new")).await.unwrap();
 
             if is_replaced {
                 std::fs::remove_file(inbox.fixture.on_disk("a")).unwrap();
@@ -227,11 +305,7 @@ async fn slow_replacement_keeps_the_transfer_waiting() {
 async fn rename_grant_does_not_withdraw_what_has_been_handed_over() {
     let inbox = Inbox::new();
     let alice = &inbox.alice;
-    inbox.fixture.update_view(|view| {
-        let mut account = Object::clone(&view.accounts.get("alice").unwrap());
-        account.spec.home.as_mut().unwrap().grants = vec![grant("/", &[Operation::Write, Operation::Rename])];
-        view.accounts.insert(name("alice"), Arc::new(account));
-    });
+    inbox.grant_rename();
 
     alice.upload("/a", b"1").await.unwrap();
     alice.upload("/b", b"2").await.unwrap();
@@ -279,7 +353,7 @@ async fn transfers_learn_of_each_step_of_the_sender() {
     assert_eq!(due(), 30);
 
     inbox.wait(10);
-    let retry = inbox.alice.start_upload("/a", b"2").await;
+    let retry = inbox.alice.start_upload("/a", b"1").await;
     assert_eq!(due(), 40);
 
     retry.commit().await.unwrap();

@@ -1,0 +1,115 @@
+//! Tells a retry of an upload from a different file with the same name.
+//!
+//! An [allowance](super::allowance) lets a sender repeat an upload that waits for a transfer. That upload has been
+//! acknowledged, so only content that starts with all of its bytes may replace it. The data is compared as it is written,
+//! because some clients ignore an error at the close.
+
+use std::sync::Arc;
+
+use argosy_model::catalog::Operation;
+use argosy_model::path::VirtualPath;
+use argosy_storage::File;
+use argosy_util::error::Message;
+use tokio::sync::OnceCell;
+
+use super::allowance::{Allowance, Purpose};
+use crate::VfsError;
+use crate::context::OpContext;
+use crate::limits::BULK_READ_BYTES;
+
+/// The content of an upload that has arrived.
+pub(crate) struct AcknowledgedContent {
+    size: u64,
+    reader: OnceCell<Arc<dyn File>>,
+}
+
+impl AcknowledgedContent {
+    pub fn new(size: u64) -> Self {
+        Self {
+            size,
+            reader: OnceCell::new(),
+        }
+    }
+}
+
+fn different_file() -> VfsError {
+    VfsError::Forbidden(Message::hinted(
+        "a different file with this name is waiting to be processed",
+        "use another name, or try again when that file is gone",
+    ))
+}
+
+impl OpContext {
+    /// Returns the upload that an open file is about to replace or continue under an allowance.
+    fn retried_upload(&self) -> Option<(&Allowance, &AcknowledgedContent)> {
+        let allowance = self.allowances.last()?;
+        Some((allowance, allowance.acknowledged.as_ref()?))
+    }
+
+    /// Returns whether what is written must pass [`check_retry_data`](Self::check_retry_data).
+    pub(crate) fn is_retry(&self) -> bool {
+        self.retried_upload().is_some()
+    }
+
+    /// Fails if `data` differs from what the retried upload has at `offset`.
+    pub(crate) async fn check_retry_data(&self, offset: u64, data: &[u8]) -> Result<(), VfsError> {
+        let Some((allowance, content)) = self.retried_upload() else {
+            return Ok(());
+        };
+
+        let length = content.size.saturating_sub(offset).min(data.len() as u64) as usize;
+        if length == 0 {
+            return Ok(());
+        }
+
+        let open = || self.open_unrestricted(&allowance.location.mounted);
+        let reader = content.reader.get_or_try_init(open).await?;
+
+        // The result must say nothing about another sender's file that has taken the name.
+        if let Some(current) = &reader.open_result().attributes {
+            self.check_allowance(current);
+        }
+        if allowance.version().is_none() {
+            return Err(VfsError::Denied(Operation::Overwrite));
+        }
+
+        let stored = reader.read_bulk(offset, length).await?;
+        if stored.as_ref() != &data[..length] {
+            return Err(different_file());
+        }
+        Ok(())
+    }
+
+    /// Fails if a file of `size` bytes is shorter than the retried upload.
+    pub(crate) fn check_retry_size(&self, size: u64) -> Result<(), VfsError> {
+        match self.retried_upload() {
+            Some((_, content)) if size < content.size => Err(different_file()),
+            _ => Ok(()),
+        }
+    }
+
+    /// Fails unless the file at `source` may be renamed over the retried upload.
+    pub(crate) async fn check_retry_file(&self, source: &VirtualPath) -> Result<(), VfsError> {
+        let Some((_, content)) = self.retried_upload() else {
+            return Ok(());
+        };
+
+        // Comparing another sender's file with a guess would reveal its content.
+        let mut verifying = self.clone();
+        verifying.allowances.clear();
+        let own = verifying.allow(Purpose::Verify, source).await;
+        let own = own.ok_or(VfsError::Denied(Operation::Overwrite))?;
+
+        let file = self.open_unrestricted(&own.location.mounted).await?;
+        let attributes = file.attributes().await?;
+        verifying.check_allowance(&attributes);
+        own.version().ok_or(VfsError::Denied(Operation::Overwrite))?;
+        self.check_retry_size(attributes.size)?;
+
+        for offset in (0..content.size).step_by(BULK_READ_BYTES) {
+            let data = file.read_bulk(offset, BULK_READ_BYTES).await?;
+            self.check_retry_data(offset, data.as_ref()).await?;
+        }
+        Ok(())
+    }
+}
