@@ -140,6 +140,7 @@ pub async fn serve<O: ReplySink>(channel: SftpChannel<O>) -> SftpExit {
         clock: channel.clock.clone(),
         link_first: channel.link_first,
         latest_listing: Arc::default(),
+        refused_upload: Arc::default(),
     };
 
     let inbox = channel.inbox.clone();

@@ -55,6 +55,8 @@ pub(super) struct SftpContext {
     pub(super) clock: Clock,
     pub(super) link_first: bool,
     pub(super) latest_listing: Arc<LatestListing>,
+    /// The file whose content has been refused since the last request with a path.
+    pub(super) refused_upload: Arc<parking_lot::Mutex<Option<VirtualPath>>>,
 }
 
 pub(super) type RequestResult = Result<RequestOutcome, VfsError>;
@@ -73,6 +75,11 @@ pub(super) async fn execute(
         _ => false,
     };
 
+    let upload = match (&request, &handles.primary) {
+        (Request::Close { .. }, Some(OpenHandle::File { path, writes: true, .. })) => Some(path.clone()),
+        _ => None,
+    };
+
     let result = if let Err(reason) = context.session.check() {
         Err(VfsError::Revoked(reason))
     } else {
@@ -89,6 +96,10 @@ pub(super) async fn execute(
             other => execute_path_request(&context, id, other).boxed().await,
         }
     };
+
+    if upload.is_some() && matches!(result, Err(VfsError::Forbidden(_))) {
+        *context.refused_upload.lock() = upload;
+    }
 
     drop(read_guard);
     if !keeps_listing {
@@ -230,6 +241,16 @@ pub(super) fn parse_path(context: &SftpContext, raw_path: &Bytes) -> Result<Virt
 async fn execute_path_request(context: &SftpContext, id: u32, request: Request) -> RequestResult {
     let vfs = &context.vfs;
     let session = &context.session;
+
+    // Paramiko ignores the errors of WRITE and CLOSE, and checks only the size. That of an earlier file could match.
+    let refused = context.refused_upload.lock().take();
+    if let (Some(refused), Request::Stat { path }) = (refused, &request)
+        && parse_path(context, path)? == refused
+    {
+        return Err(VfsError::Forbidden(
+            "the upload of this file has just been refused".into(),
+        ));
+    }
 
     match request {
         Request::Stat { path } => stat(context, id, &path, true).await,
