@@ -144,7 +144,7 @@ fn allowed_hours_reject_logins_and_close_sessions() {
         !Login::new(&shared, &account, 1).succeeds(),
         "a login succeeded outside the allowed hours"
     );
-    account.update(&shared, 0, json!({"restrictions": null}));
+    account.update(&shared, 0, json!({"restrictions": {"hours": "any"}}));
     assert!(Login::new(&shared, &account, 1).succeeds());
 }
 

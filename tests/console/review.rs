@@ -78,8 +78,8 @@ fn dry_run_marks_every_way_to_widen_access() {
         ("account set acme --allowed-network 192.0.2.0/24", "+ can now log in from 192.0.2.0/24"),
         ("account set acme --allowed-network any", "+ can now log in from any address"),
         ("account set acme --allowed-network none", "narrows|- can no longer log in from any address"),
-        ("account set acme --home-folder /partners/bolt", "+ can now reach files:/partners/bolt|contains the home of account `bolt`"),
-        ("account create all --home-storage files --home-folder /", "no access -> full access|contains the home of"),
+        ("account set acme --home-folder /partners/bolt", "+ can now reach files:/partners/bolt|gives access to the files of account `bolt`"),
+        ("account create all --home-storage files --home-folder /", "no access -> full access|gives access to the files of"),
         ("account delete acme", "narrows|- can no longer log in"),
         ("storage set files --read-only true", "2 accounts|- can no longer upload to /inbox"),
         ("administrator set ann --role owner", "+ can now administer the cluster as owner"),
@@ -140,7 +140,7 @@ fn irreversible_step_needs_the_name_and_a_backup_and_has_no_undo() {
 }
 
 #[test]
-fn review_shows_consequences() {
+fn review_shows_findings() {
     let _guard = concurrent_guard();
     let cluster = start();
     put(&cluster, "scripts/check", json!({"source": "#!/bin/sh\n"}));
@@ -184,11 +184,11 @@ fn review_shows_consequences() {
     #[rustfmt::skip]
     let cases = [
         ("groups/partners?sharing.allow=all", "affects 2 accounts"),
-        ("accounts/new?name=a&home.folder=/partners&allow_nested_homes=true", "contains the home of account acme"),
+        ("accounts/new?name=a&home.folder=/partners&allow_nested_homes=true", "gives access to the files of account acme"),
         ("transfers/new?name=t&source.storage=files&source.path=/acme/inbox&destinations.0.storage=files&destinations.0.path=/erp", "files:/acme/inbox does not exist"),
         ("identity-providers/new?name=p&type=http&url=https://example.org/&home.$on=false", "gives its users no home"),
-        ("transfers/new?name=t&source.storage=files&source.path=/in/a&destinations.0.storage=files&destinations.0.path=/erp", "sweep may take the same files"),
-        ("scanners/check?max_size=1MiB", "Uploads larger than 1MiB"),
+        ("transfers/new?name=t&source.storage=files&source.path=/in/a&destinations.0.storage=files&destinations.0.path=/erp", "may take the same files"),
+        ("scanners/check?max_size=1MiB", "uploads larger than 1MiB"),
         ("scanners/new?name=s&address=127.0.0.1:1", "has just failed its test"),
         ("storages/files?scanner=check", "will not run the script check, so every scan"),
     ];

@@ -169,8 +169,10 @@ impl Gateway {
 
 fn publish<'a>(cluster: &'a Cluster, kind: &str) -> Service<'a> {
     let is_plain = matches!(kind, "ftp" | "http");
-    let fields =
-        json!({"gateways": ["dmz-1"], "publish_unencrypted": is_plain, "ftp": {"passive_ports": "24000-24001"}});
+    let mut fields = json!({"gateways": ["dmz-1"], "publish_unencrypted": is_plain});
+    if kind.starts_with("ftp") {
+        fields["ftp"] = json!({"passive_ports": "24000-24001"});
+    }
     Service::create_with_tls(cluster, kind, &fields)
 }
 

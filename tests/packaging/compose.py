@@ -237,7 +237,7 @@ def main():
     eventually(transfer_through_haproxy)
 
     # A restart creates nothing and does not apply the initial objects again.
-    argosy("node-1", "service", "set", "https", "--banner", "changed")
+    argosy("node-1", "service", "set", "https", "--brand-name", "changed")
     for name in NODES + GARAGES:
         stop(name, "KILL")
     for name in GARAGES + NODES:

@@ -63,7 +63,7 @@ fn assert_files_follow_the_partner(cluster: &Cluster) {
     cluster.api(0).delete(&account.api_path()).assert_ok();
     cluster.api(0).delete("/api/v1/partners/acme").assert_ok();
     assert_eq!(deleted_partners(cluster).len(), 1);
-    run(cluster, "partner purge acme --yes");
+    run(cluster, &format!("partner purge {} --yes", account.name));
     assert!(deleted_partners(cluster).is_empty());
     onboard();
     assert!(!list().contains("first"));
@@ -73,6 +73,46 @@ fn assert_files_follow_the_partner(cluster: &Cluster) {
 fn files_follow_a_deleted_partner() {
     let _guard = concurrent_guard();
     assert_files_follow_the_partner(&Cluster::start(1));
+}
+
+#[test]
+fn only_recorded_folders_and_default_homes_go_with_their_owner() {
+    let _guard = concurrent_guard();
+    let cluster = Cluster::start(1);
+    let path = |file: &str| cluster.path(&format!("files/{file}"));
+
+    run(&cluster, "partner create ups --via login");
+    run(
+        &cluster,
+        "account mount add ups --path /sales --storage files --folder /sales/follow-ups --allow read",
+    );
+    run(&cluster, "account create bob --home-storage files");
+    for file in ["sales/follow-ups/a", "partners/ups/inbox/a", "bob/a"] {
+        std::fs::create_dir_all(path(file).parent().unwrap()).unwrap();
+        std::fs::write(path(file), "1").unwrap();
+    }
+
+    run(&cluster, "partner delete ups --delete-files --yes");
+    deleted_partners(&cluster);
+    assert!(path("sales/follow-ups/a").exists());
+    assert!(!path("partners/ups/inbox/a").exists());
+
+    let revision = cluster.api(0).delete("/api/v1/accounts/bob").assert_ok().json()["revision"].clone();
+    run(&cluster, "account create bob --home-storage files");
+    assert!(!path("bob/a").exists());
+
+    run(&cluster, "account delete bob --yes");
+    deleted_partners(&cluster);
+    run(
+        &cluster,
+        &format!("history rollback {} --yes", revision.as_u64().unwrap() - 1),
+    );
+    assert!(
+        deleted_partners(&cluster)
+            .iter()
+            .all(|deleted| deleted["revision"] != revision)
+    );
+    assert!(path("bob/a").exists());
 }
 
 #[test]

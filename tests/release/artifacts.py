@@ -66,7 +66,7 @@ def build_successor():
     edit(f"{resources}/mod.rs", r"^    calendar::Calendar in calendars,$", r"\g<0>\n    note::Note in notes,")
     (source / resources / "note.rs").write_text(KIND)
     shutil.copystat(__file__, source / resources / "note.rs")
-    edit("src/management/admin/changes/consequences/mod.rs", r"^ +Spec::Group\(_\) \| Spec::Tenant", r"Spec::Note(_) | \g<0>")
+    edit("src/management/review/report.rs", r"^ +Spec::Group\(_\) \| Spec::Tenant", r"Spec::Note(_) | \g<0>")
     edit("src/base/events/event.rs", r"^events! \{$", r'\g<0>\n/// New.\n#[event(9999, "successor-started", Info, Success)]\nSuccessorStarted { color: String },')
     edit("src/server/lib.rs", r"^        journal.record\(Event::NodeStarted", r'journal.record(Event::SuccessorStarted { color: "green".into() });\n\g<0>')
     # As an example, it shares the compiled dependencies of the tests, and does not replace their binary.

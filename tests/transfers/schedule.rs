@@ -94,7 +94,7 @@ fn retention_removes_only_files_that_have_been_there_for_long_enough() {
     assert_eq!(fixture.await_events("transfer-completed", 1)[0]["action"], "archived");
     assert_eq!(names(&fixture.path("out/sub")), ["a.log"]);
 
-    fixture.put(json!({"source": {"include": null}, "after": "delete", "archive": null}));
+    fixture.put(json!({"source": {"include": "any"}, "after": "delete", "archive": null}));
     await_names(&fixture.path("in"), &["sub"]);
     assert_eq!(names(&fixture.path("out")), ["sub"]);
 }

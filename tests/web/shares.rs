@@ -222,7 +222,8 @@ fn link_grants_no_more_than_its_owner_has_now() {
         site.account.spec = original.clone();
     }
     // Visitors neither need nor occupy one of the owner's sessions.
-    site.account.update(&shared, 0, json!({"max_sessions": 1}));
+    let limited = json!({"max_sessions": 1, "allowed_networks": "any"});
+    site.account.update(&shared, 0, limited);
     assert_eq!(site.api(&site.account, SHARES, &[]).status, 200);
     assert_eq!(
         site.visit(0, &link.path, &["-d", "", "-H", "Range: bytes=1-2"], b"")

@@ -22,7 +22,7 @@ options:
 
 RETURN = """
 changes: {description: The objects that were created or updated., type: list, elements: str, returned: always}
-consequences: {description: What changes for partners and transfers., type: list, elements: dict, returned: always}
+findings: {description: The effects that the fields do not show., type: list, elements: dict, returned: always}
 """
 
 # As one string, the objects are hidden without hiding every name in the messages too.
@@ -56,21 +56,20 @@ def apply(module):
             raise node.NodeError(f"object {index + 1} needs `kind`, `name` and `spec`")
     planned = json.loads(run(module, "--dry-run", "--output", "json"))
     changes = [change for change in planned["plan"]["changes"] if change["action"] != "unchanged"]
-    consequences = planned["plan"].get("consequences", [])
+    findings = planned["plan"].get("findings", [])
     diff = {"prepared": run(module, "--dry-run") if changes else ""}
     for warning in planned.get("warnings", []):
         module.warn(warning)
-    if module.check_mode:
-        for consequence in consequences:
-            if consequence["breaks"]:
-                module.warn(consequence["text"])
-    elif changes:
+    for finding in findings:
+        if finding["severity"] != "notice":
+            module.warn(finding["text"])
+    if changes and not module.check_mode:
         run(module, "--wait", "--wait-timeout", ENFORCEMENT_TIMEOUT)
-    else:
+    elif not module.check_mode:
         # The cluster must also remember a list that has caught up with a change in the console.
         run(module)
     summary = [f"{change['action']} {change['kind']} {change['name']}" for change in changes]
-    return {"changed": bool(changes), "changes": summary, "consequences": consequences, "diff": diff}
+    return {"changed": bool(changes), "changes": summary, "findings": findings, "diff": diff}
 
 
 if __name__ == "__main__":

@@ -62,6 +62,8 @@ codes! {
     Invalid = 422 "Invalid value",
     MissingReference = 422 "Missing reference",
     NestedHomes = 422 "One home would contain another",
+    OwnersOverlap = 422 "A folder would belong to two partners",
+    FilesExposed = 422 "A partner would get files that are not meant for it",
     RequestReused = 422 "Request ID reused for a different change",
     ReasonRequired = 422 "Reason required",
     TooManyFailures = 429 "Too many failed authentication attempts",

@@ -1,7 +1,7 @@
 //! What the reviews of the console and the command line share: summaries of keys, and the rules for irreversible steps.
 
 use argosy_crypto::certificates::pem;
-use argosy_model::catalog::{Kind, Storage};
+use argosy_model::catalog::Kind;
 use argosy_model::schema::for_display;
 use argosy_model::x509::Certificate;
 use argosy_util::crypto::sha256;
@@ -11,7 +11,8 @@ use serde_json::Value;
 
 use crate::Open;
 use crate::audit::{EventFilter, SearchEvents};
-use crate::changes::{Action, ObjectDiff, Plan};
+use crate::changes::Plan;
+use crate::findings::{FindingCode, Severity};
 use crate::options::Paging;
 
 /// The length of the shortest SSH public key in base64.
@@ -45,38 +46,16 @@ impl Irreversible {
 
     /// Returns the requirements for `plan`, or `None` if it can be undone.
     pub fn of(plan: &Plan) -> Option<Self> {
-        if !plan.consequences.iter().any(|consequence| consequence.irreversible) {
-            return None;
-        }
-        let changed = || plan.changes.iter().filter(|change| change.action != Action::Unchanged);
-        if let Some(partner) = changed().find(|change| change.kind == Kind::Partner && change.action == Action::Delete)
-        {
-            return Some(Self {
-                name: partner.name.to_string(),
-                needs_backup: changed().any(puts_keys_at_stake),
-            });
-        }
-        let mut existing = changed().filter(|change| change.action != Action::Create);
-        if let Some(change) = existing.find(|change| change.kind == Kind::Storage || change.kind == Kind::StorageKey) {
-            return Some(Self::with_backup(&change.name));
-        }
-        let subject = changed().next().or(plan.changes.first());
-        Some(Self::new(subject.map_or("confirm", |change| change.name.as_str())))
-    }
-}
+        let mut findings = plan.findings.iter();
+        let first = findings.find(|finding| finding.severity == Severity::Irreversible)?;
+        let cause = first.objects.first().and_then(Open::known);
 
-/// Returns whether `change` affects an existing storage key, or the encryption of a storage that remains.
-fn puts_keys_at_stake(change: &ObjectDiff) -> bool {
-    if change.kind == Kind::StorageKey {
-        return change.action != Action::Create;
+        let concerns_keys = |code| matches!(code, FindingCode::KeyDestroyed | FindingCode::EncryptionEnabled);
+        Some(Self {
+            name: cause.map_or("confirm", |key| key.name.as_str()).to_owned(),
+            needs_backup: plan.findings.iter().any(|finding| concerns_keys(finding.code)),
+        })
     }
-    let encryption = Some(crate::field!(Storage, encryption));
-    change.kind == Kind::Storage
-        && change.action == Action::Update
-        && change
-            .fields
-            .iter()
-            .any(|diff| diff.field.split('.').nth(1) == encryption)
 }
 
 /// Returns the search that finds an event if a backup was made in the last 24 hours.
@@ -181,18 +160,20 @@ mod tests {
 
     #[test]
     fn deleting_a_partner_needs_a_backup_if_the_plan_also_encrypts() {
-        for (field, needs_backup) in [("spec.encryption", true), ("spec.partner", false)] {
-            let plan = serde_json::json!({
-                "consequences": [{ "text": "", "irreversible": true }],
-                "changes": [
-                    { "kind": "partner", "name": "acme", "action": Action::Delete },
-                    { "kind": "storage", "name": "files", "action": Action::Update,
-                      "fields": [{ "field": field, "before": null, "after": null }] },
-                ],
-                "counts": {},
-            });
-            let plan: Plan = serde_json::from_value(plan).unwrap();
-            assert_eq!(Irreversible::of(&plan).unwrap().needs_backup, needs_backup);
+        for (code, needs_backup) in [("encryption-enabled", true), ("events-deleted", false)] {
+            let finding = |code, kind, name| {
+                let objects = serde_json::json!([{ "kind": kind, "name": name }]);
+                serde_json::json!({ "code": code, "severity": "irreversible", "objects": objects, "text": "" })
+            };
+            let findings = [
+                finding("files-deleted", "partner", "acme"),
+                finding(code, "storage", "files"),
+            ];
+            let plan = serde_json::json!({ "findings": findings, "changes": [], "counts": {} });
+
+            let required = Irreversible::of(&serde_json::from_value(plan).unwrap()).unwrap();
+            assert_eq!(required.name, "acme");
+            assert_eq!(required.needs_backup, needs_backup);
         }
     }
 

@@ -995,11 +995,12 @@ events! {
         unreadable_files: u64,
         unsearched: Vec<String>,
     },
-    /// The files of the deleted partner `name` have been dealt with. `action` is `moved aside`, `deleted` or `moved back`,
+    /// The files of the deleted partner or account (`kind`) `name` have been dealt with. `action` is `moved aside`, `deleted` or `moved back`,
     /// and `revision` is that of the deletion.
     #[event(470, "partner-files-processed", Info, Success)]
-    #[sentence(Always, "The files of partner {name} were {action}")]
+    #[sentence(Always, "The files of {kind} {name} were {action}")]
     PartnerFilesProcessed {
+        kind: String,
         name: Name,
         action: String,
         revision: u64,

@@ -599,6 +599,7 @@ fn node_events() -> Vec<(u32, &'static str, Event)> {
             470,
             "partner-files-processed",
             Event::PartnerFilesProcessed {
+                kind: "partner".to_owned(),
                 name: name(),
                 action: "deleted".to_owned(),
                 revision: 1,

@@ -10,6 +10,7 @@ pub mod close_reason;
 pub mod credential;
 pub mod endpoints;
 pub mod events;
+pub mod expansion;
 pub mod health;
 pub mod identity;
 pub mod ids;

@@ -106,6 +106,16 @@ pub fn is_allow_list(schema: &Value) -> bool {
     schema["x-any"] == true
 }
 
+/// Returns whether `schema` describes a filter: a list that selects everything if it is empty.
+pub fn is_filter_list(schema: &Value) -> bool {
+    schema["x-any-if-empty"] == true
+}
+
+/// Returns whether a request can give `any` in place of the list that `schema` describes.
+pub fn accepts_any(schema: &Value) -> bool {
+    is_allow_list(schema) || is_filter_list(schema)
+}
+
 /// Iterates over the properties of a struct. Other nodes have none.
 pub fn properties(schema: &Value) -> impl Iterator<Item = (&String, &Value)> {
     schema["properties"].as_object().into_iter().flatten()

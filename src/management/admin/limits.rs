@@ -111,8 +111,8 @@ pub const MAX_SCANNED_OBJECTS: usize = 20_000;
 pub const MAX_PATCH_ATTEMPTS: u32 = 8;
 /// Maximum attempts for a PUT without `If-Match` when the object is changed concurrently.
 pub const MAX_PUT_ATTEMPTS: u32 = 3;
-/// Maximum size of the effects of a change on access, in bytes of JSON. A larger review is refused, never shortened.
-pub const MAX_REVIEW_BYTES: usize = 16 << 20;
+/// Time for which the response to a committed change waits for its review.
+pub const REVIEW_DEADLINE: Duration = Duration::from_secs(10);
 /// Maximum number of objects that a `catalog-changed` event lists.
 pub const MAX_EVENT_OBJECTS: usize = 100;
 /// Maximum size of the `changes` of a `catalog-changed` event, in bytes of JSON.

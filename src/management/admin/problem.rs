@@ -4,7 +4,7 @@ use ProblemCode::*;
 use argosy_api::{Problem, ProblemCode};
 use argosy_cluster::{ProposeError, ReadError};
 use argosy_events::ReasonCode;
-use argosy_model::catalog::{Denial, Rejection, Violation};
+use argosy_model::catalog::{Denial, Kind, ObjectKey, Rejection, Violation};
 use axum::response::{IntoResponse, Response};
 use http::{StatusCode, header};
 
@@ -19,9 +19,8 @@ pub fn reason_code(problem: &Problem) -> ReasonCode {
         TooLarge | TooManyFailures | TooManyWatchers | TooManySearches | TooManyConnections | OverBudget => {
             ReasonCode::Limit
         }
-        Malformed | MethodNotAllowed | UnsupportedMediaType | Invalid | MissingReference | NestedHomes => {
-            ReasonCode::Invalid
-        }
+        Malformed | MethodNotAllowed | UnsupportedMediaType | Invalid | MissingReference | NestedHomes
+        | OwnersOverlap | FilesExposed => ReasonCode::Invalid,
         BodyTimeout => ReasonCode::Interrupted,
         Internal => ReasonCode::Internal,
         Unavailable | NotConfirmed | NodeOperationFailed => ReasonCode::Unavailable,
@@ -50,7 +49,7 @@ pub fn from_rejection(rejection: &Rejection) -> Problem {
             by.retain(|user| objects.contains(user));
             problem(ProblemCode::InUse).with_object(key).with_used_by(by)
         }
-        Rejection::Invalid(Violation::PartnerFilesPending { .. }) => problem(ProblemCode::InUse),
+        Rejection::Invalid(Violation::RemovalPending { .. }) => problem(ProblemCode::InUse),
         Rejection::Locked { .. } | Rejection::LeaseLost { .. } => problem(ProblemCode::InUse),
         Rejection::Forbidden(Denial::RoleTooLow { needed, .. }) => {
             problem(ProblemCode::Forbidden).with_role_needed(needed)
@@ -64,6 +63,13 @@ pub fn from_rejection(rejection: &Rejection) -> Problem {
         Rejection::Invalid(Violation::ChangeRequestClosed { .. }) => problem(ProblemCode::PreconditionFailed),
         Rejection::Forbidden(_) => problem(ProblemCode::Forbidden),
         Rejection::Invalid(Violation::NestedHomes { .. }) => problem(ProblemCode::NestedHomes),
+        Rejection::Invalid(Violation::OwnersOverlap { .. }) => problem(ProblemCode::OwnersOverlap),
+        Rejection::Invalid(Violation::FilesCross { recipient, .. }) => {
+            problem(ProblemCode::FilesExposed).with_object(ObjectKey::new(Kind::Partner, &recipient))
+        }
+        Rejection::Invalid(Violation::PartnersCompete { .. } | Violation::ClearTextExposed { .. }) => {
+            problem(ProblemCode::FilesExposed)
+        }
         Rejection::Invalid(_) => problem(ProblemCode::Invalid),
     };
 

@@ -138,6 +138,11 @@ impl TestNode {
         }
     }
 
+    /// Returns the present state.
+    pub fn view(&self) -> Arc<argosy_model::catalog::View> {
+        self.api.node.view()
+    }
+
     /// Returns the API, to replace one of its parts. Panics if a request is still running.
     pub fn api_mut(&mut self) -> &mut AdminApi {
         self.router.take();

@@ -159,7 +159,7 @@ fn render(review: &RequestReview) -> String {
     };
 
     text += &format!("Expires: {}\n\n", format_time(review.request.expires_at));
-    text += &diff::render_consequences(&plan.consequences);
+    text += &diff::render_summary(plan);
     for change in plan.changes.iter().filter(|change| change.action != Action::Unchanged) {
         text += &diff::render_change(change);
     }

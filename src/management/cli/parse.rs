@@ -116,11 +116,20 @@ pub fn list(values: impl IntoIterator<Item = impl Into<Value>>) -> Option<Value>
     }
 }
 
-/// Like [`list`], for the flag of an allow list, where `any` alone lifts the restriction.
+/// Like [`list`], for the flag of an allow list or a filter, where `any` alone lifts the restriction.
 pub fn allow_list(values: Vec<Value>) -> Option<Value> {
     match values.as_slice() {
         [only] if only == ANY => Some(ANY.into()),
         _ => list(values),
+    }
+}
+
+/// Parses `STORAGE:/PATH` as an entry of a list of folders.
+pub fn storage_folder(text: &str) -> Result<Value, ValueError> {
+    match text.split_once(":/") {
+        Some((storage, path)) => Ok(serde_json::json!({ "storage": storage, "path": format!("/{path}") })),
+        None if text == NONE => Ok(NONE.into()),
+        None => Err(ValueError::Expected("a storage and a path, such as files:/finance")),
     }
 }
 

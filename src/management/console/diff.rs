@@ -18,8 +18,6 @@ pub struct ObjectDiff {
     action: Action,
     /// The changed fields.
     pub fields: Vec<FieldDiff>,
-    /// Consequences that the fields do not show.
-    pub warnings: Vec<String>,
     kind: String,
     name: String,
 }
@@ -106,7 +104,6 @@ impl ObjectDiff {
 
         Self {
             action,
-            warnings: change.warnings.iter().map(visible).collect(),
             fields,
             kind: change.kind.to_string(),
             name: change.name.to_string(),

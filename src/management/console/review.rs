@@ -7,9 +7,10 @@ use std::collections::BTreeSet;
 
 use argosy_api::Problem;
 use argosy_api::changes::{
-    AccessReview, Action, Apply, ApplyDocument, Changed, CompareRevisions, ComparisonQuery, Consequence, DesiredObject,
-    Enforcement, Expected, HistoryEntry, Plan, Planned,
+    AccessReview, Action, Apply, ApplyDocument, Changed, CompareRevisions, ComparisonQuery, DesiredObject, Enforcement,
+    Expected, HistoryEntry, Plan, Planned,
 };
+use argosy_api::findings::{Finding, FindingCode, Severity};
 use argosy_api::options::DryRun;
 use argosy_model::catalog::ObjectKey;
 use argosy_model::ids::Name;
@@ -109,14 +110,14 @@ pub struct Review {
     pub needs_approval: bool,
     /// The changed objects.
     pub diffs: Vec<ObjectDiff>,
-    /// Consequences that the diffs do not show.
+    /// What the operation will not do as it is asked to.
     pub warnings: BTreeSet<String>,
     /// The effect on access.
     pub access: AccessReview,
     /// The number of changed objects.
     pub count: usize,
-    /// What changes for partners and transfers.
-    pub consequences: Vec<Consequence>,
+    /// The effects that neither the diffs nor `access` show.
+    pub findings: Vec<Finding>,
     /// Whether an existing object changes, so that there is an earlier state to show.
     pub is_edit: bool,
     /// The requirements, if the change cannot be undone.
@@ -132,9 +133,14 @@ impl Review {
             Action::Create => change.kind == Kind::Settings,
             action => action != Action::Unchanged,
         });
+        let findings = plan
+            .findings
+            .iter()
+            .filter(|found| found.code != FindingCode::WiderAccess);
+
         Self {
             access: plan.access.clone(),
-            consequences: plan.consequences.clone(),
+            findings: findings.cloned().collect(),
             is_edit,
             ..Self::default()
         }
@@ -144,15 +150,7 @@ impl Review {
     pub fn of_stored(plan: &Plan) -> Self {
         let changed = plan.changes.iter().filter(|change| change.action != Action::Unchanged);
         let mut review = Self::of_effects(plan);
-        for change in changed {
-            let mut diff = ObjectDiff::new(change);
-            for warning in diff.warnings.drain(..) {
-                review
-                    .warnings
-                    .insert(format!("{} `{}`: {warning}", change.kind, change.name));
-            }
-            review.diffs.push(diff);
-        }
+        review.diffs.extend(changed.map(ObjectDiff::new));
         review.count = review.diffs.len();
         review
     }
@@ -187,13 +185,6 @@ impl Review {
             let spec = object.map_or(&Value::Null, |object| &object.spec);
 
             let mut diff = ObjectDiff::new(change);
-            review.warnings.extend(diff.warnings.drain(..).map(|warning| {
-                if plan.changes.len() > 2 {
-                    format!("{kind} `{name}`: {warning}")
-                } else {
-                    warning
-                }
-            }));
 
             // Computed fields, such as a generated key, get other values when the change is saved.
             let schema = form_schema(kind, spec);
@@ -213,6 +204,28 @@ impl Review {
 
         review
     }
+}
+
+/// Returns the classes of the paragraph that shows `finding`.
+pub fn classes(finding: &Finding) -> &'static str {
+    match finding.severity {
+        Severity::Irreversible => "notice danger",
+        Severity::Breaking | Severity::Warning | Severity::Unknown => "notice warning",
+        Severity::Notice => "",
+    }
+}
+
+/// Returns the warnings and findings of a saved change that still need attention, as sentences.
+pub fn remaining_warnings<T>(reply: &Changed<T>) -> Vec<String> {
+    let findings = reply
+        .findings
+        .iter()
+        .filter(|found| found.severity == Severity::Warning);
+    let warnings = reply
+        .warnings
+        .iter()
+        .map(|warning| format!("{}.", crate::html::capitalize(warning)));
+    findings.map(|found| found.text.clone()).chain(warnings).collect()
 }
 
 /// Returns the value with which a form confirms a change that was reviewed in `state`, which must contain no secret. If

@@ -65,6 +65,7 @@ pub fn read(text: &str) -> Result<Import, CliError> {
 
         let mut account = Account::new(record.get(name_column).unwrap_or_default().trim());
         account.rules = Rule::folder("/", Operations::FULL_ACCESS);
+        account.has_default_rules = true;
         for (column, cell) in columns.iter().zip(&record).filter(|(_, cell)| !cell.trim().is_empty()) {
             if set_column(&mut account, column, cell).is_none() {
                 let advice = format!(
@@ -126,6 +127,7 @@ fn set_column(account: &mut Account, column: &str, cell: &str) -> Option<()> {
         "home" => _ = account.folders.insert("/".to_owned(), Some(value.to_owned())),
         "permissions" => {
             account.rules.clear();
+            account.has_default_rules = false;
             let names: Vec<_> = items(value, SEPARATORS).collect();
             account.rules = Rule::folder("/", serde_json::from_value::<Operations>(json!(names)).ok()?);
         }

@@ -125,6 +125,8 @@ pub struct Account {
     pub quotas: BTreeMap<String, Quota>,
     /// The first rule that covers a path and an operation decides. The default is to deny.
     pub rules: Vec<Rule>,
+    /// The source names no permissions, so a folder that the import chooses gets its own.
+    pub has_default_rules: bool,
     /// Fields of the spec that need no conversion.
     pub fields: Map<String, Value>,
     pub findings: Vec<Finding>,

@@ -14,6 +14,7 @@ use ipnet::IpNet;
 use serde_json::{Value, json};
 
 use super::Options;
+use super::homes;
 use super::model::{Account, Effect, Finding, Import, Password, printable};
 use super::partners::Partners;
 use super::rules::{Grants, Paths, Rule};
@@ -82,6 +83,7 @@ pub fn convert(mut import: Import, source: &str, options: &Options) -> Converted
         if options.partners {
             account.use_own_partner();
         }
+        let lacks_home = !account.folders.contains_key("/");
         let mut spec = account_spec(&mut account, &storages, &options.accept);
         let totp = account
             .totp
@@ -103,6 +105,9 @@ pub fn convert(mut import: Import, source: &str, options: &Options) -> Converted
         match problem {
             Some(problem) => account.report(Effect::Skipped, "account", format!("{problem}; create it by hand")),
             None => {
+                if lacks_home {
+                    add_partner_home(&mut account, options, &mut spec);
+                }
                 if !account.new_folders.is_empty() && !spec[field!(AccountSpec, home)].is_null() {
                     folders.insert(account.name.clone(), std::mem::take(&mut account.new_folders));
                 }
@@ -114,9 +119,11 @@ pub fn convert(mut import: Import, source: &str, options: &Options) -> Converted
         }
         import.findings.append(&mut account.findings);
     }
-    allow_nested_homes(&mut objects, &mut import);
+
     let mut objects_in_order = partners.into_objects();
     objects_in_order.append(&mut objects);
+    homes::complete(&mut objects_in_order, options, &mut import);
+
     import.findings.sort();
     import.findings.dedup();
     Converted {
@@ -126,34 +133,24 @@ pub fn convert(mut import: Import, source: &str, options: &Options) -> Converted
     }
 }
 
-/// Keeps and reports the homes that contain other homes.
-fn allow_nested_homes(objects: &mut [Value], import: &mut Import) {
-    let home_of = |object: &Value| {
-        let home = &object["spec"][field!(AccountSpec, home)];
-        Some(format!(
-            "{}{}/",
-            home[field!(MountFields, storage)],
-            home[field!(MountFields, folder)].as_str()?.to_lowercase()
-        ))
+/// Gives an account whose source names no home the one that the wizard would give it.
+fn add_partner_home(account: &mut Account, options: &Options, spec: &mut Value) {
+    let Some(partner) = spec[field!(AccountSpec, partner)]
+        .as_str()
+        .and_then(|name| Name::parse(name).ok())
+    else {
+        return;
     };
 
-    let homes: BTreeSet<_> = objects.iter().filter_map(home_of).collect();
-    for object in objects {
-        if home_of(object).is_some_and(|home| {
-            homes
-                .range(home.clone()..)
-                .nth(1)
-                .is_some_and(|next| next.starts_with(&home))
-        }) {
-            object["spec"][field!(AccountSpec, allow_nested_homes)] = true.into();
-            let subject = format!("account {}", object["name"].as_str().unwrap_or_default());
-            import.report(
-                Effect::Note,
-                subject,
-                "home",
-                "contains the homes of other accounts, as on the old server",
-            );
+    let has_tenant = !spec[field!(AccountSpec, tenant)].is_null();
+    match homes::partner_home(&partner, has_tenant, options) {
+        Ok(mut home) => {
+            if !account.has_default_rules {
+                home[field!(MountFields, grants)] = json!(Grants::new(&account.rules).within(&VirtualPath::root()));
+            }
+            spec[field!(AccountSpec, home)] = home;
         }
+        Err(problem) => account.report(Effect::Narrowed, "home", format!("{}; give it one", problem.detail)),
     }
 }
 

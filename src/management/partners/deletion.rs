@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use argosy_api::Problem;
 use argosy_api::partner_removal::KeptObject;
-use argosy_model::catalog::partner_folders::{FolderUsers, is_named_after, is_within};
+use argosy_model::catalog::folders::{self, Place};
 use argosy_model::catalog::{
     AllowList, Kind, Object, ObjectKey, Partner, Precondition, Rights, Spec, StoragePath, Transaction,
     TransferDestination, View,
@@ -52,6 +52,7 @@ pub fn build(view: &View, rights: &Rights, partner: &Object<Partner>) -> Result<
 
     builder.remove_destinations()?;
     builder.remove_from_services();
+    builder.remove_from_partners();
     builder.remove_from_filters();
     builder.release_shared()?;
 
@@ -92,18 +93,18 @@ impl Builder<'_> {
         self.note(key, effect);
     }
 
-    /// Returns the folders with the partner's name that would go with it if no other transfer used them.
-    fn own_folders(&self) -> Result<Vec<StoragePath>, Problem> {
+    /// Returns the folders that would go with the partner if no other transfer used them.
+    fn own_folders(&self) -> Result<Vec<Place>, Problem> {
         let mut after = self.view.after(&self.deletion.transaction).map_err(Problem::internal)?;
         after.transfers = Default::default();
-        let plans = FolderUsers::new(&after).plan(self.view, self.partner);
-        let folders = plans
-            .into_iter()
-            .filter(|plan| plan.stays.is_none())
-            .map(|plan| plan.folder.location);
-        Ok(folders
-            .filter(|folder| is_named_after(self.view, folder, &self.partner.name))
-            .collect())
+
+        let step = folders::deletion::Deletion {
+            before: self.view,
+            after: &after,
+        };
+        let plans = step.plan(&ObjectKey::new(Kind::Partner, &self.partner.name));
+        let going = plans.iter().filter(|plan| plan.stays.is_none());
+        Ok(going.map(|plan| self.view.place(&plan.folder)).collect())
     }
 
     /// Stops other transfers from delivering to the partner. A file that no remaining destination takes stays in its source.
@@ -119,8 +120,8 @@ impl Builder<'_> {
 
             let leads_to_partner = |to: &TransferDestination| match to.storage.as_deref() {
                 Some(storage) => {
-                    let location = StoragePath::new(storage, &to.path);
-                    self.owns(Kind::Storage, storage) || folders.iter().any(|folder| is_within(view, &location, folder))
+                    let place = view.place(&StoragePath::new(storage, &to.path));
+                    self.owns(Kind::Storage, storage) || folders.iter().any(|folder| folder.contains(&place))
                 }
                 None => to.as2_partner.as_deref() == Some(&self.partner.name),
             };
@@ -160,6 +161,23 @@ impl Builder<'_> {
                     key,
                     "still lists the names of the partner's accounts, which only an owner can remove",
                 );
+            }
+        }
+    }
+
+    fn remove_from_partners(&mut self) {
+        let view = self.view;
+        let own = &self.partner.name;
+
+        for other in view.partners.values().filter(|other| other.name != *own) {
+            let listed = other.spec.shares_files_with.items();
+            if listed.iter().any(|name| name == own) {
+                let spec = Partner {
+                    shares_files_with: AllowList::Only(listed.iter().filter(|name| *name != own).cloned().collect()),
+                    ..other.spec.clone()
+                };
+                let key = ObjectKey::new(Kind::Partner, &other.name);
+                self.put(key, spec.into(), "no longer shares files with the partner");
             }
         }
     }

@@ -1,6 +1,6 @@
 //! Tells what a disabled partner does to transfers, beyond making its own files wait.
 
-use argosy_model::catalog::{Kind, ObjectKey, Transfer, View};
+use argosy_model::catalog::{Kind, Transfer, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 
@@ -41,28 +41,9 @@ pub fn side_effect<'a>(view: &'a View, transfer: &Transfer) -> Option<(&'a Name,
     Some((partner, effect))
 }
 
-/// Returns the disabled partners among `changed` with a warning for each side effect.
-pub fn hazards(view: &View, changed: &[ObjectKey]) -> Vec<(ObjectKey, String)> {
-    let mut hazards = Vec::new();
-    for key in changed {
-        if key.kind != Kind::Partner || view.disabled_partner_of(key.kind, &key.name).is_none() {
-            continue;
-        }
-        for transfer in view.transfers.values() {
-            let mut destinations = transfer.spec.destinations.iter();
-            if let Some((partner, effect)) = side_effect(view, &transfer.spec)
-                && (*partner == key.name || destinations.any(|to| view.disabled_partner_at(to) == Some(&key.name)))
-            {
-                let warning = format!("its files wait; transfer `{}` {effect}", transfer.name);
-                hazards.push((key.clone(), warning));
-            }
-        }
-    }
-    hazards
-}
-
 #[cfg(test)]
 mod tests {
+    use argosy_model::catalog::ObjectKey;
     use serde_json::json;
 
     use super::*;
@@ -90,9 +71,10 @@ mod tests {
                 view.substitute(&key(kind), Some(kind.deserialize_spec(&spec).unwrap()))
                     .unwrap();
             }
-            let found = hazards(&view, &[key(Kind::Partner)]);
-            assert_eq!(found.is_empty(), expected.is_none(), "{found:?}");
-            assert!(expected.is_none_or(|text| found[0].1.contains(text)), "{found:?}");
+
+            let found = side_effect(&view, &view.transfers.get("acme").unwrap().spec);
+            assert_eq!(found.is_none(), expected.is_none(), "{found:?}");
+            assert!(expected.is_none_or(|text| found.unwrap().1.contains(text)), "{found:?}");
         }
     }
 }

@@ -64,6 +64,8 @@ pub enum Refusal {
     FileCount,
     #[error("the compressed content is damaged")]
     DamagedCompression,
+    #[error("the content expands to more than {0} times its size, and must be sent without compression")]
+    RatioTooHigh(u32),
 
     #[error("the message must be encrypted")]
     NotEncrypted,
@@ -156,7 +158,7 @@ impl Refusal {
         match self {
             Self::Concealed(_) => "decryption-failed",
             Self::WrongSigner | Self::SignerNotValid => "authentication-failed",
-            Self::DamagedCompression => "decompression-failed",
+            Self::DamagedCompression | Self::RatioTooHigh(_) => "decompression-failed",
             Self::Weak(_) | Self::NotEncrypted | Self::NotSigned | Self::NoSignedAttributes => {
                 "insufficient-message-security"
             }

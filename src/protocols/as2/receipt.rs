@@ -3,6 +3,7 @@
 use argosy_model::catalog::tables::as2_messages::{As2Verdict, Outbound};
 use argosy_model::catalog::{As2Receipt, As2Sending, As2Settings};
 use argosy_model::clock::UnixMillis;
+use argosy_model::expansion::ExpansionLimit;
 use argosy_util::text::{excerpt, sanitize};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -135,7 +136,7 @@ fn without_compression(entity: Entity, spool: &Spool) -> Result<Entity, Error> {
     }
     let input = entity.decoded_cms(spool)?;
     match cms::container(&input)? {
-        Container::Compressed => Entity::parse(cms::decompress(&input, spool)?),
+        Container::Compressed => Entity::parse(cms::decompress(&input, ExpansionLimit::DEFAULT, spool)?),
         Container::Encrypted => Ok(entity),
     }
 }

@@ -7,6 +7,7 @@ use std::ops::Range;
 use argosy_model::catalog::tables::as2_messages::{MAX_CLOCK_LEAD, MAX_SIGNATURE_AGE};
 use argosy_model::catalog::{As2Digest, As2Settings};
 use argosy_model::clock::UnixMillis;
+use argosy_model::expansion::ExpansionLimit;
 use argosy_util::text::is_hidden;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -20,9 +21,8 @@ use crate::keys::Identity;
 use crate::mime::{Entity, canonicalize};
 use crate::{Error, Refusal, short_hash};
 
-/// Content from a sender who is not yet known to be the partner may grow by this factor, or to the size below.
-const MAX_UNVERIFIED_RATIO: u64 = 200;
-const MIN_UNVERIFIED_LIMIT: u64 = 16 << 20;
+/// How much content may grow if its sender is not yet known to be the partner.
+const UNVERIFIED_EXPANSION: ExpansionLimit = ExpansionLimit::with_ratio(200);
 /// Maximum length of a file's name, which leaves room for a number.
 const MAX_NAME_BYTES: usize = 200;
 
@@ -212,15 +212,14 @@ impl Verifier {
         if layers.is_malleable {
             check_text(&entity.raw_headers())?;
         }
-        let mut spool = self.spool.clone();
-        if self.requires_signature && layers.signature.is_none() {
-            let limit = input
-                .len()
-                .saturating_mul(MAX_UNVERIFIED_RATIO)
-                .max(MIN_UNVERIFIED_LIMIT);
-            spool.limit = spool.limit.min(limit);
-        }
-        let content = cms::decompress(input, &spool)?;
+
+        let limit = if self.requires_signature && layers.signature.is_none() {
+            UNVERIFIED_EXPANSION
+        } else {
+            ExpansionLimit::DEFAULT
+        };
+        let content = cms::decompress(input, limit, &self.spool)?;
+
         layers.is_compressed = true;
         // The checksum of zlib covers all of it.
         layers.is_malleable = false;

@@ -105,6 +105,7 @@ pub enum Rejection {
     #[error("the archive has more than {0} entries")]
     TooManyEntries(u32),
     #[error("the archive expands by more than the step's `max_ratio` of {0}")]
+    #[hint("if the file is genuine, raise `max_ratio` in the step, and above 500 also in the transfer")]
     RatioTooHigh(u32),
     #[error("the archive's entry {entry:?} has an absolute or unsafe name")]
     UnsafeName { entry: String },

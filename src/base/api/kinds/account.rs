@@ -76,7 +76,7 @@ pub struct TokenInput {
     #[serde(flatten)]
     pub token: TokenFields,
     /// The hash of the secret, from an export. Only owners may set it.
-    #[schemars(extend("x-hidden" = true))]
+    #[schemars(extend("writeOnly" = true, "x-hidden" = true))]
     pub secret_hash: Option<TokenHash>,
 }
 

@@ -1,11 +1,19 @@
 //! Derives the schemas of requests, responses and patches from the schema of a resource.
 
 use argosy_model::catalog::ANY;
-use argosy_model::schema::{for_each_node, is_allow_list, is_required, properties};
+use argosy_model::schema::{for_each_node, is_allow_list, is_filter_list, is_required, properties};
 use serde_json::{Map, Value, json};
 
 /// The keywords besides `x-flag*` that concern only our own command line, console and validation.
-const CLIENT_KEYWORDS: [&str; 6] = ["x-comma", "x-hidden", "x-hint", "x-host", "x-label", "x-names"];
+const CLIENT_KEYWORDS: [&str; 7] = [
+    "x-any-if-empty",
+    "x-comma",
+    "x-hidden",
+    "x-hint",
+    "x-host",
+    "x-label",
+    "x-names",
+];
 
 /// Returns the simplified schemas of a request and of a response, given a resource and its extension's fields.
 pub(super) fn combine(resource: &Value, extra_input: &Value, extra_output: &Value) -> (Value, Value) {
@@ -78,7 +86,7 @@ pub enum Usage {
 pub fn publish(simplified: &Value, usage: Usage) -> Value {
     let mut schema = simplified.clone();
     for_each_node(&mut schema, &mut |node| {
-        if is_allow_list(node) {
+        if is_allow_list(node) || (is_filter_list(node) && usage != Usage::Response) {
             publish_allow_list(node);
         }
 

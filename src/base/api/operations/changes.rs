@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::Open;
+use crate::findings::Finding;
 use crate::objects::{NamePattern, Object};
 use crate::options::{Binary, DryRun, Idempotency, Paging, ReadOptions, WriteOptions};
 
@@ -53,7 +54,10 @@ pub struct Changed<T = NoDetails> {
     /// The request ID, if a change was proposed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub request: Option<String>,
-    /// Consequences of the change that its fields do not show.
+    /// The effects that the fields do not show, the most serious first. A dry run has them in its plan, if it returns one.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub findings: Vec<Finding>,
+    /// What the operation could not do, or has done differently than it was asked to.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
     /// The secrets that were generated. They are returned only once.
@@ -77,6 +81,7 @@ impl Changed {
         Changed {
             revision: self.revision,
             request: self.request,
+            findings: self.findings,
             warnings: self.warnings,
             secrets: self.secrets,
             enforced: self.enforced,
@@ -139,9 +144,9 @@ pub struct Planned {
 /// The effects of a change.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Plan {
-    /// What changes for partners and transfers, the most serious first. Only a dry run reports it.
+    /// The effects that the fields do not show, the most serious first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub consequences: Vec<Consequence>,
+    pub findings: Vec<Finding>,
     /// The effect on each object.
     pub changes: Vec<ObjectDiff>,
     /// The number of objects for each action.
@@ -150,19 +155,6 @@ pub struct Plan {
     /// The effect on what users may do. Only a dry run reports it.
     #[serde(default)]
     pub access: AccessReview,
-}
-
-/// What a change means for partners, transfers or the people who are notified.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Consequence {
-    /// A full sentence.
-    pub text: String,
-    /// Whether something stops working or loses a protection.
-    #[serde(default)]
-    pub breaks: bool,
-    /// Whether a rollback cannot undo it.
-    #[serde(default)]
-    pub irreversible: bool,
 }
 
 /// How a change affects what users may do.
@@ -281,9 +273,6 @@ pub struct ObjectDiff {
     /// The names of the changed secrets, hashes and other stored values that are never returned.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub secrets_changed: Vec<String>,
-    /// Consequences that the fields do not show, each as a clause.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub warnings: Vec<String>,
 }
 
 /// A changed field.

@@ -166,6 +166,7 @@ pub struct TestLogin {
     /// The name to log in with. Without it, only the connection is tested.
     pub user: Option<String>,
     /// The user's password.
+    #[schemars(extend("writeOnly" = true))]
     pub password: Option<String>,
     /// One of the user's SSH public keys.
     pub key: Option<String>,

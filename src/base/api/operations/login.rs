@@ -48,14 +48,19 @@ pub struct LoginCredentials {
     /// The name of an administrator or of a provider's user.
     pub username: Option<String>,
     /// The password of `username`.
+    #[schemars(extend("writeOnly" = true))]
     pub password: Option<String>,
     /// The result of a single sign-on.
+    #[schemars(extend("writeOnly" = true))]
     pub grant: Option<String>,
     /// The secret whose hash started the sign-on.
+    #[schemars(extend("writeOnly" = true))]
     pub verifier: Option<String>,
     /// The secret of a one-time link.
+    #[schemars(extend("writeOnly" = true))]
     pub link: Option<String>,
     /// A one-time code or recovery code.
+    #[schemars(extend("writeOnly" = true))]
     pub code: Option<String>,
 }
 
@@ -164,8 +169,10 @@ pub struct SignOn {
 #[schemars(extend("x-max-bytes" = MAX_SIGN_IN_BODY_BYTES))]
 pub struct PasswordChange {
     /// The current password.
+    #[schemars(extend("writeOnly" = true))]
     pub password: String,
     /// The new password.
+    #[schemars(extend("writeOnly" = true))]
     pub new_password: String,
 }
 
@@ -187,10 +194,13 @@ pub struct TotpConfirmation {
     /// The `enrollment` of the offer.
     pub enrollment: String,
     /// A code for the new secret.
+    #[schemars(extend("writeOnly" = true))]
     pub code: String,
     /// The caller's password, if there is one.
+    #[schemars(extend("writeOnly" = true))]
     pub password: Option<String>,
     /// A code for the current second factor, if there is one.
+    #[schemars(extend("writeOnly" = true))]
     pub current_code: Option<String>,
 }
 

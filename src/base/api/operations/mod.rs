@@ -12,6 +12,7 @@ pub mod diagnostics;
 pub mod doctor;
 pub mod encryption;
 pub mod files;
+pub mod findings;
 pub mod handlers;
 pub mod login;
 pub mod objects;

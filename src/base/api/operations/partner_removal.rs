@@ -1,7 +1,7 @@
 //! The deletion of a partner, and the files that it leaves.
 
 pub use argosy_model::catalog::tables::removals::RemovalState;
-use argosy_model::catalog::{ObjectKey, StoragePath};
+use argosy_model::catalog::{Kind, ObjectKey, StoragePath};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use schemars::JsonSchema;
@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Open;
 use crate::changes::{Changed, Planned};
+use crate::findings::{Finding, FindingCode};
 use crate::options::{DryRun, Idempotency, ReadOptions, WriteOptions};
 
 operations! {
@@ -19,9 +20,9 @@ operations! {
         Path name: Name, Query write: WriteOptions, Query dry_run: DryRun, Headers idempotency: Idempotency,
         OptionalBody options: DeletionOptions,
     } -> Changed<PartnerDeletion>;
-    /// List the deleted partners that still have files, newest first.
+    /// List the deleted partners and accounts that still have files, newest first.
     ListDeletedPartners: GET "/api/v1/deleted-partners", Viewer + Tenants { Query read: ReadOptions } -> DeletedPartners;
-    /// Delete the files that were kept of the deleted partners of this name.
+    /// Delete the files that were kept of the deleted partners and accounts of this name.
     PurgePartner: DELETE "/api/v1/deleted-partners/{name}", Operator + Tenants {
         Path name: Name, Query write: WriteOptions, Query dry_run: DryRun, Headers idempotency: Idempotency,
     } -> Changed<Planned>;
@@ -47,9 +48,6 @@ pub struct PartnerDeletion {
     pub needs_approval: bool,
     /// Identifies the objects with their revisions, and the folders.
     pub digest: String,
-    /// What changes for partners and transfers. Only a dry run reports it.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub consequences: Vec<crate::changes::Consequence>,
     /// The objects that go.
     pub deleted: Vec<Open<ObjectKey>>,
     /// The shared objects, which stay.
@@ -58,6 +56,14 @@ pub struct PartnerDeletion {
     pub folders: Vec<DeletionFolder>,
     /// The uploads, downloads and deliveries that have not finished, each as a clause.
     pub in_flight: Vec<String>,
+}
+
+impl PartnerDeletion {
+    /// Iterates over those of the `findings` of a deletion that do not repeat its `folders`.
+    pub fn further_findings(findings: &[Finding]) -> impl Iterator<Item = &Finding> {
+        let repeats = |code| matches!(code, FindingCode::FilesMoved | FindingCode::FilesStay);
+        findings.iter().filter(move |finding| !repeats(finding.code))
+    }
 }
 
 /// An object that stays when a partner is deleted.
@@ -85,9 +91,11 @@ pub struct DeletedPartners {
     pub partners: Vec<DeletedPartner>,
 }
 
-/// The files of a deleted partner.
+/// The files of a deleted partner or account.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct DeletedPartner {
+    /// `partner` or `account`.
+    pub kind: Open<Kind>,
     /// The name that it had.
     pub name: Name,
     /// The revision that deleted it. Undoing that change moves the files back.

@@ -72,7 +72,7 @@ impl Catalog {
         let mut tenants = Vec::from_iter(versions);
 
         for removal in view.operational.removals.purged_by(transaction) {
-            keys.push(ObjectKey::new(Kind::Partner, &removal.partner));
+            keys.push(removal.owner.clone());
             tenants.push(removal.current_tenant(view).cloned());
         }
 

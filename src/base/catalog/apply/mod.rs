@@ -389,7 +389,8 @@ fn prepare(view: &View, revision: u64, command: &EncodedCommand, author: &str) -
 
     integrity::check(&next, &touched)?;
     rules::partners::check(view, &next, &touched)?;
-    integrity::check_new(view, &next, &touched)?;
+    integrity::check_new_names(view, &next, &touched)?;
+    rules::folders::check(view, &next, &touched)?;
     rules::encryption::check(view, &next, &touched, &command.transaction)?;
 
     if touched
@@ -407,7 +408,7 @@ fn prepare(view: &View, revision: u64, command: &EncodedCommand, author: &str) -
 
     let ephemeral = change_ephemeral(&mut next, command, &touched)?;
     let operational = change_operational(view, &mut next, revision, command, &touched)?;
-    let partner_files = removals::follow(view, &mut next, revision, command, &touched)?;
+    let removals = removals::follow(view, &mut next, revision, command, &touched)?;
 
     budgets::check_objects(view, &mut next, command, &touched)?;
     budgets::check_account_tables(&next, command)?;
@@ -415,13 +416,7 @@ fn prepare(view: &View, revision: u64, command: &EncodedCommand, author: &str) -
     let mut records = last_applied::follow(view, &mut next, touched.keys(), revision, author);
     records.extend(last_applied::record(&mut next, &command.transaction));
 
-    let rows = final_rows(
-        ephemeral
-            .into_iter()
-            .chain(operational)
-            .chain(partner_files)
-            .chain(records),
-    );
+    let rows = final_rows(ephemeral.into_iter().chain(operational).chain(removals).chain(records));
     Ok(Prepared { next, touched, rows })
 }
 

@@ -1,18 +1,17 @@
-//! Records what is to be done with the files of a partner, in the change that deletes or restores it.
+//! Records what is to be done with the files of a partner or an account, in the change that deletes or restores it.
 //!
-//! Until a job has done that, no object may start to use the partner's names or folders. So a successor never sees the
-//! old files, and the job never takes those of a successor.
+//! Until a job has done that, no object may start to use its names or folders. So a successor never sees the old files, and
+//! the job never takes those of a successor.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
-use argosy_model::catalog::limits::{MAX_FORMER_FOLDERS, MAX_REMOVALS, MAX_TENANT_REMOVALS};
-use argosy_model::catalog::partner_folders::{self, FolderUsers, PartnerFolder, is_named_after, is_within};
-use argosy_model::catalog::tables::removals::{FileRequest, FormerFolders, Removal, RemovalState, RemovedFolder};
+use argosy_model::catalog::folders::deletion::Deletion;
+use argosy_model::catalog::folders::{FolderUse, Place, Relation, Role};
+use argosy_model::catalog::limits::{MAX_REMOVALS, MAX_TENANT_REMOVALS};
+use argosy_model::catalog::tables::removals::{FileRequest, Removal, RemovalState, RemovedFolder};
 use argosy_model::catalog::{
-    AdminRole, Command, Denial, Kind, Object, ObjectKey, Partner, Rejection, Spec, StoragePath, View, Violation,
-    actor_rights,
+    AdminRole, Command, Denial, Kind, Object, ObjectKey, Rejection, Spec, StoragePath, View, Violation, actor_rights,
 };
-use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_state_machine::Change;
 
@@ -27,153 +26,114 @@ pub(super) fn follow(
     touched: &Touched,
 ) -> Result<Vec<Change>, Rejection> {
     let mut changes = Vec::new();
-    let is_unused = before.partners.is_empty() && before.operational.removals.is_empty();
-    if command.transaction.partner_files.is_empty() && (is_unused || touched.is_empty()) {
+    if command.transaction.file_requests.is_empty() && touched.is_empty() {
         return Ok(changes);
     }
+
     follow_storages(before, next, touched, &mut changes)?;
-    follow_former_folders(before, next, touched, &mut changes);
-    for request in &command.transaction.partner_files {
+    for request in &command.transaction.file_requests {
         follow_request(before, next, command, *request, &mut changes)?;
     }
-    changes.extend(follow_deletions(before, next, revision, command, touched)?);
+
+    let deletion = Deletion { before, after: next };
+    let owners = touched.keys().filter(|key| deletion.has_own_files(key));
+    let removals = Vec::from_iter(owners.filter_map(|owner| new_removal(deletion, owner, revision, command)));
+    check_admission(before, command, &removals)?;
+    for removal in removals {
+        changes.push(next.operational.removals.save(removal));
+    }
+
     check_successors(before, next, revision, touched)?;
     Ok(changes)
 }
 
-/// Records the work for each partner that `command` deletes.
-fn follow_deletions(
-    before: &View,
-    next: &mut View,
-    revision: u64,
-    command: &Command,
-    touched: &Touched,
-) -> Result<Vec<Change>, Rejection> {
-    let mut changes = Vec::new();
+/// Returns the work for the files of the deleted `owner`, if there is any.
+fn new_removal(deletion: Deletion<'_>, owner: &ObjectKey, revision: u64, command: &Command) -> Option<Removal> {
+    let Deletion { before, after } = deletion;
+    let id = before.id_of(owner)?;
+    let deletes_files = command.transaction.file_requests.contains(&FileRequest::Delete(id));
 
-    let deleted = touched
-        .iter()
-        .filter(|(key, put)| key.kind == Kind::Partner && put.is_none());
-    let deleted = Vec::from_iter(deleted.filter_map(|(key, _)| before.partners.get(&key.name)));
-    if deleted.is_empty() {
-        return Ok(changes);
-    }
-
-    let remaining = next.clone();
-    let users = FolderUsers::new(&remaining);
-    for partner in deleted {
-        let removal = new_removal(before, &remaining, &users, partner, revision, command);
-        if next.operational.former_folders.contains_key(&partner.name) {
-            changes.push(next.operational.former_folders.delete(&partner.name));
-        }
-
-        if !removal.is_empty() {
-            authorize(before, command, &removal)?;
-            check_admission(before, &removal)?;
-            changes.push(next.operational.removals.save(removal));
-        }
-    }
-
-    Ok(changes)
-}
-
-fn new_removal(
-    before: &View,
-    next: &View,
-    users: &FolderUsers<'_>,
-    partner: &Object<Partner>,
-    revision: u64,
-    command: &Command,
-) -> Removal {
     let mut removal = Removal {
-        id: partner.id,
-        partner: partner.name.clone(),
-        tenant: partner.spec.tenant.as_deref().cloned(),
+        id,
+        owner: owner.clone(),
+        tenant: before.tenant_of(owner),
         revision,
         deleted_at: command.at,
-        state: RemovalState::Moving,
+        state: if deletes_files {
+            RemovalState::Deleting
+        } else {
+            RemovalState::Moving
+        },
         folders: Vec::new(),
         shared: Vec::new(),
-        archives: Vec::new(),
+        archives: deletion.archives(owner),
         accounts: Vec::new(),
     };
 
-    if command
-        .transaction
-        .partner_files
-        .contains(&FileRequest::Delete(partner.id))
+    for key in deletion
+        .members(owner)
+        .into_iter()
+        .filter(|key| key.kind == Kind::Account)
     {
-        removal.state = RemovalState::Deleting;
+        removal.accounts.extend(before.id_of(&key).map(|id| (key.name, id)));
     }
 
-    for key in before.objects_of_partner(&partner.name) {
-        if next.contains(key.kind, &key.name) {
-            continue;
-        }
-
-        if key.kind == Kind::Account {
-            removal
-                .accounts
-                .extend(before.id_of(&key).map(|id| (key.name.clone(), id)));
-        } else if key.kind == Kind::Transfer
-            && let Some(transfer) = before.transfers.get(&key.name)
-            && transfer.spec.uses_default_archive()
-            && let Some(base) = transfer.spec.default_archive_base(before)
-            && users.storage_obstacle(before, &base).is_none()
-        {
-            removal.archives.push((key.name.clone(), base));
-        }
-    }
-
-    for plan in users.plan(before, partner) {
+    for plan in deletion.plan(owner) {
         let folder = plan.folder;
         if plan.stays.is_none() {
-            let base = partner_folders::base_of(before, &folder.location);
+            let base = before.base_of(&folder);
             removal.folders.push(RemovedFolder { folder, base });
-        } else if folder.ownership.is_some()
-            && next.storages.contains_key(&folder.location.storage)
-            && has_name_of(before, &folder.location, &removal)
-        {
-            removal.shared.push(folder.location);
+        } else if after.storages.contains_key(&folder.storage) {
+            removal.shared.push(folder);
         }
     }
 
-    removal
+    (!removal.is_empty()).then_some(removal)
 }
 
-/// Returns whether `location` is named after the deleted partner or one of its accounts.
-fn has_name_of(view: &View, location: &StoragePath, removal: &Removal) -> bool {
-    let mut names = removal.accounts.iter().map(|(name, _)| name).chain([&removal.partner]);
-    names.any(|name| is_named_after(view, location, name))
-}
-
-/// Checks that there is room for a new `removal`, and that no job is changing its folders.
-fn check_admission(view: &View, removal: &Removal) -> Result<(), Violation> {
-    let earlier = &view.operational.removals;
-    let max = if removal.tenant.is_some() {
-        MAX_TENANT_REMOVALS
-    } else {
-        MAX_REMOVALS
-    };
-    if earlier.values().filter(|other| other.tenant == removal.tenant).count() >= max {
-        return Err(Violation::TooManyRemovals { max });
+/// Checks that the actor may start the new `removals`, that there is room for them, and that no job is changing their folders.
+fn check_admission(view: &View, command: &Command, removals: &[Removal]) -> Result<(), Rejection> {
+    for removal in removals {
+        // Whoever may delete an account may have its home moved aside.
+        if removal.owner.kind == Kind::Partner || removal.state == RemovalState::Deleting {
+            authorize(view, command, removal)?;
+        }
     }
-    check_no_overlap(view, removal)
+
+    for tenant in BTreeSet::from_iter(removals.iter().map(|removal| &removal.tenant)) {
+        let max = if tenant.is_some() {
+            MAX_TENANT_REMOVALS
+        } else {
+            MAX_REMOVALS
+        };
+        let earlier = view.operational.removals.values();
+        if earlier.filter(|other| other.tenant == *tenant).count() >= max {
+            return Err(Violation::TooManyRemovals { max }.into());
+        }
+    }
+
+    Ok(check_no_overlap(view, removals)?)
 }
 
-fn check_no_overlap(view: &View, removal: &Removal) -> Result<(), Violation> {
+fn check_no_overlap(view: &View, removals: &[Removal]) -> Result<(), Violation> {
+    let Some(first) = removals.first() else { return Ok(()) };
+
     let others = view.operational.removals.values();
-    let running = others.filter(|other| other.id != removal.id && other.state.changes_folders());
-    for other in running.flat_map(|other| other.locations()) {
-        if removal
-            .locations()
-            .any(|own| is_within(view, own, other) || is_within(view, other, own))
-        {
-            let key = ObjectKey::new(Kind::Partner, &removal.partner);
-            return Err(Violation::PartnerFilesPending { key });
+    let running = others.filter(|other| other.id != first.id && other.state.changes_folders());
+    let busy = places(view, running.flat_map(|other| other.locations()));
+
+    for removal in removals {
+        let own = places(view, removal.locations());
+        if own.iter().any(|own| busy.iter().any(|other| own.overlaps(other))) {
+            let key = removal.owner.clone();
+            return Err(Violation::RemovalPending { key });
         }
     }
     Ok(())
+}
+
+fn places<'a>(view: &View, folders: impl Iterator<Item = &'a StoragePath>) -> Vec<Place> {
+    folders.map(|folder| view.place(folder)).collect()
 }
 
 /// Checks that the actor could also reach the files of `removal` through a new account.
@@ -182,25 +142,25 @@ fn authorize(view: &View, command: &Command, removal: &Removal) -> Result<(), Re
     if rights.role >= AdminRole::Owner {
         return Ok(());
     }
-    if !rights.may_write(Kind::Partner) || !removal.is_visible_to(view, &rights) {
+    if !rights.may_write(removal.owner.kind) || !removal.is_visible_to(view, &rights) {
         return Err(Violation::NoKeptFiles.into());
     }
     let tenant = rights.tenants.as_ref().and(removal.tenant.as_ref());
     let tenant = tenant.and_then(|name| view.tenants.get(name));
-    for storage in view.storages.values().filter(|storage| storage.spec.restricted) {
-        let is_granted = tenant.is_some_and(|tenant| tenant.spec.locations().any(|at| at.storage == storage.name));
-        let root = StoragePath::new(&storage.name, &VirtualPath::root());
-        let mut locations = removal.locations().chain(removal.archives.iter().map(|(_, base)| base));
-        if !is_granted && locations.any(|location| is_within(view, location, &root)) {
-            let key = ObjectKey::new(Kind::Partner, &removal.partner);
-            let target = ObjectKey::new(Kind::Storage, &storage.name);
-            return Err(Denial::Restricted { key, target }.into());
+    let is_granted = |key: &ObjectKey| tenant.is_some_and(|it| it.spec.locations().any(|at| at.storage == key.name));
+
+    let folders = removal.locations().chain(removal.archives.iter().map(|(_, base)| base));
+    let mut restricted = folders.flat_map(|folder| view.restricted_storages(folder));
+    match restricted.find(|key| !is_granted(key)) {
+        Some(target) => {
+            let key = removal.owner.clone();
+            Err(Denial::Restricted { key, target }.into())
         }
+        None => Ok(()),
     }
-    Ok(())
 }
 
-/// Starts to purge or to restore the files of a partner that was deleted earlier.
+/// Starts to purge or to restore the files of a partner or an account that was deleted earlier.
 fn follow_request(
     before: &View,
     next: &mut View,
@@ -221,31 +181,23 @@ fn follow_request(
     };
     authorize(before, command, &removal)?;
 
-    let key = ObjectKey::new(Kind::Partner, &removal.partner);
+    let key = removal.owner.clone();
     match (removal.state, state) {
         (RemovalState::Kept, _) | (RemovalState::Moving, RemovalState::Restoring) => {}
-        _ => return Err(Violation::PartnerFilesPending { key }.into()),
+        _ => return Err(Violation::RemovalPending { key }.into()),
     }
 
     if state == RemovalState::Restoring {
-        check_no_overlap(before, &removal)?;
-        let users = FolderUsers::new(before);
+        check_no_overlap(before, std::slice::from_ref(&removal))?;
         for RemovedFolder { folder, .. } in &removal.folders {
-            let mut tenants = next
-                .tenants
-                .values()
-                .filter(|tenant| tenant.spec.contains(&folder.location));
+            let mut tenants = next.tenants.values().filter(|tenant| tenant.spec.contains(folder));
             let foreign = tenants.find(|tenant| removal.tenant.as_ref().is_some_and(|own| *own != tenant.name));
             let foreign = foreign.map(|tenant| ObjectKey::new(Kind::Tenant, &tenant.name));
-            if let Some(by) = users.user_of(folder).or(foreign) {
-                let folder = folder.location.clone();
+            if let Some(by) = before.other_user(folder).or(foreign) {
+                let folder = folder.clone();
                 return Err(Violation::RestoredFolderTaken { folder, by }.into());
             }
         }
-
-        // Remember the folders as the partner's, because the rollback may not restore the objects that used them.
-        let folders = removal.folders.iter().map(|removed| removed.folder.clone());
-        changes.push(remember(next, &removal.partner, folders.collect()));
     }
 
     removal.state = state;
@@ -254,64 +206,127 @@ fn follow_request(
     Ok(())
 }
 
-/// Rejects an object that would take a name or a folder under which a deleted partner still has files.
+/// Rejects an object that would take a name or a folder under which a deleted partner or account still has files.
 fn check_successors(before: &View, next: &View, revision: u64, touched: &Touched) -> Result<(), Violation> {
-    let removals = next.operational.removals.values();
-    let guarded =
-        Vec::from_iter(removals.filter(|removal| removal.state.changes_folders() || !removal.shared.is_empty()));
+    // The owner of files that are being restored exists again, so its folders can be used like those of any other.
+    let is_guarded = |removal: &Removal| match removal.state {
+        RemovalState::Moving | RemovalState::Deleting => true,
+        RemovalState::Kept | RemovalState::Purging => !removal.shared.is_empty(),
+        RemovalState::Restoring => false,
+    };
+    let guarded = Vec::from_iter(next.operational.removals.values().filter(|removal| is_guarded(removal)));
     if guarded.is_empty() {
         return Ok(());
     }
 
+    let mut successors = Vec::new();
     for (key, put) in touched {
-        let Some(put) = put else { continue };
+        successors.extend(
+            put.as_ref()
+                .and_then(|put| Successor::new(before, next, revision, key, &put.object)),
+        );
+    }
+    if successors.is_empty() {
+        return Ok(());
+    }
 
-        let is_new = put.object.id.first_revision() == revision;
-        let partner = put.object.spec.partner();
+    for removal in guarded {
+        let moved = places(next, removal.locations());
+        let shared = places(next, removal.shared.iter());
 
-        // Ignore the old version of an object that joins a partner, because it gives the partner all its folders.
-        let old = before
-            .object(key)
-            .filter(|old| partner.is_none() || old.spec.partner() == partner);
-        let old = old.map(|old| partner_folders::locations(before, &old));
-        let mut added = partner_folders::locations(next, &put.object);
-        added.retain(|location| old.as_ref().is_none_or(|old| !old.contains(location)));
+        for successor in &successors {
+            let key = || successor.key.clone();
+            let has_old_name = successor.has_name_of(removal);
+            let is_heir = has_old_name || successor.is_of_partner;
 
-        for removal in &guarded {
-            if removal.state == RemovalState::Restoring {
-                // The partner exists again, so its folders can be used like those of any other.
-                continue;
+            let is_early = successor.is_new && has_old_name || moved.iter().any(|at| successor.reaches(at, is_heir));
+            if removal.state.changes_folders() && is_early {
+                return Err(Violation::RemovalPending { key: key() });
             }
 
-            let has_old_name = match key.kind {
-                Kind::Partner => key.name == removal.partner,
-                Kind::Account => removal.accounts.iter().any(|(name, _)| *name == key.name),
-                Kind::Transfer => removal.archives.iter().any(|(name, _)| *name == key.name),
-                _ => false,
-            };
-
-            let reaches = |folder: &StoragePath| {
-                added.iter().any(|location| {
-                    is_within(next, location, folder)
-                        || is_within(next, folder, location) && has_name_of(next, location, removal)
-                })
-            };
-
-            if removal.state.changes_folders() && (is_new && has_old_name || removal.locations().any(reaches)) {
-                return Err(Violation::PartnerFilesPending { key: key.clone() });
-            }
-
-            if (partner.is_some() || has_old_name)
-                && let Some(folder) = removal.shared.iter().find(|folder| reaches(folder))
-            {
-                let key = key.clone();
+            let mut withheld = removal.shared.iter().zip(&shared);
+            if is_heir && let Some((folder, _)) = withheld.find(|(_, at)| successor.reaches(at, true)) {
                 let folder = folder.clone();
-                return Err(Violation::PartnerFilesRemain { key, folder });
+                return Err(Violation::FolderWithheld { key: key(), folder });
             }
         }
     }
 
     Ok(())
+}
+
+/// An object that is new, or has new folders.
+struct Successor<'a> {
+    key: &'a ObjectKey,
+    is_new: bool,
+    is_of_partner: bool,
+    /// The new folders, each with whether its subfolders are used.
+    added: Vec<(Place, bool)>,
+}
+
+impl<'a> Successor<'a> {
+    fn new(before: &View, next: &View, revision: u64, key: &'a ObjectKey, object: &Object<Spec>) -> Option<Self> {
+        let folders = |view: &View, spec: &Spec| {
+            let mut folders = spec.folders();
+            match spec {
+                Spec::Account(account) => {
+                    let personal = view.personal_folders(&key.name, account).into_iter();
+                    folders.extend(personal.map(|folder| FolderUse::new(Role::Mount, folder)));
+                }
+                Spec::Storage(_) => {
+                    let root = StoragePath::new(&key.name, &VirtualPath::root());
+                    folders.push(FolderUse::new(Role::Root, root));
+                }
+                // A template gives a folder only to the account of that name.
+                Spec::Group(group) => {
+                    let templates = Vec::from_iter(group.mounts.iter().filter(|mount| mount.is_template()));
+                    folders.retain(|used| templates.iter().all(|mount| mount.location() != used.folder));
+                }
+                _ => {}
+            }
+            folders
+        };
+
+        // Ignore the old version of an object that joins a partner, because it gives the partner all its folders.
+        let partner = object.spec.partner();
+        let old = before
+            .object(key)
+            .filter(|old| partner.is_none() || old.spec.partner() == partner);
+        let known = old.map(|old| folders(before, &old.spec)).unwrap_or_default();
+        let added = folders(next, &object.spec)
+            .into_iter()
+            .filter(|used| !known.contains(used));
+
+        let successor = Self {
+            key,
+            is_new: object.id.first_revision() == revision,
+            is_of_partner: partner.is_some() || key.kind == Kind::Partner,
+            added: added
+                .map(|used| (next.place(&used.folder), used.is_recursive))
+                .collect(),
+        };
+        (successor.is_new || !successor.added.is_empty()).then_some(successor)
+    }
+
+    fn has_name_of(&self, removal: &Removal) -> bool {
+        let name = &self.key.name;
+        match self.key.kind {
+            Kind::Account => removal.accounts.iter().any(|(old, _)| old == name),
+            Kind::Transfer => removal.archives.iter().any(|(old, _)| old == name),
+            _ => *self.key == removal.owner,
+        }
+    }
+
+    /// Returns whether a new folder is in `folder`, or contains it if that counts.
+    fn reaches(&self, folder: &Place, counts_parents: bool) -> bool {
+        self.added
+            .iter()
+            .any(|(place, is_recursive)| match folder.relation(place) {
+                Some(Relation::Same | Relation::Below) => true,
+                Some(Relation::Above) => counts_parents && *is_recursive,
+                None => false,
+            })
+    }
 }
 
 /// Keeps a storage in place while a job works on it, unless that job fails, and forgets the folders of a deleted one.
@@ -329,8 +344,7 @@ fn follow_storages(
 
         for removal in next.operational.removals.clone().values() {
             let mut rest = Removal::clone(removal);
-            rest.folders
-                .retain(|removed| removed.folder.location.storage != key.name);
+            rest.folders.retain(|removed| removed.folder.storage != key.name);
             rest.archives.retain(|(_, base)| base.storage != key.name);
             rest.shared.retain(|folder| folder.storage != key.name);
             if rest == **removal {
@@ -338,7 +352,7 @@ fn follow_storages(
             }
 
             if removal.state != RemovalState::Kept && removal.error(before).is_none() {
-                return Err(Violation::PartnerFilesPending { key: key.clone() });
+                return Err(Violation::RemovalPending { key: key.clone() });
             }
             if put.is_none() {
                 changes.push(next.operational.removals.save(rest));
@@ -347,71 +361,4 @@ fn follow_storages(
     }
 
     Ok(())
-}
-
-/// Adds to the former folders of `partner`.
-fn remember(next: &mut View, partner: &Name, folders: Vec<PartnerFolder>) -> Change {
-    let table = &mut next.operational.former_folders;
-    let mut former = table.get(partner).cloned().unwrap_or_default().0;
-    former.retain(|known| !folders.contains(known));
-    former.extend(folders);
-    former.drain(..former.len().saturating_sub(MAX_FORMER_FOLDERS));
-    table.put(partner.clone(), FormerFolders(former))
-}
-
-/// Remembers the folders that the objects of a partner give up, until another object takes them over. So its files go
-/// with it even if its accounts were deleted first.
-fn follow_former_folders(before: &View, next: &mut View, touched: &Touched, changes: &mut Vec<Change>) {
-    let mut given_up: BTreeMap<Name, Vec<PartnerFolder>> = BTreeMap::new();
-    for (key, put) in touched {
-        let Some(partner) = before.objects(key.kind).partner(key.name.as_str()) else {
-            continue;
-        };
-        let Some(old) = before.object(key) else { continue };
-
-        let current = put
-            .as_ref()
-            .map(|put| partner_folders::of_object(next, &partner, &put.object));
-        for folder in partner_folders::of_object(before, &partner, &old) {
-            let is_kept = current.iter().flatten().any(|kept| kept.location == folder.location);
-            // A folder that an edit drops is remembered only if it has the partner's name. Any other may have been
-            // mounted by mistake.
-            let is_own = put.is_none() || is_named_after(before, &folder.location, &partner);
-            if folder.ownership.is_some() && is_own && !is_kept {
-                given_up.entry(partner.clone()).or_default().push(folder);
-            }
-        }
-    }
-
-    for (partner, folders) in given_up {
-        changes.push(remember(next, &partner, folders));
-    }
-
-    if next.operational.former_folders.is_empty() {
-        return;
-    }
-
-    let mut homes: BTreeMap<StoragePath, Option<&Name>> = BTreeMap::new();
-    for put in touched.values().flatten() {
-        if let Spec::Account(account) = &put.object.spec
-            && let Some(home) = &account.home
-        {
-            homes.insert(home.location(), account.partner.as_deref());
-        }
-    }
-
-    for (partner, former) in next.operational.former_folders.clone().iter() {
-        let is_still_own = |folder: &&PartnerFolder| {
-            next.storages.contains_key(&folder.location.storage)
-                && homes.get(&folder.location).is_none_or(|owner| *owner == Some(partner))
-        };
-        let rest = Vec::from_iter(former.0.iter().filter(is_still_own).cloned());
-        if rest.len() < former.0.len() {
-            changes.push(
-                next.operational
-                    .former_folders
-                    .put(partner.clone(), FormerFolders(rest)),
-            );
-        }
-    }
 }

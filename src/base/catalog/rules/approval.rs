@@ -18,7 +18,7 @@ pub(crate) fn is_required(before: &View, next: &View, command: &Command) -> bool
         return false;
     };
 
-    let mut requests = command.transaction.partner_files.iter();
+    let mut requests = command.transaction.file_requests.iter();
     let destroys_files = requests.any(|request| !matches!(request, FileRequest::Restore(_)));
     let guards_files = |kind: &Kind| matches!(kind, Kind::Partner | Kind::Account | Kind::Transfer | Kind::Storage);
     if destroys_files && settings.kinds.iter().any(guards_files) {

@@ -1,6 +1,6 @@
 //! The rules that keep encrypted files readable, and keep their ciphertext from being served as content.
 
-use argosy_model::catalog::{Kind, OperationalOp, Transaction, View, Violation, folders};
+use argosy_model::catalog::{Kind, OperationalOp, Transaction, View, Violation};
 use argosy_model::ids::Name;
 
 use crate::apply::Touched;
@@ -52,15 +52,9 @@ fn storage_violation(before: &View, next: &View, name: &Name) -> Option<Violatio
         return Some(Violation::RemoteMigration { storage });
     }
 
-    let mut others = next
-        .storages
-        .values()
-        .filter(|other| other.name != *name && (is_encrypted || other.spec.encryption.enabled));
-    if let Some(other) = others.find(|other| folders::storages_overlap(next, name, &other.name)) {
-        return Some(Violation::EncryptedOverlap {
-            storage,
-            other: other.name.clone(),
-        });
+    let mut others = next.overlapping_storages(name);
+    if let Some(other) = others.find(|other| is_encrypted || next.is_encrypted(other)) {
+        return Some(Violation::EncryptedOverlap { storage, other });
     }
 
     let location = spec.location().to_string();

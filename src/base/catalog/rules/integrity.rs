@@ -2,15 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use argosy_model::catalog::folders::{self, Overlap};
+use argosy_model::catalog::folders::Place;
 use argosy_model::catalog::limits::{MAX_BANS, MAX_INHERITED, MAX_JOIN_TOKENS};
 use argosy_model::catalog::{
-    AdminRole, AuthorityKind, Group, Kind, Mount, ObjectKey, ObjectMap, Rejection, Spec, TotpOwner, View, Violation,
-    inherit,
+    AdminRole, AuthorityKind, Group, Kind, ObjectKey, ObjectMap, Rejection, Spec, TotpOwner, View, Violation, inherit,
 };
 use argosy_model::ids::{Name, skeleton};
 
-use super::transfers::check_transfers;
 use crate::apply::Touched;
 
 /// Checks every rule that the changes in `touched` could have broken.
@@ -62,32 +60,13 @@ pub(crate) fn check(next: &View, touched: &Touched) -> Result<(), Rejection> {
         check_members(next)?;
     }
 
-    if touches(&[Kind::IdentityProvider, Kind::Group]) {
+    if touches(&[Kind::IdentityProvider, Kind::Group, Kind::Storage]) {
         check_folder_templates(next)?;
-    }
-
-    if touches(&[Kind::Storage]) {
-        check_prefixes(next)?;
-    }
-
-    if touches(&[Kind::Storage, Kind::Tenant, Kind::Transfer]) {
-        let kind = Kind::Transfer;
-        let is_any_affected = touches(&[Kind::Storage, Kind::Tenant]);
-        check_transfers(next, |name| {
-            is_any_affected
-                || touched.contains_key(&ObjectKey {
-                    kind,
-                    name: name.clone(),
-                })
-        })?;
     }
 
     if touches(&[Kind::Transfer, Kind::PgpKey]) {
         check_private_pgp_keys(next)?;
     }
-
-    check_quarantines(next, touched)?;
-    check_homes(next, touched)?;
 
     if next.bans.len() > MAX_BANS {
         return Err(Violation::TooManyBans.into());
@@ -104,11 +83,10 @@ pub(crate) fn check(next: &View, touched: &Touched) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// Checks the rules for names and backup folders that `before` does not have.
-pub(crate) fn check_new(before: &View, next: &View, touched: &Touched) -> Result<(), Violation> {
+/// Checks that no name that `before` does not have can be mistaken for another.
+pub(crate) fn check_new_names(before: &View, next: &View, touched: &Touched) -> Result<(), Violation> {
     let mut skeletons: BTreeMap<Kind, BTreeMap<String, &str>> = BTreeMap::new();
-    for (key, put) in touched {
-        let Some(put) = put else { continue };
+    for (key, _) in touched.iter().filter(|(_, put)| put.is_some()) {
         let name = key.name.as_str();
         let known = before.objects(key.kind);
 
@@ -143,125 +121,6 @@ pub(crate) fn check_new(before: &View, next: &View, touched: &Touched) -> Result
                 key: key.clone(),
                 other,
             });
-        }
-
-        let Spec::BackupSchedule(schedule) = &put.object.spec else {
-            continue;
-        };
-        let storage = &schedule.storage;
-        let folder = &schedule.folder;
-        if before
-            .backup_schedules
-            .get(name)
-            .is_some_and(|old| old.spec.storage == *storage && old.spec.folder == *folder)
-        {
-            continue;
-        }
-
-        // An operator may have mounted the folder earlier. What the owner mounts in the same change is intended.
-        let reaches = |mount: &Mount| folders::overlap(next, mount, storage.name(), folder) == Some(Overlap::Contains);
-        let mut mounting = with_mount(next, storage.name(), reaches);
-        if let Some(key) = mounting.find(|key| key.kind != Kind::IdentityProvider && !touched.contains_key(key)) {
-            return Err(Violation::BackupsMounted {
-                schedule: put.object.name.clone(),
-                key,
-            });
-        }
-    }
-
-    Ok(())
-}
-
-/// Iterates over the objects with a mount that passes `test`, on `storage` or a storage that overlaps it.
-fn with_mount<'a>(
-    view: &'a View,
-    storage: &'a Name,
-    test: impl Fn(&Mount) -> bool + 'a,
-) -> impl Iterator<Item = ObjectKey> {
-    let storages = view
-        .storages
-        .keys()
-        .filter(move |other| folders::storages_overlap(view, storage, other));
-    let candidates = storages.flat_map(move |storage| {
-        let kinds = [Kind::Account, Kind::IdentityProvider, Kind::Group].into_iter();
-        kinds.flat_map(move |kind| view.objects(kind).mentioning(storage.as_str()))
-    });
-    candidates
-        .filter(move |object| folders::own_mounts(&object.spec).any(&test))
-        .map(|object| ObjectKey {
-            kind: object.spec.kind(),
-            name: object.name,
-        })
-}
-
-/// Checks that no account's home contains another home, unless it allows that or is an entire storage.
-fn check_homes(view: &View, touched: &Touched) -> Result<(), Violation> {
-    for put in touched.values().flatten() {
-        let name = &put.object.name;
-        check_home(view, name, &put.object.spec)?;
-        // A new root moves the homes of a storage, possibly into or around those of another one.
-        let overlaps = |other: &Name| other != name && folders::storages_overlap(view, name, other);
-        if put.object.spec.kind() == Kind::Storage && view.storages.keys().any(overlaps) {
-            for kind in [Kind::Account, Kind::IdentityProvider] {
-                for object in view.objects(kind).mentioning(name.as_str()) {
-                    check_home(view, &object.name, &object.spec)?;
-                }
-            }
-        }
-    }
-    Ok(())
-}
-
-/// Compares the home of one object with the homes on all storages that reach its files.
-fn check_home(view: &View, name: &Name, spec: &Spec) -> Result<(), Violation> {
-    let nested = |outer: &Name, kind, inner: &Name| {
-        Err(Violation::NestedHomes {
-            outer: outer.clone(),
-            inner: ObjectKey::new(kind, inner),
-        })
-    };
-
-    let (home, may_contain) = match spec {
-        Spec::Account(account) => (&account.home, account.allow_nested_homes),
-        Spec::IdentityProvider(provider) => (&provider.home, true),
-        _ => return Ok(()),
-    };
-    let Some(home) = home else {
-        return Ok(());
-    };
-
-    for alias in folders::aliases(view, home) {
-        let mut ancestor = alias.clone();
-        while let Some(folder) = ancestor.folder.parent().filter(|folder| !folder.is_root()) {
-            ancestor.folder = folder;
-            let mut outer = view
-                .accounts
-                .with_home(&ancestor)
-                .filter_map(|name| view.accounts.get(name));
-            if let Some(outer) = outer.find(|outer| !outer.spec.allow_nested_homes) {
-                return nested(&outer.name, spec.kind(), name);
-            }
-        }
-
-        if may_contain || home.folder.is_root() {
-            continue;
-        }
-        if let Some(inner) = view.accounts.with_home_below(&alias) {
-            return nested(name, Kind::Account, inner);
-        }
-
-        // The home can contain an entire storage, which is another account's home.
-        if alias.folder.is_root()
-            && folders::overlap(view, &alias, home.storage.name(), &home.folder) == Some(Overlap::Inside)
-            && let Some(inner) = view.accounts.with_home(&alias).next()
-        {
-            return nested(name, Kind::Account, inner);
-        }
-
-        for provider in view.identity_providers.values() {
-            if provider.spec.home.iter().any(|inner| folders::contains(&alias, inner)) {
-                return nested(name, Kind::IdentityProvider, &provider.name);
-            }
         }
     }
 
@@ -333,7 +192,7 @@ fn check_members(view: &View) -> Result<(), Violation> {
 /// Checks that the users of different identity providers cannot get the same folder through `{username}`, whether in a
 /// home or in a mount of a group.
 fn check_folder_templates(view: &View) -> Result<(), Violation> {
-    let mut earlier: Vec<(&Name, &Mount)> = Vec::new();
+    let mut earlier: Vec<(&Name, Place)> = Vec::new();
     for provider in view.identity_providers.values() {
         let spec = &provider.spec;
         let groups = spec.possible_groups(view);
@@ -343,7 +202,8 @@ fn check_folder_templates(view: &View) -> Result<(), Violation> {
             .chain(groups.into_iter().flat_map(|group| &group.spec.mounts));
         let templates: Vec<_> = mounts.filter(|mount| mount.is_template()).collect();
         for mount in &templates {
-            if let Some((first, _)) = earlier.iter().find(|(_, other)| mount.template_overlaps(other)) {
+            let place = view.place(&mount.location());
+            if let Some((first, _)) = earlier.iter().find(|(_, other)| place.overlaps(other)) {
                 return Err(Violation::SharedFolderTemplate {
                     first: Name::clone(first),
                     second: provider.name.clone(),
@@ -351,61 +211,12 @@ fn check_folder_templates(view: &View) -> Result<(), Violation> {
                 });
             }
         }
-        earlier.extend(templates.into_iter().map(|mount| (&provider.name, mount)));
+        earlier.extend(
+            templates
+                .into_iter()
+                .map(|mount| (&provider.name, view.place(&mount.location()))),
+        );
     }
-    Ok(())
-}
-
-/// Checks that no object storage is inside another one, whose users could reach its staging area.
-fn check_prefixes(view: &View) -> Result<(), Violation> {
-    let buckets = || view.storages.values().filter(|storage| storage.spec.posix().is_none());
-    for outer in buckets() {
-        let location = outer.spec.location();
-        if let Some(inner) = buckets().find(|inner| inner.spec.location().is_prefix_below(location)) {
-            let outer = outer.name.clone();
-            let inner = inner.name.clone();
-            return Err(Violation::NestedStorages { outer, inner });
-        }
-    }
-    Ok(())
-}
-
-/// Checks that each quarantine can be written, and that no mount reaches it.
-fn check_quarantines(view: &View, touched: &Touched) -> Result<(), Violation> {
-    for object in view.scanners.values() {
-        let Some(quarantine) = &object.spec.quarantine else {
-            continue;
-        };
-
-        let scanner = &object.name;
-        let storage = quarantine.storage.name();
-        if view.storages.get(storage).is_some_and(|storage| storage.spec.read_only) {
-            let scanner = scanner.clone();
-            let storage = storage.clone();
-            return Err(Violation::QuarantineReadOnly { scanner, storage });
-        }
-
-        let reaches = |mount: &Mount| folders::overlap(view, mount, storage, &quarantine.folder).is_some();
-        let mounting = if touched
-            .keys()
-            .any(|key| matches!(key.kind, Kind::Scanner | Kind::Storage))
-        {
-            with_mount(view, storage, reaches).next()
-        } else {
-            let mut puts = touched
-                .iter()
-                .filter_map(|(key, put)| Some((key, &put.as_ref()?.object.spec)));
-            puts.find(|(_, spec)| folders::own_mounts(spec).any(reaches))
-                .map(|(key, _)| key.clone())
-        };
-        if let Some(key) = mounting {
-            return Err(Violation::QuarantineMounted {
-                scanner: scanner.clone(),
-                key,
-            });
-        }
-    }
-
     Ok(())
 }
 

@@ -6,7 +6,9 @@
 
 pub(super) mod approval;
 pub(super) mod as2;
+mod crossing;
 pub(super) mod encryption;
+pub(super) mod folders;
 pub(super) mod integrity;
 pub(super) mod partners;
 mod proposal;

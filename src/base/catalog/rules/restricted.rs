@@ -2,10 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use argosy_model::catalog::folders::{backups_in, overlap, own_mounts};
-use argosy_model::catalog::{Account, BanTarget, Group, Kind, ObjectKey, Spec, Storage, TotpOwner, View, inherit};
+use argosy_model::catalog::folders::own_mounts;
+use argosy_model::catalog::{Account, BanTarget, Group, Kind, ObjectKey, Spec, TotpOwner, View, inherit};
 use argosy_model::ids::Name;
-use argosy_model::path::VirtualPath;
 
 /// Returns the backup schedule or restricted storage that the account, group or identity provider `name` reaches, also
 /// through its groups. `is_for_tenants` tells whether the administrator who asks is limited to tenants.
@@ -30,22 +29,13 @@ pub(crate) fn restricted_target(view: &View, name: &Name, spec: &Spec, is_for_te
         None
     };
 
-    own_mounts(spec).cloned().chain(inherited).find_map(|mount| {
-        let reaches = |name: &Name, storage: &Storage| {
-            // An owner has given this folder to the tenant.
-            let is_granted = tenant.is_some_and(|tenant| tenant.folders.iter().any(|folder| folder.storage == *name));
-            storage.restricted && !is_granted && overlap(view, &mount, name, &VirtualPath::root()).is_some()
-        };
+    // An owner has given a folder of the storage to the tenant.
+    let is_granted = |key: &ObjectKey| tenant.is_some_and(|tenant| tenant.locations().any(|at| at.storage == key.name));
 
-        let (kind, name) = match view
-            .storages
-            .values()
-            .find(|storage| reaches(&storage.name, &storage.spec))
-        {
-            Some(storage) => (Kind::Storage, storage.name.clone()),
-            None => (Kind::BackupSchedule, backups_in(view, &mount)?.clone()),
-        };
-        Some(ObjectKey { kind, name })
+    own_mounts(spec).cloned().chain(inherited).find_map(|mount| {
+        let folder = mount.location();
+        let restricted = view.restricted_storages(&folder).find(|key| !is_granted(key));
+        restricted.or_else(|| view.backups_in(&folder))
     })
 }
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use argosy_model::catalog::actions::ActionSpec;
+use argosy_model::catalog::folders::{Relation, Role};
 use argosy_model::catalog::limits::MAX_TENANT_OBJECTS;
 use argosy_model::catalog::tables::handler_cursors::HandlerOp;
 use argosy_model::catalog::tables::quota_usage::QuotaOp;
@@ -10,7 +11,7 @@ use argosy_model::catalog::tables::shares::ShareOp;
 use argosy_model::catalog::tables::totp_usage::TotpOp;
 use argosy_model::catalog::{
     Denial, Kind, ObjectKey, OperationalOp, Rejection, Rights, Spec, StoragePath, Tenant, TenantSet, Transaction, View,
-    Violation, folders, inherit,
+    Violation, inherit,
 };
 use argosy_model::ids::Name;
 
@@ -198,7 +199,7 @@ impl Checker<'_> {
         };
 
         let is_own = |to: &ObjectKey| view.tenant_of(to).as_ref() == Some(name) || to.kind == Kind::Tenant;
-        let locations = folders::own_locations(spec);
+        let locations = Vec::from_iter(spec.folders().into_iter().map(|used| used.folder));
         let is_inside = |at: &&StoragePath| tenant.contains(at) || is_own(&ObjectKey::new(Kind::Storage, &at.storage));
         if let Some(outside) = locations.iter().find(|at| !is_inside(at)) {
             return Err(outside_folders(key.clone(), outside, name, tenant));
@@ -280,54 +281,36 @@ fn check_fields(key: &ObjectKey, spec: &Spec, name: &Name, tenant: &Tenant) -> R
 
 /// Checks that no two folders of tenants overlap, and that none reaches backups or a quarantine.
 fn check_folders(view: &View) -> Result<(), Violation> {
-    let mut all = Vec::new();
-    for tenant in view.tenants.values() {
-        all.extend(
-            tenant
-                .spec
-                .locations()
-                .filter_map(|at| Some((folders::physical_key(view, &at)?, &tenant.name, at))),
-        );
+    for second in view.tenants.keys() {
+        for used in view.objects(Kind::Tenant).folders(second.as_str()) {
+            let containing = Vec::from_iter(view.folder_users(&used.folder, Relation::CONTAINING, &[Role::Tenant]));
+            let other = containing
+                .iter()
+                .find(|user| user.key.name != *second || user.used != used);
+            if let Some(first) = other.or(containing.get(1)) {
+                return Err(Violation::TenantsOverlap {
+                    first: first.key.name.clone(),
+                    second: second.clone(),
+                    folder: first.used.folder.clone(),
+                });
+            }
+        }
     }
 
-    all.sort();
-    if let Some([(_, first, folder), (_, second, _)]) = all.windows(2).find(|pair| pair[1].0.starts_with(&pair[0].0)) {
-        let first = Name::clone(first);
-        let second = Name::clone(second);
-        return Err(Violation::TenantsOverlap {
-            first,
-            second,
-            folder: folder.clone(),
-        });
-    }
-
-    let backups = view.backup_schedules.values().map(|schedule| {
-        (
-            Kind::BackupSchedule,
-            &schedule.name,
-            StoragePath::new(&schedule.spec.storage, &schedule.spec.folder),
-        )
-    });
-    let quarantines = view.scanners.values().filter_map(|scanner| {
-        let quarantine = scanner.spec.quarantine.as_ref()?;
-        Some((
-            Kind::Scanner,
-            &scanner.name,
-            StoragePath::new(&quarantine.storage, &quarantine.folder),
-        ))
-    });
-
-    for (kind, name, location) in backups.chain(quarantines) {
-        let place = folders::physical_key(view, &location).unwrap_or_default();
-        let containing = all
-            .iter()
-            .find(|(folder, ..)| place.starts_with(folder))
-            .map(|(_, name, _)| Name::clone(name));
-        if let Some(tenant) = containing.or_else(|| view.tenant_of(&ObjectKey::new(Kind::Storage, &location.storage))) {
-            return Err(Violation::InTenantFolder {
-                key: ObjectKey::new(kind, name),
-                tenant,
-            });
+    let backups = view
+        .backup_schedules
+        .keys()
+        .map(|name| ObjectKey::new(Kind::BackupSchedule, name));
+    let scanners = view.scanners.keys().map(|name| ObjectKey::new(Kind::Scanner, name));
+    for key in backups.chain(scanners) {
+        for used in view.objects(key.kind).folders(key.name.as_str()) {
+            let containing = view
+                .folder_users(&used.folder, Relation::CONTAINING, &[Role::Tenant])
+                .next();
+            let of_storage = || view.tenant_of(&ObjectKey::new(Kind::Storage, &used.folder.storage));
+            if let Some(tenant) = containing.map(|user| user.key.name).or_else(of_storage) {
+                return Err(Violation::InTenantFolder { key, tenant });
+            }
         }
     }
 

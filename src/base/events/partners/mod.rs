@@ -15,8 +15,6 @@ use crate::{Attribution, Event, FileVerb, TransferredFile};
 
 /// Maximum number of `related_partners` in an event.
 const MAX_RELATED_PARTNERS: usize = 128;
-/// Maximum number of accounts that are examined to find whose home a file is in.
-const MAX_HOME_OWNERS: usize = 32;
 
 /// What a partner has to do with the file of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -127,19 +125,6 @@ pub(crate) fn of_credential(view: &View, id: ObjectId) -> Option<&Object<Partner
         })
 }
 
-/// Returns the partner on whose storage or in whose home `location` is. A home of several partners counts for none.
-fn of_location<'a>(view: &'a View, location: &StoragePath) -> Option<&'a Object<Partner>> {
-    if let Some(partner) = view.partner_of(Kind::Storage, location.storage.as_str()) {
-        return Some(partner);
-    }
-    let accounts = view.accounts.with_home_containing(location, MAX_HOME_OWNERS);
-    let mut partners = accounts
-        .into_iter()
-        .filter_map(|name| view.partner_of(Kind::Account, name.as_str()));
-    let first = partners.next()?;
-    partners.all(|other| other.id == first.id).then_some(first)
-}
-
 /// Returns the partner at the destination of `transfer` that events call `label`.
 fn of_destination<'a>(view: &'a View, transfer: &Name, label: &str) -> Option<&'a Object<Partner>> {
     let destinations = &view.transfers.get(transfer)?.spec.destinations;
@@ -155,7 +140,7 @@ fn of_destination<'a>(view: &'a View, transfer: &Name, label: &str) -> Option<&'
     })?;
     match destination.as2_partner.as_deref() {
         Some(partner) => view.partner_of(Kind::Partner, partner.as_str()),
-        None => of_location(view, &StoragePath::new(&destination.storage_name(), &destination.path)),
+        None => view.partner_at(&StoragePath::new(&destination.storage_name(), &destination.path)),
     }
 }
 
@@ -253,7 +238,7 @@ impl Attribution {
 
         match event {
             Event::FileOperation(operation) if operation.verb == FileVerb::Arrived => {
-                let host = operation.location().and_then(|location| of_location(view, &location));
+                let host = operation.location().and_then(|location| view.partner_at(&location));
                 self.relate(host, PartnerRole::Other);
                 self.add_pending(&operation.details.pending, view);
             }
@@ -283,12 +268,12 @@ impl Attribution {
     fn add_route(&mut self, event: &Event, file: &TransferredFile, view: &View) {
         let sender = view.partner_of(Kind::Storage, file.storage.as_str());
         let sender = sender.or_else(|| of_sender(view, event));
-        let host = of_location(view, &file.location());
+        let host = view.partner_at(&file.location());
 
         let recipients: Vec<_> = match &file.destination {
             Some(label) => {
                 // A name template can lead into a home below the folder of the destination.
-                let at_target = file.target_location().and_then(|target| of_location(view, &target));
+                let at_target = file.target_location().and_then(|target| view.partner_at(&target));
                 vec![at_target.or_else(|| of_destination(view, &file.transfer, label))]
             }
             None => {

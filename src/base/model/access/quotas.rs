@@ -4,11 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{Access, MountOrigin};
-use crate::catalog::tables::quota_usage::QuotaLabel;
-use crate::catalog::{Mount, Quota, StoragePath, View};
-use crate::ids::Name;
+use crate::catalog::folders::{FolderUser, Relation, Role, own_mounts};
+use crate::catalog::tables::quota_usage::{Amount, QuotaLabel};
+use crate::catalog::{Kind, Mount, ObjectKey, Quota, Spec, StoragePath, View, inherit};
 use crate::path::VirtualPath;
 use crate::units::ByteSize;
+
+/// Maximum number of homes and mounts that are examined for one folder. Any number of accounts can share it.
+const MAX_EXAMINED_MOUNTS: usize = 256;
 
 impl Access {
     /// Iterates over the mounts whose folders have a quota for this account. The home takes each limit that it does not
@@ -28,39 +31,105 @@ impl Access {
 }
 
 impl View {
-    /// Returns the folder of a tenant with a `max_size` that contains `path`, and what that folder may hold besides
-    /// the tenant's other folders. Without the `tenant` of the writer, it is found once the folder is counted.
-    pub fn tenant_quota(&self, path: &StoragePath, tenant: Option<&Name>) -> Option<(StoragePath, Quota)> {
-        let counted = &self.operational.quotas.folders;
-        let mut ancestors =
-            std::iter::successors(path.path.parent(), VirtualPath::parent).take_while(|_| !self.tenants.is_empty());
-        let tenant = tenant.or_else(|| {
-            ancestors.find_map(|ancestor| {
-                counted
-                    .get(&StoragePath::new(&path.storage, &ancestor))?
-                    .label
-                    .tenant
-                    .as_ref()
-            })
-        });
+    /// Returns the folders of a tenant and of a partner that contain `path` and have a quota, each with what it may hold
+    /// besides the other folders of its owner.
+    pub fn owner_quotas(&self, path: &StoragePath) -> Vec<(StoragePath, Quota)> {
+        self.owner_quotas_for_move(None, path)
+    }
 
-        let tenant = &self.tenants.get(tenant?)?.spec;
-        let max_size = tenant.max_size?;
+    /// Like [`owner_quotas`](Self::owner_quotas), without the owners that already have the file at `from`.
+    pub fn owner_quotas_for_move(&self, from: Option<&StoragePath>, path: &StoragePath) -> Vec<(StoragePath, Quota)> {
+        if self.tenants.is_empty() && self.partners.is_empty() {
+            return Vec::new();
+        }
 
-        let folder = tenant
-            .locations()
-            .find(|folder| path.is_within(folder) && path != folder)?;
-        let others = tenant.locations().filter(|other| *other != folder);
-        let used: u64 = others
-            .filter_map(|other| Some(counted.get(&other)?.used.bytes.max(0).unsigned_abs()))
-            .sum();
-        Some((
-            folder,
-            Quota {
-                size: Some(ByteSize(max_size.0.saturating_sub(used))),
+        let mut quotas = Vec::new();
+        for owner in self.folder_users(path, &[Relation::Above], &[Role::Tenant, Role::Owner]) {
+            let folder = owner.used.folder;
+            let limit = self.quota_of(&owner.key);
+            if !limit.is_set() || !path.is_within(&folder) {
+                continue;
+            }
+
+            let all = self.objects(owner.key.kind).folders(owner.key.name.as_str());
+            if from.is_some_and(|from| all.iter().any(|own| from.is_within(&own.folder))) {
+                continue;
+            }
+
+            let others = all.iter().filter(|other| other.folder != folder);
+            let counted = others.filter_map(|other| self.operational.quotas.folders.get(&other.folder));
+            let used = counted.fold(Amount::ZERO, |sum, usage| sum + usage.used);
+
+            let rest = |limit: u64, used: i64| limit.saturating_sub(used.max(0).unsigned_abs());
+            let quota = Quota {
+                size: limit.size.map(|size| ByteSize(rest(size.0, used.bytes))),
+                files: limit.files.map(|files| rest(files, used.files)),
+            };
+            quotas.push((folder, quota));
+        }
+        quotas
+    }
+
+    /// Returns the strictest limits of the tenant and the partner that own `folder`, regardless of what is in use.
+    pub fn whole_owner_quota(&self, folder: &StoragePath) -> Quota {
+        let owners = self.folder_users(folder, Relation::CONTAINING, &[Role::Tenant, Role::Owner]);
+        let quotas = owners.map(|owner| self.quota_of(&owner.key));
+        quotas.fold(Quota::default(), Quota::stricter)
+    }
+
+    /// Returns the smallest size quota that covers `folder`: that of a tenant, a partner, a home or a mount.
+    pub fn smallest_size_quota(&self, folder: &StoragePath) -> Option<ByteSize> {
+        let users = self.folder_users(folder, Relation::CONTAINING, Role::MOUNTED);
+        let quotas = users
+            .take(MAX_EXAMINED_MOUNTS)
+            .filter_map(|user| self.mount_quota(&user, folder));
+        quotas.fold(self.whole_owner_quota(folder), Quota::stricter).size
+    }
+
+    /// Returns the quota that the home or mount of `user` puts on `folder`.
+    fn mount_quota(&self, user: &FolderUser, folder: &StoragePath) -> Option<Quota> {
+        let object = self.object(&user.key)?;
+        let mounts = Vec::from_iter(own_mounts(&object.spec).filter(|mount| mount.location() == user.used.folder));
+
+        // `{username}` matches any name, but only the folders of actual users are counted.
+        if mounts.first()?.is_template() && !self.is_counted_for(user, folder) {
+            return None;
+        }
+
+        let mut quota = Quota::default();
+        for mount in mounts {
+            quota = quota.stricter(mount.quota);
+        }
+
+        if let Spec::Account(account) = &object.spec
+            && user.used.role == Role::Home
+        {
+            for group in inherit::groups(self, account).unwrap_or_default() {
+                quota = quota.or(group.spec.quota());
+            }
+        }
+        Some(quota)
+    }
+
+    /// Returns whether usage is counted for the folder that the template of `user` stands for at or above `folder`.
+    fn is_counted_for(&self, user: &FolderUser, folder: &StoragePath) -> bool {
+        let paths = std::iter::successors(Some(folder.path.clone()), VirtualPath::parent);
+        paths
+            .map(|path| StoragePath::new(&folder.storage, &path))
+            .filter(|candidate| self.operational.quotas.folders.contains_key(candidate))
+            .any(|counted| user.place.relation(&self.place(&counted)) == Some(Relation::Same))
+    }
+
+    /// Returns the limits on all folders of a tenant or a partner together.
+    fn quota_of(&self, owner: &ObjectKey) -> Quota {
+        let quota = match owner.kind {
+            Kind::Tenant => self.tenants.get(&owner.name).map(|tenant| Quota {
+                size: tenant.spec.max_size,
                 files: None,
-            },
-        ))
+            }),
+            _ => self.partners.get(&owner.name).map(|partner| partner.spec.quota()),
+        };
+        quota.unwrap_or_default()
     }
 }
 
@@ -98,14 +167,14 @@ pub fn configured_quotas(view: &Arc<View>) -> BTreeMap<StoragePath, QuotaLabel> 
         }
     }
 
-    for tenant in view.tenants.values().filter(|tenant| tenant.spec.max_size.is_some()) {
-        for folder in tenant.spec.locations() {
-            let label = folders.entry(folder).or_default();
-            label.limit = label.limit.stricter(Quota {
-                size: tenant.spec.max_size,
-                files: None,
-            });
-            label.tenant = Some(tenant.name.clone());
+    let tenants = view.tenants.keys().map(|name| ObjectKey::new(Kind::Tenant, name));
+    let partners = view.partners.keys().map(|name| ObjectKey::new(Kind::Partner, name));
+    for owner in tenants.chain(partners).filter(|owner| view.quota_of(owner).is_set()) {
+        let tenant = (owner.kind == Kind::Tenant).then(|| owner.name.clone());
+        for used in view.objects(owner.kind).folders(owner.name.as_str()) {
+            let label = folders.entry(used.folder).or_default();
+            label.limit = label.limit.stricter(view.quota_of(&owner));
+            label.tenant = label.tenant.take().or(tenant.clone());
         }
     }
 
@@ -118,4 +187,79 @@ fn shared_mounts(view: &View) -> impl Iterator<Item = &Mount> {
     let providers = view.identity_providers.values();
     let of_providers = providers.flat_map(|provider| &provider.spec.home);
     of_groups.chain(of_providers).filter(|mount| mount.quota.is_set())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::catalog::tables::quota_usage::QuotaOp;
+    use crate::clock::UnixMillis;
+    use crate::ids::Name;
+
+    fn at(path: &str) -> StoragePath {
+        let path = VirtualPath::parse(path.as_bytes()).unwrap();
+        StoragePath::new(&Name::parse("files").unwrap(), &path)
+    }
+
+    fn site() -> View {
+        let owned = json!([{ "storage": "files", "path": "/acme" }, { "storage": "files", "path": "/old" }]);
+        let home = |folder: &str| json!({ "storage": "files", "folder": folder });
+        let limited = json!({ "storage": "files", "folder": "/acme/alice", "quota_size": "1MiB" });
+        let template = json!({ "path": "/own", "storage": "files", "folder": "/u/{username}", "quota_size": "3MiB" });
+
+        let mut view = View::default();
+        for (kind, name, spec) in [
+            (Kind::Storage, "files", json!({ "type": "posix", "root": "/srv" })),
+            (Kind::Partner, "acme", json!({ "folders": owned, "quota_size": "8MiB" })),
+            (
+                Kind::Group,
+                "staff",
+                json!({ "quota_size": "2MiB", "mounts": [template] }),
+            ),
+            (Kind::Account, "alice", json!({ "home": limited })),
+            (
+                Kind::Account,
+                "bob",
+                json!({ "home": home("/bob"), "groups": ["staff"] }),
+            ),
+            (Kind::Account, "root", json!({ "home": home("/") })),
+        ] {
+            let key = ObjectKey::new(kind, &Name::parse(name).unwrap());
+            let spec = kind.deserialize_spec(&spec).unwrap();
+            view.substitute(&key, Some(spec)).unwrap();
+        }
+        view
+    }
+
+    #[test]
+    fn smallest_quota_that_covers_a_folder_applies() {
+        let mut view = site();
+        let mut label = QuotaLabel::default();
+        label.limit.size = Some(ByteSize(3 << 20));
+        let track = QuotaOp::Track(label);
+        view.operational.quotas.apply(&at("/u/bob"), &track, 1, UnixMillis(0));
+
+        for (folder, mebibytes) in [
+            ("/acme", Some(8)),
+            ("/acme/alice/in", Some(1)),
+            ("/bob", Some(2)),
+            ("/u/bob/in", Some(3)),
+            ("/u/nobody", None),
+            ("/other", None),
+        ] {
+            let expected = mebibytes.map(|count: u64| ByteSize(count << 20));
+            assert_eq!(view.smallest_size_quota(&at(folder)), expected, "{folder}");
+        }
+    }
+
+    #[test]
+    fn move_is_limited_only_by_a_new_owner() {
+        let view = site();
+        for (from, is_limited) in [("/other/a", true), ("/acme/a", false), ("/old/in/a", false)] {
+            let quotas = view.owner_quotas_for_move(Some(&at(from)), &at("/old/a"));
+            assert_eq!(!quotas.is_empty(), is_limited, "{from}");
+        }
+    }
 }

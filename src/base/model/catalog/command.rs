@@ -83,7 +83,7 @@ pub struct Transaction {
     pub operational: Vec<OperationalOp>,
     /// What happens to the files of deleted partners.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub partner_files: Vec<FileRequest>,
+    pub file_requests: Vec<FileRequest>,
     /// What a file says about objects, which need not change. A record needs the right to write its object.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub applied: Vec<(ObjectKey, SourceRecord)>,

@@ -44,12 +44,12 @@ pub const MAX_DELETIONS: usize = 20_000;
 pub const MAX_TENANT_DELETIONS: usize = 500;
 /// Maximum number of referrers that the refusal to delete an object lists.
 pub const MAX_LISTED_REFERRERS: usize = 50;
-/// Number of deleted partners outside tenants with kept files, from which further deletions are refused.
+/// Number of deleted partners and accounts outside tenants with kept files, from which further deletions are refused.
 pub const MAX_REMOVALS: usize = 10_000;
 /// Like [`MAX_REMOVALS`], for each tenant.
 pub const MAX_TENANT_REMOVALS: usize = 200;
-/// Maximum number of folders that are remembered for a partner after its objects have stopped using them.
-pub const MAX_FORMER_FOLDERS: usize = 100;
+/// Maximum number of folders that a partner owns.
+pub const MAX_PARTNER_FOLDERS: usize = 100;
 /// Maximum number of per-node overrides in one object.
 pub const MAX_OVERRIDES: usize = 32;
 /// Maximum number of groups that one object lists directly.

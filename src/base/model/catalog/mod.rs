@@ -19,7 +19,6 @@ pub mod limits;
 mod memo;
 mod object_id;
 mod object_map;
-pub mod partner_folders;
 mod partners;
 pub mod rejection;
 pub mod resource;
@@ -31,6 +30,7 @@ mod tenancy;
 #[allow(clippy::unwrap_used, reason = "test support")]
 pub mod testing;
 pub mod tombstones;
+mod unused;
 pub mod view;
 
 pub use account_store::Accounts;

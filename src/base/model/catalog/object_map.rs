@@ -10,6 +10,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 
+use super::folders::{FolderIndex, FolderUse};
 use super::view::{Changed, ObjectStore};
 use super::{Object, ObjectId, Registered, Spec, TenantSet};
 use crate::ids::Name;
@@ -20,6 +21,7 @@ use crate::ids::Name;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObjectMap<T> {
     entries: OrdMap<Name, Entry>,
+    folders: FolderIndex,
     kind: PhantomData<T>,
 }
 
@@ -73,6 +75,7 @@ impl<T> Default for ObjectMap<T> {
     fn default() -> Self {
         Self {
             entries: OrdMap::new(),
+            folders: FolderIndex::default(),
             kind: PhantomData,
         }
     }
@@ -122,17 +125,26 @@ impl<T: Registered> ObjectMap<T> {
 
     /// Inserts or replaces the object `name`.
     pub fn insert(&mut self, name: Name, object: Arc<Object<T>>) {
+        self.unindex(name.as_str());
+        self.folders.insert(&object.name, &object.spec);
         self.entries.insert(name, Entry(Arc::new(object)));
     }
 
     /// Removes the object `name`, and returns whether it existed.
     pub fn remove(&mut self, name: &(impl Borrow<str> + ?Sized)) -> bool {
+        self.unindex(name.borrow());
         self.entries.remove::<str>(name.borrow()).is_some()
+    }
+
+    fn unindex(&mut self, name: &str) {
+        if let Some(old) = self.get(name).cloned() {
+            self.folders.remove(&old.name, &old.spec);
+        }
     }
 
     /// Removes all objects.
     pub fn clear(&mut self) {
-        self.entries.clear();
+        *self = Self::default();
     }
 }
 
@@ -167,6 +179,14 @@ impl<T: Registered> ObjectStore for ObjectMap<T> {
 
     fn names_of_partner(&self, partner: &Name) -> Vec<Name> {
         names_of_partner(&self.entries, partner)
+    }
+
+    fn folders(&self, name: &str) -> Vec<FolderUse> {
+        self.get(name).map(|object| object.spec.folders()).unwrap_or_default()
+    }
+
+    fn folder_index(&self) -> &FolderIndex {
+        &self.folders
     }
 
     fn store(&mut self, object: &Object<Spec>, _row: &Arc<[u8]>) {

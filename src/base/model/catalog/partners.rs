@@ -1,6 +1,7 @@
 //! Lookups of the objects that belong to a partner.
 
-use super::{Account, Kind, Object, ObjectKey, Partner, Ref, Transfer, TransferDestination, View};
+use super::folders::{FolderUser, Relation, Role};
+use super::{Account, Kind, Object, ObjectKey, Partner, Ref, StoragePath, Transfer, TransferDestination, View};
 use crate::ids::Name;
 
 impl Object<Partner> {
@@ -25,6 +26,25 @@ impl View {
             _ => self.partners.get(&self.objects(kind).partner(name)?)?,
         };
         Some(partner)
+    }
+
+    /// Returns the partner that owns `folder` or its storage, or else the only one whose account has its home there.
+    pub fn partner_at(&self, folder: &StoragePath) -> Option<&Object<Partner>> {
+        /// Maximum number of homes that are examined.
+        const MAX_HOMES: usize = 32;
+
+        if self.partners.is_empty() {
+            return None;
+        }
+        let partner_of = |user: FolderUser| self.partner_of(user.key.kind, user.key.name.as_str());
+
+        let mut owners = self.folder_users(folder, Relation::CONTAINING, &[Role::Root, Role::Owner]);
+        owners.find_map(partner_of).or_else(|| {
+            let homes = self.folder_users(folder, Relation::CONTAINING, &[Role::Home]);
+            let mut partners = homes.take(MAX_HOMES).filter_map(partner_of);
+            let first = partners.next()?;
+            partners.all(|other| other.id == first.id).then_some(first)
+        })
     }
 
     /// Returns the objects that belong to `partner`, by kind and name. The partner itself is not among them.

@@ -10,6 +10,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use super::folders::{FolderUse, Place};
 use super::{AdminRole, Kind, ObjectKey, Secret, Spec};
 use crate::ids::Name;
 use crate::schema;
@@ -43,6 +44,16 @@ pub trait Resource:
 
     /// Returns the partner that the object belongs to. See [`KindMetadata::allows_partner`].
     fn partner(&self) -> Option<&Name> {
+        None
+    }
+
+    /// Returns the folders that the object names, for the index.
+    fn folders(&self) -> Vec<FolderUse> {
+        Vec::new()
+    }
+
+    /// Returns the root of the object, if it is a storage.
+    fn root(&self) -> Option<Place> {
         None
     }
 
@@ -232,6 +243,13 @@ macro_rules! registry {
             pub fn partner(&self) -> Option<&$crate::ids::Name> {
                 match self {
                     $(Self::$type(spec) => spec.partner(),)*
+                }
+            }
+
+            /// See [`Resource::folders`].
+            pub fn folders(&self) -> Vec<$crate::catalog::folders::FolderUse> {
+                match self {
+                    $(Self::$type(spec) => Resource::folders(spec),)*
                 }
             }
 

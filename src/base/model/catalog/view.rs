@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use argosy_util::error::Message;
 
+use super::folders::{FolderIndex, FolderUse};
 use super::tables::suspensions::Suspension;
 use super::{Account, Kind, ObjectId, SETTINGS_NAME, Settings, Spec, TenantSet, Transaction, View};
 use crate::clock::UnixMillis;
@@ -116,6 +117,12 @@ pub trait ObjectStore {
 
     /// Returns the names of the objects that belong to `partner`, in order.
     fn names_of_partner(&self, partner: &Name) -> Vec<Name>;
+
+    /// Returns the folders that the object `name` uses.
+    fn folders(&self, name: &str) -> Vec<FolderUse>;
+
+    /// Returns the index of the folders of all objects.
+    fn folder_index(&self) -> &FolderIndex;
 
     /// Returns the encoded row of the object `name`, if this store retains rows.
     fn row(&self, _name: &str) -> Option<Arc<[u8]>> {

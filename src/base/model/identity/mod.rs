@@ -9,8 +9,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::catalog::folders::Role;
 use crate::catalog::{
-    Account, IdentityProvider, Kind, Mount, Object, ObjectKey, ProviderSource, Service, View, folders, inherit,
+    Account, IdentityProvider, Kind, Mount, Object, ObjectKey, ProviderSource, Service, StoragePath, View, inherit,
 };
 use crate::clock::UnixMillis;
 use crate::ids::{Name, NameError, imitates};
@@ -264,51 +265,24 @@ impl ExternalIdentity {
             return Err(NoAccount::AmbiguousName);
         }
         let mount = mount.for_user(&self.username).ok_or(NoAccount::UnsafeName)?;
-        let aliases = folders::aliases(view, &mount);
-        match aliases.iter().find_map(|alias| self.occupant(view, provider, alias)) {
-            Some((kind, name)) => Err(NoAccount::FolderTaken(ObjectKey {
-                kind,
-                name: name.clone(),
-            })),
+        match occupant(view, provider, &mount.location()) {
+            Some(occupant) => Err(NoAccount::FolderTaken(occupant)),
             None => Ok(mount),
         }
     }
+}
 
-    /// Returns an object that keeps files in the folder that the user's name has selected.
-    fn occupant<'a>(&'a self, view: &'a View, provider: &IdentityProvider, own: &Mount) -> Option<(Kind, &'a Name)> {
-        let backups = folders::backups_in(view, own).map(|schedule| (Kind::BackupSchedule, schedule));
-        if backups.is_some() || provider.allow_nested_homes {
-            return backups;
-        }
-
-        let folder = own.folder.fold_case();
-        for tenant in view.tenants.values() {
-            let mut on_storage = tenant.spec.folders.iter().filter(|at| at.storage == own.storage);
-            if on_storage.any(|at| at.path.fold_case().is_within(&folder)) {
-                return Some((Kind::Tenant, &tenant.name));
-            }
-        }
-
-        if let Some(account) = view
-            .accounts
-            .with_home(own)
-            .chain(view.accounts.with_home_below(own))
-            .next()
-        {
-            return Some((Kind::Account, account));
-        }
-
-        let is_inside = |mount: &Mount| folders::contains(own, mount);
-        if provider.home.iter().any(is_inside) {
-            return Some((Kind::IdentityProvider, &self.provider));
-        }
-
-        let group = view
-            .groups
-            .values()
-            .find(|group| group.spec.mounts.iter().any(is_inside));
-        group.map(|group| (Kind::Group, &group.name))
+/// Returns an object that keeps files in the `folder` that a user's name has selected.
+fn occupant(view: &View, provider: &IdentityProvider, folder: &StoragePath) -> Option<ObjectKey> {
+    let backups = view.backups_in(folder);
+    if backups.is_some() || provider.allow_nested_homes {
+        return backups;
     }
+
+    // An account may mount the folder of an external user.
+    let mut users = view.users_within(folder, &[Role::Tenant, Role::Owner, Role::Home, Role::Mount]);
+    let user = users.find(|user| user.used.role != Role::Mount || user.key.kind == Kind::Group);
+    user.map(|user| user.key)
 }
 
 impl Service {

@@ -143,6 +143,7 @@ impl Job for QuotaJob {
         let is_needed = !view.operational.quotas.folders.is_empty()
             || view.accounts.with_quotas().next().is_some()
             || view.tenants.values().any(|tenant| tenant.spec.max_size.is_some())
+            || view.partners.values().any(|partner| partner.spec.quota().is_set())
             || has_inherited_quotas(view);
         if !is_needed {
             return Vec::new();
@@ -184,7 +185,13 @@ impl QuotaJob {
             let mut pause = started.elapsed() * PAUSE_FACTOR;
             let mut reconcile_at = Instant::now();
             let mut latest = view.clone();
-            let kinds = [Kind::Account, Kind::Group, Kind::IdentityProvider, Kind::Tenant];
+            let kinds = [
+                Kind::Account,
+                Kind::Group,
+                Kind::IdentityProvider,
+                Kind::Tenant,
+                Kind::Partner,
+            ];
             while kinds.iter().all(|kind| view.changed(&latest, *kind).is_empty()) {
                 if reconcile_at <= Instant::now() {
                     for batch in reconcile(&latest, &configured, self.node.clock.now()).chunks(MAX_BATCH) {

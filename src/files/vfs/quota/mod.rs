@@ -1,7 +1,7 @@
 //! Quotas: limits on the size and number of the files in a folder of a storage.
 //!
 //! Every change below a folder that has a quota is counted, regardless of the account and the mount. A writer is
-//! limited by the quotas of its own mounts and by that of the folder's tenant, and a transfer by all.
+//! limited by the quotas of its own mounts and by those of the folder's tenant and partner, and a transfer by all.
 
 mod accounting;
 pub mod background;
@@ -102,8 +102,8 @@ pub(crate) fn storage_path(Location { mounted, path }: &Location) -> StoragePath
     )
 }
 
-fn limit_to_tenant(targets: &mut Targets, quota: Option<(StoragePath, Quota)>) {
-    if let Some((folder, limit)) = quota {
+fn limit_to_owners(targets: &mut Targets, quotas: Vec<(StoragePath, Quota)>) {
+    for (folder, limit) in quotas {
         let label = targets.entry(folder).or_default();
         label.limit = label.limit.stricter(limit);
     }
@@ -150,22 +150,36 @@ impl Inner {
         !self.counted_folders(&storage_path(&mounted.clone().into())).is_empty()
     }
 
-    /// Holds `amount` in the quotas of the folders that contain `mounted`, for a job.
+    /// Holds `amount` in the quotas of the folders that contain `mounted`, for a job. For a file that is moved,
+    /// `from` is its present path, and the quotas that already count it are skipped.
     ///
     /// # Errors
     /// Fails with `QuotaExceeded` if there is no room at present, and with `Limit` if the amount exceeds a whole quota.
-    pub(crate) async fn hold_for_job(&self, mounted: &MountedPath, amount: Amount) -> Result<QuotaHold, VfsError> {
+    pub(crate) async fn hold_for_job(
+        &self,
+        from: Option<&StoragePath>,
+        mounted: &MountedPath,
+        amount: Amount,
+    ) -> Result<QuotaHold, VfsError> {
         let view = (self.view)();
-        let mut targets = self.counted_folders(&storage_path(&mounted.clone().into()));
+        let path = storage_path(&mounted.clone().into());
+
+        let mut targets = self.counted_folders(&path);
+        if let Some(from) = from {
+            targets.retain(|folder, _| !from.is_within(folder));
+        }
         for (folder, label) in &mut targets {
             *label = (view.operational.quotas.folders.get(folder))
                 .map_or_else(QuotaLabel::default, |usage| usage.label.clone());
         }
 
-        limit_to_tenant(
-            &mut targets,
-            view.tenant_quota(&storage_path(&mounted.clone().into()), None),
-        );
+        // The limit of an owner's folder shrinks while its other folders are in use, which is only temporary.
+        let mut whole = view.whole_owner_quota(&path);
+        for label in targets.values() {
+            whole = whole.stricter(label.limit);
+        }
+
+        limit_to_owners(&mut targets, view.owner_quotas_for_move(from, &path));
 
         let charge = self.quotas.charge(targets);
         let Err(refusal) = charge.hold(amount).await else {
@@ -177,7 +191,7 @@ impl Inner {
             Amount { bytes, .. } => ByteSize(bytes.unsigned_abs()).to_string(),
         };
         let folder = refusal.folder.path;
-        Err(if amount.fits(refusal.limit) {
+        Err(if amount.fits(refusal.limit) || amount.fits(whole.amount()) {
             VfsError::QuotaExceeded(Message::hinted(
                 format!("{folder} may hold {limit}, including any default archive in it"),
                 "delete files to make room, or raise the limit",
@@ -257,10 +271,7 @@ impl OpContext {
             }
         }
         if let Some(access) = &access {
-            limit_to_tenant(
-                &mut targets,
-                access.view().tenant_quota(&path, access.account().tenant.as_deref()),
-            );
+            limit_to_owners(&mut targets, access.view().owner_quotas(&path));
         }
         for label in targets.values_mut() {
             label.account = Some(self.session.account_id().to_string());

@@ -1,4 +1,4 @@
-//! The job that moves the files of a deleted partner aside, moves them back, or deletes them.
+//! The job that moves the files of a deleted partner or account aside, moves them back, or deletes them.
 //!
 //! Every step can be repeated, so a run keeps no progress and another node can take over at any time.
 
@@ -9,7 +9,6 @@ use std::time::Duration;
 use argosy_events::Event;
 use argosy_events::metrics::Samples;
 use argosy_model::catalog::limits::MAX_OPERATIONAL_OPS;
-use argosy_model::catalog::partner_folders::is_within;
 use argosy_model::catalog::tables::quota_usage::QuotaOp;
 use argosy_model::catalog::tables::removals::{Removal, RemovalDone, RemovalState};
 use argosy_model::catalog::{Kind, ObjectKey, OperationalOp, StoragePath, Transaction, View};
@@ -39,6 +38,8 @@ const MEMBER_INTERVAL: Duration = Duration::from_secs(1);
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 /// Number of passes after which a run fails if files still appear.
 const MAX_PASSES: usize = 5;
+/// Maximum number of removals that are worked on at a time, and of further ones that are retried.
+const MAX_RUNS: usize = 64;
 /// Maximum number of folders in an event.
 const MAX_EVENT_FOLDERS: usize = 10;
 
@@ -59,7 +60,14 @@ impl Job for RemovalJob {
     fn instances(&self, view: &View) -> Vec<Name> {
         let removals = view.operational.removals.iter();
         let unfinished = removals.filter(|(_, removal)| removal.state != RemovalState::Kept);
-        unfinished.map(|(name, _)| name.clone()).collect()
+
+        // Those that fail must not keep the others from starting.
+        let (failing, others): (Vec<_>, Vec<_>) = unfinished.partition(|(_, removal)| removal.error(view).is_some());
+        let running = failing
+            .into_iter()
+            .take(MAX_RUNS)
+            .chain(others.into_iter().take(MAX_RUNS));
+        running.map(|(name, _)| name.clone()).collect()
     }
 
     fn objects(&self, name: &Name, view: &View) -> Vec<ObjectKey> {
@@ -150,8 +158,8 @@ impl Run<'_> {
             let result = Box::pin(self.process(&base)).await;
             has_kept_files |= result.map_err(|error| {
                 format!(
-                    "failed to process the files of partner `{}` on storage `{}`: {error}",
-                    removal.partner, base.storage
+                    "failed to process the files of {} on storage `{}`: {error}",
+                    removal.owner, base.storage
                 )
             })?;
         }
@@ -180,7 +188,8 @@ impl Run<'_> {
         };
         let tenant = removal.current_tenant(&self.job.node.view()).cloned();
         self.job.node.journal.record(Event::PartnerFilesProcessed {
-            name: removal.partner.clone(),
+            kind: removal.owner.kind.as_str().to_owned(),
+            name: removal.owner.name.clone(),
             action: action.to_owned(),
             revision: removal.revision,
             folders: removal
@@ -220,7 +229,7 @@ impl Run<'_> {
             }
 
             let reason = format!(
-                "node `{node}` has not confirmed the deletion and may still serve the partner; reconnect that node, \
+                "node `{node}` has not confirmed the deletion and may still serve the files; reconnect that node, \
                  or stop and remove it"
             );
             self.lease.report(Some(reason)).await?;
@@ -288,8 +297,8 @@ impl Run<'_> {
     async fn folders(&self, sweep: &Sweep<'_>, base: &StoragePath) -> Result<Vec<VirtualPath>, JobError> {
         let mut folders = Vec::new();
         for removed in &self.removal.folders {
-            if removed.folder.location.storage == base.storage && removed.base == base.path {
-                folders.push(removed.folder.location.path.clone());
+            if removed.folder.storage == base.storage && removed.base == base.path {
+                folders.push(removed.folder.path.clone());
             }
         }
         let archive = base.path.join(ARCHIVE_FOLDER.as_bytes())?;
@@ -323,11 +332,8 @@ impl Run<'_> {
         let view = self.job.node.view();
         let mut rescans = Vec::new();
         for folder in view.operational.quotas.folders.keys() {
-            if self
-                .removal
-                .locations()
-                .any(|own| is_within(&view, own, folder) || is_within(&view, folder, own))
-            {
+            let place = view.place(folder);
+            if self.removal.locations().any(|own| view.place(own).overlaps(&place)) {
                 rescans.push(OperationalOp::Quota {
                     folder: folder.clone(),
                     change: QuotaOp::Rescan,
@@ -348,7 +354,7 @@ pub fn report_metrics(samples: &mut Samples, view: &View) {
     for (state, count) in [("kept", kept), ("pending", removals.len() - kept)] {
         samples.gauge(
             "argosy_deleted_partners",
-            "Deleted partners that have files, by state: `kept`, or `pending` while a job moves or deletes them.",
+            "Deleted partners and accounts that have files, by state: `kept`, or `pending` while a job moves or deletes them.",
             &[("state", state)],
             count as f64,
         );

@@ -7,7 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use argosy_model::catalog::tables::quota_usage::Amount;
-use argosy_model::catalog::{Durability, Object, ScanFailurePolicy, Storage, StorageBackend, StorageCapabilities};
+use argosy_model::catalog::{
+    Durability, Object, ScanFailurePolicy, Storage, StorageBackend, StorageCapabilities, StoragePath,
+};
 use argosy_model::path::VirtualPath;
 use argosy_storage::{ByteStream, FileVersion, FileWriter, Move, TemporaryState};
 use argosy_util::error::Message;
@@ -222,7 +224,22 @@ impl Endpoint {
         let replaced = self.replaced_by(target, replace).await?;
         let growth = Amount::file(size) - replaced.map_or(Amount::ZERO, Amount::file);
         let mounted = self.0.request(target)?.1.mounted;
-        self.0.inner.hold_for_job(&mounted, growth.max(Amount::ZERO)).await
+        self.0
+            .inner
+            .hold_for_job(None, &mounted, growth.max(Amount::ZERO))
+            .await
+    }
+
+    /// Like [`hold_quota`](Self::hold_quota), for a file that leaves `from`. A quota that covers both is not affected.
+    pub async fn hold_quota_for_move(
+        &self,
+        from: &StoragePath,
+        target: &VirtualPath,
+        size: u64,
+    ) -> Result<QuotaHold, VfsError> {
+        let mounted = self.0.request(target)?.1.mounted;
+        let amount = Amount::file(size);
+        self.0.inner.hold_for_job(Some(from), &mounted, amount).await
     }
 
     /// Counts a published file in the quotas and announces its arrival.

@@ -18,8 +18,6 @@ use crate::{AdminApi, limits};
 
 /// Maximum number of administrators who get mail about one request.
 const MAX_RECIPIENTS: usize = 50;
-/// Maximum number of names that [`issued_passwords`] returns.
-const MAX_ISSUED_PASSWORDS: usize = 1000;
 
 /// Returns the response to a change that was stored as the request `id`.
 pub fn pending(id: u64) -> Problem {
@@ -40,17 +38,6 @@ pub async fn check_key_export(call: &Call, subject: &str) -> Result<(), Problem>
     }
     let detail = format!("{subject} would let you act as another administrator, and changes need approval");
     Err(Problem::new(ProblemCode::Forbidden, detail).with_hint("run the command on a node"))
-}
-
-/// Returns the enabled operators and owners whose password another administrator may know.
-pub fn issued_passwords(view: &View) -> Vec<String> {
-    let issued = view.administrators.values().filter(|administrator| {
-        let spec = &administrator.spec;
-        let can_approve = spec.enabled && spec.role >= AdminRole::Operator && spec.password.is_some();
-        can_approve && Person::administrator(view, &administrator.name).has_issued_credential()
-    });
-    let names = issued.map(|administrator| administrator.name.to_string());
-    names.take(MAX_ISSUED_PASSWORDS).collect()
 }
 
 /// Returns `request` in response form.

@@ -10,8 +10,8 @@ use argosy_model::catalog::{
 use argosy_util::error::Message;
 use serde_json::{Map, Value, json};
 
-use crate::changes::merge;
 use crate::changes::propose::GeneratedSecret;
+use crate::changes::{lifted_lists, merge};
 use crate::dto::{ParseContext, ParsedSpec};
 use crate::security::authn::Caller;
 use crate::{AdminApi, dto, limits};
@@ -81,18 +81,21 @@ impl DesiredSpec {
 
     /// Builds the object `key`. `path` is the location of its spec in the request body.
     pub(super) fn build(self, key: &ObjectKey, path: &str, context: &ParseContext<'_>) -> Result<ParsedSpec, Problem> {
-        match self {
-            Self::Full(spec) => dto::build(key, spec, path, context),
+        let input = match self {
+            Self::Full(spec) => spec,
             Self::Patch(patch) => {
                 let current = current_object(context.view, key)?;
                 if let Some(home) = patch.get(field!(Account, home)) {
                     check_home_patch(&current.spec[field!(Account, home)], home)?;
                 }
-                let spec = merge::apply(&current.spec, patch, argosy_api::kinds::input_schema(key.kind));
-                dto::build(key, spec, path, context)
+                merge::apply(&current.spec, patch, argosy_api::kinds::input_schema(key.kind))
             }
-            Self::Action(action) => action.build(key, context),
-        }
+            Self::Action(action) => return action.build(key, context),
+        };
+
+        let built = dto::build(key, input.clone(), path, context)?;
+        lifted_lists::check(context.view, key, &input, &built.spec, path)?;
+        Ok(built)
     }
 }
 

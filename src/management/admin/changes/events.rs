@@ -127,7 +127,7 @@ impl Applied<'_> {
     /// Describes the deletion of the files of partners, which no history row shows.
     fn file_steps(&self) -> Vec<ChangeStep> {
         let mut steps = Vec::new();
-        for request in &self.transaction.partner_files {
+        for request in &self.transaction.file_requests {
             if let FileRequest::Delete(id) = request
                 && let Some(partner) = self.before.partners.values().find(|partner| partner.id == *id)
             {
@@ -135,7 +135,7 @@ impl Applied<'_> {
             }
         }
         for removal in self.before.operational.removals.purged_by(self.transaction) {
-            steps.push(format!("purge the files of deleted partner `{}`", removal.partner));
+            steps.push(format!("purge the files of deleted {}", removal.owner));
         }
         steps.into_iter().map(ChangeStep::Other).collect()
     }
@@ -207,7 +207,7 @@ async fn catalog_changed(api: &Arc<AdminApi>, caller: &Caller, applied: &Applied
     let first = records.clone().next().map(|(_, record)| record);
     let mut justification = first.map(|record| record.justification.clone()).unwrap_or_default();
     // Take the justification of a purge from its transaction, because a purge changes no object and has no record.
-    if first.is_none() && !applied.transaction.partner_files.is_empty() {
+    if first.is_none() && !applied.transaction.file_requests.is_empty() {
         justification = applied.justification.clone();
         justification.emergency_override =
             applied.transaction.approval.is_override && justification.approved_by.is_none();

@@ -3,16 +3,17 @@
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 
+use argosy_api::findings::FindingCode as Code;
 use argosy_model::catalog::{GrantScope, Kind, ObjectKey, Operation, Spec, StoragePath, Transaction, View};
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
 use tokio::time::{Instant, timeout_at};
 
-use super::hazards::Hazard;
+use super::observed::Observation;
 use crate::{AdminApi, limits};
 
 /// Number of folders that are listed or created at the same time.
-pub(super) const CONCURRENT_FOLDERS: usize = 16;
+pub const CONCURRENT_FOLDERS: usize = 16;
 
 /// The folders on our own storages that the new accounts and transfers of partners use.
 pub struct PartnerFolders {
@@ -49,10 +50,10 @@ impl PartnerFolders {
                     }
                 }
                 Spec::Transfer(transfer) => {
-                    for folder in transfer.locations() {
-                        folders.entry(folder).or_insert(None);
+                    for output in transfer.outputs() {
+                        folders.entry(output.folder).or_insert(None);
                     }
-                    let source = StoragePath::new(transfer.source.storage.name(), &transfer.source.path);
+                    let source = transfer.input().folder;
                     folders.entry(source).or_insert(None).get_or_insert(key);
                 }
                 _ => {}
@@ -80,7 +81,7 @@ impl PartnerFolders {
     }
 
     /// Warns of each folder that has files, or cannot be listed. The catalog must have authorized the change.
-    pub async fn occupied(&self, api: &AdminApi) -> Vec<Hazard> {
+    pub async fn occupied(&self, api: &AdminApi) -> Vec<Observation> {
         let deadline = Instant::now() + limits::FOLDER_DEADLINE;
         let mut lookups = Vec::new();
         for (folder, user) in &self.folders {
@@ -113,7 +114,7 @@ impl PartnerFolders {
 }
 
 /// Runs `request` until `deadline`, and does not start it after that.
-pub(super) async fn until<T>(deadline: Instant, request: BoxFuture<'_, io::Result<T>>) -> io::Result<T> {
+pub async fn until<T>(deadline: Instant, request: BoxFuture<'_, io::Result<T>>) -> io::Result<T> {
     if Instant::now() >= deadline {
         return Err(ErrorKind::TimedOut.into());
     }
@@ -128,7 +129,12 @@ async fn try_to_create(api: &AdminApi, folder: &StoragePath, deadline: Instant) 
     Some(format!("failed to create the folder {folder}: {error}"))
 }
 
-async fn warn_of_files(api: &AdminApi, folder: &StoragePath, user: &ObjectKey, deadline: Instant) -> Option<Hazard> {
+async fn warn_of_files(
+    api: &AdminApi,
+    folder: &StoragePath,
+    user: &ObjectKey,
+    deadline: Instant,
+) -> Option<Observation> {
     let storage = api.node.view().storages.get(&folder.storage)?.clone();
     let listing = api.files.as_deref()?.list(storage, folder.path.clone(), String::new());
     let listing = match until(deadline, listing).await {
@@ -136,7 +142,7 @@ async fn warn_of_files(api: &AdminApi, folder: &StoragePath, user: &ObjectKey, d
         Err(error) if error.kind() == ErrorKind::NotFound => return None,
         Err(error) => {
             let warning = format!("{folder} could not be checked for the files of an earlier partner: {error}");
-            return Some((user.clone(), warning));
+            return Some(Observation::new(Code::NotChecked, user, warning));
         }
     };
 
@@ -154,5 +160,5 @@ async fn warn_of_files(api: &AdminApi, folder: &StoragePath, user: &ObjectKey, d
         "the transfer takes when it runs"
     };
     let warning = format!("{folder} already has files, which {consequence}; they may be those of an earlier partner");
-    Some((user.clone(), warning))
+    Some(Observation::new(Code::FilesPresent, user, warning))
 }

@@ -3,18 +3,17 @@
 //! The catalog itself validates a dry run, on a copy of the current state.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use argosy_api::Problem;
 use argosy_api::changes::{Action, Changed, Plan, Planned};
 use argosy_catalog::Catalog;
-use argosy_model::catalog::{ApprovalOptions, Kind, ObjectKey, Outcome, Transaction, View};
+use argosy_model::catalog::{ApprovalOptions, ObjectKey, Outcome, Transaction, View};
+use argosy_review::Change;
 use argosy_util::crypto::sha256;
 use futures_util::FutureExt;
 
-use super::new_homes::NewHomes;
 use super::partner_folders::PartnerFolders;
-use super::{consequences, hazards, propose};
+use super::{observed, propose};
 use crate::AdminApi;
 use crate::changes::diff;
 use crate::security::authn::Caller;
@@ -39,12 +38,10 @@ pub fn of(view: &View, transaction: &Transaction) -> Plan {
     plan
 }
 
-/// What a transaction would lead to, as far as the caller may see it.
+/// What a transaction would lead to.
 pub struct Preview {
-    /// The objects before it.
-    pub before: Arc<View>,
-    /// The objects after it.
-    pub after: Arc<View>,
+    /// The states before and after it.
+    pub change: Change,
     /// Whether it would be stored as a change request.
     pub needs_approval: bool,
 }
@@ -63,15 +60,13 @@ pub async fn preview(api: &AdminApi, caller: &Caller, mut transaction: Transacti
     if let Outcome::Rejected(rejection) = &outcome {
         return Err(propose::rejection_to_problem(api, caller, rejection, &transaction));
     }
-    let after = view.after(&transaction).map_err(Problem::internal)?;
     Ok(Preview {
-        before: caller.visible(view),
-        after: caller.visible(Arc::new(after)),
+        change: Change::new(view, &transaction, caller.tenants())?,
         needs_approval: outcome == Outcome::Requested,
     })
 }
 
-/// Responds with the plan of `transaction` and its consequences, without applying it.
+/// Responds with the plan of `transaction` and its findings, without applying it.
 pub async fn dry_run(api: &AdminApi, caller: &Caller, transaction: Transaction) -> Result<Changed<Planned>, Problem> {
     let review = review(api, caller, transaction).boxed().await?;
     Ok(Changed {
@@ -86,11 +81,11 @@ pub async fn dry_run(api: &AdminApi, caller: &Caller, transaction: Transaction) 
     })
 }
 
-/// A plan with all its consequences.
+/// A plan with all its findings.
 pub struct Review {
     /// The plan.
     pub plan: Plan,
-    /// Identifies all of `plan`, except for the warnings that depend on the time or on what other servers respond.
+    /// Identifies all of `plan`, except for the findings that depend on the time or on what other servers respond.
     pub digest: String,
     revision: u64,
     needs_approval: bool,
@@ -101,59 +96,41 @@ pub async fn review(api: &AdminApi, caller: &Caller, transaction: Transaction) -
     let mut plan = with_implied_deletes(api, caller, transaction.clone());
     let folders = PartnerFolders::added_by(&api.node.view(), &transaction);
 
-    let Preview {
-        before: view,
-        after,
-        needs_approval,
-    } = preview(api, caller, transaction.clone())
-        .boxed()
-        .await
-        .map_err(|problem| problem.with_plan(plan.clone()))?;
-    let changed = plan.changes.iter().filter(|change| change.action != Action::Unchanged);
-    let changed =
-        Vec::from_iter(changed.filter_map(|change| Some(ObjectKey::new(*change.kind.known()?, &change.name))));
-    let impact = consequences::review(api, [view.clone(), after.clone()], changed.clone()).await?;
+    let preview = preview(api, caller, transaction).boxed().await;
+    let Preview { change, needs_approval } = preview.map_err(|problem| problem.with_plan(plan.clone()))?;
 
-    plan.consequences = impact.consequences;
-    plan.access = impact.access;
-    add_warnings(&mut plan, hazards::of_views([&view, &after], &changed));
-    if caller.tenants().is_some() {
-        add_warnings(&mut plan, hazards::used_by_providers(&api.node.view(), &changed));
-    }
-
-    // Skip the warnings about undeliverable mail for a tenant if the cluster has a mail server, which the tenant may
-    // not see.
-    if caller.tenants().is_none() || api.node.view().mail_server().is_none() {
-        let mut found = super::undeliverable::hazards(&after, &changed);
-        // Drop the warning about the mail server itself, because the loss of the last one is among the consequences.
-        found.retain(|(key, _)| key.kind != Kind::SmtpServer);
-        add_warnings(&mut plan, found);
-    }
-
-    argosy_partners::files::add_warnings(&mut plan, &api.node.view(), &view, &transaction)?;
+    let mut reviewed = compare(api, &change).await?;
+    plan.findings = reviewed.findings.clone().finish();
+    plan.access = reviewed.access;
 
     let encoded = serde_json::to_vec(&plan).map_err(Problem::internal)?;
     let digest = hex::encode(sha256(&encoded));
 
-    let observed = hazards::of_servers(api, [&view, &after], &changed, &folders)
+    observed::add(api, &change, &folders, &mut reviewed.findings)
         .boxed()
         .await;
-    add_warnings(&mut plan, observed);
-
-    let occupied = folders.occupied(api).boxed().await;
-    let homes = NewHomes::added_by(&view, &transaction).except(&occupied);
-    add_warnings(&mut plan, occupied);
-    add_warnings(&mut plan, homes.occupied(api).boxed().await);
-
-    let recipients = super::pgp_recipients::hazards(after.clone(), &changed).await;
-    add_warnings(&mut plan, recipients);
+    plan.findings = reviewed.findings.finish();
 
     Ok(Review {
         plan,
         digest,
-        revision: view.revision,
-        needs_approval: needs_approval && !(changed.is_empty() && transaction.partner_files.is_empty()),
+        revision: change.before.revision,
+        needs_approval: needs_approval && !(change.keys.is_empty() && change.file_requests.is_empty()),
     })
+}
+
+/// Runs the review of `change` on a blocking thread.
+pub async fn compare(api: &AdminApi, change: &Change) -> Result<argosy_review::Review, Problem> {
+    let permit = api.review_permits.acquire().await;
+    let change = change.clone();
+
+    let reviewed = argosy_util::task::blocking(move || {
+        let _permit = permit;
+        argosy_review::review(&change)
+    });
+    reviewed
+        .await
+        .map_err(|_| Problem::internal("failed to review the change"))?
 }
 
 /// Plans `transaction` together with what the catalog deletes because of it, such as the second factor of an account.
@@ -166,16 +143,4 @@ fn with_implied_deletes(api: &AdminApi, caller: &Caller, mut transaction: Transa
     implied.retain(|key| visible.contains(key.kind, &key.name));
     transaction.deletes.extend(implied);
     of(&visible, &transaction)
-}
-
-fn add_warnings(plan: &mut Plan, warnings: Vec<hazards::Hazard>) {
-    for (key, warning) in warnings {
-        if let Some(change) = plan
-            .changes
-            .iter_mut()
-            .find(|change| change.kind == key.kind && change.name == key.name)
-        {
-            change.warnings.push(warning);
-        }
-    }
 }

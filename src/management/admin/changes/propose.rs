@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_api::changes::{Changed, NewSecret};
+use argosy_api::findings::Finding;
 use argosy_api::{Problem, ProblemCode};
 use argosy_catalog::rules::{self, ProposalError};
 use argosy_cluster::{Committed, RequestId};
@@ -16,10 +17,9 @@ use argosy_util::crypto::{random, sha256};
 use futures_util::FutureExt;
 use zeroize::Zeroizing;
 
-use super::enforced;
 use super::enforced::EnforcementTarget;
-use super::new_homes::NewHomes;
 use super::partner_folders::PartnerFolders;
+use super::{enforced, observed, partner_files, plan};
 use crate::security::authn::Caller;
 use crate::security::{budgets, tenants};
 use crate::{AdminApi, dto, limits, problem};
@@ -38,27 +38,23 @@ pub struct RequestFingerprint {
 impl RequestFingerprint {
     /// Computes the fingerprint of request `id` from `caller`. `parts` are the method, path, preconditions and body.
     ///
-    /// The hash is replicated. If the body may contain a password or another secret, a slow password hash is used,
-    /// because a fast one could be brute-forced.
-    pub async fn new(api: &AdminApi, id: RequestId, caller: &Caller, parts: &[&[u8]]) -> Result<Self, Problem> {
+    /// The hash is replicated. If the parts may contain a secret, a slow password hash is used, because a fast one
+    /// could be brute-forced.
+    pub async fn new(
+        api: &AdminApi,
+        id: RequestId,
+        caller: &Caller,
+        parts: &[&[u8]],
+        secrecy: dto::Secrecy,
+    ) -> Result<Self, Problem> {
         let mut text = Zeroizing::new(serde_json::to_vec(&caller.actor).map_err(Problem::internal)?);
-        let request_start = text.len();
         for part in parts {
             // The length prefix keeps the boundaries between parts unambiguous.
             text.extend((part.len() as u64).to_be_bytes());
             text.extend_from_slice(part);
         }
 
-        let contains = |needle: &[u8]| {
-            text[request_start..]
-                .windows(needle.len())
-                .any(|window| window == needle)
-        };
-
-        // Use a plain hash only for a body without secrets. A body with JSON `\u` escapes may have one, because they
-        // can disguise a field name.
-        let has_secret_field = dto::secret_field_names().iter().any(|name| contains(name.as_bytes()));
-        if !contains(b"password") && !has_secret_field && !contains(b"\\u") {
+        if secrecy == dto::Secrecy::Public {
             let body_hash = sha256(&text);
             return Ok(Self {
                 id,
@@ -134,13 +130,15 @@ pub struct GeneratedSecret {
 pub async fn commit(api: &Arc<AdminApi>, caller: &Caller, transaction: Transaction) -> Result<u64, Problem> {
     let id = random().map(RequestId);
     let id = id.map_err(Problem::internal)?;
-    let request = RequestFingerprint::new(api, id, caller, &[]).await?;
+    let request = RequestFingerprint::new(api, id, caller, &[], dto::Secrecy::Public).await?;
     propose(api, caller, transaction, request, false).await
 }
 
 /// Rejects a transaction that would harm the cluster or lock out the caller. Runs before the catalog validates it.
 pub async fn check_safety(api: &AdminApi, caller: &Caller, transaction: &Transaction) -> Result<(), Problem> {
     check_feature_level(api, transaction)?;
+    partner_files::wait_for_earlier(api, caller, transaction).boxed().await;
+
     // Skip these checks for an administrator of tenants. The catalog rejects whatever they concern, and their errors
     // would describe the cluster.
     if caller.tenants().is_some() {
@@ -240,63 +238,78 @@ async fn propose(
 /// Proposes a change like [`commit`], and returns the revision, any new secrets and, if requested, the enforcement state
 /// of each member.
 pub async fn commit_and_respond(api: &Arc<AdminApi>, caller: &Caller, change: Change) -> Result<Changed, Problem> {
-    let mut warnings = warnings(&caller.visible(api.node.view()), &change.transaction);
-    let written = Vec::from_iter(change.transaction.puts.iter().map(|(name, spec)| ObjectKey {
-        kind: spec.kind(),
-        name: name.clone(),
-    }));
-
     let before = api.node.view();
-    let folders = PartnerFolders::added_by(&before, &change.transaction);
-    let homes = NewHomes::added_by(&before, &change.transaction);
-    let partners = argosy_partners::files::concerned(&before, &change.transaction);
-    let waited_for = change.wait.map(|wait| (wait, change.transaction.clone()));
+    let transaction = change.transaction;
 
-    let revision = propose(api, caller, change.transaction, change.request, change.will_retry)
+    let revision = propose(api, caller, transaction.clone(), change.request, change.will_retry)
         .boxed()
         .await
         .map_err(|problem| with_pending_secrets(&api.node.view(), &change.secrets, problem))?;
-    warnings.extend(homes.warnings(api).boxed().await);
-    warnings.extend(folders.create(api).boxed().await);
-
     let view = api.node.view();
-    let mut hazards = super::hazards::scripts(api, &caller.visible(view.clone()), &written)
-        .boxed()
-        .await;
-    hazards.extend(super::pgp_recipients::hazards(caller.visible(view.clone()), &written).await);
-    hazards.extend(super::gateway_claims::hazards(&before, &view, &written));
-    hazards.extend(argosy_partners::disabled::hazards(
-        &caller.visible(view.clone()),
-        &written,
-    ));
-    hazards.extend(super::undeliverable::hazards(&view, &written));
 
-    if written.iter().any(|key| key.kind == Kind::Settings) {
-        warnings.extend(super::hazards::trusted_approvers(&before, &view));
-    }
-    warnings.extend(
-        hazards
-            .iter()
-            .take(limits::MAX_WARNINGS)
-            .map(|(key, warning)| format!("{key}: {warning}")),
-    );
+    let committed = follow_up(api, caller, before, &transaction, revision, change.wait);
+    Ok(Changed {
+        request: Some(change.request.original_id.to_string()),
+        secrets: change.secrets.iter().map(|new| reveal(new, &view)).collect(),
+        ..committed.boxed().await
+    })
+}
 
-    warnings.extend(super::partner_files::wait(api, revision, &partners).boxed().await);
-
+/// Completes `transaction`, which was applied to `before` as `revision`, and reports on it. Nothing fails any more.
+pub async fn follow_up(
+    api: &Arc<AdminApi>,
+    caller: &Caller,
+    before: Arc<View>,
+    transaction: &Transaction,
+    revision: u64,
+    wait: Option<Duration>,
+) -> Changed {
     let mut changed = Changed {
         revision,
-        request: Some(change.request.original_id.to_string()),
-        warnings,
-        secrets: change.secrets.iter().map(|new| reveal(new, &view)).collect(),
         ..Changed::default()
     };
 
-    if let Some((wait, transaction)) = waited_for {
-        let objects = enforced::affected_objects(&before, &view, &transaction);
-        changed.enforced = enforced::wait_for_members(api, &EnforcementTarget { revision, objects }, wait).await;
+    let folders = PartnerFolders::added_by(&before, transaction);
+    match findings(api, caller, before.clone(), transaction, &folders)
+        .boxed()
+        .await
+    {
+        // The request is a repetition, so `before` is not the state before the change.
+        _ if revision <= before.revision => {}
+        Ok(findings) => changed.findings = findings,
+        Err(problem) => changed
+            .warnings
+            .push(format!("the change was made, but not reviewed: {}", problem.detail)),
     }
 
-    Ok(changed)
+    changed.warnings.extend(folders.create(api).boxed().await);
+    changed
+        .warnings
+        .extend(partner_files::wait(api, &before, transaction, revision).boxed().await);
+
+    if let Some(wait) = wait {
+        let objects = enforced::affected_objects(&before, &api.node.view(), transaction);
+        changed.enforced = enforced::wait_for_members(api, &EnforcementTarget { revision, objects }, wait).await;
+    }
+    changed
+}
+
+/// Reviews a change after it is made, so that no review can delay or prevent a revocation.
+async fn findings(
+    api: &AdminApi,
+    caller: &Caller,
+    before: Arc<View>,
+    transaction: &Transaction,
+    folders: &PartnerFolders,
+) -> Result<Vec<Finding>, Problem> {
+    let change = argosy_review::Change::new(before, transaction, caller.tenants())?;
+
+    let reviewed = tokio::time::timeout(limits::REVIEW_DEADLINE, plan::compare(api, &change)).await;
+    let too_slow = |_| Problem::new(ProblemCode::Unavailable, "the review took too long");
+    let mut findings = reviewed.map_err(too_slow)??.findings;
+
+    observed::add(api, &change, folders, &mut findings).await;
+    Ok(findings.finish())
 }
 
 /// Like [`commit`], for changes to operational state.
@@ -356,20 +369,6 @@ fn with_pending_secrets(view: &View, secrets: &[GeneratedSecret], problem: Probl
     })
 }
 
-/// Returns the first warnings about a transaction, each with its object.
-fn warnings(view: &View, transaction: &Transaction) -> Vec<String> {
-    let warnings = transaction.puts.iter().flat_map(|(name, spec)| {
-        let before = view
-            .objects(spec.kind())
-            .object(name.as_str())
-            .map(|object| object.spec);
-        let warnings = super::diff::warnings(before.as_ref(), spec).into_iter();
-        let warnings = warnings.chain(super::hazards::closed_metrics(view, spec.kind()));
-        warnings.map(move |warning| format!("{} `{name}`: {warning}", spec.kind()))
-    });
-    warnings.take(limits::MAX_WARNINGS).collect()
-}
-
 /// Converts the rejection of `transaction` to a problem.
 pub fn rejection_to_problem(
     api: &AdminApi,
@@ -379,8 +378,8 @@ pub fn rejection_to_problem(
 ) -> Problem {
     let mut problem = problem::from_rejection(&tenants::redact(api, caller, transaction, rejection));
 
-    if let Rejection::Invalid(argosy_model::catalog::Violation::PartnerFilesPending { .. }) = rejection {
-        return super::partner_files::explain_delay(&api.node.view(), &caller.rights, problem);
+    if let Rejection::Invalid(argosy_model::catalog::Violation::RemovalPending { .. }) = rejection {
+        return partner_files::explain_delay(&api.node.view(), &caller.rights, problem);
     }
 
     if let Rejection::PreconditionFailed {

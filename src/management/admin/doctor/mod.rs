@@ -85,6 +85,7 @@ const CHECKS: &[Check] = &[
     check("settings", settings::settings, "The public host, passwords, bans and the audit log are set up safely"),
     check("second-factors", settings::second_factors, "Administrators sign in with a second factor"),
     check("mail", settings::mail, "Every node can send mail to the operators"),
+    check("routes", settings::routes, "No transfers compete for files, and the quotas of partners cover their folders"),
     check("status", status::remaining, "The status has no other problem or warning"),
 ];
 

@@ -1,4 +1,4 @@
-//! The checks of backups, the cluster's settings, administrators and mail.
+//! The checks of backups, the cluster's settings, routes, administrators and mail.
 
 use argosy_model::catalog::{PasswordRules, ProviderSource, TotpOwner};
 use argosy_model::units::TimeSpan;
@@ -71,6 +71,13 @@ pub(super) fn settings(facts: &Facts, found: &mut Findings) {
             "a flood of events can displace recent ones from the audit log",
             "--audit-min-age 7d",
         );
+    }
+}
+
+pub(super) fn routes(facts: &Facts, found: &mut Findings) {
+    for finding in argosy_review::lasting_faults(&facts.view.clone().into()) {
+        let fix = "change one of these objects; `--dry-run` shows what remains";
+        found.warn(None, finding.text.trim_end_matches('.'), fix);
     }
 }
 

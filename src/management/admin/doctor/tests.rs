@@ -199,6 +199,16 @@ impl Facts {
         self.view.storages.insert(name("files"), object("files", decode(spec)));
     }
 
+    fn competing_transfers(&mut self) {
+        for transfer in ["a", "b"] {
+            let at = |path: &str| json!({ "storage": "files", "path": path });
+            let spec = json!({ "source": at("/in"), "destinations": [at(&format!("/{transfer}"))], "after": "delete" });
+            self.view
+                .transfers
+                .insert(name(transfer), object(transfer, decode(spec)));
+        }
+    }
+
     fn file_backup(&mut self) {
         let backup = FileBackup {
             since: self.now,
@@ -260,6 +270,7 @@ type Change = fn(&mut Facts);
 /// Each change causes exactly one finding.
 #[rustfmt::skip]
 const FAULTS: &[(&str, DoctorSeverity, Change)] = &[
+    ("routes", Warning, Facts::competing_transfers),
     ("nodes", Error, Facts::stop_node),
     ("nodes", Error, |f| f.measurements.retain(|node, _| node != "n3")),
     ("nodes", Warning, |f| f.status.nodes[2].drained = Some(true)),

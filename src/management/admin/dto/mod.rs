@@ -8,11 +8,11 @@ pub(crate) mod comparable;
 mod credentials;
 mod kinds;
 mod rotation;
+mod secrecy;
 mod secrets;
 pub(crate) mod validate;
 
 use std::cell::Cell;
-use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 use argosy_api::kinds::{Extended, input_fields, input_schema};
@@ -20,7 +20,7 @@ use argosy_api::{Problem, ProblemCode, objects};
 use argosy_model::catalog::{ANY, FieldError, Kind, Object, ObjectKey, Registered, Secret, Spec, TenantSet, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
-use argosy_model::schema::{for_each_node, omit_defaults, properties, retain};
+use argosy_model::schema::{is_filter_list, omit_defaults, properties, retain};
 use argosy_node::NodeHandle;
 use argosy_util::error::{Explain, Message};
 use serde::Serialize;
@@ -29,6 +29,7 @@ use zeroize::Zeroizing;
 
 pub use self::action::Action;
 pub use self::rotation::Pinned;
+pub use self::secrecy::Secrecy;
 pub(crate) use self::secrets::endpoint_fields;
 pub use self::secrets::{MovedSecret, moved_secret};
 use super::limits;
@@ -326,21 +327,6 @@ pub(crate) fn join(path: &str, field: &str) -> String {
     }
 }
 
-/// Returns the name of every [`Secret`] field of any kind, in JSON quotes.
-pub fn secret_field_names() -> &'static BTreeSet<String> {
-    static NAMES: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
-        let mut names = BTreeSet::new();
-        for kind in Kind::ALL {
-            for_each_node(&mut kind.schema().clone(), &mut |node| {
-                let secret = properties(node).filter(|(_, field)| secrets::holds_directly(field));
-                names.extend(secret.map(|(name, _)| format!("\"{name}\"")));
-            });
-        }
-        names
-    });
-    &NAMES
-}
-
 /// Returns the names of the kind's list filters, and the values that each accepts.
 pub fn filters(kind: Kind) -> Vec<(&'static str, FilterType)> {
     api(kind)
@@ -382,10 +368,16 @@ fn build_plain(
         return Err(Problem::invalid("name", reason));
     }
 
-    // The flags of allow lists name objects of these kinds, and could not tell such an object from `any`.
+    // The flags of allow lists and filters name objects of these kinds, and could not tell one from `any`.
     let is_listed_by_flags = matches!(
         key.kind,
-        Kind::Account | Kind::IdentityProvider | Kind::Service | Kind::Tenant
+        Kind::Account
+            | Kind::Group
+            | Kind::IdentityProvider
+            | Kind::Partner
+            | Kind::Service
+            | Kind::Tenant
+            | Kind::Transfer
     );
     if is_listed_by_flags && key.name.as_str() == ANY {
         let reason = Message::hinted(
@@ -403,6 +395,12 @@ fn build_plain(
     }
 
     validate::check(input_schema(key.kind), &mut spec, path)?;
+
+    // A filter that is `any` is stored as its default, the empty list.
+    retain(input_schema(key.kind), &mut spec, &|field, value| {
+        !(field.is_some_and(is_filter_list) && *value == ANY)
+    });
+
     let defaults = key.kind.dependent_defaults(&spec);
     fill_defaults(&mut spec, defaults);
 

@@ -19,11 +19,6 @@ pub(super) fn has_any(schema: &Value) -> bool {
     found
 }
 
-/// Returns whether `field` is a secret, or a list or map of secrets.
-pub(super) fn holds_directly(field: &Value) -> bool {
-    is_secret(field) || is_secret(&field["items"]) || is_secret(&field["additionalProperties"])
-}
-
 /// Replaces each plaintext secret in `value` with its sealed form, and takes omitted secrets from `current`.
 ///
 /// An item of a list takes them from the item that [`stored_index`] finds.

@@ -12,7 +12,9 @@ use argosy_model::catalog::{ANY, Host, HttpUrl, Network, Pattern};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
-use argosy_model::schema::{is_allow_list, is_required, member, properties, tag, type_name, variant, walk};
+use argosy_model::schema::{
+    accepts_any, is_allow_list, is_required, member, properties, tag, type_name, variant, walk,
+};
 use argosy_model::units::{ByteSize, TimeSpan};
 use argosy_util::error::Message;
 use argosy_util::text::truncate;
@@ -47,7 +49,7 @@ fn check_value(declared: &Value, value: &mut Value, path: &str, verbatim: bool) 
     if declared.get("type").is_none() && declared.get("anyOf").is_none() {
         return Ok(());
     }
-    if is_allow_list(declared) && *value == ANY {
+    if accepts_any(declared) && *value == ANY {
         return Ok(());
     }
 
@@ -331,7 +333,7 @@ fn describe_type(schema: &Value) -> &'static str {
     match schema["type"].as_str() {
         Some("boolean") => "a boolean",
         Some("integer" | "number") => "a number",
-        Some("array") if is_allow_list(schema) => "a list or `any`",
+        Some("array") if accepts_any(schema) => "a list or `any`",
         Some("array") => "a list",
         Some("object") => "an object",
         _ => "a string",

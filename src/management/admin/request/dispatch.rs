@@ -19,6 +19,7 @@ use serde_json::Value;
 
 use super::extract;
 use crate::changes::propose::RequestFingerprint;
+use crate::dto::Secrecy;
 use crate::request::{etag, options};
 use crate::security::authn::{Caller, guard};
 use crate::security::{budgets, tenants};
@@ -37,6 +38,9 @@ pub struct Call<C = Caller> {
     /// The body as it was sent.
     pub body: Bytes,
     requirement: Requirement,
+    declaration: &'static Declaration,
+    /// The kind in the path.
+    kind: Option<Kind>,
 }
 
 impl<C> Deref for Call<C> {
@@ -73,15 +77,36 @@ impl Call {
     /// Computes the fingerprint of a write from its request ID, preconditions and body. `operation` names the method
     /// and the object.
     pub async fn fingerprint(&self, operation: &str) -> Result<RequestFingerprint, Problem> {
+        let public_body = self.public_body();
+        let secrecy = match public_body {
+            Some(_) => Secrecy::Public,
+            None => Secrecy::Secret,
+        };
+
         let headers = &self.head.headers;
         let precondition = |name| headers.get(name).map_or(&b""[..], HeaderValue::as_bytes);
         let parts = [
             operation.as_bytes(),
             precondition(header::IF_MATCH),
             precondition(header::IF_NONE_MATCH),
-            &self.body,
+            public_body.as_deref().unwrap_or(&self.body[..]),
         ];
-        RequestFingerprint::new(self, options::request_id(headers)?, &self.caller, &parts).await
+        RequestFingerprint::new(self, options::request_id(headers)?, &self.caller, &parts, secrecy).await
+    }
+
+    /// Returns the body, unless it may contain a secret.
+    ///
+    /// It is encoded again, because the parser drops the first of two fields with the same name without examining it.
+    fn public_body(&self) -> Option<Vec<u8>> {
+        if self.body.is_empty() {
+            return Some(Vec::new());
+        }
+
+        let body: Value = serde_json::from_slice(&self.body).ok()?;
+        match Secrecy::of_body(self.declaration, self.kind, &body) {
+            Secrecy::Public => serde_json::to_vec(&body).ok(),
+            Secrecy::Secret => None,
+        }
     }
 }
 
@@ -94,6 +119,8 @@ impl Call<()> {
             head: self.head,
             body: self.body,
             requirement: self.requirement,
+            declaration: self.declaration,
+            kind: self.kind,
         })
     }
 }
@@ -232,6 +259,8 @@ impl Route {
             head,
             body,
             requirement: (self.declaration.requirement)(kind),
+            declaration: self.declaration,
+            kind,
         };
         let reply = (self.handler)(call, parts);
         if self.runs_to_completion {

@@ -77,7 +77,7 @@ fn answers_lead_to_valid_objects_of_the_partner() {
         (
             "old",
             json!({ "route": "b", "server_url": "ftpes://b", "direction": "in" }),
-            "storage/old-b transfer/old-b-in",
+            "storage/old-b transfer/old-b-in partner/old",
         ),
         (
             "unit.a",
@@ -86,10 +86,14 @@ fn answers_lead_to_valid_objects_of_the_partner() {
         ),
     ] {
         let blueprint = derived(name, &answers).unwrap();
-        let all = blueprint.created.iter().chain(&blueprint.patched);
-        let keys = Vec::from_iter(all.map(|(key, _)| format!("{}/{}", key.kind.as_str(), key.name)));
+        let created = blueprint.created.iter().map(|object| object.key());
+        let all = created.chain(blueprint.patched.iter().map(|(key, _)| key.clone()));
+        let keys = Vec::from_iter(all.map(|key| format!("{}/{}", key.kind.as_str(), key.name)));
         assert_eq!(keys.join(" "), expected);
-        for (key, spec) in blueprint.created {
+
+        for object in blueprint.created {
+            let key = object.key();
+            let spec = object.to_request();
             assert!(
                 matches!(key.kind, Kind::Partner | Kind::Certificate) || spec["partner"] == name,
                 "{key}"
@@ -101,15 +105,7 @@ fn answers_lead_to_valid_objects_of_the_partner() {
 
 #[test]
 fn errors_name_the_answer() {
-    let encrypted_from = |folder: &str| json!({ "via": "login", "pgp_key": "k", "send_from": folder });
-    let mut second_route = encrypted_from("/partners/old/outbox");
-    second_route["route"] = json!("b");
     for (name, answers, field) in [
-        ("a", encrypted_from("/partners/a/encrypted/outbox"), "send_from"),
-        ("a", encrypted_from("alias:/A/Encrypted"), "send_from"),
-        ("a", json!({ "via": "login", "send_from": "/erp/out" }), "send_from"),
-        ("old", second_route, "send_from"),
-        ("OLD", json!({ "via": "login" }), "folder"),
         ("a", json!({ "via": "login", "folder": "/partners" }), "folder"),
         ("unit.a", json!({ "via": "login", "move_to": "/erp" }), "move_to"),
         ("a", json!({ "via": "login", "pgp": true }), "pgp_key"),
@@ -149,7 +145,63 @@ fn absolute_folder_starts_at_the_root_of_the_server() {
     ] {
         let answers = json!({ "server_url": url, "direction": "in", "pull_from": folder });
         let created = derived("a", &answers).unwrap().created;
-        assert_eq!(created[1].1["root"], root, "{answers}");
-        assert_eq!(created[2].1["source"]["path"], "/out");
+        assert_eq!(
+            created[1].to_request()["root"].as_str().unwrap_or_default(),
+            root,
+            "{answers}"
+        );
+        assert_eq!(created[2].to_request()["source"]["path"], "/out");
+    }
+}
+
+#[test]
+fn partner_records_the_folder_that_its_objects_use() {
+    let server = |more: Value| json!({ "server_url": "sftp://us@b", "direction": "in", "move_to": more });
+    for (name, answers, expected) in [
+        ("a", json!({ "via": "login", "move_to": "/erp" }), json!("/partners/a")),
+        (
+            "a",
+            json!({ "via": "login", "pgp_key": "k", "folder": "/x" }),
+            json!("/x"),
+        ),
+        ("unit.a", json!({ "via": "login" }), json!("/unit/partners/unit.a")),
+        ("a", server(Value::Null), json!("/partners/a")),
+        ("a", server(json!("/erp")), Value::Null),
+    ] {
+        let partner = derived(name, &answers).unwrap().created[0].to_request();
+        assert_eq!(partner["folders"][0]["path"], expected, "{answers}");
+    }
+}
+
+#[tokio::test]
+async fn refusals_of_the_catalog_name_the_answer() {
+    let node = crate::testing::TestNode::new();
+    node.put("storages/files", json!({ "root": "/srv/argosy-test" })).await;
+    node.put("storages/alias", json!({ "root": "/srv/argosy-test/partners" }))
+        .await;
+
+    let onboard = async |name: &str, answers: Value| {
+        let url = format!("/api/v1/partners/{name}/onboarding");
+        node.request("POST", &url, &[], &answers.to_string()).await
+    };
+    let login = |answer: &str, folder: &str| json!({ "via": "login", answer: folder });
+    assert_eq!(onboard("old", login("send_from", "/erp/out")).await.status, 200);
+
+    let key = super::findings::pgp_key().await["public_key"].clone();
+    let encrypted = |folder: &str| json!({ "via": "login", "pgp_key": key, "send_from": folder });
+    let mut second_route = encrypted("/partners/old/outbox");
+    second_route["route"] = json!("b");
+
+    for (name, answers, field) in [
+        ("a", encrypted("alias:/A/Encrypted/outbox/x"), "send_from"),
+        ("old", second_route, "send_from"),
+        ("a", login("send_from", "/erp/out"), "send_from"),
+        ("a", login("send_from", "/partners/old/outbox"), "send_from"),
+        ("a", login("send_from", "alias:/OLD/inbox"), "send_from"),
+        ("a", login("move_to", "/erp/out"), "move_to"),
+        ("a", login("folder", "/partners/OLD"), "folder"),
+    ] {
+        let response = onboard(name, answers.clone()).await;
+        assert_eq!(response.body["field"], field, "{answers}: {}", response.text);
     }
 }

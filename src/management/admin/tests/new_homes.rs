@@ -108,5 +108,5 @@ async fn bulk_creation_counts_the_homes_that_it_does_not_name() {
     }
     let document = json!({ "objects": objects }).to_string();
     let response = node.request("POST", "/api/v1/apply", &[], &document).await;
-    assert!(response.text.contains("2 more homes"), "{}", response.text);
+    assert!(response.text.contains("2 more findings"), "{}", response.text);
 }

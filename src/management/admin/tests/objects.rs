@@ -11,7 +11,7 @@ use super::*;
 use crate::changes::build::add_puts;
 use crate::changes::propose::RequestFingerprint;
 use crate::changes::retry::Retries;
-use crate::dto::ParsedSpec;
+use crate::dto::{ParsedSpec, Secrecy};
 use crate::security::authn::Caller;
 
 #[tokio::test]
@@ -45,6 +45,13 @@ async fn creates_reads_lists_and_deletes_objects() {
 
     let rejected = node.request("DELETE", "/api/v1/storages/files", &[], "").await;
     assert_problem(&rejected, 409, "in-use", "account `alice`");
+
+    // No job runs here that could move a default home aside.
+    node.put(
+        "accounts/alice",
+        json!({ "home": { "storage": "files", "folder": "/other" } }),
+    )
+    .await;
     assert_eq!(
         node.request("DELETE", "/api/v1/accounts/alice", &[], "").await.status,
         200
@@ -158,7 +165,7 @@ async fn retries_after_concurrent_delete() {
     let name = Name::parse("alice").unwrap();
     let kind = Kind::Account;
     let key = ObjectKey { kind, name };
-    let request = RequestFingerprint::new(&node.api, RequestId([1; 16]), &caller, &[])
+    let request = RequestFingerprint::new(&node.api, RequestId([1; 16]), &caller, &[], Secrecy::Public)
         .await
         .unwrap();
     let mut retries = Retries::new(request, None, None, 2);

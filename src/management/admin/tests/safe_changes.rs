@@ -220,7 +220,7 @@ async fn homes_do_not_nest_through_overlapping_storages() {
 }
 
 #[tokio::test]
-async fn removing_the_last_grant_or_omitting_the_networks_gives_a_warning() {
+async fn removing_the_last_grant_or_lifting_the_networks_gives_a_warning() {
     let node = TestNode::new();
     node.put("storages/files", json!({ "root": "/srv/files" })).await;
     let mut fields = home("files", "/acme");
@@ -234,10 +234,9 @@ async fn removing_the_last_grant_or_omitting_the_networks_gives_a_warning() {
             .text
             .contains("a denial is removed")
     );
-    let changed = node
-        .put("accounts/acme", json!({ "home": { "storage": "files" } }))
-        .await;
-    let warnings = changed.body["warnings"].to_string();
+    let lifted = json!({ "home": { "storage": "files" }, "allowed_networks": "any" });
+    let changed = node.put("accounts/acme", lifted).await;
+    let warnings = changed.body["findings"].to_string();
     assert!(
         warnings.contains("nothing is allowed") && warnings.contains("every address"),
         "{warnings}"

@@ -125,6 +125,8 @@ pub fn extension(kind: Kind) -> Extension {
             extension.typed_flags = &[("passive-network", "ftp")];
             extension.verbs = CustomVerbs::of::<service::ServiceCommand>();
             extension.complete = |context, spec| Box::pin(service::add_defaults(context, spec));
+            extension.complete_set =
+                |context, name, fields| Box::pin(service::reset_tls_requirements(context, name, fields));
         }
         Kind::Storage => {
             extension.create = CustomFlags::of::<storage::StorageArgs>();

@@ -3,7 +3,8 @@
 use std::net::IpAddr;
 
 use argosy_api::cluster::ListNodes;
-use argosy_model::catalog::{Kind, Service, ServiceKind, ServiceOverride};
+use argosy_model::catalog::{FtpSettings, Kind, Service, ServiceKind, ServiceOverride};
+use argosy_model::ids::Name;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
@@ -149,6 +150,32 @@ pub async fn add_defaults(context: &Context, spec: &mut Fields) -> Result<(), Cl
             Some(default_host_keys(context).await?),
         );
     }
+    Ok(())
+}
+
+/// Gives the TLS requirements the defaults of the new type if it changes to or from `ftp`, unless flags set them.
+pub async fn reset_tls_requirements(context: &Context, name: &Name, fields: &mut Fields) -> Result<(), CliError> {
+    let Some(new_type) = fields.get("type") else {
+        return Ok(());
+    };
+
+    let plain = json!(ServiceKind::Ftp);
+    let current = read::get(context, Kind::Service, name).await?;
+    if (current.spec["type"] == plain) == (*new_type == plain) {
+        return Ok(());
+    }
+
+    let requires_tls = *new_type != plain;
+    let section = fields.entry(field!(Service, ftp)).or_insert_with(|| json!({}));
+    for requirement in [
+        field!(FtpSettings, require_tls_control),
+        field!(FtpSettings, require_tls_data),
+    ] {
+        if section[requirement].is_null() {
+            section[requirement] = requires_tls.into();
+        }
+    }
+
     Ok(())
 }
 

@@ -1,13 +1,13 @@
 //! The `--folder` flag of `argosy tenant`.
 
 use argosy_api::objects::Object;
-use argosy_model::catalog::{Tenant, TenantFolder};
+use argosy_model::catalog::{StorageFolder, Tenant};
 use clap::Args;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::error::CliError;
 use crate::output::format_scalar;
-use crate::parse::{self, NONE, ValueError};
+use crate::parse;
 use crate::resource::nested::items;
 use crate::resource::{CustomFlags, Extension, Fields, ToPatch, put};
 
@@ -17,7 +17,7 @@ pub fn customize(extension: &mut Extension) {
     extension.set = CustomFlags::of::<TenantArgs>();
     extension.rows = |mut row| {
         let folder = |folder: &Value| {
-            [field!(TenantFolder, storage), field!(TenantFolder, path)]
+            [field!(StorageFolder, storage), field!(StorageFolder, path)]
                 .map(|field| format_scalar(&folder[field]))
                 .join(":")
         };
@@ -32,7 +32,7 @@ pub fn customize(extension: &mut Extension) {
 #[derive(Debug, Args)]
 struct TenantArgs {
     /// A folder that its accounts and transfers may use, such as files:/finance; can be repeated
-    #[arg(long, value_name = "STORAGE:PATH", value_parser = parse_folder)]
+    #[arg(long, value_name = "STORAGE:PATH", value_parser = parse::storage_folder)]
     folder: Vec<Value>,
 }
 
@@ -41,13 +41,5 @@ impl ToPatch for TenantArgs {
         let mut fields = Fields::new();
         put(&mut fields, field!(Tenant, folders), parse::list(self.folder));
         Ok(fields)
-    }
-}
-
-fn parse_folder(text: &str) -> Result<Value, ValueError> {
-    match text.split_once(":/") {
-        Some((storage, path)) => Ok(json!({ "storage": storage, "path": format!("/{path}") })),
-        None if text == NONE => Ok(NONE.into()),
-        None => Err(ValueError::Expected("a storage and a path, such as files:/finance")),
     }
 }

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use argosy_api::changes::{AccessReview, Action, Consequence, FieldDiff, ObjectDiff, Planned};
+use argosy_api::changes::{AccessReview, Action, FieldDiff, ObjectDiff, Plan, Planned};
+use argosy_api::findings::{Finding, FindingCode, Severity};
 use argosy_api::review::readable;
 use argosy_util::text::visible;
 use serde_json::Value;
@@ -49,28 +50,35 @@ pub fn render_change(change: &ObjectDiff) -> String {
         previous_field = field;
     }
 
-    for warning in &change.warnings {
-        text += &format!("    warning: {}\n", output::one_line(warning));
-    }
-
     output::sanitize(&text)
 }
 
-/// Renders one line for each consequence, and an empty line after the last. `!` marks what breaks.
-pub fn render_consequences(consequences: &[Consequence]) -> String {
+/// Renders one line for each finding. `!` marks what breaks.
+pub fn render_findings<'a>(findings: impl IntoIterator<Item = &'a Finding>) -> String {
     let mut text = String::new();
-    for consequence in consequences {
-        let mark = if consequence.breaks { '!' } else { '*' };
-        let label = if consequence.irreversible { "Irreversible: " } else { "" };
-        text += &format!("{mark} {label}{}\n", visible(&consequence.text));
-    }
-    if !text.is_empty() {
-        text.push('\n');
+    for finding in findings {
+        let mark = match finding.severity {
+            Severity::Irreversible => "! Irreversible:",
+            Severity::Breaking => "!",
+            Severity::Warning | Severity::Unknown => "warning:",
+            Severity::Notice => "*",
+        };
+        text += &format!("{mark} {}\n", visible(&finding.text));
     }
     text
 }
 
-/// Renders the consequences and changes in a plan, followed by the number of unchanged objects.
+/// Renders the findings that precede the changes of `plan`, with an empty line after them. [`render_access`] has the others.
+pub fn render_summary(plan: &Plan) -> String {
+    let text = render_findings(
+        plan.findings
+            .iter()
+            .filter(|found| found.code != FindingCode::WiderAccess),
+    );
+    if text.is_empty() { text } else { text + "\n" }
+}
+
+/// Renders the findings and changes in a plan, followed by the number of unchanged objects.
 pub fn render_plan(planned: &Planned) -> String {
     let changes = planned.plan.iter().flat_map(|plan| &plan.changes);
     let (unchanged, changed): (Vec<_>, Vec<_>) = changes.partition(|change| change.action == Action::Unchanged);
@@ -81,7 +89,7 @@ pub fn render_plan(planned: &Planned) -> String {
         (false, unchanged) => text.push_str(&format!("{unchanged} unchanged.\n")),
     }
     if let Some(plan) = &planned.plan {
-        text.insert_str(0, &render_consequences(&plan.consequences));
+        text.insert_str(0, &render_summary(plan));
         text += &render_access(&plan.access);
     }
     text.extend(
@@ -274,23 +282,23 @@ mod tests {
     #[test]
     fn plan_lists_changes_and_counts_unchanged_objects() {
         let created = json!({ "kind": "group", "name": "g", "action": "create" });
-        let deleted = json!({ "kind": "group", "name": "x", "action": "delete", "warnings": ["\u{1b}"] });
+        let deleted = json!({ "kind": "group", "name": "x", "action": "delete" });
         let unchanged = json!({ "kind": "group", "name": "s", "action": "unchanged" });
         let render = |changes: Value| {
             render_plan(&serde_json::from_value(json!({ "plan": { "changes": changes, "counts": {} } })).unwrap())
         };
         assert_eq!(
             render(json!([created, deleted, unchanged])),
-            "group `g` created\ngroup `x` deleted\n    warning: \u{FFFD}\n1 unchanged.\n"
+            "group `g` created\ngroup `x` deleted\n1 unchanged.\n"
         );
         assert_eq!(render(json!([unchanged])), "No changes.\n");
     }
 
     #[test]
-    fn plan_starts_with_its_consequences() {
+    fn plan_starts_with_its_findings() {
         let created = json!({ "kind": "account", "name": "a", "action": "create", "secrets_changed": ["password"] });
-        let plan =
-            json!({ "consequences": [{ "text": "It stops.", "breaks": true }], "changes": [created], "counts": {} });
+        let findings = json!([{ "code": "work-stops", "severity": "breaking", "text": "It stops." }]);
+        let plan = json!({ "findings": findings, "changes": [created], "counts": {} });
         let text = render_plan(&serde_json::from_value(json!({ "plan": plan })).unwrap());
         assert_eq!(text, "! It stops.\n\naccount `a` created\n    password  (set)\n");
     }

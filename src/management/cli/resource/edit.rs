@@ -189,7 +189,7 @@ impl Target {
         })
     }
 
-    /// Shows the consequences of deleting the object, and prompts. A dry run needs no confirmation.
+    /// Shows the effects of deleting the object, and prompts. A dry run needs no confirmation.
     pub async fn confirm_deletion(&self, context: &Context, kind: Kind) -> Result<(), CliError> {
         if self.write.change.dry_run {
             return Ok(());
@@ -208,7 +208,7 @@ impl Target {
         }
         let mut question = format!("Delete {}?", super::label(kind, &self.name));
         if let Some(plan) = &plan {
-            question.insert_str(0, &output::diff::render_consequences(&plan.consequences));
+            question.insert_str(0, &output::diff::render_summary(plan));
         }
         confirm::prompt_for_plan(context, &question, plan.as_ref()).await
     }
@@ -455,6 +455,7 @@ pub fn print_result<T>(context: &Context, message: &str, changed: &Reply<Changed
         }
     }
 
+    eprint!("{}", output::diff::render_findings(&changed.findings));
     changed.warnings.iter().for_each(output::warn);
     let summary = format!("{message} (revision {})", changed.revision);
     if is_table && !changed.secrets.is_empty() {

@@ -37,6 +37,8 @@ pub struct Extension {
     pub verbs: CustomVerbs,
     /// Fills in fields of a new object that the flags left out and that depend on other objects.
     pub complete: for<'a> fn(&'a Context, &'a mut Fields) -> Task<'a>,
+    /// Adds the fields that must change together with those of `set`, depending on the current object.
+    pub complete_set: for<'a> fn(&'a Context, &'a Name, &'a mut Fields) -> Task<'a>,
     /// Applies the fields of `set` to the current spec, if a merge patch cannot express the change.
     pub update: Option<Update>,
     /// Adds a `status` to the objects of `list` and `show`, if that takes another request.
@@ -62,6 +64,7 @@ impl Default for Extension {
                 run: |_, _| Box::pin(async { Err(CliError::usage("unknown subcommand")) }),
             },
             complete: |_, _| Box::pin(async { Ok(()) }),
+            complete_set: |_, _, _| Box::pin(async { Ok(()) }),
             update: None,
             add_status: |_, _| Box::pin(async { Ok(()) }),
             rows: |object| vec![object],

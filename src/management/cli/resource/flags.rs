@@ -25,8 +25,8 @@ use std::path::PathBuf;
 use std::sync::OnceLock;
 
 use argosy_api::kinds::input_schema;
-use argosy_model::catalog::Kind;
-use argosy_model::schema::{is_allow_list, is_required, properties, tag};
+use argosy_model::catalog::{ANY, Kind};
+use argosy_model::schema::{accepts_any, is_required, properties, tag};
 use argosy_model::units::{ByteSize, TimeSpan, UnitError};
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser, ValueParser};
 use clap::{Arg, ArgAction, ArgMatches};
@@ -401,7 +401,7 @@ impl Flag {
             ),
             (self.field["x-comma"] == true, "comma-separated"),
             (self.is_list(), "can be repeated"),
-            (is_allow_list(self.field), "`any` lifts the restriction"),
+            (accepts_any(self.field), "`any` lifts the restriction"),
             (
                 self.scalar["format"] == "name-pattern",
                 "give each glob or /^REGEX$/ its own flag, because commas do not separate them",
@@ -453,6 +453,7 @@ impl Flag {
                     description => PossibleValue::new(name).help(summary(description)),
                 });
             let choices = choices.chain(none.as_ref().map(|_| PossibleValue::new(NONE).hide(true)));
+            let choices = choices.chain(accepts_any(self.field).then(|| PossibleValue::new(ANY).hide(true)));
             let parser = PossibleValuesParser::new(choices).map(move |text: String| match &none {
                 Some(none) if text == NONE => none.clone(),
                 _ if is_boolean => Value::Bool(text == "true"),
@@ -490,7 +491,7 @@ impl Flag {
             values.cloned().collect()
         };
 
-        Ok(if is_allow_list(self.field) {
+        Ok(if accepts_any(self.field) {
             parse::allow_list(values)
         } else if self.is_list() {
             parse::list(values)

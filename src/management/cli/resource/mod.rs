@@ -357,7 +357,8 @@ impl ResourceCommand {
             "set" => {
                 let target = target()?;
                 types::check_set(context, kind, &target.name, matches).await?;
-                let fields = extension.set.read(matches, kind, &label(kind, &target.name))?;
+                let mut fields = extension.set.read(matches, kind, &label(kind, &target.name))?;
+                (extension.complete_set)(context, &target.name, &mut fields).await?;
 
                 let Some(update) = extension.update else {
                     return target.patch(context, kind, fields.into(), "updated").await;

@@ -416,6 +416,10 @@ async fn flags_of_another_type_are_refused() {
         ("service set s --brand-name Smith", 2),
         ("service set s --type http --brand-name Smith --host-key none", 0),
         ("service set s --host-key main", 2),
+        // Each would be refused with the TLS requirements of the previous type.
+        ("service create f --type http --port 2121", 0),
+        ("service set f --type ftp", 0),
+        ("service set f --type http", 0),
     ] {
         server.run(line, code);
     }

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use argosy_model::catalog::{ANY, Grant};
-use argosy_model::schema::{is_allow_list, member, properties, tag, variant};
+use argosy_model::schema::{is_allow_list, is_filter_list, member, properties, tag, variant};
 use serde_json::{Map, Value, json};
 
 /// The longest list of choices that is shown as checkboxes. The list of all kinds must fit.
@@ -160,9 +160,19 @@ impl Submission {
             let was_any = !value.is_array();
             let checked = self.get(&format!("{path}.$any")).map(|checked| checked == "true");
             if checked.unwrap_or_else(|| was_any && !self.contains(path)) {
-                return if was_any { value } else { ANY.into() };
+                return if checked.is_some() { ANY.into() } else { value };
             }
             if was_any {
+                value = json!([]);
+            }
+        }
+
+        if is_filter_list(schema) {
+            let checked = self.get(&format!("{path}.$any")).map(|checked| checked == "true");
+            if checked.unwrap_or(value == ANY) {
+                return ANY.into();
+            }
+            if value == ANY {
                 value = json!([]);
             }
         }
@@ -416,12 +426,25 @@ mod tests {
             (&listed, "", "accounts", json!(["a"])),
             (&unset, "spec.allowed_networks.$any=false", "allowed_networks", json!([])),
             (&unset, "spec.allowed_networks=::1", "allowed_networks", json!(["::1"])),
-            (&unset, "spec.accounts.$any=true", "accounts", Value::Null),
+            (&unset, "spec.accounts.$any=true", "accounts", json!("any")),
             (&unset, "", "accounts", Value::Null),
         ];
         for (draft, query, field, expected) in cases {
             let (_, spec) = submit(Kind::Service, draft, query);
             assert_eq!(spec[field], expected, "{query}");
+        }
+    }
+
+    #[test]
+    fn only_the_checkbox_lifts_a_filter() {
+        for (before, query, expected) in [
+            (json!(["a"]), "spec.include.$any=false&spec.include=", json!([])),
+            (json!(["a"]), "spec.include.$any=true&spec.include=a", json!("any")),
+            (json!("any"), "spec.include.$any=false", json!([])),
+            (json!([]), "spec.include=a", json!(["a"])),
+        ] {
+            let (_, spec) = submit(Kind::ExpectedFile, &json!({ "include": before }), query);
+            assert_eq!(spec["include"], expected, "{query}");
         }
     }
 

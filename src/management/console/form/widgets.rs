@@ -1,7 +1,7 @@
 //! Builds the controls of a form from a schema and a draft.
 
 use argosy_model::catalog::Operation;
-use argosy_model::schema::{is_allow_list, properties, variant};
+use argosy_model::schema::{is_allow_list, is_filter_list, properties, variant};
 
 use super::draft::{self, Control, alternative_name, alternatives, has_switch, plain_text, shown_text};
 use super::drop_zone::{self, DropZone};
@@ -242,6 +242,11 @@ impl<'a> Builder<'a> {
         widget.accepts = schema["x-drop"].as_str().map(str::to_owned);
         widget.is_folded = schema.flag("x-folded") && !widget.is_required;
         let is_blank = [Value::Null, json!(""), json!([]), json!([""]), json!({})].contains(value);
+        // An empty filter selects everything, so it needs the checkbox only if the API has refused to empty it.
+        let is_refused = self.error.as_ref().is_some_and(|error| error.field() == path);
+        if is_filter_list(schema) && (!is_blank || is_refused) {
+            widget.any = Some(value.is_string());
+        }
         widget.is_set = !is_blank && *value != schema["default"] && (*value != false || !schema["default"].is_null());
         match widget.control {
             _ if widget.switch == Some(false) || widget.any == Some(true) => {}

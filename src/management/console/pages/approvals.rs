@@ -6,7 +6,8 @@ use argosy_api::approval::{
     Approval, ApproveChangeRequest, ChangeRequest, GetChangeRequest, ListChangeRequests, RejectChangeRequest,
     RequestFilter, RequestPage, RequestReview, RequestState,
 };
-use argosy_api::changes::{AccessReview, Consequence};
+use argosy_api::changes::AccessReview;
+use argosy_api::findings::Finding;
 
 use crate::api::{REASON_FIELD, write_options};
 use crate::diff::ObjectDiff;
@@ -76,7 +77,7 @@ struct RequestView<'a> {
     diffs: Vec<ObjectDiff>,
     warnings: BTreeSet<String>,
     access: AccessReview,
-    consequences: Vec<Consequence>,
+    findings: Vec<Finding>,
     is_edit: bool,
     safeguard: Option<Safeguard>,
 }
@@ -103,7 +104,7 @@ async fn show(ctx: Context, Path(id): Path<u64>) -> Result {
         diffs,
         warnings,
         access,
-        consequences,
+        findings,
         is_edit,
         ..
     } = shown.unwrap_or_default();
@@ -114,7 +115,7 @@ async fn show(ctx: Context, Path(id): Path<u64>) -> Result {
         diffs,
         warnings,
         access,
-        consequences,
+        findings,
         is_edit,
         safeguard,
     })
@@ -145,10 +146,9 @@ async fn decide(ctx: Context, Path(id): Path<u64>) -> Result {
             approval,
         })
         .await?;
-    let parts = ["Approved".to_owned(), review::enforcement(&reply)]
-        .into_iter()
-        .chain(reply.warnings);
-    Ok(ctx.redirect(&page, &Vec::from_iter(parts).join(". ")))
+    let mut sentences = vec![format!("Approved. {}.", review::enforcement(&reply))];
+    sentences.extend(review::remaining_warnings(&reply));
+    Ok(ctx.redirect(&page, sentences.join(" ").trim_end_matches('.')))
 }
 
 #[derive(Template)]

@@ -3,23 +3,30 @@
 //! Our side always finds received files in `inbox` and puts outgoing ones into `outbox`, both in clear text. With OpenPGP,
 //! the partner's home is the folder `encrypted` beside them, so no permission stands between it and the clear text.
 
+mod draft;
 mod server;
 
 use argosy_api::kinds::certificate;
 use argosy_api::onboarding::{Answers, Direction, LoginMethod, Via};
-use argosy_api::{Problem, ProblemCode};
+use argosy_api::{Problem, ProblemCode, field};
+use argosy_model::catalog::fields::pattern::{Scope, Syntax};
 use argosy_model::catalog::{
-    Kind, ObjectKey, Rights, Service, ServiceKind, Step, StoragePath, Tenant, View, partner_folders,
+    Account, AfterDelivery, AllowList, Contact, ExpectedFile, Grant, GrantScope, Kind, Mount, Network, ObjectKey,
+    Operation, Operations, OverwriteRule, Partner, Pattern, PgpDecryptStep, PgpEncryptStep, Rights, Service,
+    ServiceKind, Step, StoragePath, Tenant, Transfer, TransferDestination, TransferSource, View,
 };
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_util::error::Message;
 use serde_json::{Value, json};
 
+pub use self::draft::{Draft, NewObject, ServerLogin};
+
 /// The answer behind each field of a generated object, by the start of `KIND.PATH`. The first match counts.
 const ORIGINS: &[(&str, &str)] = &[
     ("account.keys", "keys"),
     ("account.allowed_networks", "allowed_networks"),
+    ("spec.folders", "folder"),
     ("account.home", "folder"),
     ("account.password", "login"),
     ("storage.username", "server_user"),
@@ -41,8 +48,8 @@ const ORIGINS: &[(&str, &str)] = &[
 /// The objects that the answers call for.
 #[derive(Default)]
 pub struct Blueprint {
-    /// The new objects, with specs as a request has them.
-    pub created: Vec<(ObjectKey, Value)>,
+    /// The new objects.
+    pub created: Vec<NewObject>,
     /// Merge patches of existing objects.
     pub patched: Vec<(ObjectKey, Value)>,
     /// How the partner logs in, if it does.
@@ -93,7 +100,13 @@ pub fn derive(view: &View, rights: &Rights, name: &Name, answers: &Answers) -> R
 
     let mut blueprint = builder.blueprint;
     if answers.route.is_none() {
-        blueprint.created.insert(0, (key, builder.spec));
+        let partner = NewObject {
+            name: name.clone(),
+            partner: None,
+            tenant: None,
+            draft: Draft::Partner(builder.spec),
+        };
+        blueprint.created.insert(0, partner);
     } else if builder.spec != json!({}) {
         blueprint.patched.push((key, builder.spec));
     }
@@ -110,7 +123,7 @@ pub fn spec_path(key: &ObjectKey) -> String {
 }
 
 /// Makes a problem with a generated object name the answer that has caused it.
-pub fn point_at_answer(problem: Problem, answers: &Answers) -> Problem {
+pub fn point_at_answer(problem: Problem, partner: &Name, answers: &Answers) -> Problem {
     if let Some(field) = problem.field_error()
         && let Some((_, answer)) = ORIGINS.iter().find(|(start, _)| field.path.starts_with(start))
     {
@@ -129,10 +142,18 @@ pub fn point_at_answer(problem: Problem, answers: &Answers) -> Problem {
         };
         return problem.with_field(naming_answer(answers)).with_hint(hint);
     }
-    if problem.code == ProblemCode::NestedHomes {
-        return problem.with_field("folder").with_hint("choose another folder");
+
+    let recipient = problem.members.object.as_ref();
+    let is_our_upload = recipient.is_some_and(|recipient| recipient.name != *partner);
+    match problem.code {
+        ProblemCode::NestedHomes | ProblemCode::OwnersOverlap => {
+            problem.with_field("folder").with_hint("choose another folder")
+        }
+        ProblemCode::FilesExposed if is_our_upload && answers.move_to.is_some() => problem.with_field("move_to"),
+        ProblemCode::FilesExposed if answers.send_from.is_some() => problem.with_field("send_from"),
+        ProblemCode::FilesExposed => problem.with_field("folder"),
+        _ => problem,
     }
-    problem
 }
 
 fn naming_answer(answers: &Answers) -> &'static str {
@@ -180,8 +201,14 @@ fn given(answers: &Answers) -> Vec<String> {
 /// The OpenPGP steps of each direction.
 #[derive(Default)]
 struct PgpSteps {
-    inbound: Vec<Value>,
-    outbound: Vec<Value>,
+    inbound: Vec<Step>,
+    outbound: Vec<Step>,
+}
+
+/// Where the files of a deadline arrive.
+enum Watched {
+    Account(Name, VirtualPath),
+    Transfer(Name),
 }
 
 struct Builder<'a> {
@@ -223,15 +250,26 @@ impl<'a> Builder<'a> {
     }
 
     /// Adds an object of the partner, and returns its name.
-    fn create(&mut self, kind: Kind, suffix: &str, mut spec: Value) -> Result<Name, Problem> {
+    fn create(&mut self, suffix: &str, draft: Draft) -> Result<Name, Problem> {
         let name = Name::parse(&format!("{}{suffix}", self.stem));
         let name = name.map_err(|_| Problem::invalid(naming_answer(self.answers), "is too long"))?;
-        spec["partner"] = json!(self.partner);
-        if kind.metadata().allows_tenant {
-            spec["tenant"] = json!(self.tenant);
-        }
-        self.blueprint.created.push((ObjectKey::new(kind, &name), spec));
+
+        self.blueprint.created.push(NewObject {
+            name: name.clone(),
+            partner: Some(self.partner.clone()),
+            tenant: if draft.kind().metadata().allows_tenant {
+                self.tenant.clone()
+            } else {
+                None
+            },
+            draft,
+        });
         Ok(name)
+    }
+
+    /// Returns a field of the partner as it will be.
+    fn partner_field(&self, field: &str) -> &Value {
+        self.spec.get(field).unwrap_or(&self.current[field])
     }
 
     /// Returns a field of the partner's AS2 settings as it will be.
@@ -265,8 +303,7 @@ impl<'a> Builder<'a> {
 
         let received = self.our_folder("move_to", answers.move_to.as_deref(), &base, "inbox")?;
         let outgoing = self.our_folder("send_from", answers.send_from.as_deref(), &base, "outbox")?;
-        if direction == Direction::Both && self.is_within(&received, &outgoing) && self.is_within(&outgoing, &received)
-        {
+        if direction == Direction::Both && self.view.place(&received) == self.view.place(&outgoing) {
             return Err(Problem::invalid(
                 "move_to",
                 "is the folder whose files are sent, so they would go back",
@@ -275,10 +312,10 @@ impl<'a> Builder<'a> {
 
         let mut arrival = below(&home, "inbox")?;
         let mut departure = below(&home, "outbox")?;
-        let mut expected = json!({});
+        let mut watched = None;
 
         if via == Via::Server {
-            let server = self.add_server()?;
+            let server = self.create("", server::draft(answers, self.allows_private_network())?)?;
             arrival = StoragePath::new(&server, &parse_path("pull_from", answers.pull_from.as_deref())?);
             departure = StoragePath::new(&server, &parse_path("push_to", answers.push_to.as_deref())?);
             if direction == Direction::Both && arrival == departure {
@@ -288,36 +325,36 @@ impl<'a> Builder<'a> {
                 ));
             }
         } else if via == Via::Login || direction != Direction::Out {
-            self.check_home(&home)?;
             let account = self.add_account(via, direction, &home)?;
             let folder = if direction == Direction::Out {
                 "/outbox"
             } else {
                 "/inbox"
             };
-            expected = json!({ "account": account, "folder": folder });
+            watched = Some(Watched::Account(account, parse_path("folder", Some(folder))?));
         }
 
-        let trigger = json!({ "cron": answers.schedule });
         let mut uses_schedule = false;
 
         if direction != Direction::In {
-            self.check_outgoing(&outgoing)?;
-            if has_pgp {
-                self.check_clear_text(&outgoing, &home)?;
-            }
             if via == Via::As2 || outgoing != departure {
                 let destination = match via {
-                    Via::As2 => json!({ "as2_partner": self.partner }),
-                    Via::Server => json!(departure),
+                    Via::As2 => TransferDestination {
+                        storage: None,
+                        as2_partner: Some(self.partner.clone().into()),
+                        ..destination(&StoragePath::new(&departure.storage, &VirtualPath::root()))
+                    },
+                    Via::Server => destination(&departure),
                     Via::Login => own_destination(&departure),
                 };
-                let mut spec = self.transfer(&outgoing, &steps.outbound, &destination);
-                spec["trigger"] = trigger.clone();
+
+                let mut spec = self.transfer(&outgoing, steps.outbound, destination);
+                spec.trigger.cron = answers.schedule.clone();
                 uses_schedule = true;
-                let transfer = self.create(Kind::Transfer, "-out", spec)?;
+
+                let transfer = self.create("-out", Draft::Transfer(spec))?;
                 if direction == Direction::Out {
-                    expected = json!({ "transfer": transfer });
+                    watched = Some(Watched::Transfer(transfer));
                 }
             }
             self.blueprint
@@ -326,20 +363,24 @@ impl<'a> Builder<'a> {
         }
 
         if direction != Direction::Out {
-            let mut spec = self.transfer(&arrival, &steps.inbound, &own_destination(&received));
+            let mut spec = self.transfer(&arrival, steps.inbound, own_destination(&received));
             if via == Via::Server {
-                spec["trigger"] = trigger;
+                spec.trigger.cron = answers.schedule.clone();
+                spec.after = if answers.delete_pulled {
+                    AfterDelivery::Delete
+                } else {
+                    AfterDelivery::Keep
+                };
                 uses_schedule = true;
-                spec["after"] = json!(if answers.delete_pulled { "delete" } else { "keep" });
-                let transfer = self.create(Kind::Transfer, "-in", spec)?;
-                expected = json!({ "transfer": transfer });
+
+                watched = Some(Watched::Transfer(self.create("-in", Draft::Transfer(spec))?));
             } else if has_pgp && self.is_within(&received, &home) {
                 return Err(Problem::invalid(
                     "move_to",
                     "must be outside the folder of the encrypted files",
                 ));
             } else if arrival != received {
-                self.create(Kind::Transfer, "-in", spec)?;
+                self.create("-in", Draft::Transfer(spec))?;
             }
             self.blueprint
                 .summary
@@ -359,13 +400,62 @@ impl<'a> Builder<'a> {
             ));
         }
 
-        if answers.expect_by.is_some() || answers.expect_name.is_some() {
-            expected["cron"] = json!(answers.expect_by);
-            expected["include"] = json!(answers.expect_name.as_slice());
-            expected["time_zone"] = json!(answers.time_zone);
-            self.create(Kind::ExpectedFile, "", expected)?;
+        self.record_folder(&base)?;
+        self.add_expected_file(watched)
+    }
+
+    /// Records that the partner owns `base`, if one of the new objects uses it.
+    fn record_folder(&mut self, base: &StoragePath) -> Result<(), Problem> {
+        let is_used = self.blueprint.created.iter().any(|object| match &object.draft {
+            Draft::Account(..) => true,
+            Draft::Transfer(spec) => {
+                let mut folders = spec.outputs().into_iter().chain([spec.input()]);
+                folders.any(|used| used.folder.is_within(base))
+            }
+            _ => false,
+        });
+
+        let field = field!(Partner, folders);
+        let folders = serde_json::from_value::<Option<Vec<StoragePath>>>(self.partner_field(field).clone());
+        let folders =
+            folders.map_err(|error| Problem::invalid("spec.folders", format!("is not acceptable: {error}")))?;
+        let mut folders = folders.unwrap_or_default();
+
+        if is_used && !folders.iter().any(|known| base.is_within(known)) {
+            folders.retain(|known| !known.is_within(base));
+            folders.push(base.clone());
+            self.spec[field] = json!(folders);
+        }
+        Ok(())
+    }
+
+    fn add_expected_file(&mut self, watched: Option<Watched>) -> Result<(), Problem> {
+        let answers = self.answers;
+        let mut spec = match (&answers.expect_by, &answers.expect_name) {
+            (Some(cron), _) => ExpectedFile::new(cron.clone()),
+            (None, Some(_)) => return Err(Problem::invalid("expect_by", "is missing")),
+            (None, None) => return Ok(()),
+        };
+
+        spec.time_zone = answers.time_zone.clone();
+        if let Some(text) = &answers.expect_name {
+            let (syntax, source) = Syntax::of_name_pattern(text);
+            let pattern = Pattern::parse(syntax, Scope::FileName, source);
+            let pattern =
+                pattern.map_err(|error| Problem::invalid("expect_name", format!("is not acceptable: {error}")))?;
+            spec.include.push(pattern);
         }
 
+        match watched {
+            Some(Watched::Account(account, folder)) => {
+                spec.account = Some(account.into());
+                spec.folder = folder;
+            }
+            Some(Watched::Transfer(transfer)) => spec.transfer = Some(transfer.into()),
+            None => {}
+        }
+
+        self.create("", Draft::ExpectedFile(Box::new(spec)))?;
         Ok(())
     }
 
@@ -444,9 +534,7 @@ impl<'a> Builder<'a> {
         let storage = self.storage()?;
         let mut base = StoragePath::new(&storage, &parse_path("folder", self.answers.folder.as_deref())?);
 
-        let mut allowed = self.tenant().into_iter().flat_map(|tenant| tenant.locations());
-        let root = allowed.find(|folder| folder.storage == storage);
-        let root = root.unwrap_or_else(|| StoragePath::new(&storage, &VirtualPath::root()));
+        let root = StoragePath::new(&storage, &self.view.default_base(self.tenant.as_ref(), &storage));
         let all_partners = below(&root, "partners")?;
         if self.answers.folder.is_none() {
             base = below(&all_partners, &self.stem)?;
@@ -456,16 +544,6 @@ impl<'a> Builder<'a> {
         if self.is_within(&all_partners, &base) {
             let reason = Message::hinted("would contain the homes of all partners", "choose a folder below it");
             return Err(Problem::invalid("folder", reason));
-        }
-
-        for other in self.view.partners.keys().filter(|other| *other != self.partner) {
-            if self.reaches(other, &base) {
-                let reason = format!("would be {base}, which the partner `{other}` can reach");
-                return Err(Problem::invalid(
-                    "folder",
-                    Message::hinted(reason, "choose another folder"),
-                ));
-            }
         }
 
         Ok(base)
@@ -506,98 +584,38 @@ impl<'a> Builder<'a> {
 
     /// Returns whether `inner` is or is below `outer`, through any storage and in any case.
     fn is_within(&self, inner: &StoragePath, outer: &StoragePath) -> bool {
-        partner_folders::is_within(self.view, inner, outer)
-    }
-
-    /// Returns whether `folder` is in a home or mount of an existing account of `partner`.
-    fn reaches(&self, partner: &Name, folder: &StoragePath) -> bool {
-        let names = self.view.objects(Kind::Account).names_of_partner(partner);
-        let mut accounts = names.iter().filter_map(|name| self.view.accounts.get(name));
-        accounts.any(|account| {
-            let mut mounts = account.spec.home.iter().chain(&account.spec.mounts);
-            mounts.any(|mount| self.is_within(folder, &mount.location()))
-        })
-    }
-
-    /// Rejects a home that has files which wait for encryption, or those of another partner.
-    fn check_home(&self, home: &StoragePath) -> Result<(), Problem> {
-        for transfer in self.view.transfers.values() {
-            let spec = &transfer.spec;
-            let source = StoragePath::new(spec.source.storage.name(), &spec.source.path);
-            let encrypts = spec.all_steps().any(|step| matches!(step, Step::PgpEncrypt(_)));
-            let is_foreign = spec.partner.as_deref().is_some_and(|other| other != self.partner);
-            if (encrypts && self.is_within(&source, home))
-                || (is_foreign && spec.locations().any(|folder| self.is_within(&folder, home)))
-            {
-                let reason = format!("would show the partner the files of the transfer `{}`", transfer.name);
-                return Err(Problem::invalid(
-                    "folder",
-                    Message::hinted(reason, "choose another folder"),
-                ));
-            }
-        }
-        Ok(())
-    }
-
-    /// Rejects a folder whose files go to another partner, because each would go to whichever transfer takes it first.
-    fn check_outgoing(&self, outgoing: &StoragePath) -> Result<(), Problem> {
-        for transfer in self.view.transfers.values() {
-            let spec = &transfer.spec;
-            let source = StoragePath::new(spec.source.storage.name(), &spec.source.path);
-            let is_foreign = spec.partner.as_deref().is_some_and(|other| other != self.partner);
-            if is_foreign
-                && self.is_within(outgoing, &source)
-                && (spec.source.recursive || self.is_within(&source, outgoing))
-            {
-                let answer = if self.answers.send_from.is_some() {
-                    "send_from"
-                } else {
-                    "folder"
-                };
-                let reason = format!("would send the files of another partner's transfer `{}`", transfer.name);
-                let hint = "choose another folder; to send the same files to both, give one transfer two destinations";
-                return Err(Problem::invalid(answer, Message::hinted(reason, hint)));
-            }
-        }
-        Ok(())
-    }
-
-    /// Rejects a folder for files that wait for encryption if the partner can reach it.
-    fn check_clear_text(&self, outgoing: &StoragePath, home: &StoragePath) -> Result<(), Problem> {
-        let has_accounts = self.answers.route.is_some();
-        if self.is_within(outgoing, home) || (has_accounts && self.reaches(self.partner, outgoing)) {
-            let answer = if self.answers.send_from.is_some() {
-                "send_from"
-            } else {
-                "folder"
-            };
-            let reason = "would let the partner read files before they are encrypted";
-            return Err(Problem::invalid(
-                answer,
-                Message::hinted(reason, "choose another folder"),
-            ));
-        }
-        Ok(())
+        self.view.place(outer).contains(&self.view.place(inner))
     }
 
     fn add_account(&mut self, via: Via, direction: Direction, home: &StoragePath) -> Result<Name, Problem> {
+        use Operation::{Delete, List, Read, Rename, Write};
+
         let answers = self.answers;
-        let mut grants = vec![json!({ "path": "/", "allow": ["list"] })];
+        let mut grants = vec![grant("/", &[List])?];
         if direction != Direction::Out {
             // Clients such as WinSCP upload under a temporary name.
-            grants.push(json!({ "path": "/inbox", "allow": ["list", "write", "rename"] }));
+            grants.push(grant("/inbox", &[List, Write, Rename])?);
         }
         if direction != Direction::In && via == Via::Login {
-            grants.push(json!({ "path": "/outbox", "allow": ["list", "read", "delete"] }));
+            grants.push(grant("/outbox", &[List, Read, Delete])?);
         }
 
-        let mut spec = json!({
-            "description": self.spec.get("company").unwrap_or(&self.current["company"]),
-            "home": { "storage": home.storage, "folder": home.path, "grants": grants },
-            "keys": answers.keys,
+        let company = self.partner_field(field!(Partner, company)).as_str();
+        let mut spec = Box::new(Account {
+            description: company.unwrap_or_default().to_owned(),
+            home: Some(Mount::home(home, grants)),
+            ..Account::default()
         });
+
         if !answers.allowed_networks.is_empty() {
-            spec["allowed_networks"] = json!(answers.allowed_networks);
+            let networks = answers.allowed_networks.iter().map(|text| text.parse::<Network>());
+            let invalid = |_| {
+                Problem::invalid(
+                    "allowed_networks",
+                    "must be addresses or networks, such as 192.0.2.0/24",
+                )
+            };
+            spec.allowed_networks = AllowList::Only(networks.collect::<Result<_, _>>().map_err(invalid)?);
         }
 
         if via == Via::As2 {
@@ -612,7 +630,7 @@ impl<'a> Builder<'a> {
             }
             let receive = json!({ "account": self.stem, "folder": "/inbox" });
             fill(&mut self.spec, json!({ "as2": { "receive": receive } }));
-            return self.create(Kind::Account, "", spec);
+            return self.create("", Draft::Account(spec, answers.keys.clone()));
         }
 
         let login = match answers.login {
@@ -625,31 +643,25 @@ impl<'a> Builder<'a> {
         };
 
         if login != LoginMethod::Key {
-            let contacts = self.spec.get("contacts").unwrap_or(&self.current["contacts"]);
-            spec["email"] = contacts[0]["email"].clone();
+            let contact = &self.partner_field(field!(Partner, contacts))[0];
+            spec.email = contact[field!(Contact, email)].as_str().map(str::to_owned);
         }
 
         self.blueprint.login = Some(login);
-        self.create(Kind::Account, "", spec)
+        self.create("", Draft::Account(spec, answers.keys.clone()))
     }
 
     fn allows_private_network(&self) -> bool {
         self.tenant().is_some_and(|tenant| tenant.allow_private_network)
     }
 
-    fn add_server(&mut self) -> Result<Name, Problem> {
-        let mut spec = server::spec(self.answers)?;
-        spec["allow_private_network"] = json!(self.allows_private_network());
-        self.create(Kind::Storage, "", spec)
-    }
-
-    fn transfer(&self, source: &StoragePath, steps: &[Value], destination: &Value) -> Value {
-        json!({
-            "source": source,
-            "steps": steps,
-            "destinations": [destination],
-            "after": "archive",
-            "time_zone": self.answers.time_zone,
+    fn transfer(&self, source: &StoragePath, steps: Vec<Step>, destination: TransferDestination) -> Box<Transfer> {
+        let source = TransferSource::new(source.storage.clone().into(), source.path.clone());
+        Box::new(Transfer {
+            steps,
+            after: AfterDelivery::Archive,
+            time_zone: self.answers.time_zone.clone(),
+            ..Transfer::new(source, vec![destination])
         })
     }
 
@@ -672,18 +684,24 @@ impl<'a> Builder<'a> {
                     .organization
                     .or(settings.public_host.map(|host| host.to_string()));
                 let user_id = owner.unwrap_or_else(|| "Argosy".to_owned());
-                self.create(Kind::PgpKey, "-ours", json!({ "user_id": user_id }))?
+                self.create("-ours", Draft::OurPgpKey(user_id))?
             }
         };
 
         let mut steps = PgpSteps::default();
-        let mut decrypt = json!({ "type": "pgp-decrypt", "keys": [ours] });
+        let mut decrypt = PgpDecryptStep {
+            keys: vec![ours.clone().into()],
+            ..PgpDecryptStep::default()
+        };
+
         if let Some(armored) = &answers.pgp_key {
-            let theirs = self.create(Kind::PgpKey, "", json!({ "public_key": armored }))?;
-            decrypt["signers"] = json!([theirs]);
-            steps
-                .outbound
-                .push(json!({ "type": "pgp-encrypt", "recipients": [theirs], "sign_with": ours }));
+            let theirs = self.create("", Draft::TheirPgpKey(armored.clone()))?;
+            decrypt.signers = AllowList::Only(vec![theirs.clone().into()]);
+            steps.outbound.push(Step::PgpEncrypt(PgpEncryptStep {
+                recipients: vec![theirs.into()],
+                sign_with: Some(ours.into()),
+                armor: false,
+            }));
         } else if direction != Direction::In {
             let reason = Message::hinted(
                 "is needed to encrypt files",
@@ -692,7 +710,7 @@ impl<'a> Builder<'a> {
             return Err(Problem::invalid("pgp_key", reason));
         }
 
-        steps.inbound.push(decrypt);
+        steps.inbound.push(Step::PgpDecrypt(decrypt));
         Ok(steps)
     }
 
@@ -734,9 +752,9 @@ impl<'a> Builder<'a> {
         }
 
         let host = self.view.settings().public_host;
-        let spec = certificate::for_as2(host.as_deref().unwrap_or(certificate::AS2_HOST));
+        let draft = Draft::Certificate(host.as_deref().unwrap_or(certificate::AS2_HOST).to_owned());
         let Some(tenant) = self.tenant.clone() else {
-            return self.create(Kind::Certificate, "-as2", spec);
+            return self.create("-as2", draft);
         };
 
         let name = Name::parse(&format!("{tenant}.as2")).map_err(Problem::internal)?;
@@ -747,7 +765,12 @@ impl<'a> Builder<'a> {
 
         // A rollback of an earlier onboarding leaves it.
         if !self.view.contains(Kind::Certificate, &name) {
-            self.blueprint.created.push((key, spec));
+            self.blueprint.created.push(NewObject {
+                name: name.clone(),
+                partner: None,
+                tenant: None,
+                draft,
+            });
         }
         self.blueprint
             .patched
@@ -784,9 +807,24 @@ pub(crate) fn web_services<'a>(view: &'a View, tenant: Option<&Tenant>) -> Vec<(
     services
 }
 
+fn destination(folder: &StoragePath) -> TransferDestination {
+    TransferDestination::new(folder.storage.clone().into(), folder.path.clone())
+}
+
 /// Returns a destination on our side. Partners reuse names, and no file may replace or block another.
-fn own_destination(folder: &StoragePath) -> Value {
-    json!({ "storage": folder.storage, "path": folder.path, "overwrite": "rename" })
+fn own_destination(folder: &StoragePath) -> TransferDestination {
+    TransferDestination {
+        overwrite: OverwriteRule::Rename,
+        ..destination(folder)
+    }
+}
+
+fn grant(path: &str, allowed: &[Operation]) -> Result<Grant, Problem> {
+    Ok(Grant {
+        scope: GrantScope::Below(parse_path("folder", Some(path))?),
+        allow: allowed.iter().copied().collect(),
+        deny: Operations::NONE,
+    })
 }
 
 fn below(parent: &StoragePath, name: &str) -> Result<StoragePath, Problem> {

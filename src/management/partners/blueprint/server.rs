@@ -2,16 +2,20 @@
 
 use argosy_api::Problem;
 use argosy_api::onboarding::{Answers, Direction};
+use argosy_model::catalog::{
+    ClientTls, FtpSecurity, FtpStorage, HttpStorage, RemoteSettings, SftpStorage, Storage, StorageBackend,
+};
 use argosy_util::error::Message;
 use argosy_util::percent;
 use http::Uri;
-use serde_json::{Value, json};
+
+use super::draft::{Draft, ServerLogin};
 
 /// The port of FTP, on which TLS is always explicit.
 const FTP_PORT: u16 = 21;
 
-/// Returns the fields of the storage.
-pub(super) fn spec(answers: &Answers) -> Result<Value, Problem> {
+/// Returns the storage.
+pub(super) fn draft(answers: &Answers, allow_private_network: bool) -> Result<Draft, Problem> {
     let malformed = || {
         let reason = Message::hinted(
             "must be a URL such as sftp://sftp.example.com",
@@ -45,51 +49,93 @@ pub(super) fn spec(answers: &Answers) -> Result<Value, Problem> {
         root.push('/');
     }
 
-    let mut spec = match scheme.as_str() {
-        "sftp" => json!({ "type": "sftp", "host": host, "port": port, "root": root }),
-        "ftpes" | "ftps" => {
-            let is_implicit = scheme == "ftps" && port != Some(FTP_PORT);
-            let security = if is_implicit { "implicit" } else { "explicit" };
-            json!({ "type": "ftp", "host": host, "port": port, "root": root, "security": security })
-        }
-        "https" => json!({ "type": "webdav", "url": format!("https://{address}{}", uri.path()) }),
+    let remote = RemoteSettings {
+        root,
+        username: answers.server_user.clone().or(user.map(decode)),
+        gateways: Vec::from_iter(answers.gateway.clone()),
+        allow_private_network,
+        ..RemoteSettings::default()
+    };
+    let tls = ClientTls {
+        ca_certificates: answers.server_ca.clone(),
+        pinned_certificates: Vec::from_iter(answers.pinned_certificate.clone()),
+        ..ClientTls::default()
+    };
+
+    let backend = match scheme.as_str() {
+        "sftp" => StorageBackend::Sftp(SftpStorage {
+            host: host.parse().map_err(|_| malformed())?,
+            port,
+            host_keys: Vec::from_iter(answers.host_key.clone()),
+            legacy_algorithms: answers.legacy_algorithms,
+            remote,
+            ..SftpStorage::default()
+        }),
+        "ftpes" | "ftps" => StorageBackend::Ftp(FtpStorage {
+            host: host.parse().map_err(|_| malformed())?,
+            port,
+            security: if scheme == "ftps" && port != Some(FTP_PORT) {
+                FtpSecurity::Implicit
+            } else {
+                FtpSecurity::Explicit
+            },
+            tls,
+            remote,
+            ..FtpStorage::default()
+        }),
+        "https" => StorageBackend::Webdav(HttpStorage {
+            url: format!("https://{address}{}", uri.path())
+                .parse()
+                .map_err(|_| malformed())?,
+            bearer_token: None,
+            tls,
+            remote: RemoteSettings {
+                root: String::new(),
+                ..remote
+            },
+        }),
         _ => return Err(malformed()),
     };
 
-    spec["username"] = json!(answers.server_user.clone().or(user.map(decode)));
-    spec["password"] = json!(answers.server_password);
-    spec["gateways"] = json!(answers.gateway.as_slice());
+    let storage = Storage {
+        required: false,
+        backend,
+        ..Storage::default()
+    };
+    let login = login(answers, &storage)?;
+    Ok(Draft::Server(Box::new(storage), login))
+}
 
-    if scheme == "sftp" {
-        if answers.server_ca.is_some() {
-            return Err(Problem::invalid("server_ca", "does not apply to SFTP"));
+/// Returns how we log in to `server`, and rejects the answers that its protocol would ignore.
+fn login(answers: &Answers, server: &Storage) -> Result<ServerLogin, Problem> {
+    let is_sftp = server.sftp().is_some();
+    let has_user = server.remote().is_some_and(|remote| remote.username.is_some());
+
+    for (answer, is_given, is_for_sftp) in [
+        ("server_ca", answers.server_ca.is_some(), false),
+        ("pinned_certificate", answers.pinned_certificate.is_some(), false),
+        ("host_key", answers.host_key.is_some(), true),
+        ("legacy_algorithms", answers.legacy_algorithms, true),
+        ("server_private_key", answers.server_private_key.is_some(), true),
+    ] {
+        if is_given && is_for_sftp != is_sftp {
+            let reason = if is_sftp {
+                "does not apply to SFTP"
+            } else {
+                "applies only to SFTP"
+            };
+            return Err(Problem::invalid(answer, reason));
         }
-        if answers.pinned_certificate.is_some() {
-            return Err(Problem::invalid("pinned_certificate", "does not apply to SFTP"));
-        }
-        spec["host_keys"] = json!(answers.host_key.as_slice());
-        spec["legacy_algorithms"] = json!(answers.legacy_algorithms);
-        spec["private_key"] = json!(answers.server_private_key);
-        if answers.server_password.is_none() && answers.server_private_key.is_none() {
-            spec["generate_key"] = json!("ed25519");
-        }
-    } else if answers.host_key.is_some() {
-        return Err(Problem::invalid("host_key", "applies only to SFTP"));
-    } else if answers.legacy_algorithms {
-        return Err(Problem::invalid("legacy_algorithms", "applies only to SFTP"));
-    } else if answers.server_private_key.is_some() {
-        return Err(Problem::invalid("server_private_key", "applies only to SFTP"));
-    } else if spec["username"].is_string() && answers.server_password.is_none() {
-        return Err(Problem::invalid(
-            "server_password",
-            "is needed, because only SFTP has keys",
-        ));
-    } else {
-        spec["tls"] = json!({ "ca_certificates": answers.server_ca });
-        spec["tls"]["pinned_certificates"] = json!(answers.pinned_certificate.as_slice());
     }
 
-    Ok(spec)
+    match (answers.server_password.clone(), answers.server_private_key.clone()) {
+        (None, None) if is_sftp => Ok(ServerLogin::GeneratedKey),
+        (None, _) if has_user && !is_sftp => Err(Problem::invalid(
+            "server_password",
+            "is needed, because only SFTP has keys",
+        )),
+        (password, private_key) => Ok(ServerLogin::Given { password, private_key }),
+    }
 }
 
 /// Returns whether the folders start at the server's root instead of the login folder. A storage has only one of the two.

@@ -2,6 +2,7 @@
 
 use std::io::Write;
 
+use argosy_model::expansion::ExpansionLimit;
 use flate2::{Compression, Decompress, FlushDecompress, Status};
 
 use super::{
@@ -27,8 +28,8 @@ pub fn compress(content: &Blob, spool: &Spool) -> Result<Blob, Error> {
     ))
 }
 
-/// Decompresses `input`, up to the limit of `spool`. No field of it may have arbitrary content.
-pub fn decompress(input: &Blob, spool: &Spool) -> Result<Blob, Error> {
+/// Decompresses `input`, up to `limit` and the limit of `spool`. No field of it may have arbitrary content.
+pub fn decompress(input: &Blob, limit: ExpansionLimit, spool: &Spool) -> Result<Blob, Error> {
     let head = input.read(0, MAX_STRUCTURE_BYTES)?;
     let mut fields = Cursor(&head);
     enter_container(&mut fields)?;
@@ -43,6 +44,7 @@ pub fn decompress(input: &Blob, spool: &Spool) -> Result<Blob, Error> {
     }
     fields.enter(FIRST)?;
 
+    let max_output = limit.max_output(input.len());
     let mut inflater = Decompress::new(true);
     let mut output = spool.writer();
     let mut buffer = vec![0; CHUNK_BYTES];
@@ -56,6 +58,10 @@ pub fn decompress(input: &Blob, spool: &Spool) -> Result<Blob, Error> {
             has_ended = status.map_err(|_| Refusal::DamagedCompression)? == Status::StreamEnd;
             let read = (inflater.total_in() - read_before) as usize;
             let written = (inflater.total_out() - written_before) as usize;
+
+            if inflater.total_out() > max_output {
+                return Err(Refusal::RatioTooHigh(limit.max_ratio).into());
+            }
 
             output.write_all(&buffer[..written])?;
             piece = &piece[read..];

@@ -85,6 +85,30 @@ fn each_unacceptable_message_has_its_reason() {
 }
 
 #[test]
+fn decompression_has_a_bounded_ratio() {
+    let large_spool = Spool {
+        limit: 1 << 30,
+        ..spool()
+    };
+    let verifier = Verifier::new(&partner("partner"), Vec::new(), now(), large_spool);
+    let zeros = |size: usize| {
+        [
+            b"Content-Type: application/octet-stream\r\n\r\n".to_vec(),
+            vec![0; size],
+        ]
+        .concat()
+    };
+
+    for (message, expected) in [
+        (signed(&compressed(&zeros(2 << 20))), None),
+        (signed(&compressed(&zeros(17 << 20))), Some(Refusal::RatioTooHigh(500))),
+        (compressed(&zeros(17 << 20)), Some(Refusal::RatioTooHigh(200))),
+    ] {
+        assert_eq!(verify(&verifier, &message).err(), expected);
+    }
+}
+
+#[test]
 fn no_block_of_a_decrypted_message_can_be_garbled() {
     let verifier = verifier(&partner("partner"));
     for plain in [signed_in_ber(), fixture("signed.eml"), compressed(&signed_in_ber())] {

@@ -12,6 +12,7 @@ use argosy_storage::Restriction;
 use argosy_util::error::Message;
 use argosy_vfs::{ASIDE_PREFIX, Endpoint, FileVersion, Move, VfsError};
 use aws_lc_rs::hmac;
+use futures_util::FutureExt;
 
 use super::identity::{Expected, Found, Identity};
 use super::{
@@ -288,6 +289,15 @@ impl SourcePath {
             Disposal::Delete => {}
             Disposal::Rename(targets) => return self.rename_in_place(&path, parsed, targets).await,
             Disposal::Archive(archive, target) => {
+                let from = StoragePath::new(&endpoint.storage().name, &self.path);
+                let held = archive.hold_quota_for_move(&from, target, parsed.size);
+                let held = held.or_fault(archive).boxed().await;
+                // An earlier attempt may have filled the quota with this very file.
+                if held.is_err() && self.version(aside).await?.is_none() {
+                    return Ok(());
+                }
+                let _quota = held?;
+
                 let can_move = archive.storage().name == endpoint.storage().name
                     && (self.can_set_aside() || endpoint.capabilities().conditional_changes);
                 if can_move && !is_copy && self.move_to(&path, parsed, target).await? {

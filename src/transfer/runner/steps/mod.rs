@@ -3,6 +3,7 @@
 //! The file is copied to the node's disk, and every step reads and writes complete files there. Nothing is returned
 //! before the last step has succeeded for all files, so no unchecked or unverified data reaches a destination.
 
+mod budget;
 mod spool;
 mod transform;
 
@@ -31,6 +32,7 @@ use futures_util::{StreamExt, TryStreamExt};
 use tokio::sync::Semaphore;
 use zeroize::Zeroizing;
 
+use self::budget::{OutputBudget, can_expand};
 use self::spool::{CHUNK_BYTES, Spool, SpoolFile};
 use self::transform::{StoredKey, Transformation};
 use crate::tenants::{RESERVED_DISK_BYTES, TenantLimits, tenant_of};
@@ -79,6 +81,8 @@ pub struct StepInput<'a> {
 pub struct StepOutputs {
     /// The SHA-256 of the source file.
     pub source_sha256: [u8; 32],
+    /// The size of the source file as it was read, which limits the output of further steps.
+    source_size: u64,
     /// The files to deliver, sorted by name. An empty archive yields none.
     pub files: Vec<StepOutput>,
 }
@@ -191,6 +195,7 @@ impl Pipeline {
         let (run, input) = Run::start(self, source, content).await?;
         let input = StepOutputs {
             source_sha256: run.sha256,
+            source_size: input.size(),
             files: vec![input],
         };
         self.apply(source, steps, input).await
@@ -251,10 +256,13 @@ impl Pipeline {
         steps: &[Step],
         input: StepOutputs,
     ) -> Result<StepOutputs, StepError> {
-        let run = Run::new(self, source, input.source_sha256);
+        let mut run = Run::new(self, source, input.source_sha256);
+        let source_size = input.source_size;
         let mut files = input.files;
 
         for step in steps {
+            run.spool.budget = can_expand(step).then(|| Arc::new(OutputBudget::new(source, source_size, &files)));
+
             match step {
                 Step::Scan(step) => {
                     for file in &files {
@@ -279,8 +287,11 @@ impl Pipeline {
             }
         }
 
-        let source_sha256 = run.sha256;
-        Ok(StepOutputs { source_sha256, files })
+        Ok(StepOutputs {
+            source_sha256: run.sha256,
+            source_size,
+            files,
+        })
     }
 
     /// Runs the script that follows a delivery. It can read the source file, whose content is `content`.
@@ -341,6 +352,7 @@ impl<'a> Run<'a> {
                 .any(|storage| source.view.is_encrypted(storage)),
             folder: pipeline.spool_dir.clone(),
             run: Arc::downgrade(&running),
+            budget: None,
         };
 
         Self {
@@ -454,7 +466,10 @@ impl<'a> Run<'a> {
             let _tenant_permit = tenant_permit;
             Transformation::new(spool, &public_keys, &private_keys, password)?.run(&step, files)
         };
-        blocking(work).await?
+        let result = blocking(work).await?;
+
+        self.spool.check_budget()?;
+        result
     }
 
     /// Loads keys for `step`. During a rotation both keys decrypt and verify, and only the current one does the rest.
@@ -615,6 +630,9 @@ impl<'a> Run<'a> {
         };
         let run = script::run(script, &self.pipeline.parts.scripts, invocation, input);
         let (result, replacement) = tokio::join!(run, blocking(copy));
+        if let Err(error) = self.spool.check_budget() {
+            return self.report("script", format!("script {name} for {}", file.name), Err(error));
+        }
         let replacement = replacement??;
 
         let is_emptied = file.size() > 0 && replacement.as_ref().is_some_and(|output| output.size == 0);

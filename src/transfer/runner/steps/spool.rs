@@ -12,6 +12,9 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
 
+use super::StepError;
+use super::budget::OutputBudget;
+
 /// The size of the chunks in which a file is read and written.
 pub(super) const CHUNK_BYTES: usize = 256 * 1024;
 
@@ -38,6 +41,8 @@ pub(super) struct Spool {
     pub is_encrypted: bool,
     /// The free space that is reserved for other transfers.
     pub reserved_bytes: u64,
+    /// What the current step may write, if it can expand a file.
+    pub budget: Option<Arc<OutputBudget>>,
 }
 
 impl Spool {
@@ -62,6 +67,15 @@ impl Spool {
         let input = file.open()?;
         let spool = self.clone();
         Ok(SpoolReader { input, spool })
+    }
+
+    /// Rejects the file if a write has exceeded the budget. Call it before examining the result of the step, whose
+    /// error then does not name the cause.
+    pub fn check_budget(&self) -> Result<(), StepError> {
+        match &self.budget {
+            Some(budget) => budget.check().map_err(StepError::Rejected),
+            None => Ok(()),
+        }
     }
 
     fn check_running(&self) -> io::Result<()> {
@@ -202,6 +216,12 @@ impl SpoolWriter {
 
     fn write_checked(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.spool.check_running()?;
+
+        if let Some(budget) = &self.spool.budget {
+            budget.spend(bytes.len() as u64);
+            budget.check().map_err(|reason| io::Error::other(reason.to_string()))?;
+        }
+
         self.unchecked_bytes += bytes.len() as u64;
         if self.unchecked_bytes >= SPACE_CHECK_BYTES {
             self.unchecked_bytes = 0;

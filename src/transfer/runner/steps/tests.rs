@@ -1,8 +1,8 @@
 use std::os::unix::fs::PermissionsExt;
 
 use argosy_events::metrics::Metrics;
-use argosy_model::catalog::Rotatable;
 use argosy_model::catalog::testing::object;
+use argosy_model::catalog::{ObjectKey, Rotatable};
 use argosy_model::clock::UnixMillis;
 use argosy_steps::archive::{NewEntry, write_archive};
 use argosy_steps::openpgp::{Key, KeyAlgorithm};
@@ -254,4 +254,41 @@ async fn failures_are_classified() {
         assert!(matches!(result, Err(StepError::Failed(_))));
     }
     fixture.await_empty_spool().await;
+}
+
+#[tokio::test]
+async fn output_is_limited_by_the_size_and_the_quota_of_the_source() {
+    let mut fixture = Fixture::new();
+    let zeros = vec![0; 17 << 20];
+    let zipped = fixture.run("a", &zeros, json!([{"type": "zip"}])).await.unwrap();
+    let once = std::fs::read(zipped.files[0].path()).unwrap();
+    let zipped = fixture.run("a", &once, json!([{"type": "zip"}])).await.unwrap();
+    let twice = std::fs::read(zipped.files[0].path()).unwrap();
+
+    let unzip = json!({"type": "unzip", "max_ratio": 10_000});
+    let encrypt = json!({"type": "pgp-encrypt", "recipients": ["ours"]});
+    let decrypt = json!({"type": "pgp-decrypt", "keys": ["ours"]});
+    for (content, steps, max_ratio, quota, expected) in [
+        (&once, json!([unzip]), 500, None, Some("`max_ratio` of 500")),
+        (&once, json!([unzip]), 2000, None, None),
+        (&twice, json!([unzip, unzip]), 2000, None, Some("`max_ratio` of 2000")),
+        (&once, json!([unzip]), 2000, Some("1MiB"), Some("quota")),
+        (&once, json!([unzip]), 2000, Some("17MiB"), None),
+        (&once, json!([encrypt, decrypt]), 1, Some("1KiB"), None),
+    ] {
+        let folder = json!({"storage": "files", "path": "/in"});
+        let transfer = json!({"source": folder, "max_ratio": max_ratio});
+        let partner = json!({"folders": [folder], "quota_size": quota});
+        for (kind, name, spec) in [(Kind::Transfer, "transfer", transfer), (Kind::Partner, "acme", partner)] {
+            let key = ObjectKey::new(kind, &Name::parse(name).unwrap());
+            let spec = kind.deserialize_spec(&spec).unwrap();
+            fixture.view.substitute(&key, Some(spec)).unwrap();
+        }
+
+        match (fixture.run("a", content, steps.clone()).await, expected) {
+            (Ok(_), None) => {}
+            (Err(StepError::Rejected(reason)), Some(cause)) => assert!(reason.detail.contains(cause), "{reason}"),
+            (result, _) => panic!("{steps} {max_ratio} {quota:?}: {result:?}"),
+        }
+    }
 }

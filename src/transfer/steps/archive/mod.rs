@@ -7,6 +7,7 @@ use std::cell::Cell;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 
 use argosy_model::catalog::ZipNameEncoding;
+use argosy_model::expansion::ExpansionLimit;
 use argosy_model::path::windows;
 use argosy_util::percent;
 use jiff::Timestamp;
@@ -143,7 +144,12 @@ pub fn extract<W: Write>(
         .saturating_sub(usize::try_from(directory_length).unwrap_or(usize::MAX))..];
     diagnosis::check_directory(directory, archive.len())?;
 
-    let max_expanded = archive_size.saturating_mul(limits.max_ratio.into());
+    let expansion = ExpansionLimit {
+        max_ratio: limits.max_ratio,
+        exempt_bytes: RATIO_EXEMPT_BYTES,
+    };
+    let max_expanded = expansion.max_output(archive_size);
+
     let mut size = 0;
     for index in 0..archive.len() {
         let entry = archive.by_index_data(index).map_err(invalid)?;
@@ -160,7 +166,7 @@ pub fn extract<W: Write>(
             size += length;
             if size > limits.max_size {
                 Err(Rejection::TooLarge(limits.max_size))
-            } else if size > max_expanded.max(RATIO_EXEMPT_BYTES) {
+            } else if size > max_expanded {
                 Err(Rejection::RatioTooHigh(limits.max_ratio))
             } else {
                 Ok(())

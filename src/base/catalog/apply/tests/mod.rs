@@ -10,6 +10,7 @@ mod as2;
 mod bans;
 mod budgets;
 mod crls;
+mod crossing;
 mod ephemeral;
 mod join_tokens;
 mod operational;

@@ -27,7 +27,8 @@ fn route(partner: Option<&str>, from: &str, to: &str) -> Transaction {
 }
 
 fn acme() -> Transaction {
-    change(Kind::Partner, "acme", &json!({}))
+    let folders = json!([{ "storage": "files", "path": "/partners/acme" }]);
+    change(Kind::Partner, "acme", &json!({ "folders": folders }))
 }
 
 /// Creates the partner `acme` with an account, applies `further`, and deletes the partner with its objects.
@@ -73,11 +74,12 @@ fn only_the_partners_own_folders_go_with_it() {
         (route(own, "/partners/acme/in", "/erp/acme"), "/partners/acme"),
         (
             route(own, "/out/to-acme/{date:%Y}", "/partners/acme/out"),
-            "/out/to-acme /partners/acme",
+            "/partners/acme",
         ),
         (route(own, "/erp/out", "/partners/acme/out"), "/partners/acme"),
         (route(None, "/partners", "/erp"), "/partners/acme"),
         (login("staff", None, "/partners"), "/partners/acme"),
+        (login("second", own, "/sales/acme"), "/partners/acme"),
         (login("second", own, "/"), "/partners/acme"),
         (login("second", own, "/.argosy-archive"), "/partners/acme"),
         (delete(Kind::Account, "acme"), "/partners/acme"),
@@ -107,7 +109,7 @@ fn successor_waits_for_the_files_and_never_gets_them_back() {
         let key = early.keys().next().unwrap();
         assert_eq!(
             fixture.apply_as_root(early),
-            Outcome::Rejected(Violation::PartnerFilesPending { key }.into())
+            Outcome::Rejected(Violation::RemovalPending { key }.into())
         );
     }
     finish_moving(&mut fixture, &removal);
@@ -116,7 +118,7 @@ fn successor_waits_for_the_files_and_never_gets_them_back() {
         Outcome::Applied
     );
     let rollback = Transaction {
-        partner_files: vec![FileRequest::Restore(removal.id)],
+        file_requests: vec![FileRequest::Restore(removal.id)],
         ..acme()
     };
     assert!(matches!(
@@ -135,14 +137,19 @@ fn successor_waits_for_the_files_and_never_gets_them_back() {
 fn shared_folder_is_withheld_from_a_new_partner_until_the_purge() {
     let (mut fixture, removal) = deleted_after(route(None, "/partners/acme/in", "/erp"));
     finish_moving(&mut fixture, &removal);
-    assert_eq!(fixture.apply_as_root(acme()), Outcome::Applied);
+    assert_eq!(
+        fixture.apply_as_root(change(Kind::Partner, "acme", &json!({}))),
+        Outcome::Applied
+    );
     let successor = login("acme", Some("acme"), "/partners/acme");
-    assert!(matches!(
-        fixture.apply_as_root(successor.clone()),
-        Outcome::Rejected(Rejection::Invalid(Violation::PartnerFilesRemain { .. }))
-    ));
+    for heir in [successor.clone(), acme()] {
+        assert!(matches!(
+            fixture.apply_as_root(heir),
+            Outcome::Rejected(Rejection::Invalid(Violation::FolderWithheld { .. }))
+        ));
+    }
     let purge = Transaction {
-        partner_files: vec![FileRequest::Purge(removal.id)],
+        file_requests: vec![FileRequest::Purge(removal.id)],
         ..Transaction::default()
     };
     assert_eq!(fixture.apply_as_root(purge), Outcome::Applied);
@@ -150,17 +157,25 @@ fn shared_folder_is_withheld_from_a_new_partner_until_the_purge() {
 }
 
 #[test]
-fn folder_with_the_name_of_another_partner_or_account_stays() {
-    for mut further in [
-        change(Kind::Partner, "acme-labs", &json!({})),
-        login("acme-labs", None, "/home/acme-labs"),
-    ] {
-        further
-            .puts
-            .extend(route(Some("acme"), "/home/acme-labs/public", "/partners/acme/out").puts);
-        let (_, removal) = deleted_after(further);
-        let paths = Vec::from_iter(removal.locations().map(|location| location.path.to_string()));
-        assert_eq!(paths, ["/partners/acme"]);
+fn default_home_of_an_account_is_moved_aside_before_its_name_is_used_again() {
+    for (home, is_moved) in [("/bob", true), ("/team/bob", false)] {
+        let mut fixture = Fixture::new();
+        for transaction in [login("bob", None, home), delete(Kind::Account, "bob")] {
+            assert_eq!(fixture.apply_as_root(transaction), Outcome::Applied);
+        }
+
+        let removal = fixture.catalog.view.operational.removals.values().next().cloned();
+        assert_eq!(
+            removal.as_ref().is_some_and(|it| !it.folders.is_empty()),
+            is_moved,
+            "{home}"
+        );
+
+        if let Some(removal) = removal {
+            assert_ne!(fixture.apply_as_root(login("bob", None, home)), Outcome::Applied);
+            finish_moving(&mut fixture, &removal);
+        }
+        assert_eq!(fixture.apply_as_root(login("bob", None, home)), Outcome::Applied);
     }
 }
 
@@ -170,12 +185,15 @@ fn folder_that_cannot_be_moved_is_withheld_even_from_an_account_that_joins_later
     storage.read_only = true;
     let (mut fixture, removal) = deleted_after(put("files", Spec::from(storage)));
     finish_moving(&mut fixture, &removal);
-    for transaction in [acme(), login("new", None, "/partners/acme")] {
+    for transaction in [
+        change(Kind::Partner, "acme", &json!({})),
+        login("new", None, "/partners/acme"),
+    ] {
         assert_eq!(fixture.apply_as_root(transaction), Outcome::Applied);
     }
     assert!(matches!(
         fixture.apply_as_root(login("new", Some("acme"), "/partners/acme")),
-        Outcome::Rejected(Rejection::Invalid(Violation::PartnerFilesRemain { .. }))
+        Outcome::Rejected(Rejection::Invalid(Violation::FolderWithheld { .. }))
     ));
 }
 
@@ -189,5 +207,32 @@ fn object_in_use_lists_its_referrers_up_to_a_limit() {
             panic!("{outcome:?}")
         };
         assert_eq!(by.len() + usize::from(has_more), count);
+    }
+}
+
+#[test]
+fn folder_from_a_template_goes_only_with_the_account_that_uploads_to_it() {
+    let member = |text: &str, partner: Option<&str>| {
+        change(Kind::Account, text, &json!({ "partner": partner, "groups": ["g"] }))
+    };
+    let own = Some("acme");
+
+    for (template, operation, account, expected) in [
+        (
+            "/drop/{username}",
+            "write",
+            member("edi", own),
+            "/drop/edi /partners/acme",
+        ),
+        ("/drop/{username}", "read", member("edi", own), "/partners/acme"),
+        ("/partners/ac{username}", "write", member("me", None), ""),
+    ] {
+        let mount = json!({ "path": "/m", "storage": "files", "folder": template, "grants": [{ "path": "/m", "allow": [operation] }] });
+        let mut further = change(Kind::Group, "g", &json!({ "mounts": [mount] }));
+        further.puts.extend(account.puts);
+
+        let (_, removal) = deleted_after(further);
+        let paths = Vec::from_iter(removal.locations().map(|location| location.path.to_string()));
+        assert_eq!(paths.join(" "), expected, "{template} {operation}");
     }
 }

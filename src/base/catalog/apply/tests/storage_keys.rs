@@ -108,9 +108,7 @@ fn storages_overlap_only_within_a_tenant() {
         let plain = json!({"type": "sftp", "tenant": second, "host": "own", "username": "user", "required": false});
         fixture.commit(put("other", Spec::Storage(serde_json::from_value(plain).unwrap())));
         let view = &fixture.catalog.view;
-        assert!(!folders::storages_overlap(view, &name("vault"), &name("other")));
-        let key = |storage: &str| folders::physical_key(view, &StoragePath::new(&name(storage), &VirtualPath::root()));
-        assert_ne!(key("vault"), key("other"));
+        assert_eq!(view.overlapping_storages(&name("vault")).count(), 0);
     }
 }
 
@@ -135,8 +133,8 @@ fn storages_overlap_however_the_server_is_spelled() {
         fixture.commit(put("first", plain(&first)));
         fixture.commit(put("second", plain(&second)));
         let view = &fixture.catalog.view;
-        let key = |storage: &str| folders::physical_key(view, &StoragePath::new(&name(storage), &VirtualPath::root()));
-        assert_eq!(key("first") == key("second"), is_same, "{second}");
+        let root = |storage: &str| view.place(&StoragePath::new(&name(storage), &VirtualPath::root()));
+        assert_eq!(root("first") == root("second"), is_same, "{second}");
 
         let mut fixture = Fixture::with_key(encrypted(first));
         let outcome = fixture.apply_as_root(put("second", plain(&second)));

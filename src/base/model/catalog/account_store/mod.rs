@@ -16,9 +16,10 @@ use imbl::{OrdMap, OrdSet};
 use memchr::memmem::Finder;
 use parking_lot::RwLock;
 
+use super::folders::{FolderIndex, FolderUse};
 use super::limits::{ACCOUNT_CACHE_CAPACITY, ACCOUNT_CACHE_WAYS};
 use super::view::{Changed, ObjectStore};
-use super::{Account, Kind, Mount, Object, ObjectId, Spec, StoragePath, TenantSet, codec, folders};
+use super::{Account, Kind, Object, ObjectId, Resource, Spec, TenantSet, codec};
 use crate::ids::{Name, skeleton};
 use crate::path::fold_case;
 
@@ -37,8 +38,8 @@ pub struct Accounts {
     folded: OrdMap<Vec<u8>, usize>,
     /// The accounts whose home or mounts have a quota.
     with_quotas: OrdSet<Name>,
-    /// The [key](folders::key) of each home, with its account.
-    homes: Index<Box<[u8]>>,
+    /// The homes and mounts.
+    folders: FolderIndex,
     /// A hash of the [`skeleton`] of each name.
     skeletons: Index<u32>,
     /// Shared by all views that are derived from one another.
@@ -86,38 +87,6 @@ impl Accounts {
         names.filter(move |other| other.as_str() != name && skeleton(other.as_str()) == skeleton(name))
     }
 
-    /// Iterates over the accounts whose home is the folder of `mount`, ignoring case.
-    pub fn with_home<'a>(&'a self, mount: &Mount) -> impl Iterator<Item = &'a Name> + use<'a> {
-        self.with_home_key(folders::key(mount).into())
-    }
-
-    /// Returns up to `limit` accounts whose home is or contains `location`, ignoring case. The nearest home comes first.
-    pub fn with_home_containing(&self, location: &StoragePath, limit: usize) -> Vec<&Name> {
-        let key = folders::path_key(&location.storage, &location.path);
-        let ends = (0..key.len()).rev().filter(|end| key[*end] == b'/');
-        let accounts = ends.flat_map(|end| self.with_home_key(Box::from(&key[..=end])));
-        accounts.take(limit).collect()
-    }
-
-    fn with_home_key(&self, key: Box<[u8]>) -> impl Iterator<Item = &Name> {
-        let homes = self
-            .homes
-            .range((key.clone(), None)..)
-            .take_while(move |(home, _)| *home == key);
-        homes
-            .filter_map(|(_, name)| name.as_ref())
-            .filter(|name| self.contains_key(name))
-    }
-
-    /// Returns an account whose home is below the folder of `mount`, ignoring case.
-    pub fn with_home_below(&self, mount: &Mount) -> Option<&Name> {
-        let key = folders::key(mount);
-        let first: Box<[u8]> = [&key[..], &[0]].concat().into();
-        let (home, name) = self.homes.range((first, None)..).next()?;
-        name.as_ref()
-            .filter(|name| home.starts_with(&key) && self.contains_key(name))
-    }
-
     /// Returns the number of accounts of `tenant`.
     pub fn count_in(&self, tenant: &Name) -> usize {
         self.by_tenant.get(tenant).map_or(0, OrdMap::len)
@@ -145,13 +114,13 @@ impl Accounts {
             rows: OrdMap::unions(by_tenant.values().cloned()),
             by_tenant,
             by_partner: self.by_partner.clone(),
-            homes: self.homes.clone(),
+            folders: self.folders.clone(),
             cache: self.cache.clone(),
             ..Self::default()
         }
     }
 
-    /// Removes the current home, partner and tenant of the account `name` from their indexes.
+    /// Removes the current folders, partner and tenant of the account `name` from their indexes.
     fn forget(&mut self, name: &[u8]) {
         let Some((row, _)) = self.rows.get_key_value(name) else {
             return;
@@ -164,10 +133,7 @@ impl Accounts {
             self.central_bytes = self.central_bytes.saturating_sub(row.0.len());
         }
 
-        if let Some(home) = &account.spec.home {
-            self.homes
-                .remove(&(folders::key(home).into(), Some(account.name.clone())));
-        }
+        self.folders.remove(&account.name, &account.spec);
 
         if let Some(partner) = account.spec.partner.as_deref()
             && let Some(names) = self.by_partner.get_mut(partner)
@@ -320,6 +286,16 @@ impl ObjectStore for Accounts {
         names.filter(|name| self.contains_key(name)).cloned().collect()
     }
 
+    fn folders(&self, name: &str) -> Vec<FolderUse> {
+        let row = self.rows.get_key_value(name.as_bytes());
+        let account = row.and_then(|(row, _)| row.decode());
+        account.map(|account| account.spec.folders()).unwrap_or_default()
+    }
+
+    fn folder_index(&self) -> &FolderIndex {
+        &self.folders
+    }
+
     fn row(&self, name: &str) -> Option<Arc<[u8]>> {
         let (row, _) = self.rows.get_key_value(name.as_bytes())?;
         Some(row.0.clone())
@@ -328,9 +304,8 @@ impl ObjectStore for Accounts {
     fn store(&mut self, object: &Object<Spec>, row: &Arc<[u8]>) {
         self.forget(name_bytes(&object.name));
 
-        if let Spec::Account(Account { home: Some(home), .. }) = &object.spec {
-            self.homes
-                .insert((folders::key(home).into(), Some(object.name.clone())));
+        if let Spec::Account(account) = &object.spec {
+            self.folders.insert(&object.name, account);
         }
 
         if let Some(partner) = object.spec.partner() {

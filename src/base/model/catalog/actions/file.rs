@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
 
 use crate::catalog::FieldError;
+use crate::catalog::unused::{UnusedFields, refuse_unused};
 use crate::units::ByteSize;
 
 /// Appends each event to `HANDLER/events.jsonl` or `HANDLER/events.csv` in the output directory of a node.
@@ -13,7 +14,7 @@ use crate::units::ByteSize;
 pub struct FileAction {
     /// The format of the events.
     pub format: FileFormat,
-    /// Write to the node's standard output instead of a file.
+    /// Write to the node's standard output instead of a file. It excludes `max_file_size` and `max_files`.
     #[schemars(extend("x-label" = "Write to standard output"))]
     pub stdout: bool,
     /// The size at which the file is rotated.
@@ -42,6 +43,16 @@ impl FileAction {
         if self.stdout && self.format != FileFormat::Json {
             return Err(FieldError::new("format", "must be json for standard output"));
         }
-        Ok(())
+
+        let defaults = Self::default();
+        refuse_unused(&[UnusedFields {
+            applies: self.stdout,
+            condition: "with `stdout`, which is not rotated",
+            hint: "remove one of them",
+            fields: &[
+                ("max_file_size", self.max_file_size != defaults.max_file_size),
+                ("max_files", self.max_files != defaults.max_files),
+            ],
+        }])
     }
 }

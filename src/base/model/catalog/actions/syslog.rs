@@ -4,6 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
 
+use crate::catalog::unused::{UnusedFields, refuse_unused};
 use crate::catalog::{ClientTls, FieldError, Host};
 use crate::units::ByteSize;
 
@@ -30,7 +31,7 @@ pub struct SyslogAction {
     #[default(ByteSize(8000))]
     #[schemars(extend("x-min" = "2KiB", "x-max" = "63KiB"))]
     pub max_message_size: ByteSize,
-    /// Send a batch again unless the server closes the connection normally after reading it.
+    /// Send a batch again unless the server closes the connection normally after reading it. Not for UDP.
     #[default(true)]
     pub confirm_close: bool,
     /// Settings for the transport `tls`.
@@ -107,6 +108,14 @@ impl SyslogAction {
         if self.transport != SyslogTransport::Tls && self.tls != ClientTls::default() {
             return Err(FieldError::new("tls", "has no effect unless `transport` is tls"));
         }
+
+        refuse_unused(&[UnusedFields {
+            applies: self.transport == SyslogTransport::Udp,
+            condition: "with `transport: udp`",
+            hint: "remove it, or choose `tcp` or `tls`",
+            fields: &[("framing", self.framing != SyslogFraming::default())],
+        }])?;
+
         self.tls.validate().map_err(|error| error.within("tls"))
     }
 }

@@ -349,7 +349,7 @@ fn command() -> Command {
         transaction: Transaction {
             approval: Default::default(),
             decision: None,
-            partner_files: Vec::new(),
+            file_requests: Vec::new(),
             applied: Vec::new(),
             expected,
             deletes: vec![key(&objects[3])],

@@ -37,6 +37,19 @@ pub struct Mount {
 }
 
 impl Mount {
+    /// Creates a home in `folder` with the default options.
+    pub fn home(folder: &StoragePath, grants: Vec<Grant>) -> Self {
+        Self {
+            path: VirtualPath::root(),
+            storage: folder.storage.clone().into(),
+            folder: folder.path.clone(),
+            scanner: None,
+            grants,
+            quota: Quota::default(),
+            after_download: AfterDownload::default(),
+        }
+    }
+
     /// Returns the storage and the folder.
     pub fn location(&self) -> StoragePath {
         StoragePath {
@@ -79,38 +92,11 @@ impl Mount {
         }
         Some(mount)
     }
-
-    /// Returns whether some user's folder of this template can be, contain or lie within some user's folder of `other`.
-    /// Case is ignored.
-    pub fn template_overlaps(&self, other: &Self) -> bool {
-        let mut pairs = self.folder.components().zip(other.folder.components());
-        self.storage == other.storage && pairs.all(|(left, right)| Self::may_equal(left, right))
-    }
-
-    /// Returns whether two components of templates can be equal for some users. Case is ignored.
-    pub(crate) fn may_equal(left: &[u8], right: &[u8]) -> bool {
-        let [left, right] = [left, right].map(|name| String::from_utf8_lossy(&fold_case(name)).into_owned());
-        match (affixes(&left), affixes(&right)) {
-            (None, None) => left == right,
-            (Some((prefix, suffix)), None) => right.starts_with(prefix) && right.ends_with(suffix),
-            (None, Some((prefix, suffix))) => left.starts_with(prefix) && left.ends_with(suffix),
-            (Some(left), Some(right)) => {
-                (left.0.starts_with(right.0) || right.0.starts_with(left.0))
-                    && (left.1.ends_with(right.1) || right.1.ends_with(left.1))
-            }
-        }
-    }
 }
 
 fn has_placeholder(path: &VirtualPath) -> bool {
     let bytes = path.as_bytes();
     bytes.contains(&b'{') && memchr::memmem::find(bytes, USERNAME_PLACEHOLDER.as_bytes()).is_some()
-}
-
-/// Returns the text before the first placeholder and after the last, or `None` if there is no placeholder.
-fn affixes(component: &str) -> Option<(&str, &str)> {
-    let (prefix, _) = component.split_once(USERNAME_PLACEHOLDER)?;
-    Some((prefix, component.rsplit_once(USERNAME_PLACEHOLDER)?.1))
 }
 
 /// Allows or denies operations on a set of virtual paths. Deny overrides allow, and the default is deny.

@@ -283,19 +283,21 @@ pub enum Violation {
     #[error("the home of account `{outer}` would contain the home of {inner}")]
     #[hint("choose another folder, or set `allow_nested_homes` on account `{outer}`")]
     NestedHomes { outer: Name, inner: ObjectKey },
-    #[error("the change to {key} must wait, because the files of a deleted partner are still being moved or deleted")]
+    #[error(
+        "the change to {key} must wait, because the files of a deleted partner or account are still being moved or deleted"
+    )]
     #[hint("try again in a moment; `argosy partner deleted` shows the state")]
-    PartnerFilesPending { key: ObjectKey },
-    #[error("{key} would reach {folder}, which still has the files of a deleted partner")]
+    RemovalPending { key: ObjectKey },
+    #[error("{key} would reach {folder}, which may still have the files of a deleted partner or account")]
     #[hint("choose another folder, or empty this one and release it with `argosy partner purge`")]
-    PartnerFilesRemain { key: ObjectKey, folder: StoragePath },
-    #[error("the partner's files cannot be moved back to {folder}, because {by} uses that folder now")]
+    FolderWithheld { key: ObjectKey, folder: StoragePath },
+    #[error("the files cannot be moved back to {folder}, because {by} uses that folder now")]
     #[hint("first delete that object, or give it another folder")]
     RestoredFolderTaken { folder: StoragePath, by: ObjectKey },
-    #[error("no files of that deleted partner are kept")]
+    #[error("no files of that deleted partner or account are kept")]
     #[hint("`argosy partner deleted` lists those that are")]
     NoKeptFiles,
-    #[error("the files of {max} deleted partners are kept, which is the limit")]
+    #[error("the files of {max} deleted partners and accounts are kept, which is the limit")]
     #[hint("delete some with `argosy partner purge`")]
     TooManyRemovals { max: usize },
     #[error("the name of {key} can be mistaken for `{other}`")]
@@ -316,6 +318,13 @@ pub enum Violation {
     },
     #[error("transfer `{transfer}` would write or delete files on storage `{storage}`, which is read-only")]
     TransferReadOnly { transfer: Name, storage: Name },
+    #[error("transfer `{transfer}` sets `{option}` for storage `{storage}`, on which it has no effect")]
+    #[hint("remove the option from that destination")]
+    UnsupportedDestinationOption {
+        transfer: Name,
+        storage: Name,
+        option: String,
+    },
     #[error(
         "transfer `{transfer}` has no place for its default archive, which needs a source or a destination that is \
          not on a remote server, is encrypted if one of them is, and is not on a storage whose root another tenant \
@@ -353,6 +362,28 @@ pub enum Violation {
     #[error("{key} cannot belong to {partner}, because they are not in the same tenant")]
     #[hint("remove its `partner`; a certificate is in no tenant, but an owner can share it with one")]
     PartnerInOtherTenant { key: ObjectKey, partner: ObjectKey },
+    #[error("the folder {folder} of partner `{partner}` would overlap a folder of partner `{other}`")]
+    #[hint("choose folders of which neither contains the other")]
+    OwnersOverlap {
+        partner: Name,
+        folder: StoragePath,
+        other: Name,
+    },
+    #[error("files of partner `{sender}` would reach partner `{recipient}` through {key}")]
+    #[hint("give each its own folders; if that is intended, name the other partner in `shares_files_with` of one")]
+    FilesCross {
+        sender: Name,
+        recipient: Name,
+        key: ObjectKey,
+    },
+    #[error("transfers `{transfer}` and `{other}` belong to different partners, and would take the same files")]
+    #[hint(
+        "give each its own folder or file names; to send the same files to both, give one transfer two destinations"
+    )]
+    PartnersCompete { transfer: Name, other: Name },
+    #[error("account `{account}` could read the files of transfer `{transfer}` before they are encrypted")]
+    #[hint("choose a folder that the partner cannot reach")]
+    ClearTextExposed { account: Name, transfer: Name },
     #[error("{key} cannot belong to a partner, because it is a folder of the nodes, or holds backups or a quarantine")]
     #[hint("set `partner` only on the partner's own server or bucket")]
     OwnStorageOfPartner { key: ObjectKey },

@@ -121,36 +121,38 @@ impl Denial {
 
 impl Violation {
     fn mentions(&mut self) -> Vec<Mention<'_>> {
+        let as_partner = |name| Object(Kind::Partner, name);
+        let as_service = |name| Object(Kind::Service, name);
+        let as_storage = |name| Object(Kind::Storage, name);
+        let as_tenant = |name| Object(Kind::Tenant, name);
+        let as_transfer = |name| Object(Kind::Transfer, name);
+
         match self {
             Self::DuplicateKey { key } | Self::InheritsTooMany { key } => vec![object(key)],
             Self::MemberInheritsTooMany { account } => vec![Object(Kind::Account, account)],
             Self::InheritanceCycle { key, through } => vec![object(key), Object(Kind::Group, through)],
-            Self::PortConflict { first, second, port: _ } => {
-                vec![Object(Kind::Service, first), Object(Kind::Service, second)]
-            }
-            Self::NestedStorages { outer, inner } => vec![Object(Kind::Storage, outer), Object(Kind::Storage, inner)],
+            Self::PortConflict { first, second, port: _ } => vec![as_service(first), as_service(second)],
+            Self::NestedStorages { outer, inner } => vec![as_storage(outer), as_storage(inner)],
             Self::KeyNotDestroyed { key } => vec![Object(Kind::StorageKey, key)],
             Self::EncryptionDisabled { storage }
             | Self::RemoteMigration { storage }
-            | Self::TenantStorage { storage } => vec![Object(Kind::Storage, storage)],
-            Self::EncryptedLocation { storage, key } => {
-                vec![Object(Kind::Storage, storage), Object(Kind::StorageKey, key)]
-            }
+            | Self::TenantStorage { storage } => vec![as_storage(storage)],
+            Self::EncryptedLocation { storage, key } => vec![as_storage(storage), Object(Kind::StorageKey, key)],
             Self::EncryptedOverlap { storage, other } | Self::TenantSharesLogin { storage, other } => {
-                vec![Object(Kind::Storage, storage), Object(Kind::Storage, other)]
+                vec![as_storage(storage), as_storage(other)]
             }
             Self::BackupsEncrypted { schedule, storage } => {
-                vec![Object(Kind::BackupSchedule, schedule), Object(Kind::Storage, storage)]
+                vec![Object(Kind::BackupSchedule, schedule), as_storage(storage)]
             }
-            Self::NoCertificate { service } => vec![Object(Kind::Service, service)],
+            Self::NoCertificate { service } => vec![as_service(service)],
             Self::UnsignedCertificate { service, certificate } => {
-                vec![Object(Kind::Service, service), Object(Kind::Certificate, certificate)]
+                vec![as_service(service), Object(Kind::Certificate, certificate)]
             }
             Self::WrongAuthorityKind {
                 service,
                 authority,
                 needed: _,
-            } => vec![Object(Kind::Service, service), Object(Kind::Authority, authority)],
+            } => vec![as_service(service), Object(Kind::Authority, authority)],
             Self::SharedFolderTemplate { first, second, folder } => vec![
                 Object(Kind::IdentityProvider, first),
                 Object(Kind::IdentityProvider, second),
@@ -158,73 +160,59 @@ impl Violation {
             ],
             Self::QuarantineMounted { scanner, key } => vec![Object(Kind::Scanner, scanner), object(key)],
             Self::BackupsMounted { schedule, key } => vec![Object(Kind::BackupSchedule, schedule), object(key)],
-            Self::PartnerFilesPending { key } => vec![object(key)],
-            Self::PartnerFilesRemain { key, folder } => vec![object(key), Folder(folder)],
+            Self::RemovalPending { key } => vec![object(key)],
+            Self::FolderWithheld { key, folder } => vec![object(key), Folder(folder)],
             Self::RestoredFolderTaken { folder, by } => vec![Folder(folder), object(by)],
             Self::NestedHomes { outer, inner } => vec![Object(Kind::Account, outer), object(inner)],
             Self::ConfusableName { key, other } => vec![Object(key.kind, &mut key.name), Object(key.kind, other)],
-            Self::QuarantineReadOnly { scanner, storage } => {
-                vec![Object(Kind::Scanner, scanner), Object(Kind::Storage, storage)]
-            }
+            Self::QuarantineReadOnly { scanner, storage } => vec![Object(Kind::Scanner, scanner), as_storage(storage)],
             Self::TransferLoop {
                 transfer,
                 through,
                 folder,
-            } => vec![
-                Object(Kind::Transfer, transfer),
-                Object(Kind::Transfer, through),
-                Path(folder),
-            ],
-            Self::TransferReadOnly { transfer, storage } => {
-                vec![Object(Kind::Transfer, transfer), Object(Kind::Storage, storage)]
+            } => vec![as_transfer(transfer), as_transfer(through), Path(folder)],
+            Self::TransferReadOnly { transfer, storage }
+            | Self::UnsupportedDestinationOption { transfer, storage, .. } => {
+                vec![as_transfer(transfer), as_storage(storage)]
             }
-            Self::NoDefaultArchive { transfer } => vec![Object(Kind::Transfer, transfer)],
-            Self::NoPrivatePgpKey { transfer, key } => {
-                vec![Object(Kind::Transfer, transfer), Object(Kind::PgpKey, key)]
-            }
+            Self::NoDefaultArchive { transfer } => vec![as_transfer(transfer)],
+            Self::NoPrivatePgpKey { transfer, key } => vec![as_transfer(transfer), Object(Kind::PgpKey, key)],
             Self::OutsideTenant {
                 key,
                 folder,
                 tenant,
                 allowed,
-            } => vec![
-                object(key),
-                Folder(folder),
-                Object(Kind::Tenant, tenant),
-                Folders(allowed),
-            ],
+            } => vec![object(key), Folder(folder), as_tenant(tenant), Folders(allowed)],
             Self::NotShared { from, to, tenant } | Self::RefersIntoTenant { from, to, tenant } => {
-                vec![object(from), object(to), Object(Kind::Tenant, tenant)]
+                vec![object(from), object(to), as_tenant(tenant)]
             }
-            Self::TenantsOverlap { first, second, folder } => vec![
-                Object(Kind::Tenant, first),
-                Object(Kind::Tenant, second),
-                Folder(folder),
-            ],
+            Self::TenantsOverlap { first, second, folder } => vec![as_tenant(first), as_tenant(second), Folder(folder)],
             Self::PartnerInOtherTenant { key, partner } => vec![object(key), object(partner)],
+            Self::OwnersOverlap { partner, folder, other } => {
+                vec![as_partner(partner), Folder(folder), as_partner(other)]
+            }
+            Self::FilesCross { sender, recipient, key } => vec![as_partner(sender), as_partner(recipient), object(key)],
+            Self::PartnersCompete { transfer, other } => vec![as_transfer(transfer), as_transfer(other)],
+            Self::ClearTextExposed { account, transfer } => vec![Object(Kind::Account, account), as_transfer(transfer)],
             Self::OwnStorageOfPartner { key } | Self::TooManyPartnerObjects { partner: key } => vec![object(key)],
             Self::ReservedNameListed { key, by } => vec![object(key), object(by)],
             Self::ReservedName { key, tenant }
             | Self::InTenantFolder { key, tenant }
-            | Self::TenantPrivateNetwork { key, tenant } => {
-                vec![object(key), Object(Kind::Tenant, tenant)]
-            }
+            | Self::TenantPrivateNetwork { key, tenant } => vec![object(key), as_tenant(tenant)],
             Self::MovesRecords { key } | Self::ReservedForOwners { key } => vec![object(key)],
             Self::TenantAction { handler } => vec![Object(Kind::EventHandler, handler)],
             Self::TenantBudget {
                 tenant,
                 budget: _,
                 max: _,
-            } => vec![Object(Kind::Tenant, tenant)],
+            } => vec![as_tenant(tenant)],
             Self::TenantObjectTooLarge { key, bytes: _, max: _ } => vec![object(key)],
             Self::TooManyTenantAccounts { tenant, max: _ } | Self::TooManyTenantObjects { tenant } => {
-                vec![Object(Kind::Tenant, tenant)]
+                vec![as_tenant(tenant)]
             }
-            Self::NoAs2Settings { transfer, partner } => {
-                vec![Object(Kind::Transfer, transfer), Object(Kind::Partner, partner)]
-            }
+            Self::NoAs2Settings { transfer, partner } => vec![as_transfer(transfer), as_partner(partner)],
             Self::As2Certificate { certificate, partner } => {
-                vec![Object(Kind::Certificate, certificate), Object(Kind::Partner, partner)]
+                vec![Object(Kind::Certificate, certificate), as_partner(partner)]
             }
             Self::TooManySteps { steps: _ }
             | Self::UsageReportTooLarge

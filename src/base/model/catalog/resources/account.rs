@@ -5,6 +5,7 @@ use serde::{Deserialize, Deserializer, Serialize, de};
 use smart_default::SmartDefault;
 
 use crate::catalog::fields::{Home, validate_mounts};
+use crate::catalog::folders::FolderUse;
 use crate::catalog::limits::{
     MAX_CONNECTION_LIMIT, MAX_GRANTS, MAX_KEYS, MAX_MEMBERSHIPS, MAX_MOUNTS, MAX_NETWORKS, MAX_PRINCIPALS,
     MAX_TEXT_BYTES,
@@ -189,6 +190,10 @@ Examples:
             "Manage the accounts that access files, and their credentials",
         )
     };
+
+    fn folders(&self) -> Vec<FolderUse> {
+        FolderUse::of_mounts(self.home.as_ref(), &self.mounts)
+    }
 
     fn partner(&self) -> Option<&Name> {
         self.partner.as_deref()

@@ -3,6 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::catalog::StoragePath;
+use crate::catalog::folders::{FolderUse, Role};
 use crate::catalog::{KindMetadata, Ref, Resource, Secret, Storage};
 use crate::path::VirtualPath;
 use crate::units::TimeSpan;
@@ -67,4 +69,11 @@ impl Resource for BackupSchedule {
             passphrase.txt",
         ..KindMetadata::new("backup-schedule", "backup-schedules", "Manage scheduled backups")
     };
+
+    fn folders(&self) -> Vec<FolderUse> {
+        vec![FolderUse::new(
+            Role::Backups,
+            StoragePath::new(&self.storage, &self.folder),
+        )]
+    }
 }

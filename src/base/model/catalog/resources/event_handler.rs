@@ -51,27 +51,33 @@ pub struct EventFilter {
     /// Only events of these types, such as `file-arrived`.
     #[schemars(length(max = MAX_FILTER_VALUES), extend("uniqueItems" = true, "x-comma" = true))]
     #[schemars(extend("x-hint" = "If none is chosen, all are delivered."))]
+    #[schemars(extend("x-any-if-empty" = true))]
     pub events: Vec<String>,
     /// No events of these types.
     #[schemars(length(max = MAX_FILTER_VALUES), extend("uniqueItems" = true, "x-comma" = true, "x-hint" = ""))]
     pub exclude_events: Vec<String>,
     /// Only events with these outcomes.
     #[schemars(extend("uniqueItems" = true, "x-comma" = true))]
+    #[schemars(extend("x-any-if-empty" = true))]
     pub outcomes: Vec<Outcome>,
     /// Only events of at least this severity.
     pub min_severity: Option<Severity>,
     /// Only events that concern these partners.
     #[schemars(length(max = MAX_FILTER_VALUES), extend("uniqueItems" = true))]
+    #[schemars(extend("x-any-if-empty" = true))]
     pub partners: Vec<Ref<Partner>>,
     /// Only events of these accounts.
     // Plain names, so that an account can be deleted while it is listed here.
     #[schemars(length(max = MAX_FILTER_VALUES), extend("uniqueItems" = true, "x-names" = "account"))]
+    #[schemars(extend("x-any-if-empty" = true))]
     pub accounts: Vec<Name>,
     /// Only events of the members of these groups.
     #[schemars(length(max = MAX_FILTER_VALUES), extend("uniqueItems" = true))]
+    #[schemars(extend("x-any-if-empty" = true))]
     pub groups: Vec<Ref<Group>>,
     /// Only events of these transfers.
     #[schemars(length(max = MAX_FILTER_VALUES), extend("uniqueItems" = true, "x-names" = "transfer"))]
+    #[schemars(extend("x-any-if-empty" = true))]
     pub transfers: Vec<Name>,
     /// Only events about these files of clients: a virtual path and everything below it (`/in`), a name in any folder
     /// (`*.csv`), or a glob for the entire path (`/in/*.csv`). It does not set where an action writes.
@@ -82,9 +88,11 @@ pub struct EventFilter {
     pub path_regex: Option<String>,
     /// Only events of these protocols, such as `sftp`.
     #[schemars(length(max = MAX_FILTER_VALUES), extend("uniqueItems" = true, "x-comma" = true))]
+    #[schemars(extend("x-any-if-empty" = true))]
     pub protocols: Vec<String>,
     /// Only events of clients in these networks.
     #[schemars(length(max = MAX_NETWORKS))]
+    #[schemars(extend("x-any-if-empty" = true))]
     pub networks: Vec<Network>,
 }
 

@@ -52,6 +52,7 @@ pub struct ExpectedFile {
         deserialize_with = "deserialize_patterns"
     )]
     #[schemars(with = "Vec<FilePattern>", length(max = MAX_FILE_PATTERNS), extend("x-label" = "File patterns"))]
+    #[schemars(extend("x-any-if-empty" = true))]
     pub include: Vec<Pattern>,
     /// The times at which the files are due, such as `0 6 * * MON-FRI` for 06:00 on weekdays.
     #[schemars(length(min = 1, max = 256), extend("x-label" = "Schedule", "x-hint" = ""))]
@@ -82,6 +83,25 @@ fn default_min_files() -> u32 {
 }
 
 impl ExpectedFile {
+    /// Creates an expectation with the default options, which still needs an account or a transfer.
+    pub fn new(cron: String) -> Self {
+        Self {
+            tenant: None,
+            partner: None,
+            account: None,
+            transfer: None,
+            folder: VirtualPath::root(),
+            recursive: false,
+            include: Vec::new(),
+            cron,
+            time_zone: None,
+            holidays: None,
+            min_files: default_min_files(),
+            window: None,
+            warn_before: None,
+        }
+    }
+
     /// Returns `include` with the dates of `time`.
     pub fn include_at(&self, time: UnixMillis, zone: &TimeZone) -> Result<Vec<Pattern>, FieldError> {
         let mut include = self.include.clone();

@@ -4,6 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::fields::validate_mounts;
+use crate::catalog::folders::FolderUse;
 use crate::catalog::limits::{
     MAX_GRANTS, MAX_MEMBERSHIPS, MAX_MOUNTS, MAX_NETWORKS, MAX_PASSWORD_HISTORY, MAX_TEXT_BYTES,
 };
@@ -103,6 +104,10 @@ A folder that one group reads and another writes:
   argosy group member add readers alice bob",
         ..KindMetadata::new("group", "groups", "Manage groups of accounts")
     };
+
+    fn folders(&self) -> Vec<FolderUse> {
+        FolderUse::of_mounts(None, &self.mounts)
+    }
 
     fn tenant(&self) -> Option<&Name> {
         self.tenant.as_deref()

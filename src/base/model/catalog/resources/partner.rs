@@ -4,9 +4,14 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
 
-use crate::catalog::limits::MAX_TEXT_BYTES;
-use crate::catalog::{AdminRole, As2Settings, FieldError, KindMetadata, Ref, Resource, Tenant};
+use crate::catalog::folders::{FolderUse, Role, check_not_reserved};
+use crate::catalog::limits::{MAX_PARTNER_FOLDERS, MAX_TEXT_BYTES};
+use crate::catalog::{
+    AdminRole, AllowList, As2Settings, FieldError, KindMetadata, Quota, Ref, Resource, StorageFolder, StoragePath,
+    Tenant,
+};
 use crate::ids::Name;
+use crate::units::ByteSize;
 
 /// A company with which files are exchanged. The accounts, servers, keys and transfers that exist for it belong to it.
 #[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
@@ -27,6 +32,19 @@ pub struct Partner {
     #[default(true)]
     #[schemars(extend("x-filter" = true))]
     pub enabled: bool,
+    /// The folders that it owns. Their files count towards its quota, and go with it when it is deleted.
+    #[schemars(length(max = MAX_PARTNER_FOLDERS), extend("x-flag" = false, "x-label" = "Own folders"))]
+    pub folders: Vec<StorageFolder>,
+    /// Maximum total size of the files in its folders.
+    #[schemars(extend("x-label" = "Quota (size)"))]
+    pub quota_size: Option<ByteSize>,
+    /// Maximum number of files in its folders.
+    #[schemars(extend("x-label" = "Quota (files)"))]
+    pub quota_files: Option<u64>,
+    /// The partners that may get its files, and whose files it may get. One of the two must name the other.
+    #[default(AllowList::Only(Vec::new()))]
+    #[schemars(length(max = 1000), extend("uniqueItems" = true))]
+    pub shares_files_with: AllowList<Ref<Partner>>,
     /// The settings for exchanging files over AS2. Changing them needs the same role as changing a transfer.
     #[schemars(title = "AS2", extend("x-label" = "AS2", "x-flag-group" = true))]
     pub as2: Option<As2Settings>,
@@ -88,6 +106,10 @@ Examples:
         )
     };
 
+    fn folders(&self) -> Vec<FolderUse> {
+        Vec::from_iter(self.locations().map(|folder| FolderUse::new(Role::Owner, folder)))
+    }
+
     fn keep_credentials(&mut self, current: Option<&Self>) -> Vec<&'static str> {
         let Some(current) = current else {
             return Vec::new();
@@ -105,11 +127,37 @@ Examples:
             as2.validate(self.tenant.as_deref())
                 .map_err(|error| error.within("as2"))?;
         }
+
+        StorageFolder::validate_all(&self.folders)?;
+        for (index, folder) in self.locations().enumerate() {
+            let field = format!("folders[{index}].path");
+            check_not_reserved(&field, &folder.path)?;
+
+            if folder.path.is_root() {
+                return Err(FieldError::new(field, "must not be an entire storage"));
+            }
+            if self.locations().filter(|other| folder.is_within(other)).count() > 1 {
+                return Err(FieldError::new(field, "is within another of the partner's folders"));
+            }
+        }
         Ok(())
     }
 }
 
 impl Partner {
+    /// Iterates over the folders that it owns.
+    pub fn locations(&self) -> impl Iterator<Item = StoragePath> {
+        self.folders.iter().map(StorageFolder::location)
+    }
+
+    /// Returns the limits on all of its folders together.
+    pub fn quota(&self) -> Quota {
+        Quota {
+            size: self.quota_size,
+            files: self.quota_files,
+        }
+    }
+
     /// Returns whether `new` is disabled, and otherwise the same.
     pub fn is_only_disabled_in(&self, new: &Self) -> bool {
         *new == Self {

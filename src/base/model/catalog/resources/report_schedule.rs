@@ -5,6 +5,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::transfer::validate_cron;
+use crate::catalog::StoragePath;
+use crate::catalog::folders::{FolderUse, Role};
+use crate::catalog::unused::{UnusedFields, refuse_unused};
 use crate::catalog::{FieldError, KindMetadata, Partner, Ref, Resource, Storage};
 use crate::ids::Name;
 use crate::path::VirtualPath;
@@ -76,7 +79,8 @@ pub struct ReportSchedule {
     /// When to produce it, in the time zone of the settings, such as `0 0 1 * *` for the start of each month.
     #[schemars(length(min = 1, max = 256), extend("x-label" = "Schedule", "x-hint" = ""))]
     pub cron: String,
-    /// The time that a report covers, up to its scheduled time. By default, the time since the previous one.
+    /// The time that a report covers, up to its scheduled time. By default, the time since the previous one. Not for
+    /// `access` and `credentials`.
     #[serde(default)]
     #[schemars(extend("x-min" = "1s", "x-max" = "3650d"))]
     pub period: Option<TimeSpan>,
@@ -93,7 +97,7 @@ pub struct ReportSchedule {
     /// The storage that receives the reports.
     #[serde(default)]
     pub storage: Option<Ref<Storage>>,
-    /// The folder within the storage, created on first use.
+    /// The folder within the storage, created on first use. Requires `storage`.
     #[serde(default)]
     pub folder: VirtualPath,
 }
@@ -119,6 +123,14 @@ Examples:
         ..KindMetadata::new("report-schedule", "report-schedules", "Manage scheduled reports")
     };
 
+    fn folders(&self) -> Vec<FolderUse> {
+        let folder = self
+            .storage
+            .as_ref()
+            .map(|storage| StoragePath::new(storage, &self.folder));
+        Vec::from_iter(folder.map(|folder| FolderUse::new(Role::Reports, folder)))
+    }
+
     fn validate(&mut self) -> Result<(), FieldError> {
         if self.to.is_empty() && self.storage.is_none() {
             return Err(FieldError::new(
@@ -126,6 +138,22 @@ Examples:
                 Message::hinted("is empty", "add a recipient, or set `storage`"),
             ));
         }
+
+        refuse_unused(&[
+            UnusedFields {
+                applies: !self.report.has_period(),
+                condition: "on this report, which shows the current configuration",
+                hint: "remove it",
+                fields: &[("period", self.period.is_some())],
+            },
+            UnusedFields {
+                applies: self.storage.is_none(),
+                condition: "without `storage`",
+                hint: "set `storage`, or remove `folder`",
+                fields: &[("folder", !self.folder.is_root())],
+            },
+        ])?;
+
         crate::catalog::folders::check_not_reserved("folder", &self.folder)?;
         validate_cron(&self.cron)
     }

@@ -4,6 +4,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
 
+use crate::catalog::StoragePath;
+use crate::catalog::folders::{FolderUse, Role};
 use crate::catalog::limits::MAX_TEXT_BYTES;
 use crate::catalog::{FieldError, KindMetadata, Ref, Resource, Script, Storage, TlsTrust, split_host_port};
 use crate::path::VirtualPath;
@@ -174,6 +176,14 @@ impl Resource for Scanner {
         example: "Example:\n  argosy scanner create clamav --type clamd --address /run/clamav/clamd.ctl",
         ..KindMetadata::new("scanner", "scanners", "Manage the virus scanners that check uploads")
     };
+
+    fn folders(&self) -> Vec<FolderUse> {
+        let folder = self
+            .quarantine
+            .as_ref()
+            .map(|at| StoragePath::new(&at.storage, &at.folder));
+        Vec::from_iter(folder.map(|folder| FolderUse::new(Role::Quarantine, folder)))
+    }
 
     fn validate(&mut self) -> Result<(), FieldError> {
         match &self.engine {

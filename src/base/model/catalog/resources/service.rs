@@ -15,6 +15,7 @@ use crate::catalog::limits::{
     MAX_ALGORITHMS, MAX_CONNECTION_LIMIT, MAX_MEMBERSHIPS, MAX_NETWORKS, MAX_OVERRIDES, MAX_SERVICE_MEMBERS,
     MAX_TEXT_BYTES,
 };
+use crate::catalog::unused::{UnusedFields, refuse_unused};
 use crate::catalog::{
     AllowList, Authority, Certificate, FieldError, Group, HostKey, IdentityProvider, KindMetadata, Network, Ref,
     Resource, Restrictions,
@@ -56,7 +57,7 @@ pub struct Service {
     #[schemars(length(max = 16))]
     #[schemars(extend("x-types" = ["sftp"]))]
     pub host_keys: Vec<Ref<HostKey>>,
-    /// Text to show before login.
+    /// Text to show before login. Not for the types `http` and `https`.
     #[schemars(length(max = MAX_TEXT_BYTES), extend("x-multiline" = true))]
     pub banner: String,
     /// Maximum concurrent sessions per node. Above the default, the limits on all connections and on concurrent logins
@@ -208,7 +209,8 @@ Examples:
             );
             ("publish_unencrypted", reason)
         } else {
-            return Ok(());
+            self.refuse_fields_of_other_types()?;
+            return self.refuse_unused_tls_fields();
         };
 
         Err(FieldError::new(field, reason))
@@ -332,6 +334,84 @@ impl Service {
         let address = overrides.and_then(|overrides| overrides.address).or(self.address);
         let endpoint = SocketAddr::new(address.unwrap_or(service_address), port);
         self.is_enabled_on(node).then_some(endpoint)
+    }
+
+    fn refuse_fields_of_other_types(&self) -> Result<(), FieldError> {
+        let defaults = Self::default();
+        let is_http = matches!(self.kind, ServiceKind::Http | ServiceKind::Https);
+        let hint = "remove it, or choose another `type`";
+
+        let mut overrides = self.nodes.values();
+        let overrides_ftp = overrides.any(|node| node.passive_address.is_some() || node.passive_ports.is_some());
+
+        refuse_unused(&[
+            UnusedFields {
+                applies: !self.kind.is_ssh(),
+                condition: "unless the type is `sftp`",
+                hint,
+                fields: &[
+                    ("host_keys", !self.host_keys.is_empty()),
+                    ("user_authorities", !self.user_authorities.is_empty()),
+                    ("keepalive", self.keepalive != defaults.keepalive),
+                    ("ssh", self.ssh != defaults.ssh),
+                ],
+            },
+            UnusedFields {
+                applies: matches!(self.kind, ServiceKind::Sftp | ServiceKind::Http),
+                condition: "with the types `sftp` and `http`, which do not use TLS",
+                hint,
+                fields: &[("tls", self.tls != defaults.tls)],
+            },
+            UnusedFields {
+                applies: self.kind.is_ssh() || is_http,
+                condition: "unless the type is `ftp`, `ftps` or `ftps-implicit`",
+                hint: "remove the FTP settings, or choose another `type`",
+                fields: &[("ftp", self.ftp != defaults.ftp), ("nodes", overrides_ftp)],
+            },
+            UnusedFields {
+                applies: !is_http,
+                condition: "unless the type is `http` or `https`",
+                hint,
+                fields: &[("http", self.http != defaults.http)],
+            },
+            UnusedFields {
+                applies: is_http,
+                condition: "with the types `http` and `https`",
+                hint,
+                fields: &[("banner", !self.banner.is_empty())],
+            },
+        ])
+    }
+
+    fn refuse_unused_tls_fields(&self) -> Result<(), FieldError> {
+        let is_plain_ftp = self.kind == ServiceKind::Ftp;
+        let requires_certificate = self.tls.client_certificates == ClientCertificates::Required;
+        let has_hsts = self.http.hsts != HttpSettings::default().hsts && !self.http.hsts.0.is_zero();
+
+        refuse_unused(&[
+            UnusedFields {
+                applies: is_plain_ftp,
+                condition: "on clients that connect without TLS, which the type `ftp` always accepts",
+                hint: "choose the type `ftps`, or do not require it",
+                fields: &[
+                    ("ftp.require_tls_control", self.ftp.require_tls_control),
+                    ("ftp.require_tls_data", self.ftp.require_tls_data),
+                    ("tls.client_certificates", requires_certificate),
+                ],
+            },
+            UnusedFields {
+                applies: is_plain_ftp && self.tls.certificates.is_empty(),
+                condition: "without a certificate",
+                hint: "add one to `tls.certificates`, or remove the other TLS settings",
+                fields: &[("tls", self.tls != TlsSettings::default())],
+            },
+            UnusedFields {
+                applies: self.kind == ServiceKind::Http,
+                condition: "without TLS",
+                hint: "remove it, or choose the type `https`",
+                fields: &[("http.hsts", has_hsts)],
+            },
+        ])
     }
 }
 
@@ -516,10 +596,10 @@ pub struct FtpSettings {
     /// Which peers may open a session's passive data connections.
     #[schemars(extend("x-label" = "Allowed source of data connections"))]
     pub data_peer: DataPeer,
-    /// Require AUTH TLS before login. The default is false for the type `ftp`.
+    /// Require AUTH TLS before login. For the type `ftp`, it is false and cannot be turned on.
     #[default(true)]
     pub require_tls_control: bool,
-    /// Require TLS on data connections. The default is false for the type `ftp`.
+    /// Require TLS on data connections. For the type `ftp`, it is false and cannot be turned on.
     #[default(true)]
     pub require_tls_data: bool,
     /// Publish uploads whose TLS stream ends without close_notify, for clients that never send it.

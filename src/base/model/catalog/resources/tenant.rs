@@ -4,6 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
 
+use crate::catalog::folders::{FolderUse, Role};
 use crate::catalog::limits::{MAX_TENANT_FOLDERS, MAX_TENANT_REFERENCES, MAX_TEXT_BYTES};
 use crate::catalog::{
     AllowList, Calendar, Certificate, FieldError, Group, KindMetadata, PgpKey, Ref, Resource, Scanner, Script, Service,
@@ -22,7 +23,7 @@ pub struct Tenant {
     pub description: String,
     /// The folders that its accounts and transfers may use. They cannot overlap those of another tenant.
     #[schemars(length(max = MAX_TENANT_FOLDERS))]
-    pub folders: Vec<TenantFolder>,
+    pub folders: Vec<StorageFolder>,
     /// The services to which its accounts can log in.
     #[schemars(length(max = MAX_TENANT_REFERENCES), extend("uniqueItems" = true))]
     pub services: AllowList<Ref<Service>>,
@@ -42,12 +43,31 @@ pub struct Tenant {
 /// A folder of a storage, with everything below it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct TenantFolder {
+pub struct StorageFolder {
     /// The storage.
     pub storage: Ref<Storage>,
-    /// The folder within the storage; `/` is the entire storage.
+    /// The folder within the storage.
     #[schemars(extend("x-label" = "Folder"))]
     pub path: VirtualPath,
+}
+
+impl StorageFolder {
+    /// Returns the storage and the path.
+    pub fn location(&self) -> StoragePath {
+        StoragePath::new(&self.storage, &self.path)
+    }
+
+    /// Checks the value of a field `folders`.
+    pub(super) fn validate_all(folders: &[Self]) -> Result<(), FieldError> {
+        let is_invalid = |folder: &Self| folder.path.as_bytes().contains(&b'{') || may_climb(&folder.path);
+        match folders.iter().position(is_invalid) {
+            Some(index) => Err(FieldError::new(
+                format_args!("folders[{index}].path"),
+                "must not contain a placeholder, a backslash or a name that has only dots",
+            )),
+            None => Ok(()),
+        }
+    }
 }
 
 /// The objects that a tenant may use without being able to change them.
@@ -84,9 +104,7 @@ pub struct SharedObjects {
 impl Tenant {
     /// Iterates over the folders.
     pub fn locations(&self) -> impl Iterator<Item = StoragePath> {
-        self.folders
-            .iter()
-            .map(|folder| StoragePath::new(&folder.storage, &folder.path))
+        self.folders.iter().map(StorageFolder::location)
     }
 
     /// Returns whether `location` is in one of the folders, whichever system stores it.
@@ -126,14 +144,11 @@ Example:
         )
     };
 
+    fn folders(&self) -> Vec<FolderUse> {
+        Vec::from_iter(self.locations().map(|folder| FolderUse::new(Role::Tenant, folder)))
+    }
+
     fn validate(&mut self) -> Result<(), FieldError> {
-        let is_invalid = |folder: &TenantFolder| folder.path.as_bytes().contains(&b'{') || may_climb(&folder.path);
-        match self.folders.iter().position(is_invalid) {
-            Some(index) => Err(FieldError::new(
-                format_args!("folders[{index}].path"),
-                "must not contain a placeholder, a backslash or a name that has only dots",
-            )),
-            None => Ok(()),
-        }
+        StorageFolder::validate_all(&self.folders)
     }
 }

@@ -179,9 +179,11 @@ pub struct MfaSettings {
 pub struct MfaRule {
     /// The rule applies to the direct and indirect members of these groups. If empty, it applies to all users.
     #[schemars(length(max = 100))]
+    #[schemars(extend("x-any-if-empty" = true))]
     pub groups: Vec<Ref<Group>>,
     /// The rule applies to these protocols. If empty, it applies to all.
     #[schemars(length(max = 3))]
+    #[schemars(extend("x-any-if-empty" = true))]
     pub protocols: Vec<MfaProtocol>,
     /// The rule does not apply to clients in these networks, unless they connect through a gateway.
     #[schemars(length(max = MAX_NETWORKS))]

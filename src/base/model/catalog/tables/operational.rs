@@ -18,7 +18,7 @@ use super::last_applied::LastApplied;
 use super::migrations::{EncryptedSince, Migration, MigrationOp};
 use super::quota_usage::{QuotaOp, QuotaUsage};
 use super::refused_logins::{LoginOp, RefusedLogin};
-use super::removals::{FormerFolders, Removal, RemovalDone};
+use super::removals::{Removal, RemovalDone};
 use super::shares::{ShareOp, Shares};
 use super::storage_files::{FilesOp, StorageFiles};
 use super::suspensions::Suspension;
@@ -152,8 +152,6 @@ pub struct OperationalState {
     pub quotas: QuotaUsage,
     /// The files of deleted partners.
     pub removals: Table<Removal, Arc<Removal>>,
-    /// The folders that each partner has used earlier.
-    pub former_folders: Table<FormerFolders>,
     /// Whether the files of each storage are backed up or missing.
     pub storage_files: Table<StorageFiles>,
     /// The share links.
@@ -396,7 +394,6 @@ impl OperationalState {
             || self.totp.restore(key, row)?
             || self.quotas.folders.restore(key, row)?
             || self.removals.restore(key, row)?
-            || self.former_folders.restore(key, row)?
             || self.storage_files.restore(key, row)?
             || self.migrations.restore(key, row)?
             || self.encrypted_since.restore(key, row)?

@@ -1,4 +1,4 @@
-//! The files of deleted partners: what a job has yet to do with them, and where they are kept.
+//! The files of deleted partners and accounts: what a job has yet to do with them, and where they are kept.
 
 use std::sync::Arc;
 
@@ -7,17 +7,16 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Row, Table};
-use crate::catalog::partner_folders::PartnerFolder;
-use crate::catalog::{JobId, ObjectId, Rights, StoragePath, Transaction, View};
+use crate::catalog::{JobId, ObjectId, ObjectKey, Rights, StoragePath, Transaction, View};
 use crate::clock::UnixMillis;
 use crate::ids::Name;
 use crate::path::{PathError, VirtualPath};
 
-/// The folder for the files of deleted partners, at the root of a storage or in a folder of a tenant. Clients and
+/// The folder for the files of deleted partners and accounts, at the root of a storage or in a folder of a tenant. Clients and
 /// transfers cannot list or access it.
 pub const REMOVED_FOLDER: &str = ".argosy-removed";
 
-/// What a transaction asks for the files of the partner with this ID. By default, a deletion moves them aside.
+/// What a transaction asks for the files of the partner or account with this ID. By default, a deletion moves them aside.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum FileRequest {
@@ -25,11 +24,11 @@ pub enum FileRequest {
     Delete(ObjectId),
     /// Deletes the files that were moved aside.
     Purge(ObjectId),
-    /// Moves the files back, if they were kept. The transaction creates the partner again.
+    /// Moves the files back, if they were kept. The transaction creates their owner again.
     Restore(ObjectId),
 }
 
-/// The state of the files of a deleted partner.
+/// The state of the files of a deleted partner or account.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum RemovalState {
@@ -58,22 +57,22 @@ impl std::fmt::Display for RemovalState {
     }
 }
 
-/// A folder whose files go with a partner.
+/// A folder whose files go with their owner.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RemovedFolder {
-    /// Where the partner had it.
-    pub folder: PartnerFolder,
+    /// Where its owner had it.
+    pub folder: StoragePath,
     /// The folder of a tenant that contains it, or else the root of the storage.
     pub base: VirtualPath,
 }
 
-/// The files of a deleted partner.
+/// The files of a deleted partner or account.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Removal {
-    /// The ID that the partner had.
+    /// The ID that the owner had.
     pub id: ObjectId,
-    /// Its name.
-    pub partner: Name,
+    /// The partner or account.
+    pub owner: ObjectKey,
     /// Its tenant.
     pub tenant: Option<Name>,
     /// The revision that deleted it.
@@ -84,7 +83,7 @@ pub struct Removal {
     pub state: RemovalState,
     /// The folders that only it used. None contains another.
     pub folders: Vec<RemovedFolder>,
-    /// The folders with its name that stayed, because others use them or no job can move them. No new partner gets them.
+    /// Its folders that stayed, because others use them or no job can move them. No successor gets them.
     pub shared: Vec<StoragePath>,
     /// Its transfers with a default archive, each with the folder that holds the archive.
     pub archives: Vec<(Name, StoragePath)>,
@@ -126,14 +125,14 @@ impl Removal {
 
     /// Iterates over the places of [`Self::folders`].
     pub fn locations(&self) -> impl Iterator<Item = &StoragePath> {
-        self.folders.iter().map(|removed| &removed.folder.location)
+        self.folders.iter().map(|removed| &removed.folder)
     }
 
     /// Returns the storage roots and folders of tenants that have its files, without duplicates.
     pub fn bases(&self) -> Vec<StoragePath> {
         let mut bases = Vec::from_iter(self.archives.iter().map(|(_, base)| base.clone()));
         for removed in &self.folders {
-            bases.push(StoragePath::new(&removed.folder.location.storage, &removed.base));
+            bases.push(StoragePath::new(&removed.folder.storage, &removed.base));
         }
         bases.sort();
         bases.dedup();
@@ -172,7 +171,7 @@ impl Table<Removal, Arc<Removal>> {
 
     /// Returns the rows whose kept files `transaction` deletes.
     pub fn purged_by(&self, transaction: &Transaction) -> Vec<&Arc<Removal>> {
-        let rows = transaction.partner_files.iter().filter_map(|request| match request {
+        let rows = transaction.file_requests.iter().filter_map(|request| match request {
             FileRequest::Purge(id) => self.of(*id),
             FileRequest::Delete(_) | FileRequest::Restore(_) => None,
         });
@@ -198,13 +197,4 @@ impl Table<Removal, Arc<Removal>> {
         }
         Some(self.save(removal))
     }
-}
-
-/// The folders that the objects of an existing partner no longer use. They still go with the partner.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FormerFolders(pub Vec<PartnerFolder>);
-
-impl Row for FormerFolders {
-    type Key = Name;
-    const PREFIX: &str = "former-folders/";
 }

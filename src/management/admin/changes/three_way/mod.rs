@@ -16,6 +16,7 @@ use serde_json::Value;
 
 use self::fields::{Merge, Versions};
 use super::build::DesiredSpec;
+use super::lifted_lists;
 use crate::dto::comparable::{self, FileSpec};
 use crate::dto::{ParseContext, ParsedSpec};
 use crate::{dto, limits};
@@ -160,6 +161,8 @@ impl<'a> Run<'a> {
         }
 
         let built = dto::build(key, file.input.clone(), path, self.context)?;
+        lifted_lists::check(self.context.view, key, &file.input, &built.spec, path)?;
+
         let wanted = file.comparable(&built.spec)?;
         self.record(key, &file, &wanted, &wanted, &built.spec)?;
         self.put(key, built);
@@ -259,6 +262,7 @@ impl<'a> Run<'a> {
             },
             _ => dto::build(key, file.request(&merged, &current), path, self.context)?,
         };
+        lifted_lists::check(self.context.view, key, &file.input, &built.spec, path)?;
 
         self.record(key, file, &wanted, &merged, &built.spec)?;
         self.put(key, built);

@@ -8,8 +8,12 @@ use argosy_api::{Problem, field};
 use argosy_auth::password_formats::imported_algorithm;
 use argosy_auth::password_policy;
 use argosy_crypto::keys::{SshKeyError, line_fingerprint, parse_user_key};
+use argosy_model::catalog::folders::{Relation, Role};
 use argosy_model::catalog::limits::MAX_TEXT_BYTES;
-use argosy_model::catalog::{Account, AccountToken, AuthorizedKey, MountFields, PasswordState, TokenScope, inherit};
+use argosy_model::catalog::{
+    Account, AccountToken, AuthorizedKey, Kind, Mount, MountFields, PasswordState, TokenScope, inherit,
+};
+use argosy_model::ids::Name;
 use argosy_util::error::Message;
 use serde_json::json;
 
@@ -144,18 +148,14 @@ impl Extension for Account {
 fn default_folder(request: &Request<'_>) -> String {
     let fields = &request.fields;
     let view = request.context.view;
-    let tenant = fields[field!(Account, tenant)]
-        .as_str()
-        .and_then(|name| view.tenants.get(name));
-    let mut folders = tenant.into_iter().flat_map(|tenant| &tenant.spec.folders);
-    let parent = folders
-        .find(|folder| fields[field!(Account, home)][field!(MountFields, storage)] == folder.storage.as_str())
-        .map(|folder| folder.path.to_string());
-    format!(
-        "{}/{}",
-        parent.unwrap_or_default().trim_end_matches('/'),
-        request.key.name
-    )
+    let name = |value: &serde_json::Value| Name::parse(value.as_str()?).ok();
+
+    let tenant = name(&fields[field!(Account, tenant)]);
+    let storage = name(&fields[field!(Account, home)][field!(MountFields, storage)]);
+    let base = storage.map(|storage| view.default_base(tenant.as_ref(), &storage));
+
+    let base = base.unwrap_or_default().to_string();
+    format!("{}/{}", base.trim_end_matches('/'), request.key.name)
 }
 
 /// Returns whether `text` contains `part`, ignoring case.
@@ -166,17 +166,10 @@ fn contains(text: &str, part: &str) -> bool {
 /// Rejects a home that is another account's only because of this account's name.
 fn check_default_folder(account: &Account, current: Option<&Account>, request: &Request<'_>) -> Result<(), Problem> {
     let view = request.context.view;
-    let location = |account: &Account| {
-        let home = account.home.as_ref()?;
-        let folder = view
-            .storages
-            .get(home.storage.name())?
-            .spec
-            .normalize_case(home.folder.clone());
-        Some((home.storage.clone(), folder.ok()?))
+    let Some(home) = account.home.as_ref().map(Mount::location) else {
+        return Ok(());
     };
 
-    let own = location(account);
     if let Some(reason) = argosy_model::path::windows::ambiguity(request.key.name.as_str().as_bytes())
         && current.is_none()
     {
@@ -187,21 +180,18 @@ fn check_default_folder(account: &Account, current: Option<&Account>, request: &
         return Err(request.invalid("home.folder", reason));
     }
 
-    if current.and_then(location) == own {
+    let known = current.and_then(|current| current.home.as_ref());
+    if known.is_some_and(|known| view.place(&known.location()) == view.place(&home)) {
         return Ok(());
     }
 
-    let mut others = account
-        .home
-        .iter()
-        .flat_map(|home| view.accounts.with_home(home))
-        .filter_map(|name| view.accounts.get(name));
-    let Some(other) = others.find(|other| location(&other.spec) == own) else {
+    let mut others = view.folder_users(&home, &[Relation::Same], &[Role::Home]);
+    let Some(other) = others.find(|other| other.key.kind == Kind::Account) else {
         return Ok(());
     };
 
     let reason = Message::hinted(
-        format!("is missing, and its default is the home of account `{}`", other.name),
+        format!("is missing, and its default is the home of {}", other.key),
         "name a folder",
     );
     Err(request.invalid("home.folder", reason))

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use argosy_model::catalog::SETTINGS_NAME;
+use argosy_api::findings::FindingCode;
+use argosy_model::catalog::{SETTINGS_NAME, Transaction};
 use argosy_model::schema::{for_each_node, is_allow_list, properties};
 
 use super::*;
@@ -10,12 +11,14 @@ use super::*;
 /// What becomes of a list without entries.
 enum Empty {
     AllowsNothing,
+    /// It allows nothing, and is also what an omitted list stands for.
+    IsDefault,
     IsRefused,
 }
 
 /// The kind, JSON pointer and a valid entry of each allow list.
 fn allow_lists() -> Vec<(Kind, &'static str, Value, Empty)> {
-    use Empty::{AllowsNothing, IsRefused};
+    use Empty::{AllowsNothing, IsDefault, IsRefused};
     let name = || json!("x");
     let network = || json!("192.0.2.0/24");
     let hours = json!({ "days": ["mon"], "from": "08:00", "to": "18:00", "time_zone": "UTC" });
@@ -25,6 +28,7 @@ fn allow_lists() -> Vec<(Kind, &'static str, Value, Empty)> {
         (Kind::Gateway, "/client_networks", network(), AllowsNothing),
         (Kind::IdentityProvider, "/allowed_groups", name(), AllowsNothing),
         (Kind::IdentityProvider, "/group_mappings/0/tenants", name(), IsRefused),
+        (Kind::Partner, "/shares_files_with", name(), IsDefault),
         (Kind::Service, "/accounts", name(), AllowsNothing),
         (Kind::Service, "/identity_providers", name(), AllowsNothing),
         (Kind::Settings, "/metrics_networks", network(), AllowsNothing),
@@ -71,21 +75,36 @@ fn with(kind: Kind, pointer: &str, value: Value) -> Value {
 }
 
 #[test]
-fn only_any_or_omission_lifts_a_restriction() {
+fn only_any_or_the_default_allows_everything() {
     let node = TestNode::new();
     for (kind, pointer, entry, empty) in allow_lists() {
         let parse = |spec| build_one(&node, kind, SETTINGS_NAME, spec).map(|parsed| parsed.spec);
         let set = |value| parse(with(kind, pointer, value));
         let shown = |spec: Spec| spec_to_json(&spec).pointer(pointer).cloned();
         let context = format!("{kind} {pointer}");
-        assert_eq!(shown(parse(minimal(kind)).unwrap()), Some(json!("any")), "{context}");
+        let default = match empty {
+            Empty::IsDefault => json!([]),
+            Empty::AllowsNothing | Empty::IsRefused => json!("any"),
+        };
+        assert_eq!(shown(parse(minimal(kind)).unwrap()), Some(default), "{context}");
         for value in [json!("any"), json!([entry])] {
             assert_eq!(shown(set(value.clone()).unwrap()), Some(value), "{context}");
         }
         let listed = set(json!([entry])).unwrap();
-        let unlimited = parse(minimal(kind)).unwrap();
+        let unlimited = set(json!("any")).unwrap();
         let warnings = |before: &Spec, after: &Spec| {
-            crate::changes::diff::between(key(kind, SETTINGS_NAME), Some(before), Some(after)).warnings
+            let key = key(kind, SETTINGS_NAME);
+            let mut view = View::default();
+            view.substitute(&key, Some(before.clone())).unwrap();
+
+            let transaction = Transaction {
+                puts: vec![(key.name, after.clone())],
+                ..Transaction::default()
+            };
+            let change = argosy_review::Change::new(view.into(), &transaction, None).unwrap();
+            let mut found = argosy_review::review(&change).unwrap().findings.finish();
+            found.retain(|finding| finding.code == FindingCode::RestrictionLifted);
+            found
         };
         assert_eq!(warnings(&listed, &unlimited).len(), 1, "{context}");
         assert_eq!(warnings(&unlimited, &listed).len(), 0, "{context}");
@@ -99,6 +118,7 @@ fn only_any_or_omission_lifts_a_restriction() {
                 let stored = spec_without_defaults(&set(json!([])).unwrap());
                 assert_eq!(stored.pointer(pointer), Some(&json!([])), "{context}");
             }
+            Empty::IsDefault => assert_eq!(shown(set(json!([])).unwrap()), Some(json!([])), "{context}"),
             Empty::IsRefused => {
                 let problem = set(json!([])).unwrap_err();
                 assert!(problem.to_string().contains("write `any`"), "{context}: {problem}");
@@ -131,6 +151,7 @@ fn refuses_what_would_allow_more_than_it_seems_to() {
         (Kind::Account, "a", json!({ "restrictions": { "hours": [{ "days": null }] } }), "spec.restrictions.hours[0].days"),
         (Kind::Service, "a", with(Kind::Service, "/groups", json!(["staff"])), "spec.groups"),
         (Kind::Tenant, "any", json!({}), "name"),
+        (Kind::Group, "any", json!({}), "name"),
     ];
     for (kind, name, spec, field) in cases {
         let problem = build_one(&node, kind, name, spec).err().unwrap();

@@ -567,7 +567,7 @@ fn export_omits_static_and_derived_defaults() {
         (Kind::Service, json!({ "type": "ftp", "port": 21 })),
         (
             Kind::Service,
-            json!({ "type": "ftp", "port": 21, "ftp": { "require_tls_data": true } }),
+            json!({ "type": "ftp", "port": 21, "ftp": { "active": false } }),
         ),
         (Kind::Settings, json!({ "login_delay": "1m" })),
     ] {

@@ -7,8 +7,13 @@ use super::*;
 
 /// Builds a service whose section `section` is `value`.
 fn service(kind: &str, section: &str, value: &Value) -> Result<Service, Problem> {
-    let tls = json!({ "certificates": ["c"] });
-    let spec = json!({ "type": kind, "port": 1, "host_keys": ["k"], "tls": tls, section: value });
+    let mut spec = json!({ "type": kind, "port": 1, section: value });
+    match kind {
+        "sftp" => spec["host_keys"] = json!(["k"]),
+        "ftps" | "https" => spec["tls"] = json!({ "certificates": ["c"] }),
+        _ => {}
+    }
+
     let built = build_one(&TestNode::new(), Kind::Service, "s", spec)?;
     Ok(Service::from_spec(&built.spec).unwrap().clone())
 }

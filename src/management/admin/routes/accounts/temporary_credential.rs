@@ -20,6 +20,7 @@ use argosy_util::error::Message;
 
 use crate::changes::propose::RequestFingerprint;
 use crate::changes::retry::Retries;
+use crate::dto::Secrecy;
 use crate::limits;
 use crate::request::dispatch::{Call, Route, change_route, route};
 use crate::request::options;
@@ -169,7 +170,7 @@ pub(super) async fn update(
 ) -> Result<Changed, Problem> {
     // The client's request ID is not used, because a repeated request would reveal secrets that were never stored.
     let id = RequestId(random().map_err(Problem::internal)?);
-    let request = RequestFingerprint::new(call, id, &call.caller, &[]).await?;
+    let request = RequestFingerprint::new(call, id, &call.caller, &[], Secrecy::Public).await?;
     let mut retries = Retries::new(request, options::wait(options)?, None, limits::MAX_PATCH_ATTEMPTS);
 
     loop {

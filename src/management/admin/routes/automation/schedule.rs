@@ -7,10 +7,11 @@ use argosy_api::{Problem, ProblemCode};
 use argosy_model::catalog::{CronSchedule, JobId, Kind, ObjectKey, OperationalOp, View};
 use argosy_model::clock::UnixMillis;
 use argosy_node::jobs::Runs;
+use argosy_review::undeliverable;
 use futures_util::FutureExt;
 use tokio::time::{Instant, sleep};
 
-use crate::changes::{propose, undeliverable};
+use crate::changes::propose;
 use crate::request::dispatch::{Call, Route, route};
 use crate::request::options::find;
 

@@ -15,11 +15,8 @@ use argosy_model::catalog::{ApprovalOptions, Decision, Kind, ObjectKey, Outcome,
 use argosy_node::local_user;
 use futures_util::FutureExt;
 
-use crate::changes::approval::{describe, issued_passwords};
-use crate::changes::enforced::{self, EnforcementTarget};
-use crate::changes::new_homes::NewHomes;
-use crate::changes::partner_folders::PartnerFolders;
-use crate::changes::{partner_files, plan, propose};
+use crate::changes::approval::describe;
+use crate::changes::{plan, propose};
 use crate::request::dispatch::{Call, Route, route};
 use crate::request::options::{self, cut_page, page_size, read_view};
 use crate::security::authn::Caller;
@@ -37,7 +34,7 @@ pub(super) fn routes() -> Vec<Route> {
 
 async fn list_issued_passwords(call: Call, request: ListIssuedPasswords) -> Result<IssuedPasswords, Problem> {
     let view = read_view(&call, &request.read).await?;
-    let administrators = issued_passwords(&view);
+    let administrators = argosy_review::issued_passwords(&view);
     Ok(IssuedPasswords { administrators })
 }
 
@@ -166,7 +163,7 @@ async fn approve(
         usable.map_err(|problem| problem.with_hint("request the change again"))?;
     }
 
-    if transaction.keys().next().is_some() || !transaction.partner_files.is_empty() {
+    if transaction.keys().next().is_some() || !transaction.file_requests.is_empty() {
         // What cannot be reviewed cannot be approved, with or without a digest.
         let current = review(&call, transaction.clone()).await?.digest;
         if approval.digest.is_some_and(|reviewed| reviewed != current) {
@@ -179,30 +176,16 @@ async fn approve(
         [(name, Spec::Account(_))] if !call.view().contains(Kind::Account, name) => Some(name),
         _ => None,
     };
-    let folders = PartnerFolders::added_by(&call.node.view(), &transaction);
-    let partners = argosy_partners::files::concerned(&call.node.view(), &transaction);
     let before = call.node.view();
 
     let revision = propose::commit(&call, &call.caller, decision(id, true)).await?;
-    let mut changed = Changed {
-        revision,
-        ..Changed::default()
-    };
+    let committed = propose::follow_up(&call, &call.caller, before, &transaction, revision, wait);
+    let mut changed = committed.boxed().await;
 
     if let Some(name) = new_account {
         let _ = call.node.applied(revision, limits::READ_DEADLINE).await;
-        changed.warnings = crate::routes::accounts::access::create_granted_folders(&call, name).await;
-    }
-
-    let homes = NewHomes::added_by(&before, &transaction);
-    changed.warnings.extend(homes.warnings(&call).boxed().await);
-    changed.warnings.extend(folders.create(&call).boxed().await);
-    changed
-        .warnings
-        .extend(partner_files::wait(&call, revision, &partners).boxed().await);
-    if let Some(wait) = wait {
-        let objects = enforced::affected_objects(&before, &call.view(), &transaction);
-        changed.enforced = enforced::wait_for_members(&call, &EnforcementTarget { revision, objects }, wait).await;
+        let failures = crate::routes::accounts::access::create_granted_folders(&call, name).await;
+        changed.warnings.extend(failures);
     }
 
     Ok(changed)

@@ -14,7 +14,7 @@ use argosy_model::catalog::{AdminRole, Kind, Object, ObjectKey, Secret, Spec, Vi
 use argosy_model::ids::Name;
 use serde_json::Value;
 
-use crate::changes::{approval, prerequisites, three_way};
+use crate::changes::{approval, lifted_lists, prerequisites, three_way};
 use crate::request::dispatch::{Call, Route, route};
 use crate::request::options;
 use crate::request::options::read_view;
@@ -103,6 +103,10 @@ async fn export_page(call: &Call, request: &Export) -> Result<ExportPage, Proble
 
             if let Some(mut spec) = export.spec {
                 unseal(call, &object, &mut spec).await?;
+                // Such an export is usually encrypted, so nobody could add `any` to it.
+                if request.options.with_credentials {
+                    lifted_lists::write_out(kind.schema(), &dto::spec_to_json(&object.spec), &mut spec);
+                }
                 objects.push(Open::Known(DesiredObject {
                     kind,
                     name: name.clone(),

@@ -9,7 +9,7 @@ use argosy_api::{Problem, ProblemCode};
 use argosy_model::catalog::history::Record;
 use argosy_model::catalog::{Kind, ObjectKey, Spec};
 
-use crate::changes::{access, diff, history};
+use crate::changes::{diff, history, plan};
 use crate::request::dispatch::{Call, Route, route};
 use crate::request::list_query::Glob;
 use crate::request::options;
@@ -147,7 +147,16 @@ async fn compare(call: Call, CompareRevisions { query }: CompareRevisions) -> Re
             .substitute(&key, spec)
             .map_err(Problem::internal)?;
     }
-    let access = access::review(&call, views, vec![key]).await?;
+
+    let [before, after] = views;
+    let change = argosy_review::Change {
+        before,
+        after,
+        keys: vec![key],
+        file_requests: Vec::new(),
+        tenants: None,
+    };
+    let access = plan::compare(&call, &change).await?.access;
     Ok(Comparison { diff, from, to, access })
 }
 

@@ -14,9 +14,10 @@ use http::{StatusCode, header};
 use serde_json::json;
 
 use crate::changes::build::{DesiredSpec, add_puts, build, current_object};
+use crate::changes::observed::pgp_recipients;
 use crate::changes::propose::Change;
 use crate::changes::retry::Retries;
-use crate::changes::{merge, pgp_recipients, plan, propose};
+use crate::changes::{merge, plan, propose};
 use crate::request::dispatch::{Call, Route, change_route, raw_route, respond, route};
 use crate::request::list_query::ListQuery;
 use crate::request::options::read_view;

@@ -59,7 +59,7 @@ async fn rollback(call: Call, request: Rollback) -> Result<Changed<Planned>, Pro
         for key in remove_partner_keys(&call.node.view(), &created, &mut transaction)? {
             skipped.retain(|entry| entry.kind != key.kind || entry.name != key.name);
         }
-        transaction.partner_files = restored;
+        transaction.file_requests = restored;
         transaction
             .keys()
             .try_for_each(|key| call.caller.require_write(key.kind))?;

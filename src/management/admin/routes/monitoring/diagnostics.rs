@@ -74,7 +74,12 @@ async fn view_with(call: &Call, kind: Kind, name: &Name, spec: Option<Value>) ->
         .boxed()
         .await?,
     );
-    Ok(plan::preview(call, &call.caller, transaction).boxed().await?.after)
+    Ok(plan::preview(call, &call.caller, transaction)
+        .boxed()
+        .await?
+        .change
+        .visible()[1]
+        .clone())
 }
 
 async fn test_smtp_server(call: Call, TestSmtpServer { name, options }: TestSmtpServer) -> Result<TestReport, Problem> {

@@ -54,7 +54,7 @@ pub(crate) async fn of_cluster(call: &Call) -> Status {
         gateway_warnings,
         handler_warnings,
         crate::routes::automation::job::warnings(&view),
-        crate::changes::undeliverable::warnings(&view),
+        argosy_review::undeliverable::warnings(&view),
         (call.health.warnings)(),
     ]
     .concat();

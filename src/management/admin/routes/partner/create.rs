@@ -4,19 +4,21 @@ use std::sync::Arc;
 
 use argosy_api::changes::Changed;
 use argosy_api::diagnostics::{StorageTest, StorageTestOptions, Unpinned};
+use argosy_api::kinds::account;
 use argosy_api::onboarding::{Answers, LoginMethod, OnboardPartner, Onboarded, generate_password};
-use argosy_api::{Problem, ProblemCode};
+use argosy_api::{Problem, ProblemCode, field};
 use argosy_model::catalog::{
     Account, Kind, Object, ObjectKey, Partner, Precondition, Spec, Storage, StoragePath, Transaction, View,
 };
 use argosy_model::ids::Name;
-use argosy_partners::blueprint::{self, Blueprint};
+use argosy_partners::blueprint::{self, Blueprint, NewObject};
 use argosy_partners::sheet;
 use argosy_util::error::Message;
 use futures_util::FutureExt;
 use serde_json::{Value, json};
 
 use crate::changes::build::{DesiredSpec, add_puts, build};
+use crate::changes::observed::Observation;
 use crate::changes::partner_folders::PartnerFolders;
 use crate::changes::plan;
 use crate::changes::propose::{self, Change};
@@ -41,7 +43,7 @@ async fn derive_and_create(call: Call, request: OnboardPartner) -> Result<Change
     let view = call.view();
     let blueprint = blueprint::derive(&view, &call.caller.rights, &request.name, &request.answers)?;
     let result = create(&call, &view, &request, blueprint).boxed().await;
-    result.map_err(|problem| blueprint::point_at_answer(problem, &request.answers))
+    result.map_err(|problem| blueprint::point_at_answer(problem, &request.name, &request.answers))
 }
 
 async fn create(
@@ -51,13 +53,13 @@ async fn create(
     mut blueprint: Blueprint,
 ) -> Result<Changed<Onboarded>, Problem> {
     let mut password = None;
-    for (key, spec) in &mut blueprint.created {
-        if key.kind == Kind::Account && blueprint.login == Some(LoginMethod::Password) {
-            password = Some(generate_password(&call.node.view().settings())?);
-            spec["password"] = json!(password);
-        }
+    if blueprint.login == Some(LoginMethod::Password) {
+        password = Some(generate_password(&call.node.view().settings())?);
     }
-    let mut transaction = to_transaction(call, view, &blueprint).boxed().await?;
+
+    let mut transaction = to_transaction(call, view, &blueprint, password.as_deref())
+        .boxed()
+        .await?;
     if let Some(folder) = &blueprint.default_folder {
         check_empty(call, view, &transaction, folder).boxed().await?;
     }
@@ -68,8 +70,8 @@ async fn create(
     }
     let is_repeated = transaction.keys().all(|key| view.contains(key.kind, &key.name));
     let folders = PartnerFolders::of(view, &transaction, &|_| true);
-    let mut occupied = Vec::new();
     if !is_repeated {
+        let mut occupied = Vec::new();
         // The catalog decides whether the caller may look into the folders. The commit reports and audits a refusal.
         let mut examined = None;
         if plan::preview(call, &call.caller, transaction.clone())
@@ -129,11 +131,6 @@ async fn create(
     };
     // The partner exists now, so no later failure may hide its password.
     let _ = call.node.applied(changed.revision, limits::READ_DEADLINE).await;
-    // The response already warns of the home.
-    occupied.retain(|(user, _)| user.kind != Kind::Account);
-    changed
-        .warnings
-        .extend(occupied.into_iter().map(|(_, warning)| warning));
     changed.warnings.extend(blueprint.warnings);
     if is_repeated {
         // The first attempt may have ended before it created them.
@@ -159,7 +156,7 @@ fn hold_earlier_files(
     view: &View,
     transaction: &mut Transaction,
     examined: Option<&PartnerFolders>,
-    occupied: &[(ObjectKey, String)],
+    occupied: &[Observation],
 ) -> Vec<String> {
     let mut warnings = Vec::new();
     for (name, spec) in &mut transaction.puts {
@@ -169,7 +166,7 @@ fn hold_earlier_files(
         // The only new storage is the partner's own server.
         let is_unexamined =
             view.contains(Kind::Storage, &source.storage) && examined.is_none_or(|folders| !folders.contains(&source));
-        if is_unexamined || occupied.iter().any(|(user, _)| *user == key) {
+        if is_unexamined || occupied.iter().any(|found| found.key == key) {
             transfer.paused = true;
             warnings.push(format!(
                 "{key} starts paused, because {source} may have undelivered files of an earlier partner; remove any \
@@ -181,12 +178,23 @@ fn hold_earlier_files(
 }
 
 /// Builds the objects, on the condition that the new ones are absent and the others are as in `view`.
-async fn to_transaction(call: &Call, view: &View, blueprint: &Blueprint) -> Result<Transaction, Problem> {
+async fn to_transaction(
+    call: &Call,
+    view: &View,
+    blueprint: &Blueprint,
+    password: Option<&str>,
+) -> Result<Transaction, Problem> {
     let mut transaction = Transaction::default();
     let mut objects = Vec::new();
-    for (key, spec) in &blueprint.created {
+    for object in &blueprint.created {
+        let key = object.key();
+        let mut spec = object.to_request();
+        if key.kind == Kind::Account && password.is_some() {
+            spec[field!(account::Input, password)] = json!(password);
+        }
+
         transaction.expected.push((key.clone(), Precondition::Absent));
-        objects.push((key.clone(), DesiredSpec::Full(spec.clone()), blueprint::spec_path(key)));
+        objects.push((key.clone(), DesiredSpec::Full(spec), blueprint::spec_path(&key)));
     }
 
     for (key, patch) in &blueprint.patched {
@@ -211,13 +219,14 @@ async fn to_transaction(call: &Call, view: &View, blueprint: &Blueprint) -> Resu
     let built = build(call, &call.caller, objects, false).await;
     // An object whose name is taken was built as a change to the existing one, which explains the failure.
     if built.is_err()
-        && let Some((key, _)) = blueprint
+        && let Some(key) = blueprint
             .created
             .iter()
-            .find(|(key, _)| view.contains(key.kind, &key.name))
+            .map(NewObject::key)
+            .find(|key| view.contains(key.kind, &key.name))
     {
         let problem = Problem::new(ProblemCode::PreconditionFailed, format!("{key} already exists"));
-        return Err(problem.with_object(key.clone()).with_exists(true));
+        return Err(problem.with_object(key).with_exists(true));
     }
 
     add_puts(&mut transaction, built?);
@@ -306,9 +315,10 @@ async fn verify_server(call: &Call, transaction: &Transaction) -> Result<Storage
 
     // The catalog decides whether the caller may connect there.
     let preview = plan::preview(call, &call.caller, transaction.clone()).await?;
+    let [_, after] = preview.change.visible();
     let storage = match spec {
-        Spec::Partner(_) => as2_server(&*find(&preview.after.partners, name)?)?,
-        _ => find(&preview.after.storages, name)?,
+        Spec::Partner(_) => as2_server(&*find(&after.partners, name)?)?,
+        _ => find(&after.storages, name)?,
     };
 
     let needs_host_key = storage.spec.sftp().is_some();

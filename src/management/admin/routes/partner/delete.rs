@@ -1,12 +1,15 @@
 //! Deletes a partner with what belongs to it, and lists and purges the files of deleted partners.
 
+use std::collections::BTreeSet;
+
 use argosy_api::changes::{Changed, Planned};
 use argosy_api::limits::MAX_PAGE_SIZE;
 use argosy_api::partner_removal::{
     DeletePartner, DeletedPartner, DeletedPartners, ListDeletedPartners, PartnerDeletion, PurgePartner, RemovalState,
 };
 use argosy_api::{Open, Problem, ProblemCode};
-use argosy_model::catalog::partner_folders::FolderUsers;
+use argosy_model::catalog::folders::deletion::Deletion;
+use argosy_model::catalog::folders::{Relation, Role};
 use argosy_model::catalog::tables::removals::{FileRequest, Removal};
 use argosy_model::catalog::{Kind, ObjectKey, Rejection, StoragePath, Transaction, View, Violation};
 use argosy_model::ids::Name;
@@ -16,7 +19,7 @@ use argosy_util::text::plural;
 use futures_util::FutureExt;
 
 use crate::changes::propose::Change;
-use crate::changes::{consequences, plan, propose};
+use crate::changes::{plan, propose};
 use crate::limits;
 use crate::peers::{ListSessionsRequest, SESSIONS};
 use crate::request::dispatch::{Call, Route, change_route, route};
@@ -53,19 +56,14 @@ async fn delete(call: Call, request: DeletePartner) -> Result<Changed<PartnerDel
     details.in_flight.extend(uncollected);
 
     if request.dry_run.dry_run {
-        let changed = Vec::from_iter(transaction.keys());
         let preview = plan::preview(&call, &call.caller, transaction).boxed().await?;
-        let views = [preview.before.clone(), preview.after];
-        details.consequences = consequences::review(&call, views, changed).await?.consequences;
-        if request.options.delete_files {
-            let partner = find(&preview.before.partners, &request.name)?;
-            details.consequences.insert(0, files::deleted_files(partner.title()));
-        }
+        let reviewed = plan::compare(&call, &preview.change).await?;
 
         details.dry_run = true;
         details.needs_approval = preview.needs_approval;
         return Ok(Changed {
-            revision: preview.before.revision,
+            revision: preview.change.before.revision,
+            findings: reviewed.findings.finish(),
             details,
             ..Changed::default()
         });
@@ -103,21 +101,20 @@ fn prepare(call: &Call, name: &Name, deletes_files: bool) -> Result<(Transaction
     }
 
     if deletes_files {
-        transaction.partner_files.push(FileRequest::Delete(partner.id));
+        transaction.file_requests.push(FileRequest::Delete(partner.id));
     }
 
     let after = view.after(&transaction).map_err(Problem::internal)?;
-    let folders = FolderUsers::new(&after).plan(&view, &partner);
+    let step = Deletion {
+        before: &view,
+        after: &after,
+    };
     let mut details = PartnerDeletion {
         deleted: transaction.deletes.iter().cloned().map(Open::Known).collect(),
         kept: deletion.kept,
-        folders: folders
-            .into_iter()
-            .map(|folder| files::describe(&visible, folder))
-            .collect(),
+        folders: files::folders(step, &visible, &key),
         ..PartnerDeletion::default()
     };
-    details.folders.extend(files::archives(&view, &after, name));
 
     details.kept.retain(|kept| {
         kept.object
@@ -170,25 +167,22 @@ async fn unfinished_deliveries(call: &Call, transaction: &Transaction) -> Vec<St
 
 /// Names the remaining transfers that take files from the partner's folders through a parent folder.
 fn uncollected_files(view: &View, transaction: &Transaction, details: &PartnerDeletion) -> Vec<String> {
-    let mut clauses = Vec::new();
-    for transfer in view
-        .transfers
-        .values()
-        .filter(|transfer| transfer.spec.source.recursive)
-    {
-        let key = ObjectKey::new(Kind::Transfer, &transfer.name);
-        let source = StoragePath::new(&transfer.spec.source.storage, &transfer.spec.source.path);
-        let mut going = details
-            .folders
-            .iter()
-            .filter(|entry| entry.stays_because.is_none() && !files::is_archive(&entry.folder));
-        if !transaction.deletes.contains(&key) && going.any(|entry| entry.folder.is_within(&source)) {
-            clauses.push(format!(
-                "{key} will not get the partner's files that it has not taken yet"
-            ));
+    let mut transfers = BTreeSet::new();
+    for entry in &details.folders {
+        if entry.stays_because.is_none() && !files::is_archive(&entry.folder) {
+            let readers = view.folder_users(&entry.folder, Relation::CONTAINING, &[Role::Source]);
+            transfers.extend(
+                readers
+                    .filter(|reader| reader.used.is_recursive)
+                    .map(|reader| reader.key),
+            );
         }
     }
-    clauses
+
+    let remaining = transfers.iter().filter(|key| !transaction.deletes.contains(key));
+    remaining
+        .map(|key| format!("{key} will not get the partner's files that it has not taken yet"))
+        .collect()
 }
 
 /// Describes the sessions of the deleted accounts.
@@ -247,7 +241,8 @@ fn describe(view: &View, removal: &Removal) -> DeletedPartner {
     };
 
     DeletedPartner {
-        name: removal.partner.clone(),
+        kind: removal.owner.kind.into(),
+        name: removal.owner.name.clone(),
         revision: removal.revision,
         deleted_at: removal.deleted_at,
         state: removal.state.into(),
@@ -273,11 +268,11 @@ async fn purge(call: Call, request: PurgePartner) -> Result<Changed<Planned>, Pr
 
     let mut transaction = Transaction::default();
     for removal in view.operational.removals.values() {
-        if removal.partner == request.name && removal.is_visible_to(&view, &call.caller.rights) {
-            transaction.partner_files.push(FileRequest::Purge(removal.id));
+        if removal.owner.name == request.name && removal.is_visible_to(&view, &call.caller.rights) {
+            transaction.file_requests.push(FileRequest::Purge(removal.id));
         }
     }
-    if transaction.partner_files.is_empty() {
+    if transaction.file_requests.is_empty() {
         return Err(Problem::from_error(ProblemCode::NotFound, &Violation::NoKeptFiles));
     }
 

@@ -9,7 +9,7 @@ use argosy_api::storage_files::{ConfirmFiles, RecordFileBackup};
 use argosy_api::{Problem, ProblemCode};
 use argosy_events::Event;
 use argosy_model::catalog::tables::storage_files::FilesOp;
-use argosy_model::catalog::{AdminRole, Kind, ObjectKey, OperationalOp, StoragePath, View, folders};
+use argosy_model::catalog::{AdminRole, Kind, ObjectKey, OperationalOp, StoragePath, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::health::Finding;
 use argosy_model::ids::Name;
@@ -100,8 +100,8 @@ async fn usage(call: Call, GetStorageUsage { name }: GetStorageUsage) -> Result<
 
 /// Returns whether the storage `name` has files of a restricted storage.
 pub(crate) fn is_restricted(view: &View, name: &Name) -> bool {
-    let mut storages = view.storages.values();
-    storages.any(|other| other.spec.restricted && folders::storages_overlap(view, name, &other.name))
+    let root = StoragePath::new(name, &VirtualPath::root());
+    view.restricted_storages(&root).next().is_some()
 }
 
 async fn list(call: Call, ListFolder { name, query }: ListFolder) -> Result<FolderListing, Problem> {

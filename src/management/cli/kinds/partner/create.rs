@@ -26,7 +26,10 @@ const HEADINGS: &[(&str, &str)] = &[
         "server-url server-user server-password-file server-private-key-file server-ca-file host-key \
          pinned-certificate pull-from delete-pulled push-to gateway",
     ),
-    ("Our folders", "storage folder move-to send-from"),
+    (
+        "Our folders",
+        "storage folder move-to send-from quota-size quota-files shares-files-with",
+    ),
     ("OpenPGP", "pgp-key-file pgp our-pgp-key"),
     ("Times", "schedule expect-by expect-name time-zone"),
 ];

@@ -1,5 +1,6 @@
 //! `argosy partner delete`, `deleted` and `purge`.
 
+use argosy_api::changes::Changed;
 use argosy_api::options::{DryRun, Idempotency, ReadOptions, WriteOptions};
 use argosy_api::partner_removal::{
     DeletePartner, DeletedPartner, DeletionOptions, ListDeletedPartners, PartnerDeletion, PurgePartner,
@@ -17,6 +18,7 @@ use crate::{Context, Run, confirm};
 const COLUMNS: &[ColumnOf<DeletedPartner>] = &[
     ("NAME", |row| json!(row.name)),
     ("DELETED", |row| json!(row.deleted_at)),
+    ("KIND", |row| json!(row.kind)),
     ("REVISION", |row| json!(row.revision)),
     ("FILES", |row| json!(row.state)),
     ("KEPT IN", |row| folders(&row.kept_in)),
@@ -36,9 +38,9 @@ pub enum RemovalCommand {
     /// A rollback restores the configuration and moves the files back.
     #[command(alias = "remove")]
     Delete(DeleteArgs),
-    /// List the deleted partners whose files are kept
+    /// List the deleted partners and accounts whose files are kept
     Deleted,
-    /// Delete the files that were kept of a deleted partner
+    /// Delete the files that were kept of a deleted partner or account
     Purge(PurgeArgs),
 }
 
@@ -60,7 +62,7 @@ pub struct DeleteArgs {
 /// Arguments of `argosy partner purge`.
 #[derive(Debug, Args)]
 pub struct PurgeArgs {
-    /// Name that the partner had
+    /// Name that the partner or account had
     name: Name,
     /// Do not prompt for confirmation on a terminal
     #[arg(short, long)]
@@ -105,13 +107,13 @@ impl Run for DeleteArgs {
                 return output::print_value(context.format, &planned.json);
             }
             eprintln!("Dry run: nothing was changed.");
-            return output::emit(&render(&planned.details, self.delete_files));
+            return output::emit(&render(&planned, self.delete_files));
         }
 
         let prompts = !self.yes && confirm::is_interactive();
         if prompts {
             let planned = context.call(request.clone()).await?;
-            let review = render(&planned.details, self.delete_files);
+            let review = render(&planned, self.delete_files);
             if self.delete_files {
                 confirm::prompt_for_name(&review, name.as_str())?;
             } else {
@@ -123,10 +125,13 @@ impl Run for DeleteArgs {
         request.dry_run = DryRun::default();
         request.write = self.change.options();
         request.idempotency = self.change.idempotency()?;
-        let response = context.call(request).await?;
+        let mut response = context.call(request).await?;
 
         if is_table && !prompts {
-            output::emit(&render(&response.details, self.delete_files))?;
+            output::emit(&render(&response, self.delete_files))?;
+        }
+        if is_table {
+            response.value.findings.clear();
         }
         edit::print_result(context, &format!("partner `{name}` deleted"), &response)?;
         if is_table {
@@ -140,7 +145,8 @@ impl Run for DeleteArgs {
     }
 }
 
-fn render(deletion: &PartnerDeletion, deletes_files: bool) -> String {
+fn render(changed: &Changed<PartnerDeletion>, deletes_files: bool) -> String {
+    let deletion = &changed.details;
     let mut going = Vec::new();
     let mut staying = Vec::new();
     for entry in &deletion.folders {
@@ -163,7 +169,7 @@ fn render(deletion: &PartnerDeletion, deletes_files: bool) -> String {
         "Folders that are moved aside"
     };
 
-    let mut text = diff::render_consequences(&deletion.consequences);
+    let mut text = diff::render_findings(PartnerDeletion::further_findings(&changed.findings));
     for (heading, lines) in [
         ("Objects that are deleted", &deleted),
         ("Shared objects that stay", &kept),
@@ -203,10 +209,6 @@ impl Run for PurgeArgs {
         request.write = self.change.options();
         request.idempotency = self.change.idempotency()?;
         let response = context.call(request).await?;
-        edit::print_result(
-            context,
-            &format!("files of deleted partner `{}` purged", self.name),
-            &response,
-        )
+        edit::print_result(context, &format!("kept files of `{}` purged", self.name), &response)
     }
 }

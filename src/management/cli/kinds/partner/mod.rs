@@ -6,19 +6,42 @@ mod delete;
 mod show;
 mod test;
 
-use clap::Subcommand;
+use argosy_model::catalog::Partner;
+use clap::{Args, Subcommand};
+use serde_json::Value;
 
 use crate::error::CliError;
-use crate::resource::{CustomFlags, CustomVerbs, Extension};
+use crate::parse;
+use crate::resource::{CustomFlags, CustomVerbs, Extension, Fields, ToPatch, put};
 use crate::{Context, Run};
 
 /// Adds the flags and verbs of this module.
 pub fn customize(extension: &mut Extension) {
     create::customize(extension);
-    extension.set = CustomFlags::of::<contacts::ContactArgs>();
+    extension.set = CustomFlags::of::<SetArgs>();
     extension.verbs = CustomVerbs::of::<PartnerCommand>();
     extension.add_status = |context, partners| Box::pin(show::add_health(context, partners));
     extension.show = Some(|context, name, object| Box::pin(show::show(context, name, object)));
+}
+
+/// Flags of `argosy partner set`.
+#[derive(Debug, Args)]
+struct SetArgs {
+    #[command(flatten)]
+    contacts: contacts::ContactArgs,
+    /// A folder that it owns, such as files:/partners/acme; replaces all of them, and can be repeated
+    #[arg(long, value_name = "STORAGE:PATH", value_parser = parse::storage_folder)]
+    folder: Vec<Value>,
+}
+
+impl ToPatch for SetArgs {
+    const REPLACES: &'static [&'static str] = contacts::ContactArgs::REPLACES;
+
+    fn to_patch(self, label: &str) -> Result<Fields, CliError> {
+        let mut fields = self.contacts.to_patch(label)?;
+        put(&mut fields, field!(Partner, folders), parse::list(self.folder));
+        Ok(fields)
+    }
 }
 
 /// Additional subcommands of `argosy partner`.

@@ -1,6 +1,6 @@
 //! The flags of `argosy transfer create` and `set` that name folders, and how `set` changes a transfer.
 
-use argosy_model::catalog::{Transfer, TransferDestination, TransferTrigger};
+use argosy_model::catalog::{ANY, Transfer, TransferDestination, TransferTrigger};
 use clap::Args;
 use serde_json::{Value, json};
 
@@ -162,7 +162,9 @@ pub fn update(spec: &mut Value, fields: Fields) -> Result<(), CliError> {
                     .all(|field| old[field] == folder[field])
                 };
                 let old = current.iter().find(|old| is_replacement || stays(old));
-                let mut old = old.cloned().unwrap_or_default();
+                // Without `any`, a new destination would count as an edit that drops the filter of a removed one.
+                let new = || json!({ (field!(TransferDestination, include)): ANY });
+                let mut old = old.cloned().unwrap_or_else(new);
                 if let Value::Object(old) = &mut old {
                     old.remove(field!(TransferDestination, storage));
                     old.remove(field!(TransferDestination, as2_partner));
@@ -176,11 +178,13 @@ pub fn update(spec: &mut Value, fields: Fields) -> Result<(), CliError> {
     };
     patch[field!(Transfer, destinations)] = destinations.into();
 
-    // `--cron` and `--manual true` replace each other.
+    // `--cron` and `--manual true` replace each other, and the interval.
     if patch[field!(Transfer, trigger)][field!(TransferTrigger, cron)].is_string() {
         spec[field!(Transfer, trigger)][field!(TransferTrigger, manual)] = false.into();
+        spec[field!(Transfer, trigger)][field!(TransferTrigger, interval)] = Value::Null;
     } else if patch[field!(Transfer, trigger)][field!(TransferTrigger, manual)] == true {
         spec[field!(Transfer, trigger)][field!(TransferTrigger, cron)] = Value::Null;
+        spec[field!(Transfer, trigger)][field!(TransferTrigger, interval)] = Value::Null;
     }
 
     merge(spec, &patch);

@@ -1,5 +1,6 @@
 //! The review of a partner's deletion, and the list of deleted partners whose files are kept.
 
+use argosy_api::findings::Finding;
 use argosy_api::options::DryRun;
 use argosy_api::partner_removal::{
     DeletePartner, DeletedPartner, DeletionFolder, DeletionOptions, ListDeletedPartners, PartnerDeletion, PurgePartner,
@@ -32,6 +33,7 @@ struct DeletePage<'a> {
     kept: Vec<(ObjectLink, String)>,
     going: Vec<DeletionFolder>,
     staying: Vec<DeletionFolder>,
+    findings: Vec<Finding>,
     deletion: PartnerDeletion,
 }
 
@@ -46,10 +48,8 @@ fn request(name: &str, dry_run: bool, options: DeletionOptions) -> Result<Delete
 }
 
 async fn show(ctx: Context, Path(name): Path<String>) -> Result {
-    let deletion = ctx
-        .call(request(&name, true, DeletionOptions::default())?)
-        .await?
-        .details;
+    let planned = ctx.call(request(&name, true, DeletionOptions::default())?).await?;
+    let deletion = planned.details;
     let (going, staying) = deletion
         .folders
         .iter()
@@ -72,6 +72,7 @@ async fn show(ctx: Context, Path(name): Path<String>) -> Result {
         kept: kept.collect(),
         going,
         staying,
+        findings: PartnerDeletion::further_findings(&planned.findings).cloned().collect(),
         deletion,
     })
 }

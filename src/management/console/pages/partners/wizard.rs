@@ -324,7 +324,7 @@ async fn submit(ctx: Context) -> Result {
         review::enforcement(&reply),
         details.summary.join(" ")
     );
-    let mut problems = reply.warnings.clone();
+    let mut problems = review::remaining_warnings(&reply);
     for (node, _, reason) in review::lagging(&reply) {
         problems.push(format!("on {node}: {reason}"));
     }

@@ -293,6 +293,11 @@ fn transfer(mut spec: Value, form: &Fields, server: &str) -> Value {
     set("trigger.cron", cron.into());
     if form.is("when", "schedule") {
         set("time_zone", form.trimmed("time_zone").into());
+    } else {
+        set("holidays", Value::Null);
+    }
+    if form.is("when", "schedule") || form.is("when", "manual") {
+        set("trigger.interval", Value::Null);
     }
 
     set("archive.storage", form.trimmed("archive_storage").into());

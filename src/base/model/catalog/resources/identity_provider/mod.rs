@@ -18,10 +18,12 @@ pub use self::ldap::*;
 pub use self::oidc::*;
 pub use self::radius::*;
 use crate::catalog::fields::{Home, USERNAME_PLACEHOLDER};
+use crate::catalog::folders::FolderUse;
 use crate::catalog::limits::{
     MAX_CONNECTION_LIMIT, MAX_EXTERNAL_GROUP_CHARS, MAX_EXTERNAL_GROUPS, MAX_MEMBERSHIPS, MAX_TENANT_REFERENCES,
     MAX_TEXT_BYTES,
 };
+use crate::catalog::unused::{UnusedFields, refuse_unused};
 use crate::catalog::{
     Account, AdminRole, AllowList, CredentialKind, FieldError, Group, KindMetadata, Mount, Object, Ref, Resource,
     Rights, Tenant, View, inherit,
@@ -70,11 +72,11 @@ pub struct IdentityProvider {
     #[default(TimeSpan::secs(10))]
     #[schemars(extend("x-min" = "100ms", "x-max" = "2m"))]
     pub timeout: TimeSpan,
-    /// Time between checks that the user of a running session is still allowed.
+    /// Time between checks that the user of a running session is still allowed. Not for `oidc` and `radius`.
     #[default(TimeSpan::mins(1))]
     #[schemars(extend("x-min" = "1s", "x-max" = "1d"))]
     pub recheck_interval: TimeSpan,
-    /// How long running sessions continue while the provider is unavailable.
+    /// How long running sessions continue while the provider is unavailable. Not for `oidc`.
     #[default(TimeSpan::hours(1))]
     #[schemars(extend("x-min" = "1s", "x-max" = "30d"))]
     pub max_outage: TimeSpan,
@@ -168,6 +170,10 @@ Example:
         )
     };
 
+    fn folders(&self) -> Vec<FolderUse> {
+        FolderUse::of_mounts(self.home.as_ref(), &[])
+    }
+
     fn validate(&mut self) -> Result<(), FieldError> {
         if self.home.as_ref().is_some_and(|home| !home.is_template()) {
             let reason = Message::hinted(
@@ -204,6 +210,8 @@ Example:
             // The form for a new provider proposes one.
             self.home = None;
         }
+
+        self.refuse_unused_fields()?;
 
         match &mut self.source {
             ProviderSource::Ldap(source) => source.validate(),
@@ -323,6 +331,36 @@ impl IdentityProvider {
             groups.extend(inherited.into_iter().map(|group| (&group.name, group)));
         }
         groups.into_values().collect()
+    }
+
+    fn refuse_unused_fields(&self) -> Result<(), FieldError> {
+        let defaults = Self::default();
+        let is_oidc = matches!(self.source, ProviderSource::Oidc(_));
+
+        refuse_unused(&[
+            UnusedFields {
+                applies: is_oidc || self.radius().is_some(),
+                condition: "with the types `oidc` and `radius`, whose users cannot be checked again",
+                hint: "remove it",
+                fields: &[("recheck_interval", self.recheck_interval != defaults.recheck_interval)],
+            },
+            UnusedFields {
+                applies: is_oidc,
+                condition: "with the type `oidc`, whose sessions do not depend on the provider",
+                hint: "remove it",
+                fields: &[("max_outage", self.max_outage != defaults.max_outage)],
+            },
+            UnusedFields {
+                applies: self.second_factor().is_some(),
+                condition: "with `second_factor`, because such a provider has no users of its own",
+                hint: "set it on the accounts, or on the provider that has the users",
+                fields: &[
+                    ("max_sessions", self.max_sessions.is_some()),
+                    ("start_folder", !self.start_folder.is_root()),
+                    ("allow_nested_homes", self.allow_nested_homes),
+                ],
+            },
+        ])
     }
 
     fn mappings_of<'a>(&'a self, identity: &'a ExternalIdentity) -> impl Iterator<Item = &'a GroupMapping> {

@@ -40,13 +40,8 @@ impl<'a> StorageLocation<'a> {
         }
     }
 
-    /// Returns whether both reach one [origin](Self::origin) as the same user, so that their paths can be compared.
-    pub fn has_same_origin(self, other: Self) -> bool {
-        self.account == other.account && self.bucket == other.bucket && self.origin() == other.origin()
-    }
-
     /// Returns the names of the folders from the [origin](Self::origin) to the root.
-    pub fn root_names(self) -> impl Iterator<Item = &'a [u8]> {
+    pub(crate) fn root_names(self) -> impl Iterator<Item = &'a [u8]> {
         let url_path = self.server_url().map_or("", |url| url.url().path());
         let names = url_path.split('/').chain(self.path.split('/'));
         names.filter(|name| !name.is_empty()).map(str::as_bytes)
@@ -55,13 +50,6 @@ impl<'a> StorageLocation<'a> {
     /// Returns the URL of a WebDAV or HTTP server, which can contain any part of the path to the root.
     fn server_url(self) -> Option<&'a HttpUrl> {
         if self.bucket.is_empty() { self.endpoint } else { None }
-    }
-
-    /// Returns whether this is a prefix below that of `outer`, in the same bucket.
-    pub fn is_prefix_below(self, outer: Self) -> bool {
-        let rest = self.path.strip_prefix(outer.path).unwrap_or_default();
-        let is_below = rest.starts_with('/') || (outer.path.is_empty() && !rest.is_empty());
-        is_below && !self.bucket.is_empty() && self.has_same_origin(outer)
     }
 }
 

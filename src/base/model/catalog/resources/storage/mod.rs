@@ -15,6 +15,7 @@ pub use self::capabilities::{Listings, StorageCapabilities};
 pub use self::location::StorageLocation;
 pub use self::object::*;
 pub use self::remote::*;
+use crate::catalog::folders::Place;
 use crate::catalog::{ClientTls, FieldError, KindMetadata, Partner, Ref, Resource, Scanner, Tenant, VaultServer};
 use crate::ids::Name;
 use crate::path::{PathError, VirtualPath};
@@ -166,6 +167,10 @@ Examples:
             "Manage the storages that hold files, and their encryption",
         )
     };
+
+    fn root(&self) -> Option<Place> {
+        Some(Place::root_of(self))
+    }
 
     fn partner(&self) -> Option<&Name> {
         self.partner.as_deref()

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
 
 use super::DEFAULT_RESERVE;
+use crate::catalog::unused::{UnusedFields, refuse_unused};
 use crate::catalog::{FieldError, HttpUrl, Secret, TlsTrust};
 use crate::ids::Name;
 use crate::units::ByteSize;
@@ -53,7 +54,7 @@ pub struct S3Storage {
     pub ambient_credentials: bool,
     /// The CAs that verify the server.
     pub tls: TlsTrust,
-    /// Reject uploads unless Garage has this much free space at all sites but one. Has no effect without `garage`.
+    /// Reject uploads unless Garage has this much free space at all sites but one. Requires `garage`.
     #[default(DEFAULT_RESERVE)]
     #[schemars(extend("x-label" = "Space to keep free"))]
     pub reserve: ByteSize,
@@ -190,6 +191,13 @@ impl S3Storage {
         }
 
         self.garage.validate().map_err(|error| error.within("garage"))?;
+        refuse_unused(&[UnusedFields {
+            applies: self.garage.admin_token.is_none(),
+            condition: "without `garage`, because only Garage reports its free space",
+            hint: "set `garage.admin_endpoints` and `garage.admin_token`, or remove `reserve`",
+            fields: &[("reserve", self.reserve != DEFAULT_RESERVE && self.reserve.0 != 0)],
+        }])?;
+
         if self.endpoint.is_none() && !self.node_endpoints.is_empty() {
             return Err(FieldError::new(
                 "node_endpoints",

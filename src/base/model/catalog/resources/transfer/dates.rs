@@ -53,6 +53,20 @@ pub fn expand_folder(field: &str, path: &VirtualPath, time: &ZonedDateTime) -> R
     Ok(path)
 }
 
+/// Returns the folder `path` at two times that differ in every field, or `None` if it has no date.
+pub(crate) fn sample_folders(path: &VirtualPath) -> Option<[VirtualPath; 2]> {
+    memchr::memmem::find(path.as_bytes(), b"{date")?;
+
+    let at = |seconds| {
+        let time = jiff::Timestamp::from_second(seconds)
+            .ok()?
+            .to_zoned_datetime(TimeZone::UTC);
+        expand_folder("path", path, &time).ok()
+    };
+    // 11 November 1998 at 10:10:10, and 16 March 2013 at 21:21:21.
+    Some([at(910_779_010)?, at(1_363_468_881)?])
+}
+
 pub(crate) fn expand_globs(field: &str, patterns: &mut [Pattern], time: &ZonedDateTime) -> Result<(), FieldError> {
     for pattern in patterns.iter_mut().filter(|pattern| pattern.syntax() == Syntax::Glob) {
         let glob = expand(field, pattern.source(), time)?;

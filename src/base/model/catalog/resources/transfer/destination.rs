@@ -7,6 +7,7 @@ use super::Step;
 use super::source::is_recognizable;
 use crate::catalog::fields::{FilePattern, deserialize_patterns, serialize_patterns, validate_patterns};
 use crate::catalog::limits::MAX_FILE_PATTERNS;
+use crate::catalog::unused::{UnusedFields, refuse_unused};
 use crate::catalog::{As2Settings, FieldError, NameTemplate, Partner, Pattern, Ref, Storage};
 use crate::ids::Name;
 use crate::path::VirtualPath;
@@ -23,7 +24,8 @@ pub struct TransferDestination {
     /// The storage, unless the files go to an `as2_partner`.
     #[serde(default)]
     pub storage: Option<Ref<Storage>>,
-    /// The partner to which the files are sent over AS2 instead.
+    /// The partner to which the files are sent over AS2 instead. The options for writing a file to a folder, such as
+    /// `overwrite` and `verify`, must then keep their defaults.
     #[serde(default)]
     pub as2_partner: Option<Ref<Partner>>,
     /// The folder within the storage, created on first use. It can contain dates, such as `/in/{date:%Y%m}`.
@@ -37,6 +39,7 @@ pub struct TransferDestination {
         deserialize_with = "deserialize_patterns"
     )]
     #[schemars(with = "Vec<FilePattern>", length(max = MAX_FILE_PATTERNS), extend("x-label" = "File patterns"))]
+    #[schemars(extend("x-any-if-empty" = true))]
     pub include: Vec<Pattern>,
     /// No source files whose name matches one of these globs.
     #[serde(
@@ -61,7 +64,7 @@ pub struct TransferDestination {
     #[serde(default)]
     #[schemars(extend("x-label" = "Leave out subfolder names"))]
     pub flatten: bool,
-    /// Give the file the modification time of its source. An object store cannot.
+    /// Give the file the modification time of its source. Not for an object store, or a WebDAV or HTTP server.
     #[serde(default)]
     pub preserve_time: bool,
     /// Write this file after each delivered one, such as `{name}.done`. Without `{name}` or `{stem}`, such as `READY`,
@@ -77,12 +80,13 @@ pub struct TransferDestination {
     #[schemars(extend("x-label" = "If the name exists"))]
     pub overwrite: OverwriteRule,
     /// The name that a file has on a remote server until it is complete, where `{id}` differs for each attempt. Choose
-    /// one that the partner does not collect. With `none`, the file is written under its final name.
+    /// one that the partner does not collect. With `none`, the file is written under its final name. Only for a
+    /// remote storage.
     #[serde(default = "default_temporary_name")]
     #[schemars(length(min = 1, max = 128))]
     pub temporary_name: String,
     /// Nobody else removes temporary files there, so one that is gone after a failure has been renamed. Otherwise such
-    /// a file is in doubt if the partner has already collected it.
+    /// a file is in doubt if the partner has already collected it. Only for a remote storage.
     #[serde(default)]
     pub safe_temporary_files: bool,
     /// How a copy is checked before it gets its final name.
@@ -220,6 +224,38 @@ impl TransferDestination {
         self.marker_template().is_some_and(|marker| !marker.uses_name())
     }
 
+    /// Returns the first option that is set although `storage`, that of the destination, cannot honour it.
+    pub fn unsupported_option(&self, storage: &Storage) -> Option<&'static str> {
+        if self.preserve_time && !storage.capabilities().keeps_times {
+            Some("preserve_time")
+        } else if self.has_own_temporary_name() && !storage.is_remote() {
+            Some("temporary_name")
+        } else if self.safe_temporary_files && !storage.is_remote() {
+            Some("safe_temporary_files")
+        } else {
+            None
+        }
+    }
+
+    fn has_own_temporary_name(&self) -> bool {
+        self.temporary_name != default_temporary_name()
+    }
+
+    fn refuse_unused_fields(&self) -> Result<(), FieldError> {
+        refuse_unused(&[UnusedFields {
+            applies: self.as2_partner.is_some(),
+            condition: "with `as2_partner`, because the partner stores the file",
+            hint: "remove it from this destination",
+            fields: &[
+                ("overwrite", self.overwrite != OverwriteRule::default()),
+                ("verify", self.verify != Verification::default()),
+                ("preserve_time", self.preserve_time),
+                ("temporary_name", self.has_own_temporary_name()),
+                ("safe_temporary_files", self.safe_temporary_files),
+            ],
+        }])
+    }
+
     pub(super) fn validate(&self, regex: Option<&Pattern>) -> Result<(), FieldError> {
         if self.storage.is_some() == self.as2_partner.is_some() {
             return Err(FieldError::new("storage", "or `as2_partner` is required, but not both"));
@@ -230,6 +266,7 @@ impl TransferDestination {
             ));
         }
 
+        self.refuse_unused_fields()?;
         validate_patterns("include", &self.include)?;
         validate_patterns("exclude", &self.exclude)?;
 

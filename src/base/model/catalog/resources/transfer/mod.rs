@@ -18,16 +18,18 @@ use smart_default::SmartDefault;
 
 pub use self::batch::*;
 pub use self::dates::expand_folder;
-pub(crate) use self::dates::expand_globs;
+pub(crate) use self::dates::{expand_globs, sample_folders};
 pub use self::destination::*;
 pub use self::schedule::*;
 pub use self::source::*;
 pub use self::steps::*;
-use crate::catalog::folders::physical_key;
+use crate::catalog::folders::{FolderUse, Relation, Role};
+use crate::catalog::unused::{UnusedFields, refuse_unused};
 use crate::catalog::{
-    Calendar, FieldError, JobId, KindMetadata, NameTemplate, Partner, Ref, Resource, Script, Storage, StoragePath,
-    Tenant, View,
+    Calendar, FieldError, JobId, KindMetadata, NameTemplate, Object, Partner, Ref, Resource, Script, Storage,
+    StoragePath, Tenant, View,
 };
+use crate::expansion::ExpansionLimit;
 use crate::ids::Name;
 use crate::path::VirtualPath;
 use crate::units::{ByteSize, TimeSpan};
@@ -64,7 +66,7 @@ pub struct Transfer {
     #[serde(default)]
     #[schemars(length(max = 64), extend("format" = "time-zone"))]
     pub time_zone: Option<String>,
-    /// A calendar of the days on which `trigger.cron` starts no run.
+    /// A calendar of the days on which `trigger.cron` starts no run. Requires `trigger.cron`.
     #[serde(default)]
     pub holidays: Option<Ref<Calendar>>,
     /// Which files are taken together. By default, each file is taken as soon as it is ready.
@@ -103,6 +105,10 @@ pub struct Transfer {
     #[serde(default = "default_parallel")]
     #[schemars(range(min = 1, max = 256), extend("x-label" = "Files at a time"))]
     pub parallel: u32,
+    /// Maximum ratio of what the steps make of a file to the size of that file. The first 16MiB are always allowed.
+    #[serde(default = "default_max_ratio")]
+    #[schemars(range(min = 1, max = 1_000_000), extend("x-label" = "Maximum expansion ratio"))]
+    pub max_ratio: u32,
     /// The most bytes per second that the transfer copies, for all its files together.
     #[serde(default)]
     #[schemars(extend("x-min" = "1KiB"))]
@@ -111,6 +117,10 @@ pub struct Transfer {
     #[serde(default)]
     #[schemars(title = "Retries", extend("x-flag-prefix" = "retry"))]
     pub retry: TransferRetry,
+}
+
+fn default_max_ratio() -> u32 {
+    ExpansionLimit::DEFAULT.max_ratio
 }
 
 fn default_parallel() -> u32 {
@@ -180,7 +190,42 @@ impl TransferRetry {
     }
 }
 
+/// Returns whether a name template has a slash, or a date format such as `%D` that yields one.
+fn makes_subfolders(template: &str) -> bool {
+    let mut conversions = template
+        .split('%')
+        .skip(1)
+        .map(|rest| rest.chars().find(char::is_ascii_alphabetic));
+    template.contains('/') || conversions.any(|letter| matches!(letter, Some('D' | 'x' | 'Q')))
+}
+
 impl Transfer {
+    /// Creates a transfer with the default options.
+    pub fn new(source: TransferSource, destinations: Vec<TransferDestination>) -> Self {
+        Self {
+            tenant: None,
+            partner: None,
+            paused: false,
+            mode: TransferMode::default(),
+            source,
+            trigger: TransferTrigger::default(),
+            time_zone: None,
+            holidays: None,
+            batch: TransferBatch::default(),
+            steps: Vec::new(),
+            destinations,
+            after: AfterDelivery::default(),
+            archive: None,
+            rename: None,
+            error_folder: None,
+            after_script: None,
+            parallel: default_parallel(),
+            max_ratio: default_max_ratio(),
+            bandwidth: None,
+            retry: TransferRetry::default(),
+        }
+    }
+
     /// The kind of the job that runs a transfer.
     pub const JOB_KIND: &str = "transfer";
 
@@ -240,12 +285,9 @@ impl Transfer {
         {
             return true;
         }
-        let key = physical_key(view, folder).unwrap_or_default();
-        view.tenants
-            .values()
-            .filter(|tenant| is_other(&tenant.name))
-            .flat_map(|tenant| tenant.spec.locations())
-            .any(|other| physical_key(view, &other).is_some_and(|other| key.starts_with(&other)))
+
+        let mut tenants = view.folder_users(folder, Relation::CONTAINING, &[Role::Tenant]);
+        tenants.any(|tenant| is_other(&tenant.key.name))
     }
 
     /// Returns the error folder as a destination that never replaces a file.
@@ -267,17 +309,46 @@ impl Transfer {
             .map(|storage| storage.name())
     }
 
-    /// Iterates over the folders that the transfer reads and writes, with their dates unexpanded.
-    pub fn locations(&self) -> impl Iterator<Item = StoragePath> {
-        let destinations = self
-            .destinations
-            .iter()
-            .filter_map(|to| Some(StoragePath::new(to.storage.as_ref()?, &to.path)));
+    /// Returns the folder that the transfer reads.
+    pub fn input(&self) -> FolderUse {
+        FolderUse {
+            role: Role::Source,
+            folder: StoragePath::new(&self.source.storage, &self.source.path),
+            is_recursive: self.source.recursive,
+        }
+    }
+
+    /// Returns the folders that the transfer writes: its destinations, its archive and its error folder.
+    pub fn outputs(&self) -> Vec<FolderUse> {
+        let describe = |to: &TransferDestination, unzips: bool| {
+            let name = to.name.as_deref();
+            let keeps_folders = (self.source.recursive || unzips) && (!to.flatten || name.is_some());
+            Some(FolderUse {
+                role: Role::Destination,
+                folder: StoragePath::new(to.storage.as_ref()?, &to.path),
+                is_recursive: keeps_folders || name.is_some_and(makes_subfolders),
+            })
+        };
+
+        let unzips = self.all_steps().any(|step| matches!(step, Step::Unzip { .. }));
+        let delivered = self.destinations.iter().filter_map(|to| describe(to, unzips));
         let folders = self.archive.iter().chain(&self.error_folder);
-        let folders = folders.map(|to| StoragePath::new(to.storage.as_ref().unwrap_or(&self.source.storage), &to.path));
-        destinations
-            .chain(folders)
-            .chain([StoragePath::new(&self.source.storage, &self.source.path)])
+        let moved = folders.filter_map(|folder| describe(&self.as_destination(folder), false));
+        delivered.chain(moved).collect()
+    }
+
+    /// Iterates over the other transfers that may take the same files as this one, which is called `name`, if one of the
+    /// two removes them.
+    pub fn competitors<'a>(&'a self, name: &'a Name, view: &'a View) -> impl Iterator<Item = &'a Object<Self>> {
+        let sharers = view.folder_sharers(&self.input(), &[Role::Source]);
+        let others = sharers.filter_map(|user| view.transfers.get(&user.key.name));
+
+        others.map(|other| &**other).filter(move |other| {
+            other.name != *name
+                && other.spec.mode == self.mode
+                && [self.after, other.spec.after] != [AfterDelivery::Keep; 2]
+                && self.source.may_select_same_name(&other.spec.source)
+        })
     }
 
     fn as_destination(&self, folder: &TransferArchive) -> TransferDestination {
@@ -302,6 +373,25 @@ impl Transfer {
     pub fn differs_only_in_pause(&self, other: &Self) -> bool {
         let paused = other.paused;
         Self { paused, ..self.clone() } == *other
+    }
+
+    fn refuse_unused_fields(&self) -> Result<(), FieldError> {
+        let has_interval = self.trigger.interval != TransferTrigger::default().interval;
+
+        refuse_unused(&[
+            UnusedFields {
+                applies: self.trigger.cron.is_none(),
+                condition: "without `trigger.cron`, so files would also be delivered on holidays",
+                hint: "set `trigger.cron`, or remove `holidays`",
+                fields: &[("holidays", self.holidays.is_some())],
+            },
+            UnusedFields {
+                applies: !self.trigger.is_continuous(),
+                condition: "with `trigger.cron` or `trigger.manual`",
+                hint: "remove one of them",
+                fields: &[("trigger.interval", has_interval)],
+            },
+        ])
     }
 
     fn validate_mode(&self) -> Result<(), FieldError> {
@@ -409,6 +499,12 @@ Examples:
         )
     };
 
+    fn folders(&self) -> Vec<FolderUse> {
+        let mut folders = self.outputs();
+        folders.push(self.input());
+        folders
+    }
+
     fn partner(&self) -> Option<&Name> {
         self.partner.as_deref()
     }
@@ -436,6 +532,7 @@ Examples:
         }
 
         self.trigger.validate().map_err(|error| error.within("trigger"))?;
+        self.refuse_unused_fields()?;
         steps::validate_zip_steps(&self.steps)?;
 
         for (index, destination) in self.destinations.iter().enumerate() {

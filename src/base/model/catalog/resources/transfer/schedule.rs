@@ -11,7 +11,7 @@ use crate::units::TimeSpan;
 #[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct TransferTrigger {
-    /// The time between two scans of the source. Ignored with `cron` or `manual`.
+    /// The time between two scans of the source. It cannot be combined with `cron` or `manual`.
     #[default(TimeSpan::secs(30))]
     #[schemars(extend("x-min" = "100ms", "x-max" = "30d"))]
     pub interval: TimeSpan,

@@ -31,6 +31,7 @@ pub struct TransferSource {
         deserialize_with = "deserialize_patterns"
     )]
     #[schemars(with = "Vec<FilePattern>", length(max = MAX_FILE_PATTERNS), extend("x-label" = "File patterns"))]
+    #[schemars(extend("x-any-if-empty" = true))]
     pub include: Vec<Pattern>,
     /// No files whose name matches one of these globs.
     #[serde(
@@ -108,11 +109,53 @@ pub(super) fn is_recognizable(template: &str) -> bool {
 }
 
 impl TransferSource {
+    /// Creates a source with the default options.
+    pub fn new(storage: Ref<Storage>, path: VirtualPath) -> Self {
+        Self {
+            storage,
+            path,
+            recursive: false,
+            include: Vec::new(),
+            exclude: Vec::new(),
+            regex: None,
+            min_age: None,
+            max_age: None,
+            min_size: None,
+            stable_for: default_stable_for(),
+            linger: default_linger(),
+            marker: None,
+            order: FileOrder::default(),
+            strict_order: false,
+        }
+    }
+
     /// Returns the part of `path` before its first date.
     pub fn fixed_path(&self) -> VirtualPath {
         let mut folders = std::iter::successors(Some(self.path.clone()), VirtualPath::parent);
         let is_fixed = |folder: &VirtualPath| !folder.as_bytes().windows(5).any(|part| part == b"{date");
         folders.find(is_fixed).unwrap_or_default()
+    }
+
+    /// Returns `false` if the fixed starts or ends of the globs rule out that a name is selected by both.
+    pub(super) fn may_select_same_name(&self, other: &Self) -> bool {
+        let affixes = |pattern: &Pattern| {
+            let is_glob = pattern.syntax() == Syntax::Glob;
+            let glob = if is_glob { pattern.source() } else { "" }.to_lowercase();
+            let parts = || glob.split(['*', '?', '[', ']', '{', '}', '\\']);
+            [parts().next(), parts().next_back()].map(|part| part.unwrap_or_default().to_owned())
+        };
+
+        let may_match_same = |own: &Pattern, theirs: &Pattern| {
+            let [start, end] = affixes(own);
+            let [prefix, suffix] = affixes(theirs);
+            (start.starts_with(&prefix) || prefix.starts_with(&start))
+                && (end.ends_with(&suffix) || suffix.ends_with(&end))
+        };
+
+        let mut own = self.include.iter();
+        self.include.is_empty()
+            || other.include.is_empty()
+            || own.any(|own| other.include.iter().any(|theirs| may_match_same(own, theirs)))
     }
 
     /// Compiles `regex`, which is matched against the path below the folder, without a leading slash.

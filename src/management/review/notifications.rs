@@ -1,21 +1,27 @@
 //! Who is no longer notified, and which records are no longer kept.
 
+use argosy_api::findings::FindingCode as Code;
 use argosy_model::catalog::actions::{ActionSpec, SyslogTransport};
 use argosy_model::catalog::{
     BackupSchedule, EventHandler, ExpectedFile, Kind, ReportSchedule, Settings, SmtpSecurity, SmtpServer,
 };
 use argosy_model::ids::Name;
 
-use super::{Report, Severity, Subject, words};
+use crate::findings::{Subject, words};
+use crate::report::Report;
 
 impl Report<'_> {
     /// Names the addresses that are only in `old`.
-    pub(super) fn unsubscribed(&mut self, old: &[String], new: &[String], what: &str) {
+    pub fn unsubscribed(&mut self, old: &[String], new: &[String], what: &str) {
         let removed = old.iter().filter(|address| !new.contains(address));
-        self.breaks(removed.cloned().map(Subject::Proper), format!("no longer get {what}"));
+        self.say(
+            Code::NotificationLost,
+            removed.cloned().map(Subject::proper),
+            format!("no longer get {what}"),
+        );
     }
 
-    pub(super) fn settings(&mut self, old: &Settings) {
+    pub fn settings(&mut self, old: &Settings) {
         let new = self.after.settings();
         self.unsubscribed(&old.mail.operators, &new.mail.operators, "the mail for operators");
         for (was_sent, is_sent, what) in [
@@ -37,7 +43,7 @@ impl Report<'_> {
             let scheduled =
                 self.transfers_where(&|transfer| transfer.trigger.cron.is_some() && transfer.time_zone.is_none());
             self.say(
-                Severity::Notice,
+                Code::OtherEffect,
                 scheduled,
                 format!("run by the time in {}", new.time_zone),
             );
@@ -46,16 +52,18 @@ impl Report<'_> {
         if let Some(limit) = new.max_inactivity
             && old.max_inactivity.is_none_or(|old| limit.0 < old.0)
         {
-            self.breaks(
+            self.say(
+                Code::AccessLost,
                 words(format!("accounts that are not used for {limit}")),
-                crate::changes::access::NO_LOGIN,
+                crate::access::NO_LOGIN,
             );
         }
 
         if let Some(limit) = new.passwords.max_age
             && old.passwords.max_age.is_none_or(|old| limit.0 < old.0)
         {
-            self.breaks(
+            self.say(
+                Code::AccessLost,
                 words(format!("passwords that are older than {limit}")),
                 "have to be changed",
             );
@@ -63,27 +71,32 @@ impl Report<'_> {
 
         if new.audit.max_age.0 < old.audit.max_age.0 {
             let events = words(format!("events that are older than {}", new.audit.max_age));
-            self.say(Severity::Irreversible, events, "be deleted from the audit log");
+            self.say(Code::EventsDeleted, events, "be deleted from the audit log");
         }
         if new.audit.max_size < old.audit.max_size {
             let events = words(format!("the oldest events beyond {}", new.audit.max_size));
-            self.say(Severity::Irreversible, events, "be deleted from the audit log");
+            self.say(Code::EventsDeleted, events, "be deleted from the audit log");
         }
     }
 
-    pub(super) fn smtp_server(&mut self, name: &Name, old: &SmtpServer, new: Option<&SmtpServer>) {
+    pub fn smtp_server(&mut self, name: &Name, old: &SmtpServer, new: Option<&SmtpServer>) {
         if self.after.mail_server().is_none() {
-            self.breaks(
+            self.say(
+                Code::NotificationLost,
                 words("operators and partners"),
                 "no longer get notifications, invitations or reports",
             );
         }
         if old.security != SmtpSecurity::None && new.is_some_and(|new| new.security == SmtpSecurity::None) {
-            self.breaks(words(format!("mail through server `{name}`")), "be sent in clear");
+            self.say(
+                Code::ProtectionLost,
+                words(format!("mail through server `{name}`")),
+                "be sent in clear",
+            );
         }
     }
 
-    pub(super) fn event_handler(&mut self, name: &Name, old: &EventHandler, new: Option<&EventHandler>) {
+    pub fn event_handler(&mut self, name: &Name, old: &EventHandler, new: Option<&EventHandler>) {
         if !old.enabled {
             return;
         }
@@ -92,21 +105,30 @@ impl Report<'_> {
         let kept = new.map(recipients).unwrap_or_default();
         self.unsubscribed(recipients(old), kept, &format!("the mail of event handler `{name}`"));
         let Some(new) = new else {
-            self.breaks_if(&subject, &[(recipients(old).is_empty(), "no longer deliver events")]);
+            self.say_if(
+                Code::NotificationLost,
+                &subject,
+                &[(recipients(old).is_empty(), "no longer deliver events")],
+            );
             return;
         };
-        self.breaks_if(&subject, &[(is_clear(new) && !is_clear(old), "send events in clear")]);
+        self.say_if(
+            Code::ProtectionLost,
+            &subject,
+            &[(is_clear(new) && !is_clear(old), "send events in clear")],
+        );
         if old.filter != new.filter {
             self.say(
-                Severity::Notice,
+                Code::OtherEffect,
                 subject,
                 "deliver only the events that match the new filter",
             );
         }
     }
 
-    pub(super) fn expected_file(&mut self, name: &Name, old: &ExpectedFile, new: Option<&ExpectedFile>) {
-        self.breaks_if(
+    pub fn expected_file(&mut self, name: &Name, old: &ExpectedFile, new: Option<&ExpectedFile>) {
+        self.say_if(
+            Code::NotificationLost,
             &self.one(Kind::ExpectedFile, name),
             &[
                 (new.is_none(), "no longer be reported when late"),
@@ -118,7 +140,7 @@ impl Report<'_> {
         );
     }
 
-    pub(super) fn report_schedule(&mut self, name: &Name, old: &ReportSchedule, new: Option<&ReportSchedule>) {
+    pub fn report_schedule(&mut self, name: &Name, old: &ReportSchedule, new: Option<&ReportSchedule>) {
         if !old.enabled {
             return;
         }
@@ -126,16 +148,21 @@ impl Report<'_> {
         let kept = new.map(|new| new.to.as_slice()).unwrap_or_default();
         self.unsubscribed(&old.to, kept, &format!("report `{name}`"));
         if old.storage.is_some() && new.is_none_or(|new| new.storage.is_none()) {
-            self.breaks(words(format!("report `{name}`")), "no longer be stored");
+            self.say(
+                Code::NotificationLost,
+                words(format!("report `{name}`")),
+                "no longer be stored",
+            );
         }
     }
 
-    pub(super) fn backup_schedule(&mut self, name: &Name, old: &BackupSchedule, new: Option<&BackupSchedule>) {
+    pub fn backup_schedule(&mut self, name: &Name, old: &BackupSchedule, new: Option<&BackupSchedule>) {
         let subject = self.one(Kind::BackupSchedule, name);
         match new.filter(|new| new.enabled) {
-            None if old.enabled => self.breaks(subject, "no longer write backups"),
+            None if old.enabled => self.say(Code::WorkStops, subject, "no longer write backups"),
             Some(new) if new.max_backups < old.max_backups => {
-                self.breaks(
+                self.say(
+                    Code::FilesRemoved,
                     subject,
                     format!("delete all backups but the newest {}", new.max_backups),
                 );

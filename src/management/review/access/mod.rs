@@ -6,15 +6,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use argosy_api::changes::{AccessChange, AccessReview, Effect, FolderChange};
+use argosy_api::findings::FindingCode as Code;
 use argosy_api::{Problem, ProblemCode, field};
 use argosy_model::access::Access;
 use argosy_model::catalog::fields::pattern::Syntax;
+use argosy_model::catalog::folders::{Relation, Role};
 use argosy_model::catalog::inherit::RuleSet;
 use argosy_model::catalog::tables::shares::SharePolicy;
 use argosy_model::catalog::{
     Account, AllowList, GrantScope, Hours, IdentityProvider, Kind, Network, Object, ObjectKey, Operation, Operations,
-    Pattern, RequiredAuth, Restrictions, Rights, StaticDefault, StoragePath, TenantSet, USERNAME_PLACEHOLDER, View,
-    folders, inherit,
+    Pattern, RequiredAuth, Restrictions, Rights, StaticDefault, TenantSet, USERNAME_PLACEHOLDER, View, inherit,
 };
 use argosy_model::clock::UnixMillis;
 use argosy_model::identity::ExternalIdentity;
@@ -23,36 +24,65 @@ use argosy_model::path::VirtualPath;
 use argosy_util::text::enumerate;
 use serde_json::json;
 
-use crate::{AdminApi, limits};
+use crate::findings::{Subject, bounded};
+use crate::mounts::others_in;
+use crate::report::Report;
 
-/// Reviews the step from the first view to the second. They differ only in the objects `changed`.
-pub async fn review(api: &AdminApi, views: [Arc<View>; 2], changed: Vec<ObjectKey>) -> Result<AccessReview, Problem> {
-    let permit = api.review_permits.acquire().await;
-    let review = argosy_util::task::blocking(move || {
-        let _permit = permit;
-        compare(views.each_ref(), &changed).finish()
-    });
-    review
-        .await
-        .map_err(|_| Problem::internal("failed to review the change"))?
+/// Maximum size of the effects of a change on access, in bytes of JSON. A larger review is refused, never shortened.
+const MAX_REVIEW_BYTES: usize = 16 << 20;
+
+impl Report<'_> {
+    /// Compares what users may do, and reports what they lose and gain.
+    pub fn access(&mut self) -> Result<AccessReview, Problem> {
+        let mut comparison = compare([self.before, self.after], &self.change.keys);
+        let losses = std::mem::take(&mut comparison.losses);
+        let review = comparison.finish()?;
+
+        for ((code, loss), users) in losses {
+            let subjects = Vec::from_iter(users.into_iter().map(|user| match user {
+                Affected::Account(name) => self.subject(Kind::Account, &name),
+                Affected::Other(words) => Subject::phrase(words),
+            }));
+            self.say(code, subjects, loss);
+        }
+
+        for change in review.changes.iter().filter(|change| widens(&change.effects)) {
+            let gains = change.effects.iter().filter(|effect| effect.widens);
+            let gains = bounded(gains.map(|effect| effect.text.as_str()));
+
+            let account = |user: &String| {
+                Name::parse(user)
+                    .ok()
+                    .filter(|name| self.after.accounts.contains_key(name))
+            };
+            let subjects = Vec::from_iter(change.users.iter().map(|user| match account(user) {
+                Some(name) => self.subject(Kind::Account, &name),
+                None => Subject::phrase(user),
+            }));
+            self.findings
+                .add(Code::WiderAccess, None, subjects, format!(": {gains}"));
+        }
+
+        Ok(review)
+    }
 }
 
 /// The loss of a user who is disabled or deleted.
-pub(super) const NO_LOGIN: &str = "no longer be able to log in";
+pub const NO_LOGIN: &str = "no longer be able to log in";
 
 /// Who loses something.
-pub(super) enum Affected {
+enum Affected {
     /// The name of a local account.
-    Account(String),
+    Account(Name),
     /// Other users, in words.
     Other(String),
 }
 
-/// A review that is being collected.
+/// The differences that have been found.
 #[derive(Default)]
-pub(super) struct Findings {
+struct Comparison {
     /// What stops working, as it follows "will", and for whom.
-    pub(super) losses: BTreeMap<String, Vec<Affected>>,
+    losses: BTreeMap<(Code, String), Vec<Affected>>,
     /// The number of local accounts whose access changes.
     accounts: usize,
     /// Each change, without its users, and those whom it affects.
@@ -61,9 +91,9 @@ pub(super) struct Findings {
     bytes: usize,
 }
 
-impl Findings {
+impl Comparison {
     fn is_too_large(&self) -> bool {
-        self.bytes > limits::MAX_REVIEW_BYTES
+        self.bytes > MAX_REVIEW_BYTES
     }
 
     fn add(&mut self, change: AccessChange, user: String) {
@@ -77,7 +107,7 @@ impl Findings {
         self.users.entry(change).or_default().push(user);
     }
 
-    pub(super) fn finish(self) -> Result<AccessReview, Problem> {
+    fn finish(self) -> Result<AccessReview, Problem> {
         if self.is_too_large() {
             let detail = "the change has too many different effects on access to be reviewed";
             return Err(Problem::new(ProblemCode::TooLarge, detail).with_hint("split it into smaller changes"));
@@ -101,8 +131,8 @@ impl Findings {
 }
 
 /// Compares two views that differ only in the objects `changed`.
-pub(super) fn compare(views: [&Arc<View>; 2], changed: &[ObjectKey]) -> Findings {
-    let mut review = Findings::default();
+fn compare(views: [&Arc<View>; 2], changed: &[ObjectKey]) -> Comparison {
+    let mut review = Comparison::default();
 
     let named = |kind| {
         BTreeSet::from_iter(
@@ -112,10 +142,7 @@ pub(super) fn compare(views: [&Arc<View>; 2], changed: &[ObjectKey]) -> Findings
                 .map(|key| key.name.as_str()),
         )
     };
-    let is_shared = changed.iter().any(|key| match key.kind {
-        Kind::Group | Kind::Storage | Kind::Tenant => views.iter().all(|view| view.revision_of(key).is_some()),
-        kind => matches!(kind, Kind::Service | Kind::Settings),
-    });
+    let is_shared = changed.iter().any(|key| concerns_all_users(views, key));
     let candidates = |kind| {
         let mut names = named(kind);
         names.extend(views[1].objects(kind).names(None).take_while(|_| is_shared));
@@ -160,13 +187,6 @@ pub(super) fn compare(views: [&Arc<View>; 2], changed: &[ObjectKey]) -> Findings
         accounts.insert(name);
     }
 
-    let transferred = Vec::from_iter(
-        views[0]
-            .transfers
-            .values()
-            .flat_map(|transfer| transfer.spec.locations()),
-    );
-
     for name in accounts {
         if review.is_too_large() {
             break;
@@ -175,7 +195,7 @@ pub(super) fn compare(views: [&Arc<View>; 2], changed: &[ObjectKey]) -> Findings
         let mut change = Difference {
             placeholder_for: (!edited.contains(name)).then_some(name),
             is_account: true,
-            is_initial: matches!(&users, [None, Some(new)] if !new.reaches_others(name, &transferred)),
+            is_initial: matches!(&users, [None, Some(new)] if !new.reaches_others(name, views[0])),
             ..Difference::default()
         };
 
@@ -199,8 +219,36 @@ pub(super) fn compare(views: [&Arc<View>; 2], changed: &[ObjectKey]) -> Findings
     review
 }
 
+/// Returns whether the change to `key` can affect users who are not changed themselves.
+fn concerns_all_users(views: [&Arc<View>; 2], key: &ObjectKey) -> bool {
+    let name = &key.name;
+    match key.kind {
+        Kind::Group | Kind::Tenant => views.iter().all(|view| view.contains(key.kind, name)),
+        Kind::Storage => match views.map(|view| view.storages.get(name).map(|storage| &storage.spec)) {
+            [Some(old), Some(new)] => {
+                old.location() != new.location()
+                    || old.scanner != new.scanner
+                    || old.read_only != new.read_only
+                    || old.ignores_case() != new.ignores_case()
+            }
+            _ => false,
+        },
+        Kind::Service => match views.map(|view| view.services.get(name).map(|service| &service.spec)) {
+            [Some(old), Some(new)] => {
+                old.enabled != new.enabled
+                    || old.accounts != new.accounts
+                    || old.groups != new.groups
+                    || old.identity_providers != new.identity_providers
+            }
+            _ => true,
+        },
+        Kind::Settings => views[0].settings().mfa != views[1].settings().mfa,
+        _ => false,
+    }
+}
+
 /// Compares a user in no mapped group, one in each of them, and one in all.
-fn compare_provider(review: &mut Findings, views: [&Arc<View>; 2], name: &str) {
+fn compare_provider(review: &mut Comparison, views: [&Arc<View>; 2], name: &str) {
     let (Ok(name), Ok(anyone)) = (Name::parse(name), Name::parse(USERNAME_PLACEHOLDER)) else {
         return;
     };
@@ -382,42 +430,35 @@ impl User {
         Some([format!("{}:{}", place.storage, place.path), root])
     }
 
-    /// Returns whether the account `name` has a folder that is not only its own. Transfers use the folders `transferred`.
-    fn reaches_others(&self, name: &str, transferred: &[StoragePath]) -> bool {
-        let Ok(own) = Name::parse(name) else { return true };
-        let key = ObjectKey::new(Kind::Account, &own);
+    /// Returns whether the new account `name` has a folder that is not only its own, or that a transfer used `before`.
+    fn reaches_others(&self, name: &str, before: &View) -> bool {
+        let Ok(name) = Name::parse(name) else { return true };
+        let key = ObjectKey::new(Kind::Account, &name);
         let view = self.access.view();
         let account = self.access.account();
-        let partner = account.partner.as_deref().unwrap_or(&own).as_str();
+
+        let mut recorded = view.personal_folders(&name, account);
+        let partner = view.partner_of(key.kind, name.as_str());
+        recorded.extend(partner.iter().flat_map(|partner| partner.spec.locations()));
 
         self.access.mounts().any(|mount| {
             let place = mount.location();
-            let is_named = mount
-                .folder
-                .components()
-                .any(|part| part == name.as_bytes() || part == partner.as_bytes());
+            let is_recorded = recorded.iter().any(|own| place.is_within(own));
             let is_in_home = account
                 .home
                 .as_ref()
                 .is_some_and(|home| place.is_within(&home.location()));
-            // A home that is meant to contain others does not own the folders that are named after them.
-            let is_owner = |other: &Name| {
-                let is_parent = is_named
-                    && view
-                        .accounts
-                        .get(other)
-                        .is_some_and(|other| other.spec.allow_nested_homes);
-                *other != own && !is_parent
-            };
 
-            let is_own = is_named || is_in_home;
-            !is_own
+            // A home or a transfer above many folders does not make one of them the property of others.
+            let relations = if is_recorded { Relation::WITHIN } else { Relation::ANY };
+            let mut homes = view.folder_users(&place, relations, &[Role::Home]);
+            let mut transfers = before.folder_users(&place, relations, &[Role::Source, Role::Destination]);
+
+            !(is_recorded || is_in_home)
                 || mount.folder.is_root()
-                || folders::home_within(view, mount, &key).is_some()
-                || view.accounts.with_home_containing(&place, 2).into_iter().any(is_owner)
-                || transferred
-                    .iter()
-                    .any(|folder| folder.is_within(&place) || (!is_named && place.is_within(folder)))
+                || others_in(view, &key, &place).next().is_some()
+                || homes.any(|home| home.key != key && home.key.kind == Kind::Account)
+                || transfers.next().is_some()
         })
     }
 
@@ -447,19 +488,18 @@ struct Difference<'a> {
     /// Whether the user is a new account that reaches only its own folders.
     is_initial: bool,
     /// What stops working, as it follows "will".
-    losses: Vec<String>,
+    losses: Vec<(Code, String)>,
     effects: Vec<Effect>,
     folders: Vec<FolderChange>,
 }
 
 impl Difference<'_> {
-    fn add_to(mut self, review: &mut Findings, user: String) {
+    fn add_to(mut self, review: &mut Comparison, user: String) {
         self.effects.sort_by_key(|effect| !effect.widens);
         for loss in self.losses {
-            let affected = if self.is_account {
-                Affected::Account(user.clone())
-            } else {
-                Affected::Other(user.clone())
+            let affected = match Name::parse(&user) {
+                Ok(name) if self.is_account => Affected::Account(name),
+                _ => Affected::Other(user.clone()),
             };
             review.losses.entry(loss).or_default().push(affected);
         }
@@ -480,7 +520,8 @@ impl Difference<'_> {
     }
 
     fn lose(&mut self, what: &str) {
-        self.losses.push(format!("no longer be able to {what}"));
+        self.losses
+            .push((Code::AccessLost, format!("no longer be able to {what}")));
     }
 
     fn can(&mut self, is_gained: bool, what: &str) {
@@ -547,7 +588,9 @@ impl Difference<'_> {
         match new {
             _ if includes(new, old) => {}
             Some([]) => self.lose(&format!("{verb} {everything}")),
-            _ => self.losses.push(format!("only be able to {verb} {}", describe(new))),
+            _ => self
+                .losses
+                .push((Code::AccessLost, format!("only be able to {verb} {}", describe(new)))),
         }
 
         if !includes(old, new) {
@@ -592,7 +635,7 @@ impl Difference<'_> {
 
         match enabled {
             [None, _] => self.losses.clear(),
-            [Some(_), None] => self.losses = vec![NO_LOGIN.to_owned()],
+            [Some(_), None] => self.losses = vec![(Code::AccessLost, NO_LOGIN.to_owned())],
             [Some(_), Some(_)] => {}
         }
     }
@@ -716,7 +759,8 @@ impl Difference<'_> {
             && old != new
         {
             if old.is_some() {
-                self.losses.push(format!("no longer see the present files in {folder}"));
+                self.losses
+                    .push((Code::AccessLost, format!("no longer see the present files in {folder}")));
             }
 
             let place = if old.is_some_and(|[same, _]| same == *place) {
@@ -743,7 +787,8 @@ impl Difference<'_> {
                 &format!("upload to {folder} without a virus scan"),
             );
             if old.is_scanned(folder) {
-                self.losses.push("be able to upload files unscanned".to_owned());
+                self.losses
+                    .push((Code::ProtectionLost, "be able to upload files unscanned".to_owned()));
             }
         }
 
@@ -821,13 +866,13 @@ mod tests {
 
     #[test]
     fn review_that_is_too_large_is_refused() {
-        let mut findings = Findings {
-            bytes: limits::MAX_REVIEW_BYTES,
-            ..Findings::default()
+        let mut comparison = Comparison {
+            bytes: MAX_REVIEW_BYTES,
+            ..Comparison::default()
         };
         let mut change = Difference::default();
         change.can(true, "log in");
-        change.add_to(&mut findings, "acme".to_owned());
-        assert_eq!(findings.finish().unwrap_err().code, ProblemCode::TooLarge);
+        change.add_to(&mut comparison, "acme".to_owned());
+        assert_eq!(comparison.finish().unwrap_err().code, ProblemCode::TooLarge);
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use argosy_api::findings::FindingCode as Code;
 use argosy_model::catalog::{
     Account, ApiToken, Authority, Ban, BanTarget, Certificate, ClientCertificates, Gateway, IdentityProvider, Kind,
     ObjectKey, Rotatable, Service, ServiceKind, SshPolicy, Totp, TotpOwner, View, inherit,
@@ -9,8 +10,9 @@ use argosy_model::catalog::{
 use argosy_model::ids::Name;
 use argosy_model::x509::CertificateMetadata;
 
-use super::{Report, Severity, Subject, bounded, loses, words};
-use crate::changes::access::NO_LOGIN;
+use crate::access::NO_LOGIN;
+use crate::findings::{Subject, bounded, words};
+use crate::report::{Report, loses};
 
 impl Report<'_> {
     /// Names those who may use a service before the change.
@@ -29,29 +31,29 @@ impl Report<'_> {
                 .is_none_or(|tenant| tenant.uses_service(name));
             if is_admitted && is_offered && view.is_account_enabled(spec) {
                 all.insert(match &spec.partner {
-                    Some(partner) => self.subject(Kind::Partner, partner.as_str()),
-                    None => Subject::Words(format!("account `{}`", account.name)),
+                    Some(partner) => self.subject(Kind::Partner, partner),
+                    None => self.subject(Kind::Account, &account.name),
                 });
             }
         }
-        let subject = Subject::join(&all).unwrap_or_else(|| Subject::Words("clients".to_owned()));
+        let subject = Subject::join(&all).unwrap_or_else(|| Subject::phrase("clients".to_owned()));
         self.clients.insert(name.clone(), subject.clone());
         subject
     }
 
     /// Says something of the users of a service, if it runs before and after the change.
-    fn tell_clients(&mut self, severity: Severity, service: &Name, predicate: String) {
+    fn tell_clients(&mut self, code: Code, service: &Name, predicate: String) {
         if let Some(old) = running(self.before, service)
             && running(self.after, service).is_some()
         {
             let clients = self.clients_of(service, old);
-            self.say(severity, [clients], predicate);
+            self.say(code, [clients], predicate);
         }
     }
 
     fn refuse(&mut self, service: &Name, how: &str) {
         let predicate = format!("no longer be able to connect to service `{service}` {how}");
-        self.tell_clients(Severity::Breaking, service, predicate);
+        self.tell_clients(Code::ConnectionLost, service, predicate);
     }
 
     fn services_using(&self, key: &ObjectKey) -> Vec<Name> {
@@ -59,14 +61,15 @@ impl Report<'_> {
         services.map(|service| service.name).collect()
     }
 
-    pub(super) fn service(&mut self, name: &Name, old: &Service, new: Option<&Service>) {
+    pub fn service(&mut self, name: &Name, old: &Service, new: Option<&Service>) {
         if serves_as2(old) && !new.is_some_and(serves_as2) {
             let senders = self
                 .before
                 .partners_with_as2()
                 .filter(|(_, as2)| as2.receive.account.is_some());
             let senders = Vec::from_iter(senders.flat_map(|(partner, _)| self.one(Kind::Partner, &partner.name)));
-            self.breaks(
+            self.say(
+                Code::ConnectionLost,
                 senders,
                 format!("no longer be able to send AS2 messages to service `{name}`"),
             );
@@ -122,7 +125,7 @@ impl Report<'_> {
 
         if allows_clear(new) && !allows_clear(old) {
             self.tell_clients(
-                Severity::Breaking,
+                Code::ProtectionLost,
                 name,
                 format!("be able to use service `{name}` in clear"),
             );
@@ -160,18 +163,18 @@ impl Report<'_> {
             } else {
                 let predicate =
                     format!("need the new certificate of service `{name}` only if they have pinned the old one");
-                self.tell_clients(Severity::Notice, name, predicate);
+                self.tell_clients(Code::OtherEffect, name, predicate);
             }
         }
     }
 
-    pub(super) fn host_key(&mut self, key: &ObjectKey) {
+    pub fn host_key(&mut self, key: &ObjectKey) {
         for service in self.services_using(key) {
             self.identity(&service);
         }
     }
 
-    pub(super) fn certificate(&mut self, key: &ObjectKey, old: &Certificate, new: Option<&Certificate>) {
+    pub fn certificate(&mut self, key: &ObjectKey, old: &Certificate, new: Option<&Certificate>) {
         if let Some(new) = new.filter(|new| new.fingerprint() == old.fingerprint()) {
             self.prepared_certificate(key, new);
         }
@@ -181,10 +184,18 @@ impl Report<'_> {
         for user in Vec::from_iter(self.after.referrers(key)) {
             match user.kind {
                 Kind::Service => self.identity(&user.name),
-                Kind::Partner => self.breaks(self.one(user.kind, &user.name), super::transfers::NEEDS_CERTIFICATE),
+                Kind::Partner => self.say(
+                    Code::ConnectionLost,
+                    self.one(user.kind, &user.name),
+                    super::transfers::NEEDS_CERTIFICATE,
+                ),
                 Kind::Settings => {
                     if let Some(lost) = lost_names(old.metadata().as_slice(), new.metadata().as_slice()) {
-                        self.breaks(words("administrators"), format!("get a certificate warning at {lost}"));
+                        self.say(
+                            Code::ConnectionLost,
+                            words("administrators"),
+                            format!("get a certificate warning at {lost}"),
+                        );
                     }
                 }
                 _ => {}
@@ -214,7 +225,7 @@ impl Report<'_> {
         }
     }
 
-    pub(super) fn authority(&mut self, key: &ObjectKey, old: &Authority, new: Option<&Authority>) {
+    pub fn authority(&mut self, key: &ObjectKey, old: &Authority, new: Option<&Authority>) {
         let Some(new) = new else { return };
         let is_removed = loses(&old.keys, &new.keys) || loses(&old.certificates, &new.certificates);
         let revokes = loses(&new.revoked_serials, &old.revoked_serials)
@@ -233,7 +244,7 @@ impl Report<'_> {
         }
     }
 
-    pub(super) fn gateway(&mut self, name: &Name, old: &Gateway, new: Option<&Gateway>) {
+    pub fn gateway(&mut self, name: &Name, old: &Gateway, new: Option<&Gateway>) {
         let stays = new.is_some_and(|new| new.enabled && (old.key().is_none() || new.key().is_some()));
         if !old.enabled || stays {
             return;
@@ -253,18 +264,15 @@ impl Report<'_> {
                     self.refuse(&user.name, &format!("through gateway `{name}`"));
                 } else if !gateways.iter().any(is_spare) {
                     let predicate = format!("be unreachable without gateway `{name}`");
-                    self.breaks(self.one(kind, &user.name), predicate);
+                    self.say(Code::WorkStops, self.one(kind, &user.name), predicate);
                     let stopped = self.transfers_using(&ObjectKey::new(kind, &user.name));
-                    self.breaks(stopped, format!("fail without gateway `{name}`"));
+                    self.say(Code::WorkStops, stopped, format!("fail without gateway `{name}`"));
                 }
             }
         }
     }
 
-    pub(super) fn account(&mut self, name: &Name, old: &Account, new: Option<&Account>) {
-        if new.is_none() {
-            self.remaining_home(old);
-        }
+    pub fn account(&mut self, name: &Name, old: &Account, new: Option<&Account>) {
         let Some(new) = new.filter(|new| old.enabled && new.enabled) else {
             return;
         };
@@ -273,45 +281,38 @@ impl Report<'_> {
             .tokens
             .iter()
             .any(|old| new.tokens.iter().all(|new| new.secret_hash != old.secret_hash));
-        self.breaks_if(
-            &self.one(Kind::Account, name),
+
+        let subject = self.one(Kind::Account, name);
+        self.say_if(
+            Code::AccessLost,
+            &subject,
             &[
                 (is_replaced, "need the new password to log in"),
                 (loses_token, "no longer be able to use the token that is revoked"),
-                (old.email.is_some() && new.email.is_none(), "no longer get mail"),
             ],
         );
-    }
-
-    /// Says that the files of a deleted account stay. The deletion of a partner has its own list of folders.
-    fn remaining_home(&mut self, account: &Account) {
-        let Some(home) = &account.home else { return };
-        let partner = account.partner.as_ref();
-        if partner.is_none_or(|partner| self.after.contains(Kind::Partner, partner.name())) {
-            self.say(
-                Severity::Notice,
-                [Subject::Proper(home.location().to_string())],
-                "not be emptied, so a new account with the same home gets the files",
-            );
+        if old.email.is_some() && new.email.is_none() {
+            self.say(Code::NotificationLost, subject, "no longer get mail");
         }
     }
 
-    pub(super) fn api_token(&mut self, name: &Name, old: &ApiToken, new: Option<&ApiToken>) {
+    pub fn api_token(&mut self, name: &Name, old: &ApiToken, new: Option<&ApiToken>) {
         if new.is_some_and(|new| new.secret_hash != old.secret_hash) {
-            self.breaks(
+            self.say(
+                Code::AccessLost,
                 words(format!("programs that use API token `{name}`")),
                 "need the new secret",
             );
         }
     }
 
-    pub(super) fn identity_provider(&mut self, name: &Name, old: &IdentityProvider, new: Option<&IdentityProvider>) {
+    pub fn identity_provider(&mut self, name: &Name, old: &IdentityProvider, new: Option<&IdentityProvider>) {
         if old.enabled && !new.is_some_and(|new| new.enabled) {
-            self.breaks(words(format!("users of {name}")), NO_LOGIN);
+            self.say(Code::AccessLost, words(format!("users of {name}")), NO_LOGIN);
         }
     }
 
-    pub(super) fn totp(&mut self, name: &Name, old: &Totp, new: Option<&Totp>) {
+    pub fn totp(&mut self, name: &Name, old: &Totp, new: Option<&Totp>) {
         let Some(owner) = TotpOwner::parse(name.as_str()) else {
             return;
         };
@@ -321,11 +322,15 @@ impl Report<'_> {
                 Some(provider) => words(format!("user `{}` of {provider}", owner.name)),
                 None => self.one(parent.kind, &parent.name),
             };
-            self.breaks(user, "no longer be able to use the present one-time codes");
+            self.say(
+                Code::AccessLost,
+                user,
+                "no longer be able to use the present one-time codes",
+            );
         }
     }
 
-    pub(super) fn ban(&mut self, old: Option<&Ban>, new: Option<&Ban>) {
+    pub fn ban(&mut self, old: Option<&Ban>, new: Option<&Ban>) {
         let Some(new) = new.filter(|new| old.is_none_or(|old| old.target != new.target)) else {
             return;
         };
@@ -333,7 +338,7 @@ impl Report<'_> {
             BanTarget::Account(name) => self.one(Kind::Account, name),
             BanTarget::Network(network) => words(format!("clients in {network}")),
         };
-        self.breaks(banned, "be refused while the ban lasts");
+        self.say(Code::AccessLost, banned, "be refused while the ban lasts");
     }
 }
 

@@ -1,8 +1,9 @@
 //! Warns when `allowed_networks` starts to trust a private network in which a gateway could claim an address.
 
+use argosy_api::findings::FindingCode as Code;
 use argosy_model::catalog::{Account, AllowList, Gateway, Kind, Network, Object, ObjectKey, Service, View, inherit};
 
-use super::hazards::Hazard;
+use crate::report::Report;
 
 const ADVICE: &str = "an owner can prevent that by leaving it out of the gateway's client networks";
 
@@ -134,23 +135,25 @@ fn warning(key: &ObjectKey, old: Option<&Route<'_>>, route: &Route<'_>) -> Optio
     ))
 }
 
-/// Returns at most one warning for each of the objects that were `changed` between two views.
-pub(super) fn hazards(before: &View, after: &View, changed: &[ObjectKey]) -> Vec<Hazard> {
-    let old_routes = routes(before);
-    let new_routes = routes(after);
-    let mut hazards = Vec::new();
-    for key in changed {
-        for route in &new_routes {
-            let old = old_routes
-                .iter()
-                .find(|old| old.service.name == route.service.name && old.gateway.name == route.gateway.name);
-            if let Some(warning) = warning(key, old, route) {
-                hazards.push((key.clone(), warning));
-                break;
+impl Report<'_> {
+    /// Adds at most one warning for each changed object.
+    pub fn gateway_claims(&mut self) {
+        let old_routes = routes(&self.change.before);
+        let new_routes = routes(&self.change.after);
+
+        for key in &self.change.keys {
+            let found = new_routes.iter().find_map(|route| {
+                let old = old_routes
+                    .iter()
+                    .find(|old| old.service.name == route.service.name && old.gateway.name == route.gateway.name);
+                warning(key, old, route)
+            });
+
+            if let Some(clause) = found {
+                self.findings.warn(Code::TrustExtended, key, clause);
             }
         }
     }
-    hazards
 }
 
 #[cfg(test)]
@@ -192,6 +195,14 @@ mod tests {
         view
     }
 
+    fn count(before: &View, after: &View, key: &ObjectKey) -> usize {
+        let findings = crate::tests::between(before, after, vec![key.clone()]);
+        findings
+            .iter()
+            .filter(|found| found.code == Code::TrustExtended)
+            .count()
+    }
+
     #[test]
     fn change_of_rule_gateway_or_service_warns_once() {
         for holder in [Kind::Account, Kind::Group, Kind::Service] {
@@ -202,10 +213,10 @@ mod tests {
                 (Kind::Gateway, view(holder, "10.1.0.0/16", "10.2.0.0/16", true)),
                 (Kind::Service, view(holder, "10.1.0.0/16", "10.0.0.0/8", false)),
             ] {
-                let changed = [ObjectKey::new(kind, &Name::parse("x").unwrap())];
-                assert_eq!(hazards(&safe, &exposed, &changed).len(), 1, "{holder} {kind}");
-                assert!(hazards(&exposed, &exposed, &changed).is_empty());
-                assert!(hazards(&exposed, &safe, &changed).is_empty());
+                let key = ObjectKey::new(kind, &Name::parse("x").unwrap());
+                assert_eq!(count(&safe, &exposed, &key), 1, "{holder} {kind}");
+                assert_eq!(count(&exposed, &exposed, &key), 0);
+                assert_eq!(count(&exposed, &safe, &key), 0);
             }
         }
     }

@@ -3,15 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use argosy_api::findings::FindingCode as Code;
 use argosy_model::catalog::{Kind, ObjectKey, Step, View};
 use argosy_model::ids::Name;
 use argosy_steps::openpgp::{Key, KeyError};
 use jiff::Timestamp;
 
-use super::hazards::Hazard;
+use super::Observation;
 
 /// Warns of each such key that is among the `changed` objects, or to which a changed transfer encrypts.
-pub async fn hazards(view: Arc<View>, changed: &[ObjectKey]) -> Vec<Hazard> {
+pub async fn unusable(view: Arc<View>, changed: &[ObjectKey]) -> Vec<Observation> {
     let mut users: BTreeMap<Name, Vec<ObjectKey>> = BTreeMap::new();
     for object in changed {
         for name in recipients(&view, object) {
@@ -22,14 +23,18 @@ pub async fn hazards(view: Arc<View>, changed: &[ObjectKey]) -> Vec<Hazard> {
         return Vec::new();
     }
     let check = move || {
-        let mut hazards: Vec<Hazard> = Vec::new();
+        let mut found: Vec<Observation> = Vec::new();
         for (name, objects) in users {
             if let Some(problem) = problem(&view, &name) {
                 let warning = format!("nothing can be encrypted to `{name}`, because the key {problem}");
-                hazards.extend(objects.into_iter().map(|object| (object, warning.clone())));
+                found.extend(
+                    objects
+                        .iter()
+                        .map(|key| Observation::new(Code::NotWorking, key, warning.clone())),
+                );
             }
         }
-        hazards
+        found
     };
     argosy_util::task::blocking(check).await.unwrap_or_default()
 }

@@ -1,12 +1,14 @@
 //! Finds the objects whose mail, reports or backups cannot be delivered, as far as the configuration shows it.
 
+use argosy_api::findings::FindingCode as Code;
 use argosy_model::catalog::{Kind, ObjectKey, View};
 use argosy_model::health::Finding;
 use argosy_model::ids::Name;
 
-use super::hazards::Hazard;
-use crate::limits;
+use crate::report::Report;
 
+/// The number of objects of one kind that the status names.
+const MAX_PER_KIND: usize = 20;
 const KINDS: [Kind; 4] = [
     Kind::Settings,
     Kind::ReportSchedule,
@@ -66,18 +68,13 @@ fn of_storage(view: &View, name: &Name) -> Option<String> {
     is_read_only.then(|| format!("nothing can be written, because the storage {name} is read-only; choose another"))
 }
 
-/// Returns the warnings about the objects that were `changed` to give `view`.
-pub(super) fn hazards(view: &View, changed: &[ObjectKey]) -> Vec<Hazard> {
-    let warning = |key: &ObjectKey| match key.kind {
-        Kind::SmtpServer if view.mail_server().is_none() => {
-            Some("without a mail server, no notifications, invitations or reports are sent".to_owned())
+impl Report<'_> {
+    pub(crate) fn undeliverable(&mut self, key: &ObjectKey) {
+        // A tenant may not see the mail server.
+        if let Some(reason) = reason(&self.change.after, key) {
+            self.warn(Code::NotWorking, reason);
         }
-        _ => reason(view, key),
-    };
-    changed
-        .iter()
-        .filter_map(|key| Some((key.clone(), warning(key)?)))
-        .collect()
+    }
 }
 
 /// Returns the lines for the status.
@@ -88,7 +85,7 @@ pub fn warnings(view: &View) -> Vec<Finding> {
             let reason = reason(view, &ObjectKey::new(kind, &Name::parse(name).ok()?))?;
             Some(Finding::about(kind, name, format!("{kind} {name}: {reason}")))
         });
-        findings.extend(found.take(limits::MAX_WARNINGS));
+        findings.extend(found.take(MAX_PER_KIND));
     }
     findings
 }

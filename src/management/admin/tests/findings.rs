@@ -1,21 +1,21 @@
-//! What a dry run says will break.
+//! What a review says of each kind, in a dry run and when the change is made.
 
 use std::sync::Arc;
 
 use argosy_api::Problem;
 use argosy_api::changes::Plan;
+use argosy_api::findings::{Finding, Severity};
 use argosy_crypto::host_key::{HostKeyAlgorithm, generate_host_key};
 use argosy_model::catalog::{Secret, StorageKey, StorageKeyState, View};
 
 use super::*;
-use crate::changes::consequences;
 
 fn public_key() -> String {
     generate_host_key(HostKeyAlgorithm::Ed25519).unwrap().public
 }
 
 /// Returns the spec of a partner's new OpenPGP key.
-async fn pgp_key() -> Value {
+pub async fn pgp_key() -> Value {
     let partner = TestNode::new();
     partner.put("pgp-keys/k", json!({ "user_id": "A" })).await;
     let view = partner.cluster.view();
@@ -81,23 +81,43 @@ async fn site() -> TestNode {
     node
 }
 
-/// Plans to create or patch an object, or with null to delete it.
-async fn dry_run(node: &TestNode, kind: Kind, name: &str, fields: &Value) -> Result<Plan, Problem> {
-    let url = format!("{}?dry_run=true", path(kind, name));
+/// Creates or patches an object, or with null deletes it.
+async fn change(node: &TestNode, kind: Kind, name: &str, fields: &Value, query: &str) -> Result<Value, Problem> {
+    let url = format!("{}{query}", path(kind, name));
     let exists = node.cluster.view().objects(kind).revision(name).is_some();
     let response = match fields {
         Value::Null => node.request("DELETE", &url, &[], "").await,
         _ if exists => node.request("PATCH", &url, &[], &spec(fields)).await,
         _ => node.request("PUT", &url, &[], &spec(fields)).await,
     };
+
     if response.status != 200 {
         return Err(serde_json::from_value(response.body).unwrap());
     }
-    Ok(serde_json::from_value(response.body["plan"].clone()).unwrap())
+    Ok(response.body)
+}
+
+async fn dry_run(node: &TestNode, kind: Kind, name: &str, fields: &Value) -> Result<Plan, Problem> {
+    let planned = change(node, kind, name, fields, "?dry_run=true").await?;
+    Ok(serde_json::from_value(planned["plan"].clone()).unwrap())
+}
+
+/// Makes the changes one after the other, and checks that each is refused or reviewed exactly as its dry run.
+async fn assert_commits_match_dry_runs(node: &TestNode, rows: &[(Kind, &str, Value, &str)]) {
+    for (kind, name, fields, _) in rows {
+        let planned = dry_run(node, *kind, name, fields).await;
+        let planned = planned.map(|plan| plan.findings).map_err(|problem| problem.detail);
+
+        let findings = |body: Value| serde_json::from_value::<Option<Vec<Finding>>>(body["findings"].clone());
+        let committed = change(node, *kind, name, fields, "").await;
+        let committed = committed.map(|body| findings(body).unwrap().unwrap_or_default());
+
+        assert_eq!(committed.map_err(|problem| problem.detail), planned, "{kind} {fields}");
+    }
 }
 
 #[tokio::test]
-async fn breaking_change_to_each_kind_has_its_consequence() {
+async fn breaking_change_to_each_kind_has_its_finding() {
     let node = site().await;
     let token = node.request("POST", "/api/v1/join-tokens", &[], "").await.body;
     let host_key = generate_host_key(HostKeyAlgorithm::Ed25519).unwrap();
@@ -144,23 +164,26 @@ async fn breaking_change_to_each_kind_has_its_consequence() {
         .filter(|kind| *kind != Kind::StorageKey && rows.iter().all(|row| row.0 != *kind));
     let mut faults = Vec::from_iter(missing.map(|kind| format!("{kind} has no row")));
     for (kind, name, fields, expected) in &rows {
-        let found = dry_run(&node, *kind, name, fields).await.map(|plan| plan.consequences);
+        let found = dry_run(&node, *kind, name, fields).await.map(|plan| plan.findings);
         let is_said = found
             .iter()
             .flatten()
-            .any(|one| one.breaks && one.text.contains(*expected));
-        let is_irreversible = found.iter().flatten().any(|one| one.irreversible);
+            .any(|one| one.severity <= Severity::Breaking && one.text.contains(*expected));
+        let is_irreversible = found.iter().flatten().any(|one| one.severity == Severity::Irreversible);
         if !is_said || is_irreversible != (*fields == encrypt()) {
             faults.push(format!("{kind} {fields}: {found:?}"));
         }
     }
     assert!(faults.is_empty(), "{faults:#?}");
+
+    assert_commits_match_dry_runs(&node, &rows).await;
 }
 
 #[tokio::test]
 async fn edit_that_exposes_or_removes_more_says_so() {
     let node = site().await;
     node.put("pgp-keys/other", pgp_key().await).await;
+    node.put("accounts/bob", json!({ "home": home("/bob") })).await;
     let at = |path: &str| json!({ "storage": "files", "path": path });
     let source = json!({ "storage": "files", "path": "/old/tmp", "min_age": "30d", "include": ["*.tmp"] });
     node.put(
@@ -174,37 +197,23 @@ async fn edit_that_exposes_or_removes_more_says_so() {
         (Kind::Transfer, "push", json!({ "destinations": [at("/acme/out"), at("/x")], "steps": [] }), "files:/x unencrypted"),
         (Kind::Transfer, "push", json!({ "steps": [{ "type": "pgp-encrypt", "recipients": ["key", "other"] }] }), "decrypted with other"),
         (Kind::Transfer, "clean", json!({ "source": { "path": "/old" } }), "remove further files from files:/old "),
-        (Kind::Transfer, "clean", json!({ "source": { "include": [] } }), "remove further files"),
+        (Kind::Transfer, "clean", json!({ "source": { "include": "any" } }), "remove further files"),
         (Kind::Transfer, "purge", json!({ "mode": "retention", "after": "delete", "source": { "storage": "files", "path": "/stale", "min_age": "30d" } }), "remove files from files:/stale "),
+        (Kind::Transfer, "push", json!({ "destinations": [{ "storage": "files", "path": "/acme/out", "include": ["*.csv"] }] }), "only files that match *.csv"),
+        (Kind::Account, "new", json!({ "mounts": [{ "path": "/p", "storage": "files", "folder": "/acme" }] }), "the files of partner `acme`"),
+        (Kind::Account, "acme", json!({ "groups": [], "home": { "grants": [] } }), "the home folder has no permissions"),
+        (Kind::Account, "bob", Value::Null, "files:/bob will be moved aside"),
         (Kind::Settings, "cluster", json!({ "audit": { "max_size": "1GiB" } }), "deleted from the audit log"),
     ];
-    for (kind, name, fields, expected) in rows {
-        let found = dry_run(&node, kind, name, &fields).await.unwrap().consequences;
+    for (kind, name, fields, expected) in &rows {
+        let found = dry_run(&node, *kind, name, fields).await.unwrap().findings;
         assert!(
             found.iter().any(|one| one.text.contains(expected)),
             "{fields}: {found:?}"
         );
     }
-}
 
-#[tokio::test]
-async fn deleted_account_leaves_its_files_unless_its_partner_is_deleted_too() {
-    let node = site().await;
-    let before = node.cluster.view();
-    let mut after = View::clone(&before);
-    let mut changed = Vec::new();
-    for (kind, expected) in [(Kind::Account, Some(false)), (Kind::Partner, None)] {
-        let key = ObjectKey::new(kind, &Name::parse("acme").unwrap());
-        after.substitute(&key, None).unwrap();
-        changed.push(key);
-        let views = [before.clone(), Arc::new(after.clone())];
-        let impact = consequences::review(&node.api, views, changed.clone()).await.unwrap();
-        let found = impact.consequences;
-        let notice = found
-            .iter()
-            .find(|one| one.text.starts_with("files:/acme will not be emptied"));
-        assert_eq!(notice.map(|one| one.breaks), expected, "{found:?}");
-    }
+    assert_commits_match_dry_runs(&node, &rows).await;
 }
 
 #[tokio::test]
@@ -224,7 +233,7 @@ async fn prepared_certificate_reports_the_names_that_it_lacks() {
 async fn destroying_a_storage_key_is_irreversible() {
     let node = TestNode::new();
     let key = ObjectKey::new(Kind::StorageKey, &Name::parse("a").unwrap());
-    let views = [StorageKeyState::Unused, StorageKeyState::Destroyed].map(|state| {
+    let [before, after] = [StorageKeyState::Unused, StorageKeyState::Destroyed].map(|state| {
         let stored = StorageKey {
             storage: key.name.clone(),
             storage_revision: 1,
@@ -245,8 +254,16 @@ async fn destroying_a_storage_key_is_irreversible() {
         view.substitute(&key, Some(Spec::StorageKey(stored))).unwrap();
         Arc::new(view)
     });
-    let impact = consequences::review(&node.api, views, vec![key]).await.unwrap();
-    assert!(impact.consequences[0].irreversible);
+
+    let change = argosy_review::Change {
+        before,
+        after,
+        keys: vec![key],
+        file_requests: Vec::new(),
+        tenants: None,
+    };
+    let found = argosy_review::review(&change).unwrap().findings.finish();
+    assert_eq!(found[0].severity, Severity::Irreversible);
 }
 
 #[tokio::test]
@@ -261,12 +278,12 @@ async fn harmless_changes_break_nothing_and_own_folders_do_not_widen() {
         (Kind::Administrator, "new", json!({ "role": "viewer" }), true),
         (Kind::HostKey, "spare", Value::Null, false),
         (Kind::Service, "sftp", json!({ "host_keys": ["live", "spare"] }), false),
-        (Kind::Transfer, "push", json!({ "parallel": 2 }), false),
+        (Kind::Partner, "acme", json!({ "notes": "x" }), false),
     ] {
         let found = dry_run(&node, kind, name, &fields).await;
         if !found
             .as_ref()
-            .is_ok_and(|plan| plan.consequences.is_empty() && plan.access.widens == widens)
+            .is_ok_and(|plan| plan.findings.is_empty() != widens && plan.access.widens == widens)
         {
             faults.push(format!("{kind} {fields}: {found:?}"));
         }
@@ -283,7 +300,7 @@ async fn sentence_names_companies_first_and_counts_the_rest() {
     let plan = dry_run(&node, Kind::Service, "sftp", &json!({ "port": 2223 }))
         .await
         .unwrap();
-    let text = &plan.consequences[0].text;
+    let text = &plan.findings[0].text;
     assert!(
         text.starts_with("Acme Corp, account `a0`") && text.contains("and 3 more will"),
         "{text}"

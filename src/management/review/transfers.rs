@@ -1,15 +1,18 @@
 //! Which transfers stop, and which files lose a protection.
 
+use argosy_api::findings::FindingCode as Code;
 use argosy_model::catalog::{
     AfterDelivery, As2Receipt, As2Settings, Calendar, FtpSecurity, Kind, ObjectKey, Partner, PgpKey, ScanFailurePolicy,
-    Scanner, Script, Step, Storage, StorageBackend, StorageKey, StoragePath, Transfer, TransferDestination,
-    TransferMode, TransferSource, VaultServer,
+    Scanner, Script, Spec, Step, Storage, StorageBackend, StorageKey, StoragePath, Transfer, TransferDestination,
+    TransferMode, VaultServer,
 };
 use argosy_model::ids::Name;
 
-use super::{Report, Severity, Subject, bounded, loses, words};
+use crate::findings::{Subject, bounded, words};
+use crate::report::{Report, loses};
+use crate::routes::narrows;
 
-pub(super) const NEEDS_CERTIFICATE: &str = "need our new certificate to exchange AS2 messages";
+pub const NEEDS_CERTIFICATE: &str = "need our new certificate to exchange AS2 messages";
 const STOPS: &str = "stop";
 
 /// What the steps do to the files for one destination.
@@ -57,7 +60,7 @@ impl Protection {
 
 impl Report<'_> {
     /// Names the matching transfers that exist before and after the change.
-    pub(super) fn transfers_where(&self, matches: &dyn Fn(&Transfer) -> bool) -> Vec<Subject> {
+    pub fn transfers_where(&self, matches: &dyn Fn(&Transfer) -> bool) -> Vec<Subject> {
         let all = self.after.transfers.values();
         let found =
             all.filter(|transfer| self.before.transfers.contains_key(&transfer.name) && matches(&transfer.spec));
@@ -67,7 +70,7 @@ impl Report<'_> {
     }
 
     /// Names the transfers that use a storage, or that send to a partner over AS2.
-    pub(super) fn transfers_using(&self, key: &ObjectKey) -> Vec<Subject> {
+    pub fn transfers_using(&self, key: &ObjectKey) -> Vec<Subject> {
         self.transfers_where(&|transfer| match key.kind {
             Kind::Partner => transfer
                 .destinations
@@ -77,78 +80,63 @@ impl Report<'_> {
         })
     }
 
-    /// Returns the company on whose server or in whose home a folder is.
-    fn company_at(&self, place: &StoragePath) -> Option<String> {
-        let view = self.before;
-        let homes = view.accounts.with_home_containing(place, 1);
-        let of_home = homes
-            .first()
-            .and_then(|account| view.partner_of(Kind::Account, account.as_str()));
-        let partner = view.partner_of(Kind::Storage, place.storage.as_str()).or(of_home)?;
-        Some(partner.title().to_owned())
-    }
-
-    fn recipient(&self, to: &TransferDestination) -> String {
-        match &to.as2_partner {
-            Some(partner) => self.subject(Kind::Partner, partner.as_str()).as_str().to_owned(),
-            None => self.company_at(&folder(to)).unwrap_or_else(|| folder(to).to_string()),
+    pub fn recipient(&self, to: &TransferDestination) -> String {
+        if let Some(partner) = &to.as2_partner {
+            return self.subject(Kind::Partner, partner).words;
+        }
+        match self.before.partner_at(&folder(to)) {
+            Some(partner) => partner.title().to_owned(),
+            None => folder(to).to_string(),
         }
     }
 
-    pub(super) fn transfer(&mut self, name: &Name, old: &Transfer, new: Option<&Transfer>) {
+    pub fn transfer(&mut self, name: &Name, old: &Transfer, new: Option<&Transfer>) {
         let subject = self.one(Kind::Transfer, name);
         let stops = !old.paused && new.is_none_or(|new| new.paused);
-        self.breaks_if(&subject, &[(stops, STOPS)]);
+        self.say_if(Code::WorkStops, &subject, &[(stops, STOPS)]);
+        self.route(name, old, new);
 
         let Some(new) = new else { return };
 
-        let takes_fewer = narrows(&old.source, &new.source);
+        if new.trigger.manual && !old.trigger.manual {
+            self.say(Code::WorkStops, subject.clone(), "run only on request");
+        }
+
         let deletes = new.after == AfterDelivery::Delete && old.after != new.after;
         let expires_sooner = new.mode == TransferMode::Retention
             && new.source.min_age.map(|age| age.0) < old.source.min_age.map(|age| age.0);
-        self.breaks_if(
+        self.say_if(
+            Code::FilesRemoved,
             &subject,
             &[
-                (new.trigger.manual && !old.trigger.manual, "run only on request"),
-                (takes_fewer, "leave the files that the new selection does not match"),
                 (deletes, "delete source files, so that they cannot be sent again"),
                 (expires_sooner, "remove files sooner"),
             ],
         );
 
-        if source(old) != source(new) {
-            self.breaks(subject.clone(), format!("no longer take files from {}", source(old)));
-        }
-
         let reaches_further = old.mode != new.mode || source(old) != source(new) || narrows(&new.source, &old.source);
         if new.mode == TransferMode::Retention && reaches_further {
             let predicate = format!("remove further files from {} without delivering them", source(new));
-            self.breaks(subject.clone(), predicate);
+            self.say(Code::FilesRemoved, subject.clone(), predicate);
         }
 
         self.added_destinations(name, old, new);
         for (index, from) in old.destinations.iter().enumerate() {
-            let same = new.destinations.iter().find(|to| to.label() == from.label());
-            let same = same.or_else(|| new.destinations.iter().find(|to| folder(to) == folder(from)));
             // Another new destination in the same position is an edit of this one.
             let edited = new.destinations.get(index).filter(|to| !old.destinations.contains(to));
-            let recipient = self.recipient(from);
-
-            if same.is_none() {
-                let remains = new.destinations.iter().any(|to| self.recipient(to) == recipient);
-                let place = if remains { from.label() } else { recipient };
-                self.breaks(subject.clone(), format!("no longer deliver to {place}"));
-            }
-            if let Some(to) = same.or(edited) {
+            if let Some(to) = successor(from, new).or(edited) {
                 self.protection(name, to, &Protection::of(old, from), &Protection::of(new, to));
             }
         }
     }
 
-    pub(super) fn added_transfer(&mut self, name: &Name, new: Option<&Transfer>) {
-        if let Some(new) = new.filter(|new| new.mode == TransferMode::Retention) {
+    pub fn added_transfer(&mut self, name: &Name, new: Option<&Transfer>) {
+        let Some(new) = new else { return };
+        self.unrouted_files(name, new);
+
+        if new.mode == TransferMode::Retention {
             let predicate = format!("remove files from {} without delivering them", source(new));
-            self.breaks(self.one(Kind::Transfer, name), predicate);
+            self.say(Code::FilesRemoved, self.one(Kind::Transfer, name), predicate);
         }
     }
 
@@ -161,9 +149,9 @@ impl Report<'_> {
             let subject = self.one(Kind::Transfer, name);
             let predicate = format!("start to deliver to {}", to.label());
             if was_encrypted && !Protection::of(new, to).encrypts {
-                self.breaks(subject, format!("{predicate} unencrypted"));
+                self.say(Code::ProtectionLost, subject, format!("{predicate} unencrypted"));
             } else {
-                self.say(Severity::Notice, subject, predicate);
+                self.say(Code::OtherEffect, subject, predicate);
             }
         }
     }
@@ -185,25 +173,30 @@ impl Report<'_> {
         ];
         let how = bounded(losses.iter().filter(|(is_lost, _)| *is_lost).map(|(_, how)| *how));
         if !how.is_empty() {
-            self.breaks(subject.clone(), format!("send files to {recipient} {how}"));
+            self.say(
+                Code::ProtectionLost,
+                subject.clone(),
+                format!("send files to {recipient} {how}"),
+            );
         }
 
         let added = new.recipients.iter().filter(|key| !old.recipients.contains(key));
         let added = bounded(added.map(Name::as_str));
         if old.encrypts && !added.is_empty() {
             let predicate = format!("send files to {recipient} that can be decrypted with {added}");
-            self.say(Severity::Notice, subject.clone(), predicate);
+            self.say(Code::OtherEffect, subject.clone(), predicate);
         }
 
         if new.encrypts && !old.encrypts {
             self.say(
-                Severity::Notice,
+                Code::OtherEffect,
                 subject.clone(),
                 format!("send files to {recipient} encrypted"),
             );
         }
 
-        self.breaks_if(
+        self.say_if(
+            Code::WorkStops,
             &subject,
             &[
                 (new.verifies && !old.verifies, "fail on files without a valid signature"),
@@ -212,7 +205,16 @@ impl Report<'_> {
         );
     }
 
-    pub(super) fn storage(&mut self, name: &Name, old: &Storage, new: Option<&Storage>) {
+    pub fn added_storage(&mut self, name: &Name, new: Option<&Storage>) {
+        if new.is_some_and(|new| new.encryption.enabled) {
+            let clause = "encryption cannot be turned off again; other programs cannot read or add files, and the files \
+                are lost if the cluster and its backups are";
+            self.warn(Code::EncryptedStorage, clause);
+        }
+        self.pinned_keys(name, None, new);
+    }
+
+    pub fn storage(&mut self, name: &Name, old: &Storage, new: Option<&Storage>) {
         let Some(new) = new else { return };
         let key = ObjectKey::new(Kind::Storage, name);
         let subject = self.one(Kind::Storage, name);
@@ -227,12 +229,12 @@ impl Report<'_> {
                 let only_reads = transfer.source.storage == *name && transfer.after == AfterDelivery::Keep;
                 uses > usize::from(only_reads)
             });
-            self.breaks(writers, format!("no longer be able to write to {key}"));
+            self.say(Code::WorkStops, writers, format!("no longer be able to write to {key}"));
         }
 
         if old.location() != new.location() {
             let predicate = format!("use the new location of {key}, to which no files are moved");
-            self.breaks(self.transfers_using(&key), predicate);
+            self.say(Code::WorkStops, self.transfers_using(&key), predicate);
         }
 
         if let (Some(old), Some(new)) = (old.sftp(), new.sftp())
@@ -241,10 +243,11 @@ impl Report<'_> {
             && old.public_key != new.public_key
         {
             let predicate = format!("fail until the server of {key} accepts our new key");
-            self.breaks(self.transfers_using(&key), predicate);
+            self.say(Code::WorkStops, self.transfers_using(&key), predicate);
         }
 
-        self.breaks_if(
+        self.say_if(
+            Code::ProtectionLost,
             &subject,
             &[
                 (is_clear(new) && !is_clear(old), "send and receive files in clear"),
@@ -258,22 +261,24 @@ impl Report<'_> {
     fn encryption(&mut self, name: &Name) {
         let predicate = "be encrypted, which cannot be turned off again: other programs cannot read or add files, \
                          and the files are lost if the cluster and its backups are";
-        self.say(Severity::Irreversible, self.one(Kind::Storage, name), predicate);
+        self.say(Code::EncryptionEnabled, self.one(Kind::Storage, name), predicate);
         // Partners reach their folders only through Argosy.
-        let is_internal = |place: StoragePath| place.storage == *name && self.company_at(&place).is_none();
+        let is_internal = |place: StoragePath| place.storage == *name && self.before.partner_at(&place).is_none();
         let readers = self.transfers_where(&|transfer| is_internal(source(transfer)));
         let writers = self.transfers_where(&|transfer| transfer.destinations.iter().map(folder).any(is_internal));
-        self.breaks(
+        self.say(
+            Code::WorkStops,
             readers,
             format!("fail on files that other programs write directly to storage `{name}`"),
         );
-        self.breaks(
+        self.say(
+            Code::WorkStops,
             writers,
             format!("deliver files that other programs cannot read directly from storage `{name}`"),
         );
     }
 
-    pub(super) fn pinned_keys(&mut self, name: &Name, old: Option<&Storage>, new: Option<&Storage>) {
+    pub fn pinned_keys(&mut self, name: &Name, old: Option<&Storage>, new: Option<&Storage>) {
         let Some(new) = new else { return };
         let (host, noun) = match &new.backend {
             StorageBackend::Sftp(sftp) => (sftp.host.to_string(), "host key"),
@@ -285,7 +290,8 @@ impl Report<'_> {
         let pinned = pins(new);
         if loses(&known, &pinned) {
             let transfers = self.transfers_using(&ObjectKey::new(Kind::Storage, name));
-            self.breaks(
+            self.say(
+                Code::WorkStops,
                 transfers,
                 format!("fail if {host} presents a {noun} that is no longer pinned"),
             );
@@ -293,17 +299,17 @@ impl Report<'_> {
         if loses(&pinned, &known) {
             let keys = bounded(pinned.iter().map(String::as_str));
             let predicate = format!("pin {keys} for {host}");
-            self.say(Severity::Notice, self.one(Kind::Storage, name), predicate);
+            self.say(Code::OtherEffect, self.one(Kind::Storage, name), predicate);
         }
     }
 
-    pub(super) fn storage_key(&mut self, name: &Name, old: &StorageKey, new: Option<&StorageKey>) {
+    pub fn storage_key(&mut self, name: &Name, old: &StorageKey, new: Option<&StorageKey>) {
         let files = words(format!("files and copies that are encrypted with key `{name}`"));
         match new {
-            None => self.say(Severity::Irreversible, files, "never be readable again"),
+            None => self.say(Code::KeyDestroyed, files, "never be readable again"),
             Some(new) if new.is_destroyed() && !old.is_destroyed() => {
                 self.say(
-                    Severity::Irreversible,
+                    Code::KeyDestroyed,
                     files,
                     "be unreadable, and lost unless the key is restored within a week",
                 );
@@ -312,17 +318,17 @@ impl Report<'_> {
         }
     }
 
-    pub(super) fn vault_server(&mut self, key: &ObjectKey, old: &VaultServer, new: Option<&VaultServer>) {
+    pub fn vault_server(&mut self, key: &ObjectKey, old: &VaultServer, new: Option<&VaultServer>) {
         if new.is_some_and(|new| new.transit_url("decrypt") != old.transit_url("decrypt")) {
             let predicate = format!(
                 "be unreadable unless Vault server `{}` still has the present transit key",
                 key.name
             );
-            self.breaks(self.users_of(key), predicate);
+            self.say(Code::WorkStops, self.users_of(key), predicate);
         }
     }
 
-    pub(super) fn partner(&mut self, name: &Name, old: &Partner, new: Option<&Partner>) {
+    pub fn partner(&mut self, name: &Name, old: &Partner, new: Option<&Partner>) {
         if !old.enabled {
             return;
         }
@@ -332,16 +338,20 @@ impl Report<'_> {
         if let Some(as2) = &old.as2 {
             match new.and_then(|new| new.as2.as_ref()) {
                 Some(new) => self.as2(&subject, as2, new),
-                None => self.breaks(subject.clone(), "no longer be able to exchange AS2 messages"),
+                None => self.say(
+                    Code::ConnectionLost,
+                    subject.clone(),
+                    "no longer be able to exchange AS2 messages",
+                ),
             }
         }
 
-        let company = subject[0].as_str();
+        let company = &subject[0].words;
         let Some(new) = new else {
             let after = self.after;
             let paused =
                 self.transfers_where(&|transfer| !transfer.paused && after.partner_pausing(transfer) == Some(name));
-            self.breaks(paused, STOPS);
+            self.say(Code::WorkStops, paused, STOPS);
             let waiting = self.transfers_where(&|transfer| {
                 after.partner_pausing(transfer).is_none()
                     && transfer
@@ -349,7 +359,7 @@ impl Report<'_> {
                         .iter()
                         .any(|to| after.disabled_partner_at(to) == Some(name))
             });
-            self.breaks(waiting, format!("no longer deliver to {company}"));
+            self.say(Code::FilesNotRouted, waiting, format!("no longer deliver to {company}"));
             return;
         };
 
@@ -374,7 +384,7 @@ impl Report<'_> {
 
         if old.url.is_some() && new.url.is_some() && old.url != new.url {
             self.say(
-                Severity::Notice,
+                Code::OtherEffect,
                 partner.iter().cloned(),
                 "be sent AS2 messages at another URL",
             );
@@ -382,7 +392,8 @@ impl Report<'_> {
 
         let was = &old.receive;
         let is = &new.receive;
-        self.breaks_if(
+        self.say_if(
+            Code::ConnectionLost,
             partner,
             &[
                 (is_renamed, "need the new AS2 names to exchange messages"),
@@ -391,28 +402,10 @@ impl Report<'_> {
                     loses_theirs,
                     "no longer be able to sign with the certificate that is removed",
                 ),
-                (loses_proof, "no longer return signed receipts as proof of delivery"),
                 (old.url.is_some() && new.url.is_none(), "no longer be sent AS2 messages"),
-                (
-                    was_clear == Some(false) && is_clear == Some(true),
-                    "be sent AS2 messages without TLS",
-                ),
-                (
-                    old.send.encrypt && !new.send.encrypt,
-                    "be sent unencrypted AS2 messages",
-                ),
-                (old.send.sign && !new.send.sign, "be sent unsigned AS2 messages"),
                 (
                     was.account.is_some() && is.account.is_none(),
                     "no longer be able to send AS2 messages",
-                ),
-                (
-                    was.require_signature && !is.require_signature,
-                    "be able to send unsigned AS2 messages",
-                ),
-                (
-                    was.require_encryption && !is.require_encryption,
-                    "be able to send unencrypted AS2 messages",
                 ),
                 (
                     is.require_signature && !was.require_signature,
@@ -428,41 +421,92 @@ impl Report<'_> {
                 ),
             ],
         );
+        self.say_if(
+            Code::ProtectionLost,
+            partner,
+            &[
+                (loses_proof, "no longer return signed receipts as proof of delivery"),
+                (
+                    was_clear == Some(false) && is_clear == Some(true),
+                    "be sent AS2 messages without TLS",
+                ),
+                (
+                    old.send.encrypt && !new.send.encrypt,
+                    "be sent unencrypted AS2 messages",
+                ),
+                (old.send.sign && !new.send.sign, "be sent unsigned AS2 messages"),
+                (
+                    was.require_signature && !is.require_signature,
+                    "be able to send unsigned AS2 messages",
+                ),
+                (
+                    was.require_encryption && !is.require_encryption,
+                    "be able to send unencrypted AS2 messages",
+                ),
+            ],
+        );
     }
 
-    pub(super) fn pgp_key(&mut self, key: &ObjectKey, old: &PgpKey, new: Option<&PgpKey>) {
+    pub fn pgp_key(&mut self, key: &ObjectKey, old: &PgpKey, new: Option<&PgpKey>) {
         let Some(new) = new else { return };
         let name = &key.name;
         if new.revoked && !old.revoked {
-            self.breaks(
+            self.say(
+                Code::WorkStops,
                 self.users_of(key),
                 format!("no longer be able to encrypt or sign with the revoked key `{name}`"),
             );
         } else if old.revoked && !new.revoked && new.fingerprint == old.fingerprint {
-            self.breaks(words(format!("OpenPGP key `{name}`")), "no longer be revoked");
+            self.say(
+                Code::ProtectionLost,
+                words(format!("OpenPGP key `{name}`")),
+                "no longer be revoked",
+            );
         } else if new.fingerprint != old.fingerprint {
-            self.breaks(
+            self.say(
+                Code::WorkStops,
                 self.users_of(key),
                 format!("work only with partners who use the new OpenPGP key `{name}`"),
             );
         }
     }
 
-    pub(super) fn scanner(&mut self, key: &ObjectKey, old: &Scanner, new: Option<&Scanner>) {
+    pub fn scanner(&mut self, key: &ObjectKey, old: &Scanner, new: Option<&Scanner>) {
         if let Some(new) = new.filter(|new| new.on_failure != old.on_failure) {
-            let outcome = match new.on_failure {
-                ScanFailurePolicy::Accept => "accept files unscanned",
-                ScanFailurePolicy::Reject => "refuse files",
+            let (code, outcome) = match new.on_failure {
+                ScanFailurePolicy::Accept => (Code::ProtectionLost, "accept files unscanned"),
+                ScanFailurePolicy::Reject => (Code::WorkStops, "refuse files"),
             };
-            self.breaks(self.users_of(key), format!("{outcome} while {key} fails"));
+            self.say(code, self.users_of(key), format!("{outcome} while {key} fails"));
         }
     }
 
-    pub(super) fn script(&mut self, key: &ObjectKey, old: &Script, new: Option<&Script>) {
+    /// Warns of the size limit of a scanner that is changed, or that an object starts to use.
+    pub fn scan_limits(&mut self, key: &ObjectKey, old: Option<&Spec>, new: &Spec) {
+        let after = self.after;
+        let known = old.map(Spec::references).unwrap_or_default();
+        let references = new.references();
+
+        let added = references.iter().filter(|to| !known.contains(to));
+        let scanners = added.chain([key]).filter(|to| to.kind == Kind::Scanner);
+        for scanner in scanners.filter_map(|to| after.scanners.get(&to.name)) {
+            let outcome = match scanner.spec.on_failure {
+                ScanFailurePolicy::Accept => "accepted without a scan",
+                ScanFailurePolicy::Reject => "refused",
+            };
+            let clause = format!(
+                "uploads larger than {}, the maximum size of scanner `{}`, are {outcome}",
+                scanner.spec.max_size, scanner.name
+            );
+            self.warn(Code::ScanLimit, clause);
+        }
+    }
+
+    pub fn script(&mut self, key: &ObjectKey, old: &Script, new: Option<&Script>) {
         let Some(new) = new else { return };
         if old.source != new.source {
             self.say(
-                Severity::Notice,
+                Code::OtherEffect,
                 self.users_of(key),
                 format!("run the new version of {key}"),
             );
@@ -476,16 +520,20 @@ impl Report<'_> {
             (new.timeout.0 < old.timeout.0, "more time than its new limit"),
         ] {
             if is_lost {
-                self.breaks(self.users_of(key), format!("fail if {key} needs {need}"));
+                self.say(
+                    Code::WorkStops,
+                    self.users_of(key),
+                    format!("fail if {key} needs {need}"),
+                );
             }
         }
     }
 
-    pub(super) fn calendar(&mut self, key: &ObjectKey, old: &Calendar, new: Option<&Calendar>) {
+    pub fn calendar(&mut self, key: &ObjectKey, old: &Calendar, new: Option<&Calendar>) {
         let Some(new) = new else { return };
-        for (severity, verb, from, to) in [
-            (Severity::Breaking, "skip", old, new),
-            (Severity::Notice, "no longer skip", new, old),
+        for (code, verb, from, to) in [
+            (Code::WorkStops, "skip", old, new),
+            (Code::OtherEffect, "no longer skip", new, old),
         ] {
             let dates = bounded(
                 to.dates
@@ -494,26 +542,26 @@ impl Report<'_> {
                     .map(String::as_str),
             );
             if !dates.is_empty() {
-                self.say(severity, self.users_of(key), format!("{verb} {dates}"));
+                self.say(code, self.users_of(key), format!("{verb} {dates}"));
             }
         }
     }
 }
 
-/// Returns whether `new` may leave a file that `old` selects by its name or depth.
-fn narrows(old: &TransferSource, new: &TransferSource) -> bool {
-    let has_fewer_names = !new.include.is_empty() && (old.include.is_empty() || loses(&old.include, &new.include));
-    has_fewer_names
-        || loses(&new.exclude, &old.exclude)
-        || (old.recursive && !new.recursive)
-        || (new.regex.is_some() && new.regex != old.regex)
+/// Returns the destination of `new` that stands for `old`.
+pub fn successor<'a>(old: &TransferDestination, new: &'a Transfer) -> Option<&'a TransferDestination> {
+    let all = || new.destinations.iter();
+    let unchanged = all().find(|to| *to == old);
+    unchanged
+        .or_else(|| all().find(|to| to.label() == old.label()))
+        .or_else(|| all().find(|to| folder(to) == folder(old)))
 }
 
-fn source(transfer: &Transfer) -> StoragePath {
+pub fn source(transfer: &Transfer) -> StoragePath {
     StoragePath::new(transfer.source.storage.name(), &transfer.source.path)
 }
 
-fn folder(destination: &TransferDestination) -> StoragePath {
+pub fn folder(destination: &TransferDestination) -> StoragePath {
     StoragePath::new(&destination.storage_name(), &destination.path)
 }
 

@@ -47,6 +47,7 @@ const SAFEGUARDS: &[(Kind, &str, WeakenedBy, &str)] = &[
     (Kind::IdentityProvider, "allowed_folders", Adding, "can now give its users further folders"),
     (Kind::Gateway, "client_networks", Widening, "may now report further client addresses"),
     (Kind::Partner, "enabled", Becoming("true"), "can exchange files again, and the files that have waited are sent"),
+    (Kind::Partner, "shares_files_with", Widening, "may now get the files of further partners, and they its own"),
     (Kind::Scanner, "on_failure", Becoming(r#""accept""#), "now accepts files that could not be scanned"),
     (Kind::Service, "user_authorities tls.authorities", Adding, "trusts a new CA, whose certificates can log in"),
     (Kind::Service, "allowed_networks", Widening, "may now accept further addresses"),

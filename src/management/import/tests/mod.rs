@@ -1,5 +1,7 @@
 //! Converts small sources, and checks the result with the real permission check.
 
+mod verdicts;
+
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::sync::Arc;
 
@@ -913,4 +915,30 @@ fn partners_precede_their_accounts_and_collect_their_contacts() {
             assert_eq!(converted.settings(Effect::Skipped, account), [setting]);
         }
     }
+}
+
+#[test]
+fn partners_get_and_record_their_folders() {
+    let text = "name,partner,home,permissions,tenant\n\
+                ann,acme,,,\nbob,bolt,,list;read,\neu.ed,eu.bank,,,eu\n\
+                cy,cargo,/srv/cy,,\ndi,dock,/srv/both,,\nflo,fleet,/srv/both,,\n";
+    let options = Options {
+        accept: vec!["shared-folders".to_owned()],
+        ..Options::default()
+    };
+    let converted = writer::convert(csv_file::read(text).unwrap(), "csv", &options);
+    let home = |account| &converted.spec(account)["home"];
+
+    assert_eq!(
+        converted.spec("acme")["folders"],
+        json!([{ "storage": "files", "path": "/partners/acme" }])
+    );
+    assert_eq!(home("ann")["folder"], "/partners/acme");
+    assert_eq!(home("ann")["grants"][1]["path"], "/inbox");
+    assert_eq!(home("bob")["grants"][0]["allow"], json!(["read", "list"]));
+    assert_eq!(home("eu.ed")["folder"], Value::Null);
+
+    assert_eq!(converted.spec("cargo")["folders"][0]["path"], "/cy");
+    assert_eq!(converted.spec("dock")["folders"], Value::Null);
+    assert_eq!(converted.spec("fleet")["shares_files_with"], json!(["dock"]));
 }

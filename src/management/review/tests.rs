@@ -1,0 +1,151 @@
+//! The findings about routes, folders and files. The admin API tests those of every kind through its dry run.
+
+use argosy_api::findings::FindingCode as Code;
+use argosy_model::ids::Name;
+use serde_json::{Value, json};
+
+use super::*;
+
+pub fn between(before: &View, after: &View, keys: Vec<ObjectKey>) -> Vec<Finding> {
+    let change = Change {
+        before: Arc::new(before.clone()),
+        after: Arc::new(after.clone()),
+        keys,
+        file_requests: Vec::new(),
+        tenants: None,
+    };
+    review(&change).unwrap().findings.finish()
+}
+
+/// Writes an object, or with null deletes it.
+fn put(view: &mut View, kind: Kind, name: &str, spec: &Value) -> ObjectKey {
+    let key = ObjectKey::new(kind, &Name::parse(name).unwrap());
+    let spec = (!spec.is_null()).then(|| kind.deserialize_spec(spec).unwrap());
+    view.substitute(&key, spec).unwrap();
+    key
+}
+
+fn at(path: &str) -> Value {
+    json!({ "storage": "files", "path": path })
+}
+
+fn only(path: &str, glob: &str) -> Value {
+    json!({ "storage": "files", "path": path, "include": [glob] })
+}
+
+fn route(from: Value, to: &[Value]) -> Value {
+    json!({ "source": from, "destinations": to, "after": "delete" })
+}
+
+fn account(partner: Option<&str>, folder: &str) -> Value {
+    let grants = json!([{ "path": "/", "allow": ["read", "write"] }]);
+    json!({ "partner": partner, "home": { "path": "/", "storage": "files", "folder": folder, "grants": grants } })
+}
+
+/// Acme's uploads go to `/erp`, and from there to `/books`.
+fn site() -> View {
+    let mut view = View::default();
+    for (kind, name, spec) in [
+        (Kind::Storage, "files", json!({ "type": "posix", "root": "/srv" })),
+        (
+            Kind::Partner,
+            "acme",
+            json!({ "company": "Acme", "folders": [at("/partners/acme")] }),
+        ),
+        (Kind::Account, "acme", account(Some("acme"), "/partners/acme/in")),
+        (Kind::Account, "bob", account(None, "/bob")),
+        (Kind::Account, "eve", account(None, "/team")),
+        (Kind::Transfer, "first", route(at("/partners/acme/in"), &[at("/erp")])),
+        (Kind::Transfer, "second", route(at("/erp"), &[at("/books")])),
+        (
+            Kind::ExpectedFile,
+            "orders",
+            json!({ "transfer": "second", "cron": "0 6 * * *" }),
+        ),
+    ] {
+        put(&mut view, kind, name, &spec);
+    }
+    view
+}
+
+fn findings_of(kind: Kind, name: &str, spec: &Value) -> Vec<Finding> {
+    let before = site();
+    let mut after = before.clone();
+    let key = put(&mut after, kind, name, spec);
+    between(&before, &after, vec![key])
+}
+
+#[test]
+fn indirect_effects_are_named() {
+    let inbox = || at("/partners/acme/in");
+    let filtered = route(inbox(), &[only("/erp", "PO-*")]);
+    let mut limited = account(Some("acme"), "/partners/acme/in");
+    limited["home"]["quota_files"] = json!(10);
+
+    #[rustfmt::skip]
+    let rows = [
+        (Kind::Transfer, "first", filtered.clone(), Code::FilesNotRouted, "only files that match PO-*."),
+        (Kind::Transfer, "first", filtered.clone(), Code::FilesNotRouted, "leave files in files:/partners/acme/in if"),
+        (Kind::Transfer, "first", filtered, Code::FilesNotRouted, "Expected file `orders` and transfer `second` will miss"),
+        (Kind::Transfer, "first", Value::Null, Code::FilesNotRouted, "The files of Acme in files:/partners/acme/in will stay"),
+        (Kind::Transfer, "first", route(inbox(), &[at("/crm")]), Code::FilesNotRouted, "transfer `second` will miss"),
+        (Kind::Transfer, "new", route(at("/a"), &[only("/b", "*.csv")]), Code::FilesNotRouted, "leave files in files:/a"),
+        (Kind::Transfer, "new", route(at("/ERP"), &[at("/b")]), Code::CompetingTransfers, "transfer `second` may take"),
+        (Kind::Account, "acme", account(Some("acme"), "/partners/acme/new"), Code::FilesNotRouted, "`first` will no longer get"),
+        (Kind::Account, "acme", limited, Code::QuotaGap, "not the rest of files:/partners/acme"),
+        (Kind::Partner, "acme", json!({ "folders": [at("/bob")] }), Code::OthersFilesReached, "has the files of account `bob`"),
+        (Kind::Partner, "acme", json!({ "folders": [at("/x")], "quota_files": 1 }), Code::QuotaGap, "the home of account `acme`"),
+        (Kind::Account, "bob", account(None, "/partners"), Code::OthersFilesReached, "the files of partner `acme`"),
+        (Kind::Account, "bob", account(None, "/Partners/acme/x"), Code::OthersFilesReached, "the files of partner `acme`"),
+        (Kind::Account, "bob", account(None, "/erp"), Code::WiderAccess, "can now reach files:/erp"),
+        (Kind::Account, "bob", Value::Null, Code::FilesMoved, "files:/bob will be moved aside"),
+        (Kind::Account, "eve", Value::Null, Code::FilesStay, "files:/team will not be emptied"),
+    ];
+
+    for (kind, name, spec, code, text) in rows {
+        let found = findings_of(kind, name, &spec);
+        let finding = found.iter().find(|one| one.code == code && one.text.contains(text));
+
+        let finding = finding.unwrap_or_else(|| panic!("{text}: {found:#?}"));
+        assert_eq!(finding.objects[0].known().unwrap().name.as_str(), name, "{finding:?}");
+    }
+}
+
+#[test]
+fn filters_that_cover_the_source_leave_nothing() {
+    let rest = json!({ "storage": "files", "path": "/c", "exclude": ["*.csv"] });
+    for spec in [
+        route(only("/a", "*.csv"), &[only("/b", "*.csv")]),
+        route(at("/a"), &[only("/b", "*.csv"), at("/c")]),
+        route(at("/a"), &[only("/b", "*.csv"), rest]),
+    ] {
+        assert_eq!(findings_of(Kind::Transfer, "new", &spec), [], "{spec}");
+    }
+}
+
+#[test]
+fn only_faults_last() {
+    let mut view = site();
+    assert_eq!(lasting_faults(&Arc::new(view.clone())), []);
+
+    put(&mut view, Kind::Transfer, "third", &route(at("/erp"), &[at("/copy")]));
+    let found = lasting_faults(&Arc::new(view));
+    assert_eq!(
+        Vec::from_iter(found.iter().map(|one| one.code)),
+        [Code::CompetingTransfers]
+    );
+}
+
+#[test]
+fn many_findings_of_one_code_hide_no_other() {
+    let key = ObjectKey::new(Kind::Account, &Name::parse("a").unwrap());
+    let mut findings = Findings::default();
+    for number in 0..100 {
+        findings.warn(Code::AccessLost, &key, number);
+    }
+    findings.warn(Code::TrustExtended, &key, "last");
+
+    let found = findings.finish();
+    assert_eq!(found[20].text, "The review has 80 more findings of this type.");
+    assert_eq!(found[21].text, "Account `a`: last.");
+}
