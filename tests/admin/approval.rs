@@ -42,7 +42,7 @@ fn applies_exactly_what_a_second_person_has_reviewed() {
         &[
             "group create partners",
             "account create acme --home-storage files",
-            "settings set --approval-kind account,storage",
+            "settings set --approval true",
         ],
     );
     let change = "account set acme --allowed-network 192.0.2.0/24";
@@ -78,9 +78,13 @@ fn applies_exactly_what_a_second_person_has_reviewed() {
         );
     }
 
-    // The group needs no approval, but decides what the request means.
+    // The group decides what the request means.
     let id = request(&anna, "account set acme --group partners");
-    anna.run("group mount add partners --path /all --storage files --folder /all --allow read");
+    let mount = request(
+        &anna,
+        "group mount add partners --path /all --storage files --folder /all --allow read",
+    );
+    bert.run(&format!("change-request approve {mount}"));
     bert.assert_refused(&format!("change-request approve {id}"), "outdated");
     let id = request(&anna, "account set acme --description later");
     anna.run("account disable acme");
@@ -93,6 +97,11 @@ fn applies_exactly_what_a_second_person_has_reviewed() {
     let id = request(&anna, &format!("history rollback {first} --object account/acme --yes"));
     anna.run(&format!("change-request withdraw {id}"));
     assert_eq!(state(&bert, &id), "withdrawn");
+
+    anna.run("node job pause");
+    let id = request(&anna, "node job resume");
+    assert!(bert.run(&format!("change-request show {id}")).contains("resume jobs"));
+    bert.run(&format!("change-request approve {id}"));
 
     const PASSWORD: &str = "the partner's own password";
     let spec = json!({"type": "ftp", "host": "partner.invalid", "username": "u", "password": PASSWORD});
@@ -144,7 +153,7 @@ fn one_person_cannot_get_around_approval() {
     let grandchild = token(&puppet.run("administrator token create grandchild --administrator grandchild"));
     let second = token(&anna.run("administrator token create second --administrator anna"));
     let as_bert = token(&anna.run("administrator token create as-bert --administrator bert"));
-    anna.run("settings set --approval-kind account,report-schedule");
+    anna.run("settings set --approval true");
 
     let id = request(&anna, "account set acme --description x");
     for (approver, expected) in [
@@ -160,7 +169,7 @@ fn one_person_cannot_get_around_approval() {
         approver.assert_refused(&format!("change-request approve {by_puppet}"), "credential");
     }
     for line in [
-        "settings set --approval-kind none",
+        "settings set --approval false",
         "administrator create another --role owner",
         "administrator set bert --enabled false --role viewer",
         "administrator token rotate bert",
@@ -219,10 +228,7 @@ fn administrators_of_a_tenant_decide_only_its_requests() {
     let vera = Administrator::create(&cluster, "vera", "--role operator --tenant victim");
     let [anna, _] = set_up(
         &cluster,
-        &[
-            "account create acme --tenant finance",
-            "settings set --approval-kind account",
-        ],
+        &["account create acme --tenant finance", "settings set --approval true"],
     );
     request(&vera, "account create victim.other --home-storage files");
     request(&anna, "account set acme --tenant none");

@@ -36,6 +36,6 @@ fn no_route_lets_a_tenant_take_a_name_without_its_prefix() {
 
     Administrator::create(&cluster, "anna", "--role owner");
     Administrator::create(&cluster, "bert", "--role owner");
-    owner.run("settings set --approval-kind account");
+    owner.run("settings set --approval true");
     fiona.assert_refused("account create dora --reason CHG-1", "`finance.dora`");
 }

@@ -134,13 +134,14 @@ pub fn populate(cluster: &Cluster) -> Victim {
 
     let vera = Administrator::create(cluster, VICTIM, "--role operator --tenant victim");
     Administrator::create(cluster, "second-owner", "--role owner");
-    cluster
-        .cli(0, &words("settings set --approval-kind expected-file"), b"")
-        .assert_ok();
+    cluster.cli(0, &words("settings set --approval true"), b"").assert_ok();
     vera.assert_refused(
         "file expected set victim --include hush-hush-2 --reason hush",
         "stored as change request",
     );
+    // Approval would hide an attack that succeeds.
+    let turn_off = words("settings set --approval false --emergency-override --reason test");
+    cluster.cli(0, &turn_off, b"").assert_ok();
     let ids = vec![
         ("sessions", first_id(cluster, "sessions?protocol=sftp", "sessions")),
         ("shares", first_id(cluster, "shares", "shares")),

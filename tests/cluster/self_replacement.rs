@@ -118,7 +118,7 @@ fn empty_nodes_form_one_cluster_and_replace_themselves() {
     for line in [
         "administrator create anna --role owner --password-stdin",
         "administrator create bert --role owner --password-stdin",
-        "settings set --approval-kind account",
+        "settings set --approval true",
     ] {
         cluster
             .cli(1, &Vec::from_iter(line.split(' ')), b"a long enough phrase")
@@ -133,6 +133,8 @@ fn empty_nodes_form_one_cluster_and_replace_themselves() {
         "\"node-removed\"",
         1,
     );
+    let turn_off = "settings set --approval false --emergency-override --reason test --wait";
+    cluster.cli(1, &Vec::from_iter(turn_off.split(' ')), b"").assert_ok();
     write_objects(&cluster, "second");
     wait_for_output(&cluster, &["group", "list"], "second", 1);
     wait_for_output(&cluster, &["group", "list"], "first", 0);

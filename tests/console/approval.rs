@@ -14,11 +14,7 @@ fn request_on_one_node_is_approved_on_another() {
     let handler = json!({"enabled": false, "action": {"type": "file"}});
     cluster.api(0).put("/api/v1/event-handlers/log", &handler).assert_ok();
     cluster
-        .cli(
-            0,
-            &["settings", "set", "--approval-kind", "account,event-handler", "--wait"],
-            b"",
-        )
+        .cli(0, &["settings", "set", "--approval", "true", "--wait"], b"")
         .assert_ok();
     let mut anna = Console::with_session(&cluster, 0, &Client::sign_in_as(&cluster, "anna"));
     anna.open("/console/partners/new");

@@ -41,7 +41,7 @@ fn owner_delegates_a_business_unit_with_approval() {
     console.wait_for_text("You can turn it on after step 3");
     console.assert_accessible();
     console.screenshots("tenant-setup");
-    let line = ["settings", "set", "--approval-kind", "account", "--dry-run"];
+    let line = ["settings", "set", "--approval", "true", "--dry-run"];
     let review = cluster.cli(0, &line, b"").assert_ok().combined();
     assert!(review.contains("the password of fiona and frank"), "{review}");
     for name in ["fiona", "frank"] {

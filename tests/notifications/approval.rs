@@ -18,7 +18,7 @@ fn approvers_requesters_and_owners_get_mail() {
             &format!("--role {role} --email {name}@example.org"),
         )
     });
-    bert.run("settings set --smtp-server starttls --approval-kind group");
+    bert.run("settings set --smtp-server starttls --approval true");
     let mut expect = |to: &str, parts: &[&str]| {
         let message = fixture.servers.expect("recipients");
         assert_eq!(message["recipients"], json!([to]));

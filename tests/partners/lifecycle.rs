@@ -316,7 +316,7 @@ fn partner_of_a_tenant_comes_and_goes_under_approval() {
     let fiona = Administrator::create(&cluster, "fiona", "--role operator --tenant finance");
     let sam = Administrator::create(&cluster, "sam", "--role operator --tenant sales");
     let [anna, _] = ["anna", "bert"].map(|name| Administrator::create(&cluster, name, "--role owner"));
-    run(&cluster, "settings set --approval-kind account,transfer");
+    run(&cluster, "settings set --approval true");
     let with_approval = |line: &str| {
         let before = export(&cluster);
         let id = crate::admin::approval::request(&fiona, line);

@@ -159,6 +159,9 @@ fn render(review: &RequestReview) -> String {
     };
 
     text += &format!("Expires: {}\n\n", format_time(review.request.expires_at));
+    for operation in &review.request.operations {
+        text += &format!("Operation: {}\n", one_line(operation));
+    }
     text += &diff::render_summary(plan);
     for change in plan.changes.iter().filter(|change| change.action != Action::Unchanged) {
         text += &diff::render_change(change);

@@ -25,7 +25,7 @@ pub struct Context {
     pub rights: Rights,
     /// Whether the cluster has tenants. Otherwise no page mentions them.
     pub has_tenants: bool,
-    /// Whether some changes need approval.
+    /// Whether changes need approval.
     pub has_approval: bool,
     /// The number of changes that wait for approval, up to a limit. It is 0 for the requests of scripts.
     pub waiting_approvals: usize,

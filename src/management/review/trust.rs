@@ -28,7 +28,7 @@ impl Report<'_> {
     /// Names what is trusted without a review when approval is turned on.
     pub fn trusted_approvers(&mut self) {
         let after = self.after;
-        if self.before.approval_settings().is_some() || after.approval_settings().is_none() {
+        if self.before.has_approval() || !after.has_approval() {
             return;
         }
 
@@ -56,7 +56,7 @@ impl Report<'_> {
     pub fn trusted_servers(&mut self, old: Option<&IdentityProvider>, new: &IdentityProvider) {
         let servers = new.source.servers();
         let is_known = old.is_some_and(|old| old.source.servers() == servers && !new.grants_roles_beyond(old));
-        if is_known || self.after.approval_settings().is_none() || new.role_mappings().next().is_none() {
+        if is_known || !self.after.has_approval() || new.role_mappings().next().is_none() {
             return;
         }
 

@@ -74,12 +74,15 @@ pub struct ChangeRequest {
     pub objects: Vec<Open<ObjectKey>>,
     /// The number of all of them.
     pub object_count: usize,
+    /// What it does other than change objects, such as `resume jobs`.
+    #[serde(default)]
+    pub operations: Vec<String>,
     /// The decision, if there is one.
     pub decision: Option<Verdict>,
 }
 
 impl ChangeRequest {
-    /// Names the objects: `account acme, group partners and 12 more`.
+    /// Names the operations and the objects: `account acme, group partners and 12 more`.
     pub fn subject(&self) -> String {
         const NAMED: usize = 3;
         let names = self.objects.iter().take(NAMED).map(|key| match key.known() {
@@ -87,7 +90,8 @@ impl ChangeRequest {
             None => key.to_string(),
         });
         let more = (self.object_count > NAMED).then(|| format!("{} more", self.object_count - NAMED));
-        argosy_util::text::enumerate(Vec::from_iter(names.chain(more)).iter().map(String::as_str))
+        let parts = Vec::from_iter(self.operations.iter().cloned().chain(names).chain(more));
+        argosy_util::text::enumerate(parts.iter().map(String::as_str))
     }
 }
 

@@ -90,7 +90,7 @@ pub struct CallerSummary {
     /// Whether the cluster has tenants.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_tenants: bool,
-    /// Whether some changes need approval.
+    /// Whether changes need approval.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_approval: bool,
     /// `session`, `token` or `socket`.

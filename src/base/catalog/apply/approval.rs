@@ -8,8 +8,8 @@ use argosy_model::catalog::limits::{
 };
 use argosy_model::catalog::tables::change_requests::{ChangeRequest, Issuance, Person, RequestState, Verdict};
 use argosy_model::catalog::{
-    Actor, AdminRole, Command, Decision, Denial, EncodedCommand, Justification, Kind, ObjectKey, Precondition,
-    Rejection, Spec, View, Violation, actor_rights,
+    Actor, AdminRole, Command, Decision, Denial, EncodedCommand, Justification, Kind, ObjectKey, OperationalOp,
+    Precondition, Rejection, Spec, View, Violation, actor_rights,
 };
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
@@ -76,6 +76,13 @@ impl Catalog {
             tenants.push(removal.current_tenant(view).cloned());
         }
 
+        let mut operations = transaction.operational.clone();
+        operations.retain(OperationalOp::needs_approval);
+        if !operations.is_empty() {
+            // Operations belong to no tenant.
+            tenants.push(None);
+        }
+
         let request = ChangeRequest {
             id: revision,
             requested_by: command.actor.to_string(),
@@ -85,6 +92,7 @@ impl Catalog {
             reason,
             objects: keys.iter().take(MAX_REQUEST_SUMMARY_OBJECTS).cloned().collect(),
             object_count: keys.len(),
+            operations,
             tenants: tenants.into_iter().collect(),
             charged_to: super::budgets::requesting_tenants(view, next, command),
             stored_state: RequestState::Pending,
@@ -223,7 +231,7 @@ pub(super) fn issuer(view: &View, command: &Command) -> Option<Person> {
     let is_person = match command.actor {
         Actor::Administrator { .. } | Actor::Session(_) => true,
         // The local socket counts as a person only once approval is on, because every cluster is set up through it.
-        Actor::Root { .. } => command.transaction.approval.is_from_socket && view.approval_settings().is_some(),
+        Actor::Root { .. } => command.transaction.approval.is_from_socket && view.has_approval(),
         Actor::Account { .. } => false,
     };
     is_person.then(|| Person::of(view, &command.actor))
@@ -236,7 +244,7 @@ pub(super) fn check_approvers(
     person: Option<&Person>,
     command: &Command,
 ) -> Result<(), Rejection> {
-    if before.approval_settings().is_some() || prepared.next.approval_settings().is_none() {
+    if before.has_approval() || !prepared.next.has_approval() {
         return Ok(());
     }
     // Look for approvers in the state after the change, because the same change may create the owners.
@@ -318,7 +326,7 @@ pub(super) fn record_issuers(
     command: &Command,
 ) -> Vec<Change> {
     let mut changes = Vec::new();
-    let has_approval = before.approval_settings().is_some();
+    let has_approval = before.has_approval();
     let is_relevant = |kind| matches!(kind, Kind::Administrator | Kind::ApiToken | Kind::IdentityProvider);
 
     for (key, put) in touched.iter().filter(|(key, _)| is_relevant(key.kind)) {

@@ -476,7 +476,7 @@ fn delete_invalid_join_tokens(before: &View, next: &mut View, at: UnixMillis, to
     if before.join_tokens.is_empty() {
         return;
     }
-    let starts_approval = before.approval_settings().is_none() && next.approval_settings().is_some();
+    let starts_approval = !before.has_approval() && next.has_approval();
     if !starts_approval && !touched.keys().any(is_relevant) {
         return;
     }

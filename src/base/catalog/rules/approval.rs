@@ -1,105 +1,63 @@
-//! Decides which changes need the approval of a second administrator.
+//! Decides which changes need the approval of a second administrator: all that are not exempted here.
 
 use std::collections::BTreeSet;
 
-use argosy_model::catalog::tables::removals::FileRequest;
 use argosy_model::catalog::{
-    Administrator, ApiToken, ApprovalSettings, Authority, Command, Gateway, GroupMapping, IdentityProvider, Kind,
-    ObjectKey, Settings, Spec, StorageKeyState, TotpOwner, View,
+    Administrator, ApiToken, Authority, BackupSchedule, Command, EphemeralOp, EventHandler, Gateway, GroupMapping,
+    IdentityProvider, ObjectKey, OperationalOp, ReportSchedule, Service, Spec, Storage, Transaction, View,
 };
 use argosy_model::clock::UnixMillis;
 use argosy_model::x509::RevocationList;
 
-use super::partners;
-
-/// Returns whether the settings of `before` require approval for `command`, which leads to `next`.
-pub(crate) fn is_required(before: &View, next: &View, command: &Command) -> bool {
-    let Some(settings) = before.approval_settings() else {
+/// Returns whether an administrator needs approval for `command`, which leads from `before` to `next`.
+pub fn is_required(before: &View, next: &View, command: &Command) -> bool {
+    if !before.has_approval() {
         return false;
-    };
-
-    let mut requests = command.transaction.file_requests.iter();
-    let destroys_files = requests.any(|request| !matches!(request, FileRequest::Restore(_)));
-    let guards_files = |kind: &Kind| matches!(kind, Kind::Partner | Kind::Account | Kind::Transfer | Kind::Storage);
-    if destroys_files && settings.kinds.iter().any(guards_files) {
-        return true;
     }
 
-    command.transaction.keys().any(|key| {
-        if acts_through_partner(settings, before, next, &key) {
-            return true;
-        }
+    // Every field is named, so that a new one cannot pass unnoticed.
+    let Transaction {
+        // `keys` covers these.
+        puts: _,
+        deletes: _,
+        operational,
+        ephemeral_ops,
+        file_requests,
+        // These affect only later changes, which are reviewed in full.
+        applied: _,
+        // These are not changes that an administrator makes.
+        expected: _,
+        last_used: _,
+        approval: _,
+        decision: _,
+    } = &command.transaction;
 
-        let [old, new] = [before, next].map(|view| view.object(&key).map(|object| object.spec));
-        let is_listed = old.iter().chain(&new).any(|spec| is_selected(settings, &key, spec));
-        if !is_listed && !decides_administrators(before, next, &key) {
-            return false;
-        }
+    let is_sign_out = |operation: &EphemeralOp| matches!(operation, EphemeralOp::SignOut { .. });
+    let mut keys = command.transaction.keys();
 
-        // Any change to an account restarts its `max_inactivity`.
-        let is_enabled_account = matches!(&new, Some(Spec::Account(account)) if account.enabled);
-        let reactivates = is_enabled_account && (old == new || is_inactive(before, &key, command.at));
-        reactivates || !only_revokes(old.as_ref(), new.as_ref())
-    })
+    !file_requests.is_empty()
+        || operational.iter().any(OperationalOp::needs_approval)
+        || !ephemeral_ops.iter().all(is_sign_out)
+        || !keys.all(|key| is_exempt(before, next, &key, command.at))
 }
 
-/// Returns whether the change to `key` does, by way of a partner, what needs approval for one of the listed kinds.
-fn acts_through_partner(settings: &ApprovalSettings, before: &View, next: &View, key: &ObjectKey) -> bool {
-    let is_listed = |kind: Kind| settings.kinds.contains(&kind);
-    let resumed = partners::resumed_by(before, next, key);
-    resumed
-        .iter()
-        .any(|object| is_listed(object.kind) || is_listed(Kind::Partner))
-        || is_listed(Kind::EventHandler) && partners::adds_recipient(before, next, key)
+/// Returns whether the change to `key` has no effect, or only revokes or stops something.
+fn is_exempt(before: &View, next: &View, key: &ObjectKey, at: UnixMillis) -> bool {
+    let old = before.object(key).map(|object| object.spec);
+    let new = next.object(key).map(|object| object.spec);
+
+    // Any change to an account restarts its `max_inactivity`.
+    let is_enabled_account = matches!(&new, Some(Spec::Account(account)) if account.enabled);
+    if is_enabled_account && (old == new || is_inactive(before, key, at)) {
+        return false;
+    }
+
+    old == new || only_revokes(old.as_ref(), new.as_ref())
 }
 
 fn is_inactive(view: &View, key: &ObjectKey, at: UnixMillis) -> bool {
     let account = view.account(key.name.as_str());
     account.is_some_and(|account| view.exceeded_inactivity(&account, at).is_some())
-}
-
-/// Returns whether the change to `key` can make an administrator, weaken the sign-in of one, keep the others from
-/// being notified, or yield the cluster's keys, with which anyone can be impersonated.
-fn decides_administrators(before: &View, next: &View, key: &ObjectKey) -> bool {
-    let name = &key.name;
-    match key.kind {
-        Kind::Administrator
-        | Kind::ApiToken
-        | Kind::IdentityProvider
-        | Kind::Tenant
-        | Kind::JoinToken
-        | Kind::BackupSchedule => true,
-        Kind::Totp => TotpOwner::parse(name.as_str()).is_none_or(|owner| owner.is_administrator),
-        Kind::Settings => changes_administration(&before.settings(), &next.settings()),
-        Kind::Certificate => before.settings().admin_certificate.as_deref() == Some(name),
-        Kind::SmtpServer => before.mail_server() == Some(name) || next.mail_server() == Some(name),
-        Kind::Storage => {
-            // A folder of a node may hold a backup, a saved token, or files that the node's user executes.
-            let root = local_root(next, key);
-            let is_new_root = root.is_some() && root != local_root(before, key);
-            let mut schedules = before.backup_schedules.values();
-            is_new_root || schedules.any(|schedule| schedule.spec.storage.name() == name)
-        }
-        // Administrators do not sign in through services, gateways or authorities. The sandbox keeps scripts from
-        // the data directory and the socket.
-        _ => false,
-    }
-}
-
-fn local_root<'a>(view: &'a View, storage: &ObjectKey) -> Option<&'a str> {
-    Some(view.storages.get(&storage.name)?.spec.posix()?.root.as_str())
-}
-
-fn changes_administration(old: &Settings, new: &Settings) -> bool {
-    old.approval != new.approval
-        || old.admin_certificate != new.admin_certificate
-        || old.admin_session_lifetime != new.admin_session_lifetime
-        || old.mfa.required_for_administrators != new.mfa.required_for_administrators
-        || old.login_delay != new.login_delay
-        || old.throttle != new.throttle
-        || old.max_staleness != new.max_staleness
-        || old.public_host != new.public_host
-        || old.mail != new.mail
 }
 
 /// Returns whether a change is of a kind that must never wait, because it stops an attack or a mistake.
@@ -121,10 +79,42 @@ fn only_revokes(old: Option<&Spec>, new: Option<&Spec>) -> bool {
                 ..old.clone()
             }
         }
-        (Some(Spec::IdentityProvider(old)), Some(Spec::IdentityProvider(new))) => only_revokes_roles(old, new),
+        (Some(Spec::IdentityProvider(old)), Some(Spec::IdentityProvider(new))) => {
+            only_disables_logins(old, new) || only_revokes_roles(old, new)
+        }
         (Some(Spec::Gateway(old)), Some(Spec::Gateway(new))) => {
             *new == Gateway {
                 enabled: false,
+                ..old.clone()
+            }
+        }
+        (Some(Spec::Service(old)), Some(Spec::Service(new))) => {
+            *new == Service {
+                enabled: false,
+                ..old.clone()
+            }
+        }
+        (Some(Spec::EventHandler(old)), Some(Spec::EventHandler(new))) => {
+            *new == EventHandler {
+                enabled: false,
+                ..old.clone()
+            }
+        }
+        (Some(Spec::BackupSchedule(old)), Some(Spec::BackupSchedule(new))) => {
+            *new == BackupSchedule {
+                enabled: false,
+                ..old.clone()
+            }
+        }
+        (Some(Spec::ReportSchedule(old)), Some(Spec::ReportSchedule(new))) => {
+            *new == ReportSchedule {
+                enabled: false,
+                ..old.clone()
+            }
+        }
+        (Some(Spec::Storage(old)), Some(Spec::Storage(new))) => {
+            *new == Storage {
+                read_only: true,
                 ..old.clone()
             }
         }
@@ -145,6 +135,15 @@ fn only_revokes(old: Option<&Spec>, new: Option<&Spec>) -> bool {
 fn is_subset<'a, T: Ord + 'a>(part: impl IntoIterator<Item = &'a T>, all: impl IntoIterator<Item = &'a T>) -> bool {
     let all: BTreeSet<&T> = all.into_iter().collect();
     part.into_iter().all(|entry| all.contains(&entry))
+}
+
+/// Returns whether `new` differs only by being disabled. A provider of second factors protects the users of others.
+fn only_disables_logins(old: &IdentityProvider, new: &IdentityProvider) -> bool {
+    let disabled = IdentityProvider {
+        enabled: false,
+        ..old.clone()
+    };
+    *new == disabled && old.second_factor().is_none()
 }
 
 /// Returns whether `new` differs at most by lacking roles. Groups must stay, because they can also restrict.
@@ -200,15 +199,4 @@ fn only_revokes_certificates(old: &Authority, new: &Authority) -> bool {
 fn extends(earlier: &RevocationList, later: &RevocationList) -> bool {
     let both = earlier.metadata().zip(later.metadata());
     both.is_some_and(|(old, new)| old.issuer_der == new.issuer_der && is_subset(&old.serials, &new.serials))
-}
-
-/// Returns whether the settings cover an object.
-fn is_selected(settings: &ApprovalSettings, key: &ObjectKey, spec: &Spec) -> bool {
-    let kind = match spec {
-        Spec::Totp(_) => Kind::Account,
-        // Destroying and restoring a key decide which files a storage can read.
-        Spec::StorageKey(storage_key) if storage_key.state != StorageKeyState::InUse => Kind::Storage,
-        _ => key.kind,
-    };
-    settings.kinds.iter().any(|listed| [kind, key.kind].contains(listed))
 }

@@ -4,7 +4,7 @@
 //! - [`check_proposal`] is checked by the node that proposes an administrator's change. It is for rules that concern
 //!   the caller, or whose result may differ between releases, which must all apply a command in the same way.
 
-pub(super) mod approval;
+pub mod approval;
 pub(super) mod as2;
 mod crossing;
 pub(super) mod encryption;

@@ -88,7 +88,7 @@ fn dependents(view: &View, key: &ObjectKey) -> Vec<ObjectKey> {
 }
 
 /// Returns the objects that work again because `key` is a partner that is enabled, or leaves a disabled one.
-pub(super) fn resumed_by(before: &View, next: &View, key: &ObjectKey) -> Vec<ObjectKey> {
+fn resumed_by(before: &View, next: &View, key: &ObjectKey) -> Vec<ObjectKey> {
     let is_stopped = |view: &View| view.disabled_partner_of(key.kind, &key.name).is_some();
     if is_stopped(before) && !is_stopped(next) && next.contains(key.kind, &key.name) {
         dependents(next, key)
@@ -98,7 +98,7 @@ pub(super) fn resumed_by(before: &View, next: &View, key: &ObjectKey) -> Vec<Obj
 }
 
 /// Returns whether `key` is a partner about whose files a further address gets mail.
-pub(super) fn adds_recipient(before: &View, next: &View, key: &ObjectKey) -> bool {
+fn adds_recipient(before: &View, next: &View, key: &ObjectKey) -> bool {
     let recipients = |view: &View| -> BTreeSet<String> {
         let contacts = view
             .partners

@@ -165,10 +165,11 @@ impl View {
         settings.map(|object| object.spec.audit.clone()).unwrap_or_default()
     }
 
-    /// Returns the settings of approval, if any change needs it.
-    pub fn approval_settings(&self) -> Option<&super::ApprovalSettings> {
-        let approval = &self.settings.get(SETTINGS_NAME)?.spec.approval;
-        (!approval.kinds.is_empty()).then_some(approval)
+    /// Returns whether changes need the approval of a second administrator.
+    pub fn has_approval(&self) -> bool {
+        self.settings
+            .get(SETTINGS_NAME)
+            .is_some_and(|object| object.spec.approval)
     }
 
     /// Returns `max_inactivity` in days, if the local `account` was neither used nor changed for longer before `at`.

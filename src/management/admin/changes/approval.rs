@@ -12,6 +12,7 @@ use argosy_model::catalog::{AdminRole, Administrator, Object, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 
+use super::events::describe_operation;
 use crate::request::dispatch::Call;
 use crate::security::authn::Caller;
 use crate::{AdminApi, limits};
@@ -33,7 +34,7 @@ pub fn pending(id: u64) -> Problem {
 /// The caller's role and the settings are those of the latest committed state, so an isolated node refuses.
 pub async fn check_key_export(call: &Call, subject: &str) -> Result<(), Problem> {
     call.caller.confirm_role(call, AdminRole::Owner).await?;
-    if call.caller.approval.is_from_socket || call.node.view().approval_settings().is_none() {
+    if call.caller.approval.is_from_socket || !call.node.view().has_approval() {
         return Ok(());
     }
     let detail = format!("{subject} would let you act as another administrator, and changes need approval");
@@ -51,6 +52,7 @@ pub fn describe(view: &View, request: &ChangeRequest, now: UnixMillis) -> approv
         reason: request.reason.clone(),
         objects: request.objects.iter().cloned().map(Into::into).collect(),
         object_count: request.object_count,
+        operations: request.operations.iter().filter_map(describe_operation).collect(),
         decision: request.verdict.clone(),
     }
 }
@@ -90,6 +92,7 @@ pub(super) async fn announce_request(api: &Arc<AdminApi>, caller: &Caller, id: u
     let can_approve = |administrator: &Object<Administrator>| {
         let rights = administrator.spec.rights();
         request.is_visible_to(&rights)
+            && (request.operations.is_empty() || rights.role == AdminRole::Owner)
             && keys.iter().all(|key| rights.may_write(key.kind))
             && Person::administrator(&view, &administrator.name).is_independent_of(&request.requester)
     };

@@ -206,8 +206,13 @@ async fn catalog_changed(api: &Arc<AdminApi>, caller: &Caller, applied: &Applied
     let records = records.iter();
     let first = records.clone().next().map(|(_, record)| record);
     let mut justification = first.map(|record| record.justification.clone()).unwrap_or_default();
-    // Take the justification of a purge from its transaction, because a purge changes no object and has no record.
-    if first.is_none() && !applied.transaction.file_requests.is_empty() {
+    // Take the justification of a purge or an operation from its transaction, because it has no record.
+    let has_operation = applied
+        .transaction
+        .operational
+        .iter()
+        .any(OperationalOp::needs_approval);
+    if first.is_none() && (has_operation || !applied.transaction.file_requests.is_empty()) {
         justification = applied.justification.clone();
         justification.emergency_override =
             applied.transaction.approval.is_override && justification.approved_by.is_none();
@@ -276,7 +281,14 @@ fn list_objects(api: &AdminApi, transaction: &Transaction, revision: u64) -> Vec
         .iter()
         .chain(join_tokens)
         .map(|key| ChangeStep::Delete(key.clone()));
-    let jobs = transaction.operational.iter().filter_map(|operation| match operation {
+    let jobs = transaction.operational.iter().filter_map(describe_operation);
+
+    puts.chain(deletes).chain(jobs.map(ChangeStep::Other)).collect()
+}
+
+/// Says what `operation` does, if an administrator can request it.
+pub(super) fn describe_operation(operation: &OperationalOp) -> Option<String> {
+    match operation {
         OperationalOp::Pause { .. } => Some("pause jobs".to_owned()),
         OperationalOp::Quota { folder, .. } => Some(format!("rescan {}:{}", folder.storage, folder.path)),
         OperationalOp::Share(ShareOp::Revoke(id)) => Some(format!("revoke share link {id}")),
@@ -308,9 +320,7 @@ fn list_objects(api: &AdminApi, transaction: &Transaction, revision: u64) -> Vec
             HandlerOp::Advance(_) => None,
         },
         _ => None,
-    });
-
-    puts.chain(deletes).chain(jobs.map(ChangeStep::Other)).collect()
+    }
 }
 
 /// Describes the change to one object. It contains only what a viewer can read.

@@ -351,8 +351,10 @@ async fn lagging_node_gives_out_no_credentials_under_approval() {
         let node = TestNode::new();
         let token = create_administrator(&node, "anna", "owner").await;
         create_administrator(&node, "bert", "owner").await;
-        let mut settings = argosy_model::catalog::Settings::default();
-        settings.approval.kinds.push(Kind::Account);
+        let settings = argosy_model::catalog::Settings {
+            approval: true,
+            ..Default::default()
+        };
         *node.cluster.unapplied.lock() = Some(argosy_model::catalog::Command {
             actor: argosy_node::local_user::node_actor("node-2"),
             from: None,

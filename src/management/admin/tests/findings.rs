@@ -10,7 +10,7 @@ use argosy_model::catalog::{Secret, StorageKey, StorageKeyState, View};
 
 use super::*;
 
-fn public_key() -> String {
+pub(super) fn public_key() -> String {
     generate_host_key(HostKeyAlgorithm::Ed25519).unwrap().public
 }
 
@@ -31,7 +31,7 @@ fn path(kind: Kind, name: &str) -> String {
 }
 
 /// Returns a node on which an object of each kind is in use.
-async fn site() -> TestNode {
+pub(super) async fn site() -> TestNode {
     let node = TestNode::new();
     create_administrator(&node, "anna", "viewer").await;
     #[rustfmt::skip]

@@ -48,7 +48,7 @@ fn complete(schema: &Value, mut value: Value) -> Value {
     value
 }
 
-fn smallest(schema: &Value) -> Value {
+pub(super) fn smallest(schema: &Value) -> Value {
     match (schema["anyOf"].get(0), schema["type"].as_str()) {
         (Some(first), _) => complete(schema, smallest(first)),
         (_, Some("object")) => complete(schema, json!({})),
@@ -57,7 +57,7 @@ fn smallest(schema: &Value) -> Value {
     }
 }
 
-fn parse(kind: Kind, mut stored: Value) -> Option<Spec> {
+pub(super) fn parse(kind: Kind, mut stored: Value) -> Option<Spec> {
     match kind {
         Kind::JoinToken => stored["issuer"] = json!({ "root": { "node": "n" } }),
         Kind::Ban if stored["network"].is_null() && stored["account"].is_null() => stored["account"] = json!("a"),
@@ -197,8 +197,7 @@ async fn replaced_token_is_not_hidden_behind_other_changes() {
     assert_eq!(created.status, 200, "{}", created.text);
     create_administrator(&node, "anna", "owner").await;
     create_administrator(&node, "bert", "owner").await;
-    node.put("settings/cluster", json!({ "approval": { "kinds": ["account"] } }))
-        .await;
+    node.put("settings/cluster", json!({ "approval": true })).await;
     let requested = apply(&node, "", document(2)).await;
     let id = requested.body["change_request"].as_u64().expect(&requested.text);
 

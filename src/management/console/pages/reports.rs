@@ -1,9 +1,7 @@
 //! Shows, downloads and mails reports.
 
-use argosy_api::field;
 use argosy_api::files::AccountFilter;
 use argosy_api::reports::{AtRevision, GetReport, MailReport, Report, ReportName, ReportRecipients};
-use argosy_model::catalog::{ApprovalSettings, Settings};
 use argosy_model::clock::UnixMillis;
 use argosy_model::units::TimeSpan;
 use http::header;
@@ -48,8 +46,6 @@ struct MailPage<'a> {
     name: ReportName,
     report_url: String,
     has_mail_server: bool,
-    /// Whether recipients need approval, which only a schedule can get.
-    needs_approval: bool,
     /// The schedules of this report.
     schedules: Vec<Object>,
 }
@@ -184,17 +180,11 @@ async fn mail_form(ctx: Context) -> Result {
     let mut schedules = ctx.objects(Kind::ReportSchedule, MAX_SCHEDULES).await?;
     let wanted = json!(name);
     schedules.retain(|schedule| schedule.spec["report"] == wanted);
-    let settings = ctx.objects(Kind::Settings, 1).await.unwrap_or_default();
-    let needs_approval = settings
-        .first()
-        .and_then(|settings| settings.spec[field!(Settings, approval)][field!(ApprovalSettings, kinds)].as_array())
-        .is_some_and(|kinds| kinds.contains(&json!(Kind::ReportSchedule)));
     render(&MailPage {
         ctx: &ctx,
         name,
         report_url: with_query(&ctx, "/console/reports"),
         has_mail_server,
-        needs_approval,
         schedules,
     })
 }

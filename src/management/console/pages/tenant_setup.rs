@@ -108,7 +108,6 @@ async fn add_administrator(ctx: Context) -> Result {
     response.or_else(|error| review::reject(error, &inputs))
 }
 
-/// Requires approval for every kind that the administrators of a tenant can change.
 async fn require_approval(ctx: Context) -> Result {
     let done = page_url(ctx.form.get("tenant"));
     if ctx.has_approval {
@@ -116,8 +115,7 @@ async fn require_approval(ctx: Context) -> Result {
     }
     let name = Kind::Settings.metadata().singleton.unwrap_or_default();
     let mut settings = ctx.object(Kind::Settings, name).await?;
-    let kinds = Vec::from_iter(Kind::ALL.into_iter().filter(|kind| kind.metadata().allows_tenant));
-    settings.spec[field!(Settings, approval)] = json!({ "kinds": kinds });
+    settings.spec[field!(Settings, approval)] = json!(true);
     let mut change = Change::new("Turn on approval", done);
     change.put(Kind::Settings, name, settings.spec, settings.revision);
     review::respond(&ctx, &change).await

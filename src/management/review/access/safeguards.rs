@@ -61,7 +61,7 @@ const SAFEGUARDS: &[(Kind, &str, WeakenedBy, &str)] = &[
     (Kind::Settings, "mfa.required_for_administrators", Becoming("false"), "administrators no longer need a second factor"),
     (Kind::Settings, "mail.password_reset", Becoming("true"), "passwords can now be reset by e-mail"),
     (Kind::Settings, "metrics_networks", Widening, "further addresses may now read the metrics"),
-    (Kind::Settings, "approval.kinds", Removing, "the removed kinds no longer need a second administrator, and without kinds nothing does"),
+    (Kind::Settings, "approval", Becoming("false"), "changes no longer need a second administrator"),
     (Kind::Tenant, "folders", Adding, "can now give its accounts and transfers further folders"),
     (Kind::Tenant, "shared.groups shared.smtp_servers shared.scanners shared.scripts shared.pgp_keys \
       shared.gateways", Adding, "can now use further shared objects"),

@@ -68,8 +68,10 @@ fn provider(issuer: &str, role: Option<AdminRole>) -> Spec {
 }
 
 fn turn_on() -> Transaction {
-    let mut settings = Settings::default();
-    settings.approval.kinds = vec![Kind::Account, Kind::Authority, Kind::Gateway];
+    let settings = Settings {
+        approval: true,
+        ..Settings::default()
+    };
     put("cluster", settings.into())
 }
 
@@ -322,7 +324,7 @@ fn waits(fixture: &Fixture, transaction: &Transaction, at: UnixMillis) -> bool {
 }
 
 #[test]
-fn revocations_never_wait_and_what_decides_administrators_always_does() {
+fn only_revocations_do_not_wait() {
     let mut fixture = with_owners();
     let acme = Account {
         password: Some(PasswordHash("hash".to_owned())),
@@ -362,9 +364,11 @@ fn revocations_never_wait_and_what_decides_administrators_always_does() {
         (Kind::IdentityProvider, "sso", json!({"issuer": "https://anna.example"}), true),
         (Kind::Settings, "cluster", json!({"admin_session_lifetime": "30d"}), true),
         (Kind::Settings, "cluster", json!({"throttle": {"max_failures_per_address": 0}}), true),
-        (Kind::Settings, "cluster", json!({"organization": "Example"}), false),
+        (Kind::Settings, "cluster", json!({"organization": "Example"}), true),
         (Kind::Storage, "files", json!({"root": "/home"}), true),
         (Kind::Storage, "files", json!({"read_only": true}), false),
+        (Kind::Storage, "files", json!({"read_only": true, "root": "/home"}), true),
+        (Kind::Storage, "files", json!({}), false),
     ];
     for (kind, object, fields, expected) in edits {
         let change = edit(&fixture, kind, object, fields);
@@ -379,6 +383,50 @@ fn revocations_never_wait_and_what_decides_administrators_always_does() {
     let removal = edit(&fixture, Kind::Account, "acme", json!({"keys": []}));
     assert!(!waits(&fixture, &removal, now));
     assert!(waits(&fixture, &removal, UnixMillis(3 * 86_400_000)));
+}
+
+#[test]
+fn pausing_jobs_never_waits_but_resuming_them_does() {
+    let only = |operation| Transaction {
+        operational: vec![operation],
+        ..Transaction::default()
+    };
+    let mut fixture = with_owners();
+    assert_eq!(fixture.apply_as_root(turn_on()), Outcome::Applied);
+
+    let pause = only(OperationalOp::Pause {
+        reason: "incident".to_owned(),
+    });
+    assert_eq!(fixture.apply_as(local("bert"), pause), Outcome::Applied);
+
+    let id = request(&mut fixture, local("anna"), only(OperationalOp::Resume));
+    let view = &fixture.catalog.view;
+    assert!(view.operational.pause.is_some());
+    assert_eq!(view.change_requests.all.get(&id).unwrap().tenants, None);
+    fixture.check_restored();
+
+    assert_eq!(fixture.apply_as(local("bert"), decision(id, true)), Outcome::Applied);
+    assert!(fixture.catalog.view.operational.pause.is_none());
+}
+
+#[test]
+fn nodes_and_accounts_make_their_own_changes_at_once() {
+    let with_password = |hash: &str| {
+        let account = Account {
+            password: Some(PasswordHash(hash.to_owned())),
+            ..Account::default()
+        };
+        put("acme", account.into())
+    };
+    let mut fixture = with_owners();
+    for change in [turn_on(), with_password("old")] {
+        assert_eq!(fixture.apply_as_root(change), Outcome::Applied);
+    }
+
+    let acme = Actor::Account {
+        name: name("acme").into(),
+    };
+    assert_eq!(fixture.apply_as(acme, with_password("new")), Outcome::Applied);
 }
 
 #[test]

@@ -87,23 +87,19 @@ fn objects_of_a_partner_stay_within_its_boundaries() {
 }
 
 #[test]
-fn disabling_a_partner_never_waits_but_enabling_needs_the_approval_of_its_objects() {
-    for kind in [Kind::Account, Kind::Partner] {
-        let mut fixture = Fixture::new();
-        let anna = add_administrator(&mut fixture, "anna", "owner");
-        add_administrator(&mut fixture, "bert", "owner");
-        let mut settings = Settings::default();
-        settings.approval.kinds = vec![kind];
-        apply_all(
-            &mut fixture,
-            [enable(true), member("a"), put("cluster", settings.into())],
-        );
-        assert_eq!(fixture.apply_as(anna.clone(), enable(false)), Outcome::Applied);
-        fixture.check_restored();
-        for mut change in [enable(true), set(Kind::Account, "a", json!({}))] {
-            change.approval.reason = Some("needed".to_owned());
-            assert_eq!(fixture.apply_as(anna.clone(), change), Outcome::Requested, "{kind}");
-        }
+fn disabling_a_partner_never_waits_but_enabling_does() {
+    let mut fixture = Fixture::new();
+    let anna = add_administrator(&mut fixture, "anna", "owner");
+    add_administrator(&mut fixture, "bert", "owner");
+    let turn_on = set(Kind::Settings, "cluster", json!({"approval": true}));
+    apply_all(&mut fixture, [enable(true), member("a"), turn_on]);
+
+    assert_eq!(fixture.apply_as(anna.clone(), enable(false)), Outcome::Applied);
+    fixture.check_restored();
+
+    for mut change in [enable(true), set(Kind::Account, "a", json!({}))] {
+        change.approval.reason = Some("needed".to_owned());
+        assert_eq!(fixture.apply_as(anna.clone(), change), Outcome::Requested);
     }
 }
 

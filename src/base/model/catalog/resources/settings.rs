@@ -6,7 +6,7 @@ use smart_default::SmartDefault;
 
 use crate::catalog::limits::{MAX_FILE_PATTERNS, MAX_NETWORKS, MAX_PASSWORD_HISTORY};
 use crate::catalog::{
-    AllowList, Certificate, FieldError, FilePattern, Host, Kind, KindMetadata, MfaSettings, Network, Ref, Resource,
+    AllowList, Certificate, FieldError, FilePattern, Host, KindMetadata, MfaSettings, Network, Ref, Resource,
     SmtpServer, TemporaryNames, View,
 };
 use crate::ids::Name;
@@ -74,20 +74,9 @@ pub struct Settings {
     /// Retention and guarantees of the audit log.
     #[schemars(title = "Audit log", extend("x-flag-prefix" = "audit"))]
     pub audit: AuditSettings,
-    /// Which changes need a second administrator.
-    #[schemars(title = "Approval", extend("x-flag-prefix" = "approval"))]
-    pub approval: ApprovalSettings,
-}
-
-/// Which changes need the approval of a second administrator. While any does, so do changes to these settings, to
-/// administrators and to everything else that decides who is an administrator.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default, deny_unknown_fields)]
-pub struct ApprovalSettings {
-    /// Changes to objects of these kinds need approval.
-    #[schemars(length(max = 100), extend("uniqueItems" = true, "x-comma" = true))]
-    #[schemars(extend("x-label" = "Kinds that need approval"))]
-    pub kinds: Vec<Kind>,
+    /// Every change needs the approval of a second administrator, unless it only revokes or stops something.
+    #[schemars(extend("x-label" = "Require approval"))]
+    pub approval: bool,
 }
 
 /// The mail that the cluster sends.

@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Row, Table};
 use crate::catalog::{
-    Actor, AdminUser, EncodedCommand, Kind, ObjectKey, Precondition, ProviderSource, Rights, TenantSet, View,
+    Actor, AdminUser, EncodedCommand, Kind, ObjectKey, OperationalOp, Precondition, ProviderSource, Rights, TenantSet,
+    View,
 };
 use crate::clock::UnixMillis;
 use crate::identity::ExternalIdentity;
@@ -299,6 +300,9 @@ pub struct ChangeRequest {
     pub objects: Vec<ObjectKey>,
     /// The number of all of them.
     pub object_count: usize,
+    /// Its operations that need approval.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub operations: Vec<OperationalOp>,
     /// The tenants of those objects, or `None` if one of them belongs to no tenant.
     pub tenants: Option<TenantSet>,
     /// The tenants towards whose budgets it counts. Empty if an administrator of the whole cluster has made it.

@@ -15,7 +15,7 @@ use super::checkpoints::{CommittedJournals, JournalOp};
 use super::claims::{Claim, ClaimOp};
 use super::handler_cursors::{HandlerCursors, HandlerOp};
 use super::last_applied::LastApplied;
-use super::migrations::{EncryptedSince, Migration, MigrationOp};
+use super::migrations::{EncryptedSince, Migration, MigrationMode, MigrationOp};
 use super::quota_usage::{QuotaOp, QuotaUsage};
 use super::refused_logins::{LoginOp, RefusedLogin};
 use super::removals::{Removal, RemovalDone};
@@ -248,6 +248,23 @@ impl OperationalOp {
                 ..
             } | Self::Share(ShareOp::Revoke(_))
         )
+    }
+
+    /// Returns whether this change waits for a second administrator while approval is on. All do, except those that
+    /// only stop something and daily operations.
+    pub fn needs_approval(&self) -> bool {
+        match self {
+            Self::Pause { .. } | Self::Share(ShareOp::Revoke(_)) | Self::RunNow(_) | Self::Files { .. } => false,
+            Self::Handler { change, .. } => !matches!(change, HandlerOp::Retry(_) | HandlerOp::Discard(_)),
+            Self::Quota { change, .. } => !matches!(change, QuotaOp::Rescan),
+            // While a storage is being encrypted, it serves plain files, which anyone may have put there.
+            Self::Migration { change, .. } => {
+                !matches!(change, MigrationOp::Start(MigrationMode::Check | MigrationMode::Rekey))
+            }
+            // Recovery codes are set only together with their second factor, which waits.
+            Self::Totp { change, .. } => !matches!(change, TotpOp::SetRecoveryCodes(_)),
+            _ => true,
+        }
     }
 
     /// Returns whether an administrator may request this change. Only nodes may request the others.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use argosy_api::reports::{GetReport, MailReport, Report, ReportName, ReportRecipients};
 use argosy_api::{Problem, ProblemCode};
 use argosy_events::Event;
-use argosy_model::catalog::{Kind, View};
+use argosy_model::catalog::View;
 use argosy_model::units::TimeSpan;
 use argosy_reports::{ReportRequest, mail_report, produce};
 
@@ -24,11 +24,7 @@ pub(super) fn routes() -> Vec<Route> {
 async fn mail(call: Call, request: MailReport) -> Result<ReportRecipients, Problem> {
     call.confirm_role().await?;
 
-    let view = call.node.view();
-    if view
-        .approval_settings()
-        .is_some_and(|approval| approval.kinds.contains(&Kind::ReportSchedule))
-    {
+    if call.node.view().has_approval() {
         let problem = Problem::new(ProblemCode::Forbidden, "the recipients of reports need approval");
         return Err(problem.with_hint("create a report schedule, and send it when it has been approved"));
     }

@@ -41,7 +41,7 @@ pub(super) fn describe(api: &AdminApi, caller: &Caller) -> CallerSummary {
         role: caller.rights.role.into(),
         tenants: caller.tenants().map(|tenants| tenants.iter().cloned().collect()),
         has_tenants: !view.tenants.is_empty(),
-        has_approval: view.approval_settings().is_some(),
+        has_approval: view.has_approval(),
         credential: caller.credential_type().to_owned(),
         expires_at: caller.expires_at(&view),
         must_enroll_totp: caller.must_enroll(&view),

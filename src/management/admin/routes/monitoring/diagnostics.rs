@@ -3,11 +3,11 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-use argosy_api::Problem;
 use argosy_api::diagnostics::{
     MountAccess, ProviderTest, StorageTest, StorageTestOptions, TestLogin, TestProvider, TestReport, TestScanner,
     TestSmtpServer, TestStorage, UserAccess,
 };
+use argosy_api::{Problem, ProblemCode};
 use argosy_auth::provider::{ExternalIdentity, LoginCredential, ProviderError};
 use argosy_auth::{AuthError, LoginClient};
 use argosy_automation::actions::unsealer;
@@ -53,10 +53,37 @@ pub(crate) fn audit(call: &Call, report: &TestReport) -> AdminRequest {
         .audit(&report.error.as_ref().map(Problem::failed).map_or(Ok(()), Err))
 }
 
-/// Returns the current view, in which the object has `spec` if that is given.
+/// The configuration that a test uses.
+struct Draft {
+    view: Arc<View>,
+    /// Whether the caller could not save it alone. A test of it could send a secret to the caller's own server.
+    needs_approval: bool,
+}
+
+fn not_approved() -> Problem {
+    Problem::new(
+        ProblemCode::Forbidden,
+        "unsaved settings cannot be tested while changes need approval",
+    )
+    .with_hint("request the change, and test it when it has been approved")
+}
+
+/// Returns the view of a [`draft`], unless that needs approval.
 async fn view_with(call: &Call, kind: Kind, name: &Name, spec: Option<Value>) -> Result<Arc<View>, Problem> {
+    let draft = draft(call, kind, name, spec).await?;
+    if draft.needs_approval {
+        return Err(not_approved());
+    }
+    Ok(draft.view)
+}
+
+/// Returns the current configuration, in which the object has `spec` if that is given.
+async fn draft(call: &Call, kind: Kind, name: &Name, spec: Option<Value>) -> Result<Draft, Problem> {
     let Some(spec) = spec else {
-        return current_view(call).await;
+        return Ok(Draft {
+            view: current_view(call).await?,
+            needs_approval: false,
+        });
     };
     let key = ObjectKey {
         kind,
@@ -74,12 +101,13 @@ async fn view_with(call: &Call, kind: Kind, name: &Name, spec: Option<Value>) ->
         .boxed()
         .await?,
     );
-    Ok(plan::preview(call, &call.caller, transaction)
-        .boxed()
-        .await?
-        .change
-        .visible()[1]
-        .clone())
+
+    let preview = plan::preview(call, &call.caller, transaction).boxed().await?;
+    let [_, view] = preview.change.visible();
+    Ok(Draft {
+        view,
+        needs_approval: preview.needs_approval && !call.caller.approval.is_from_socket,
+    })
 }
 
 async fn test_smtp_server(call: Call, TestSmtpServer { name, options }: TestSmtpServer) -> Result<TestReport, Problem> {
@@ -103,8 +131,17 @@ async fn test_smtp_server(call: Call, TestSmtpServer { name, options }: TestSmtp
 
 async fn test_storage(call: Call, TestStorage { name, mut options }: TestStorage) -> Result<StorageTest, Problem> {
     call.confirm_role().await?;
-    let view = view_with(&call, Kind::Storage, &name, options.spec.take()).await?;
-    let storage = find(&view.storages, &name)?;
+    let draft = draft(&call, Kind::Storage, &name, options.spec.take()).await?;
+    let storage = find(&draft.view.storages, &name)?;
+
+    if draft.needs_approval {
+        // The request needs the server's host key or certificate, which is found without sending a credential.
+        options.verify_only = storage.spec.pins().is_some_and(|pins| pins.is_empty());
+        if !options.verify_only {
+            return Err(not_approved());
+        }
+    }
+
     if options.write && storage.spec.read_only {
         return Err(Problem::invalid("write", "cannot be used with a read-only storage"));
     }
