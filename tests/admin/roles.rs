@@ -120,6 +120,7 @@ const OTHER_ROUTES: &[(&str, &str, &str)] = &[
     ("POST", "/api/v1/sessions/{id}/close", "operator"),
     ("POST", "/api/v1/apply", "operator"),
     ("POST", "/api/v1/rollback", "operator"),
+    ("POST", "/api/v1/undo", "operator"),
     ("POST", "/api/v1/partners/{name}/delete", "operator"),
     ("GET", "/api/v1/deleted-partners", "viewer"),
     ("DELETE", "/api/v1/deleted-partners/{name}", "operator"),

@@ -180,6 +180,7 @@ impl Victim {
                 json!({"objects": [{"kind": "expected-file", "name": "finance.own", "spec": {"account": name, "cron": "0 1 * * *"}}]}),
                 json!({"deletes": [{"kind": "group", "name": "finance.own"}], "expected": [{"kind": "account", "name": name, "revision": 1}]}),
             ],
+            "undo" => vec![json!({"revision": self.revision, "revive": [key]})],
             "rollback" => vec![
                 json!({"revision": self.revision - 1}),
                 json!({"revision": self.revision - 1, "objects": [key]}),

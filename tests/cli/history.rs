@@ -129,14 +129,7 @@ fn rollback_reverts_change_but_not_credentials() {
     run(
         &shared,
         &[
-            "history",
-            "rollback",
-            &before,
-            "--object",
-            &object,
-            "--with-credentials",
-            "--yes",
-            "--wait",
+            "history", "rollback", &before, "--object", &object, "--revive", &object, "--yes", "--wait",
         ],
     )
     .assert_ok();

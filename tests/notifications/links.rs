@@ -110,6 +110,8 @@ fn links_are_mailed_and_work_once_in_the_cluster() {
     });
     statuses.sort_unstable();
     assert_eq!(statuses, [200, 404]);
+    let notice = fixture.servers.expect("recipients");
+    assert!(notice["body"].as_str().unwrap().contains("was set up"), "{notice}");
 
     let api = fixture.cluster.api(0);
     let path = fixture.account.api_path();

@@ -1,4 +1,4 @@
-//! Deleting a partner: its files are moved aside, come back with a rollback, and never reach a successor.
+//! Deleting a partner: its files are moved aside, come back with an undo, and never reach a successor.
 
 use argosy_storage::testing::Flavor;
 use serde_json::{Value, json};
@@ -49,7 +49,7 @@ fn assert_files_follow_the_partner(cluster: &Cluster) {
 
     run(
         cluster,
-        &format!("history rollback {} --with-credentials --yes --wait", revision - 1),
+        &format!("history undo {revision} --revive partner/acme --yes --wait"),
     );
     assert!(deleted_partners(cluster).is_empty());
     assert!(!list().contains("second"));

@@ -434,6 +434,7 @@ fn keys_outlast_accidents_and_recover_files() {
     account.spec["home"]["storage"] = json!("vault");
     account.spec["home"]["folder"] = json!("/home");
     account.put(&cluster, 0);
+    let revive = format!("--revive account/{}", account.name);
     let site = Site::of(&cluster, account);
     site.write(Client::Sftp, 0, "old", &content).assert_ok();
     let warns = || cli(&cluster, "status").stdout.contains("no backup contains key");
@@ -499,9 +500,13 @@ fn keys_outlast_accidents_and_recover_files() {
             .unwrap()
             .contains("PRIVATE KEY")
     );
-    cli(&cluster, &format!("history rollback {before} --with-credentials --yes")).assert_ok();
+    cli(&cluster, &format!("history rollback {before} --yes")).assert_ok();
     assert_refused(cli(&cluster, "apply -f @export --passphrase-file @wrong"), "incorrect");
-    cli(&cluster, "apply -f @export --passphrase-file - --overwrite --wait").assert_ok();
+    cli(
+        &cluster,
+        &format!("apply -f @export --passphrase-file - --overwrite {revive} --wait"),
+    )
+    .assert_ok();
     assert!(site.read(0, "old").assert_ok().stdout == content);
 
     fs::write(cluster.path("vault/home/plain"), &content).unwrap();

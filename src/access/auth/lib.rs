@@ -19,6 +19,7 @@ pub mod links;
 pub mod lockout;
 mod login_check;
 mod methods;
+mod owner_mail;
 pub mod password;
 mod password_cache;
 pub mod password_change;
@@ -330,7 +331,7 @@ pub struct Authenticator {
 
 struct Inner {
     node: NodeHandle,
-    mailer: links::AccountMailer,
+    mailer: Arc<links::AccountMailer>,
     pool: HashPool,
     password_cache: PasswordCache,
     /// The accounts whose passwords this node must not start to rehash.
@@ -358,18 +359,19 @@ impl Authenticator {
         let random: [u8; 16] = argosy_util::crypto::random()?;
         let dummy_hash = hash_password(&format!("{:032x}", u128::from_le_bytes(random)))?;
         let throttle = Arc::new(Throttle::new(node.views(), node.clock.clone(), deps.leader));
+        let mailer = Arc::new(deps.mailer);
 
         Ok(Self {
             inner: Arc::new(Inner {
                 gateway_throttle: Arc::new(throttle.for_gateways()),
                 providers: deps.providers,
-                mailer: deps.mailer,
+                mailer: mailer.clone(),
                 canonical_names: Mutex::new(BoundedMap::new(limits::MAX_CANONICAL_NAMES)),
                 pool: HashPool::start().map_err(AuthenticatorError::Thread)?,
                 password_cache: PasswordCache::new()?,
                 rehashes: Mutex::default(),
                 dummy_hash: dummy_hash.0,
-                second_factors: totp::SecondFactors::new(&node),
+                second_factors: totp::SecondFactors::new(&node, mailer),
                 account_writer: deps.account_writer,
                 password_resets: PerIngress::from_fn(|_| links::PasswordResets::new()),
                 shares: shares::ShareState::new(),

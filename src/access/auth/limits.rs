@@ -59,6 +59,8 @@ pub const RESET_LINK_MINUTES: i64 = 60;
 pub const MAX_RESET_REQUESTS_PER_ADDRESS: u32 = 10;
 /// Maximum number of password reset links per hour that one node sends to one account.
 pub const MAX_RESET_LINKS_PER_ACCOUNT: u32 = 3;
+/// Maximum number of accounts with the same e-mail address that get a link for one request.
+pub const MAX_RESET_ACCOUNTS_PER_EMAIL: usize = 5;
 /// Maximum number of password reset links that one node is sending at a time.
 pub const MAX_PENDING_RESET_LINKS: usize = 32;
 /// The length of a TOTP secret. RFC 4226 requires 16 bytes, but other products have issued secrets of 10.

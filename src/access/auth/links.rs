@@ -20,7 +20,7 @@ use argosy_model::ids::Name;
 use argosy_session::{Credential, Principal};
 use argosy_util::crypto::{RandomError, random};
 use argosy_util::error::Message;
-use argosy_util::task::spawn;
+use argosy_util::task::{blocking, spawn};
 use aws_lc_rs::{constant_time, hmac};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -29,8 +29,10 @@ use tokio::sync::Semaphore;
 use zeroize::Zeroizing;
 
 use super::limits::{
-    MAX_PENDING_RESET_LINKS, MAX_RESET_LINKS_PER_ACCOUNT, MAX_RESET_REQUESTS_PER_ADDRESS, RESET_LINK_MINUTES,
+    MAX_PENDING_RESET_LINKS, MAX_RESET_ACCOUNTS_PER_EMAIL, MAX_RESET_LINKS_PER_ACCOUNT, MAX_RESET_REQUESTS_PER_ADDRESS,
+    RESET_LINK_MINUTES,
 };
+use super::owner_mail::OwnerNotice;
 use super::password_change::current_credential;
 use super::reason::Reason;
 use super::self_service::{HourlyCounts, append_key, key_fingerprint};
@@ -177,11 +179,11 @@ impl Authenticator {
         Some(encode_token(&account.name, &format!("{expires_at}.{mac}")))
     }
 
-    /// Starts sending a reset link to the account `username`. Returns `false` if the client's `network` has made too
-    /// many requests.
+    /// Starts sending a reset link to the accounts that have `login` as their name or e-mail address. Returns `false` if
+    /// the client's `network` has made too many requests.
     ///
     /// The account is looked up in a separate task, so neither the result nor its timing depends on the account.
-    pub fn request_password_reset(&self, username: String, client: LinkClient, network: IpAddr) -> bool {
+    pub fn request_password_reset(&self, login: String, client: LinkClient, network: IpAddr) -> bool {
         let is_exempt = self
             .throttle
             .is_allowlisted(&self.inner.node.view().settings(), client.peer.ip());
@@ -192,23 +194,53 @@ impl Authenticator {
 
         let this = self.clone();
         spawn(async move {
-            let id = this.inner.node.view().account(&username).map(|account| account.id);
-            let outcome = match this.send_reset_link(&username, &client).await {
-                Ok(()) => EventOutcome::Success,
-                Err(reason) => EventOutcome::Failed(reason.code, reason.text),
-            };
-            this.inner.node.journal.record_for(
-                id,
-                Event::PasswordResetRequested {
-                    account: sanitize_for_log(&username),
-                    peer: client.peer,
-                    service: client.service,
-                    outcome,
-                },
-            );
+            let mut usernames = this.accounts_with_email(&login).await;
+            let is_name = this.inner.node.view().account(&login).is_some();
+            if usernames.is_empty() || is_name && !usernames.contains(&login) {
+                usernames.push(login);
+            }
+
+            for username in usernames {
+                let id = this.inner.node.view().account(&username).map(|account| account.id);
+                let outcome = match this.send_reset_link(&username, &client).await {
+                    Ok(()) => EventOutcome::Success,
+                    Err(reason) => EventOutcome::Failed(reason.code, reason.text),
+                };
+                this.inner.node.journal.record_for(
+                    id,
+                    Event::PasswordResetRequested {
+                        account: sanitize_for_log(&username),
+                        peer: client.peer,
+                        service: client.service.clone(),
+                        outcome,
+                    },
+                );
+            }
         });
 
         true
+    }
+
+    /// Returns the names of the first accounts that have a password and the e-mail address `address`.
+    async fn accounts_with_email(&self, address: &str) -> Vec<String> {
+        if !address.contains('@') {
+            return Vec::new();
+        }
+
+        // The search reads every account, so it counts as a pending link.
+        let Ok(_permit) = self.inner.password_resets[self.ingress()].pending.try_acquire() else {
+            return Vec::new();
+        };
+
+        let view = self.inner.node.view();
+        let address = address.to_owned();
+        let search = blocking(move || {
+            let accounts = view.accounts.with_email(&address);
+            let accounts = accounts.filter(|account| account.spec.password.is_some());
+            let names = accounts.map(|account| account.name.to_string());
+            Vec::from_iter(names.take(MAX_RESET_ACCOUNTS_PER_EMAIL))
+        });
+        search.await.unwrap_or_default()
     }
 
     async fn send_reset_link(&self, username: &str, client: &LinkClient) -> Result<(), Reason> {
@@ -324,7 +356,8 @@ impl Authenticator {
         })
     }
 
-    /// Sets the credentials in `input` and uses the link up. Sessions that used the old password end on every node.
+    /// Sets the credentials in `input` and uses the link up. Sessions that used the old password end on every node,
+    /// and the keys, tokens and share links that the account has created are revoked with it.
     ///
     /// # Errors
     /// Returns [`SelfServiceError::NotFound`] if the account has changed since the link was opened.
@@ -356,6 +389,10 @@ impl Authenticator {
             },
             subject: String::new(),
         };
+
+        if sets_password && account.spec.password.is_some() {
+            change.spec.revoke_created(&account.spec);
+        }
 
         if adds_key {
             let key = self.parse_new_key(NewKey {
@@ -415,13 +452,19 @@ impl Authenticator {
                 .after_change(previous, now, policy.history_count);
         }
 
-        let writer = &self.inner.account_writer;
-        writer.write(change).await.map_err(|error| match error {
-            AccountWriteError::Stale => {
-                SelfServiceError::NotFound(Message::hinted("The account has just changed", "open the link again"))
-            }
-            AccountWriteError::Rejected(_) | AccountWriteError::Unknown(_) => unavailable(),
-        })
+        let notice = if link.is_invitation {
+            OwnerNotice::InvitationAccepted
+        } else {
+            OwnerNotice::PasswordReset
+        };
+        self.write_change(change, Some(&notice))
+            .await
+            .map_err(|error| match error {
+                AccountWriteError::Stale => {
+                    SelfServiceError::NotFound(Message::hinted("The account has just changed", "open the link again"))
+                }
+                AccountWriteError::Rejected(_) | AccountWriteError::Unknown(_) => unavailable(),
+            })
     }
 }
 

@@ -68,7 +68,7 @@ pub fn imported_algorithm(hash: &str) -> Option<&'static str> {
 }
 
 /// Returns `true` if `password` matches `hash`. A hash that [`import_hash`] rejects never matches.
-pub(super) fn matches(password: &[u8], hash: &str) -> bool {
+pub fn matches(password: &[u8], hash: &str) -> bool {
     match Format::parse(hash) {
         Ok(Format::Argon2(parsed)) => argon2::Argon2::default().verify_password(password, &*parsed).is_ok(),
         Ok(Format::Bcrypt) => bcrypt::verify(password, hash).unwrap_or(false),

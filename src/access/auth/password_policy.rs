@@ -66,7 +66,12 @@ pub fn administrator_violation(password: &str, administrator: &str) -> Option<St
             "has {length} characters, but at least {MIN_ADMINISTRATOR_PASSWORD_CHARS} are required"
         ));
     }
-    contains_name(password, administrator).then(|| "must not contain the administrator's name".to_owned())
+    if contains_name(password, administrator) {
+        return Some("must not contain the administrator's name".to_owned());
+    }
+
+    let is_weak = entropy_bits(password) < PasswordRules::default().min_entropy;
+    is_weak.then(|| "is too easy to guess; use more and different words".to_owned())
 }
 
 /// Returns `true` if `password` contains `name`, ignoring case. A name of one or two characters matches only a password
@@ -195,20 +200,34 @@ mod tests {
             ("al", "alALalALalAL", true),
         ] {
             let expected = Vec::from_iter(is_rejected.then_some("must not contain the account name"));
-            let found = violations(&PasswordRules::default(), password, account);
+            let rules = PasswordRules {
+                min_entropy: 0,
+                ..PasswordRules::default()
+            };
+            let found = violations(&rules, password, account);
             assert_eq!(found, expected, "{account}: {password}");
         }
     }
 
     #[test]
-    fn accounts_and_administrators_need_twelve_characters() {
-        for (length, is_accepted) in [(11, false), (12, true)] {
-            let password = "\u{e9}".repeat(length);
+    fn accounts_and_administrators_need_twelve_unpredictable_characters() {
+        for (password, is_accepted) in [
+            ("tkvxwpzbqm\u{e9}", false),
+            ("tkvxwpzbqmd\u{e9}", true),
+            ("correct horse", true),
+            ("password1234", false),
+            ("Password1234!", false),
+            ("aaaaaaaaaaaa", false),
+            ("123456789012", false),
+            ("qwertyuiop12", false),
+        ] {
+            let found = violations(&PasswordRules::default(), password, "alice");
+            assert_eq!(found.is_empty(), is_accepted, "{password}");
             assert_eq!(
-                violations(&PasswordRules::default(), &password, "alice").is_empty(),
-                is_accepted
+                administrator_violation(password, "anna").is_none(),
+                is_accepted,
+                "{password}"
             );
-            assert_eq!(administrator_violation(&password, "anna").is_none(), is_accepted);
         }
     }
 

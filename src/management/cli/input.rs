@@ -21,6 +21,9 @@ pub struct PasswordArgs {
     /// Read the password from the first line of standard input
     #[arg(long)]
     pub password_stdin: bool,
+    /// Do not revoke what was created with the old password, such as keys and tokens
+    #[arg(long)]
+    pub keep_credentials: bool,
 }
 
 impl ToPatch for PasswordArgs {
@@ -31,6 +34,9 @@ impl ToPatch for PasswordArgs {
         if self.password || self.password_stdin {
             let password = read_new_password(self.password_stdin, label)?;
             fields.insert("password".to_owned(), password.as_str().into());
+        }
+        if self.keep_credentials {
+            fields.insert("keep_credentials".to_owned(), true.into());
         }
         Ok(fields)
     }

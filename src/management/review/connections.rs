@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use argosy_api::findings::FindingCode as Code;
+use argosy_crypto::keys::line_fingerprint;
 use argosy_model::catalog::{
     Account, ApiToken, Authority, Ban, BanTarget, Certificate, ClientCertificates, Gateway, IdentityProvider, Kind,
     ObjectKey, Rotatable, Service, ServiceKind, SshPolicy, Totp, TotpOwner, View, inherit,
@@ -273,6 +274,11 @@ impl Report<'_> {
     }
 
     pub fn account(&mut self, name: &Name, old: &Account, new: Option<&Account>) {
+        let reset = new.filter(|new| new.ends_password_of(old));
+        if let Some(new) = reset {
+            self.revoked_with_password(name, old, new);
+        }
+
         let Some(new) = new.filter(|new| old.enabled && new.enabled) else {
             return;
         };
@@ -288,11 +294,41 @@ impl Report<'_> {
             &subject,
             &[
                 (is_replaced, "need the new password to log in"),
-                (loses_token, "no longer be able to use the token that is revoked"),
+                (
+                    loses_token && reset.is_none(),
+                    "no longer be able to use the token that is revoked",
+                ),
             ],
         );
         if old.email.is_some() && new.email.is_none() {
             self.say(Code::NotificationLost, subject, "no longer get mail");
+        }
+    }
+
+    /// Lists the keys, tokens and share links that an account has created and loses with its password.
+    fn revoked_with_password(&mut self, name: &Name, old: &Account, new: &Account) {
+        let keys = old
+            .keys
+            .iter()
+            .filter(|key| old.is_self_added(key) && !new.is_self_added(key));
+        let keys = Vec::from_iter(keys.map(|key| line_fingerprint(&key.key)));
+
+        let tokens = old.tokens.iter().filter(|token| !new.tokens.contains(token));
+        let tokens = Vec::from_iter(tokens.map(|token| format!("`{}`", token.name)));
+
+        let change = self.change;
+        let remaining = change.after.operational.shares.all();
+        let shares = change.before.operational.shares.of_account(&name.clone().into());
+        let shares = shares.filter(|share| !remaining.contains_key(&share.id));
+        let shares = Vec::from_iter(shares.map(|share| format!("`{}`", share.id)));
+
+        let subject = self.one(Kind::Account, name);
+        for (label, names) in [("SSH keys", keys), ("tokens", tokens), ("share links", shares)] {
+            if !names.is_empty() {
+                let names = bounded(names.iter().map(String::as_str));
+                let predicate = format!("lose the {label} that it has created itself: {names}");
+                self.say(Code::AccessLost, subject.clone(), predicate);
+            }
         }
     }
 

@@ -49,10 +49,22 @@ pub struct Change {
 impl Change {
     /// Describes what `transaction` makes of `before`.
     pub fn new(before: Arc<View>, transaction: &Transaction, tenants: Option<&TenantSet>) -> Result<Self, Problem> {
-        let after = before.after(transaction).map_err(Problem::internal)?;
+        let mut after = before.after(transaction).map_err(Problem::internal)?;
+
+        let revoked = before.revoked_by_reset(transaction);
+        for key in &revoked {
+            after.substitute(key, None).map_err(Problem::internal)?;
+        }
+        for name in before.accounts_losing_links(transaction) {
+            after
+                .operational
+                .shares
+                .remove_account(&name.clone().into(), &mut Vec::new());
+        }
 
         let spec = |view: &View, key: &ObjectKey| view.object(key).map(|object| object.spec);
         let mut keys = Vec::from_iter(transaction.keys().filter(|key| spec(&before, key) != spec(&after, key)));
+        keys.extend(revoked);
         keys.sort();
 
         Ok(Self {

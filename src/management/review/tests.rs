@@ -149,3 +149,22 @@ fn many_findings_of_one_code_hide_no_other() {
     assert_eq!(found[20].text, "The review has 80 more findings of this type.");
     assert_eq!(found[21].text, "Account `a`: last.");
 }
+
+#[test]
+fn reset_lists_what_it_revokes() {
+    let token = json!({
+        "name": "laptop",
+        "secret_hash": "00".repeat(32),
+        "scope": { "access": "all", "folder": "/" },
+        "created_at": argosy_model::clock::UnixMillis(0),
+    });
+    let spec = json!({ "enabled": false, "password": "old", "tokens": [token] });
+
+    let mut before = View::default();
+    put(&mut before, Kind::Account, "bob", &spec);
+    let mut after = before.clone();
+    let key = put(&mut after, Kind::Account, "bob", &json!({ "enabled": false }));
+
+    let found = between(&before, &after, vec![key]);
+    assert!(found.iter().any(|one| one.text.contains("`laptop`")), "{found:#?}");
+}

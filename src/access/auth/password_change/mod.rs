@@ -13,6 +13,7 @@ use futures_util::future::BoxFuture;
 use zeroize::Zeroizing;
 
 use super::limits::MAX_SELF_SERVICE_CHANGES;
+use super::owner_mail::OwnerNotice;
 use super::pool::VerifyResult;
 use super::{AuthError, AuthProgress, Authenticator, password, password_policy};
 
@@ -146,7 +147,6 @@ impl Authenticator {
             self.authorize_password_change(&principal, &context)
                 .map_err(PasswordChangeError::Auth)?;
             let unavailable = |reason: &str| PasswordChangeError::Unavailable(reason.to_owned());
-            let writer = &self.inner.account_writer;
             let view = self.inner.node.view();
             let account = view
                 .account(principal.account.as_str())
@@ -209,7 +209,7 @@ impl Authenticator {
                 action: "password-changed",
                 subject: String::new(),
             };
-            let written = writer.write(change).await;
+            let written = self.write_change(change, Some(&OwnerNotice::PasswordChanged)).await;
             written.map_err(|error| PasswordChangeError::Unavailable(error.to_string()))?;
 
             Ok(Principal {

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use argosy_crypto::keys;
 use argosy_model::catalog::codec::encoded_len;
-use argosy_model::catalog::limits::{MAX_KEYS, MAX_SELF_SERVICE_BYTES, MAX_TOKENS};
+use argosy_model::catalog::limits::{DEFAULT_TOKEN_LIFETIME, MAX_KEYS, MAX_SELF_SERVICE_BYTES, MAX_TOKENS};
 use argosy_model::catalog::{Account, AccountToken, AuthorizedKey, CredentialKind, Object, TokenScope};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
@@ -34,6 +34,7 @@ use super::limits::{
     MAX_KEY_COMMENT_BYTES, MAX_SELF_SERVICE_ATTEMPTS, MAX_SELF_SERVICE_CHANGES, MAX_SELF_SERVICE_COUNTERS,
     MAX_TOKEN_BYTES, SELF_SERVICE_WINDOW_MILLIS,
 };
+use super::owner_mail::OwnerNotice;
 use super::password_change::{AccountWriteError, CredentialChange};
 use super::{AuthError, Authenticator};
 
@@ -84,7 +85,7 @@ pub struct NewToken {
     pub name: Name,
     /// The access that the token grants.
     pub scope: TokenScope,
-    /// The expiry time, if any.
+    /// The expiry time. The default is after [`DEFAULT_TOKEN_LIFETIME`].
     pub expires_at: Option<UnixMillis>,
 }
 
@@ -104,6 +105,7 @@ struct ChangeDescription {
     credential: CredentialKind,
     action: &'static str,
     subject: String,
+    notice: Option<OwnerNotice>,
 }
 
 /// Returns the `SHA256:...` fingerprint of a stored key, or an empty string if the key cannot be parsed.
@@ -181,6 +183,7 @@ impl Authenticator {
             credential: CredentialKind::Tokens,
             action: "token-created",
             subject: new.name.to_string(),
+            notice: Some(OwnerNotice::TokenCreated(new.name.clone())),
         };
 
         let token = AccountToken {
@@ -189,7 +192,7 @@ impl Authenticator {
             scope: new.scope,
             created_at: now,
             totp: session.principal.second_factor,
-            expires_at: new.expires_at,
+            expires_at: Some(new.expires_at.unwrap_or(now + DEFAULT_TOKEN_LIFETIME.0)),
         };
 
         let add = |account: &mut Account| {
@@ -230,6 +233,7 @@ impl Authenticator {
             credential: CredentialKind::Tokens,
             action: "token-deleted",
             subject: super::sanitize_for_log(name),
+            notice: None,
         };
         let delete = |account: &mut Account| {
             let before = account.tokens.len();
@@ -252,8 +256,9 @@ impl Authenticator {
             credential: CredentialKind::Keys,
             action: "key-added",
             subject: fingerprint.clone(),
+            notice: Some(OwnerNotice::KeyAdded(fingerprint.clone())),
         };
-        let add = |account: &mut Account| append_key(account, &key);
+        let add = |account: &mut Account| append_key(account, &key).map(|()| account.record_self_added(&key));
         self.update_own_account(session, node, description, add).await?;
         Ok(fingerprint)
     }
@@ -288,10 +293,12 @@ impl Authenticator {
             credential: CredentialKind::Keys,
             action: "key-deleted",
             subject: super::sanitize_for_log(fingerprint),
+            notice: None,
         };
         let delete = |account: &mut Account| {
             let before = account.keys.len();
             account.keys.retain(|key| key_fingerprint(key) != fingerprint);
+            account.prune_self_added();
             (account.keys.len() < before)
                 .then_some(())
                 .ok_or_else(|| SelfServiceError::NotFound("There is no key with this fingerprint".into()))
@@ -326,7 +333,6 @@ impl Authenticator {
             return Err(SelfServiceError::Forbidden(message.into()));
         }
 
-        let writer = &self.inner.account_writer;
         for _ in 0..MAX_SELF_SERVICE_ATTEMPTS {
             let view = self.inner.node.view();
             let session_expired =
@@ -360,7 +366,7 @@ impl Authenticator {
                 subject: description.subject.clone(),
             };
 
-            match writer.write(change).await {
+            match self.write_change(change, description.notice.as_ref()).await {
                 Ok(()) => return Ok(()),
                 // The account was modified concurrently, so retry.
                 Err(AccountWriteError::Stale) => {}

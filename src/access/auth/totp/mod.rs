@@ -31,6 +31,8 @@ use serde::{Deserialize, Serialize};
 use crate::Authenticator;
 use crate::bounded_map::BoundedMap;
 use crate::limits::{MAX_REMEMBERED_CODES, TOTP_CHANGE_TIMEOUT, TOTP_USE_TIMEOUT};
+use crate::links::AccountMailer;
+use crate::owner_mail::{self, OwnerNotice};
 
 /// A user who can have a second factor.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -129,6 +131,7 @@ impl From<Rejection> for TotpError {
 /// Verifies codes and changes enrollments. It authorizes nothing and does not limit guesses; callers do both.
 pub struct SecondFactors {
     node: NodeHandle,
+    mailer: Arc<AccountMailer>,
     checks: CounterVec<1>,
     /// The last time step that this node has accepted for each enrollment, which decides while there is no quorum.
     used: Mutex<BoundedMap<Name, (TotpId, u64)>>,
@@ -142,9 +145,10 @@ impl Authenticator {
 }
 
 impl SecondFactors {
-    pub(super) fn new(node: &NodeHandle) -> Self {
+    pub(super) fn new(node: &NodeHandle, mailer: Arc<AccountMailer>) -> Self {
         Self {
             node: node.clone(),
+            mailer,
             checks: node.metrics.counter_vec(
                 "argosy_totp_checks_total",
                 "Checks of one-time codes and recovery codes, by result: accepted, accepted-without-quorum, \
@@ -263,6 +267,7 @@ impl SecondFactors {
             algorithm: TotpAlgorithm::Sha1,
             subject: user.subject.clone(),
             id: secret.id(),
+            self_enrolled: true,
         };
 
         let codes = RecoveryCodes::generate()?;
@@ -321,10 +326,22 @@ impl SecondFactors {
             change,
         };
         let node = self.node.clone();
+
+        let is_local_account = !user.owner.is_administrator && user.owner.provider.is_none();
+        let enrolls_account = is_local_account && !transaction.puts.is_empty();
+        let account = node.view().accounts.get(&user.owner.name).filter(|_| enrolls_account);
+        let mail = account.and_then(|account| {
+            OwnerNotice::SecondFactorEnrolled.to_mail(&account.name, &account.spec, Some(peer.ip()))
+        });
+        let mailer = self.mailer.clone();
+
         // Run in a separate task, so that the event is recorded even if the client disconnects.
         let task = spawn(async move {
             let committed = commit(&node, &name, peer, transaction, TOTP_CHANGE_TIMEOUT).await;
-            committed.map(|()| node.journal.record(event))
+            committed.map(|()| {
+                node.journal.record(event);
+                owner_mail::send(&mailer, mail);
+            })
         });
         task.await.map_err(|error| TotpError::Unavailable(error.to_string()))?
     }

@@ -20,6 +20,9 @@ pub struct Input {
     /// A password hash from an export or another product: bcrypt, SHA-crypt, PBKDF2, yescrypt or Argon2. Only owners may set it.
     #[schemars(extend("x-hidden" = true))]
     pub password_hash: Option<Plaintext>,
+    /// Keep what was created with the old password. By default, replacing or removing the password revokes it.
+    #[schemars(extend("writeOnly" = true, "x-flag" = false, "x-hidden" = true))]
+    pub keep_credentials: Option<bool>,
     /// Require a password change at the next login.
     pub password_must_change: Option<bool>,
     /// The password's age and history, from an export. Only owners may set it.
@@ -93,7 +96,7 @@ pub struct TokenFields {
     pub folder: VirtualPath,
     /// When the token was created.
     pub created_at: Option<UnixMillis>,
-    /// When the token expires. By default it does not expire.
+    /// When the token expires.
     pub expires_at: Option<UnixMillis>,
 }
 

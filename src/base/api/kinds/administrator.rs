@@ -14,6 +14,9 @@ pub struct Input {
     /// A password hash from an export. Only owners may set it.
     #[schemars(extend("x-hidden" = true))]
     pub password_hash: Option<Plaintext>,
+    /// Keep what was created with the old password. By default, replacing or removing the password revokes it.
+    #[schemars(extend("writeOnly" = true, "x-flag" = false, "x-hidden" = true))]
+    pub keep_credentials: Option<bool>,
 }
 
 /// The additional fields of a response.

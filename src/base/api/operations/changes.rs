@@ -30,6 +30,12 @@ operations! {
     Rollback: POST "/api/v1/rollback", Operator + Tenants {
         Query write: WriteOptions, Query dry_run: DryRun, Headers idempotency: Idempotency, Body target: RollbackTarget,
     } -> Changed<Planned>;
+    /// Undo one change, and keep all later ones.
+    ///
+    /// Each object also requires the write role of its kind.
+    Undo: POST "/api/v1/undo", Operator + Tenants {
+        Query write: WriteOptions, Query dry_run: DryRun, Headers idempotency: Idempotency, Body target: UndoTarget,
+    } -> Changed<Planned>;
     /// Export the catalog as a document that can be applied.
     Export: GET "/api/v1/export", Viewer + Tenants {
         Query read: ReadOptions, Query page: Paging, Query options: ExportOptions,
@@ -328,6 +334,10 @@ pub struct ApplyDocument {
     /// With `source`: replace the objects, which undoes all other changes to them.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub overwrite: bool,
+    /// The objects that may get revoked credentials and keys back. Requires the owner role.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = MAX_TRANSACTION_STEPS))]
+    pub revive: Vec<ObjectKey>,
     /// The `origin` of an export. Objects that have not changed since are replaced without a conflict.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 100))]
@@ -400,9 +410,23 @@ pub struct RollbackTarget {
     #[serde(default)]
     #[schemars(length(max = MAX_TRANSACTION_STEPS))]
     pub objects: Vec<ObjectKey>,
-    /// Also restore passwords, keys and other secrets.
+    /// The objects whose credentials, keys and `enabled` flags are rolled back too. A deleted partner stands for what
+    /// belonged to it. Restoring a revoked credential requires the owner role.
     #[serde(default)]
-    pub with_credentials: bool,
+    #[schemars(length(max = MAX_TRANSACTION_STEPS))]
+    pub revive: Vec<ObjectKey>,
+}
+
+/// The change to undo.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct UndoTarget {
+    /// The revision of the change.
+    pub revision: u64,
+    /// The objects that may be enabled again or get revoked credentials back. A deleted partner stands for what belonged
+    /// to it. Restoring a revoked credential requires the owner role.
+    #[serde(default)]
+    #[schemars(length(max = MAX_TRANSACTION_STEPS))]
+    pub revive: Vec<ObjectKey>,
 }
 
 /// The options of an export.

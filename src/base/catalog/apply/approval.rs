@@ -381,6 +381,15 @@ pub(super) fn record_issuers(
             changed_row = Some(next.change_requests.add_issuer(key, person, issuance));
         }
         changes.extend(changed_row);
+
+        if key.kind == Kind::ApiToken {
+            let [old, new] =
+                [before, &*next].map(|view| view.api_tokens.get(&key.name).map(|token| token.spec.secret_hash));
+            if old != new {
+                let issuer = if new.is_some() { person } else { None };
+                changes.extend(next.change_requests.set_token_origin(&key.name, issuer));
+            }
+        }
     }
 
     changes

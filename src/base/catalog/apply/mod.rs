@@ -6,6 +6,7 @@
 mod approval;
 mod budgets;
 mod removals;
+mod revocations;
 mod suspensions;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -376,6 +377,7 @@ fn prepare(view: &View, revision: u64, command: &EncodedCommand, author: &str) -
     // Cloning is cheap because the maps share their structure.
     let mut next = view.clone();
     let mut touched = change_objects(&mut next, revision, command, author);
+    delete_revoked_by_reset(view, &mut next, command, &mut touched);
     delete_invalid_join_tokens(view, &mut next, command.at, &mut touched);
     delete_orphaned_totps(&mut next, &mut touched);
 
@@ -387,6 +389,7 @@ fn prepare(view: &View, revision: u64, command: &EncodedCommand, author: &str) -
         rules::tenant_logins::check(view, &next, &touched)?;
     }
 
+    revocations::check(view, command, &touched)?;
     integrity::check(&next, &touched)?;
     rules::partners::check(view, &next, &touched)?;
     integrity::check_new_names(view, &next, &touched)?;
@@ -415,6 +418,7 @@ fn prepare(view: &View, revision: u64, command: &EncodedCommand, author: &str) -
 
     let mut records = last_applied::follow(view, &mut next, touched.keys(), revision, author);
     records.extend(last_applied::record(&mut next, &command.transaction));
+    records.extend(revocations::follow(view, &mut next, revision, command, &touched));
 
     let rows = final_rows(ephemeral.into_iter().chain(operational).chain(removals).chain(records));
     Ok(Prepared { next, touched, rows })
@@ -462,6 +466,25 @@ fn change_objects(next: &mut View, revision: u64, command: &EncodedCommand, auth
     }
 
     touched
+}
+
+/// Deletes the second factors and API tokens that were created with a password that an administrator resets.
+fn delete_revoked_by_reset(before: &View, next: &mut View, command: &Command, touched: &mut Touched) {
+    // Users who set their own password have proved their second factor.
+    let is_own_change = match &command.actor {
+        Actor::Account { .. } => true,
+        Actor::Session(session) => session.changes_own_password(before, &command.transaction),
+        Actor::Root { .. } | Actor::Administrator { .. } => false,
+    };
+    if is_own_change {
+        return;
+    }
+
+    for key in before.revoked_by_reset(&command.transaction) {
+        if next.objects_mut(key.kind).delete(key.name.as_str()) {
+            touched.insert(key, None);
+        }
+    }
 }
 
 /// Deletes the join tokens that have expired or whose issuer has lost access, so that restoring the issuer's access does
@@ -603,14 +626,14 @@ fn change_operational(
     }
 
     // Share links end with their account, and with the password that may have created them.
-    for key in touched.keys().filter(|key| key.kind == Kind::Account) {
-        let shares = &mut next.operational.shares;
-        let accounts = || before.accounts.get(&key.name).zip(next.accounts.get(&key.name));
-        if shares.of_account(&key.name.clone().into()).next().is_some()
-            && accounts().is_none_or(|(old, new)| new.spec.ends_password_of(&old.spec))
-        {
-            shares.remove_account(&key.name.clone().into(), &mut changes);
-        }
+    let deleted = touched
+        .iter()
+        .filter(|(key, put)| key.kind == Kind::Account && put.is_none());
+    let deleted = deleted.map(|(key, _)| &key.name);
+    for name in deleted.chain(before.accounts_losing_links(&command.transaction)) {
+        next.operational
+            .shares
+            .remove_account(&name.clone().into(), &mut changes);
     }
 
     // The share links of external users end with their provider, and when it can no longer tell who has left.
@@ -891,6 +914,7 @@ fn authorize_account(view: &View, id: &AccountId, transaction: &Transaction, at:
         password: before.password.clone(),
         password_state: before.password_state.clone(),
         keys: before.keys.clone(),
+        self_added_keys: before.self_added_keys.clone(),
         tokens: before.tokens.clone(),
         // An account may use up its invitation, but not create one.
         invitation: spec.invitation.clone().or_else(|| before.invitation.clone()),
@@ -905,10 +929,23 @@ fn authorize_account(view: &View, id: &AccountId, transaction: &Transaction, at:
         .password_state
         .requires_change(inherit::password_rules(view, before).max_age, at);
     let password_changed = (&spec.password, &spec.password_state) != (&before.password, &before.password_state);
+
+    // A reset revokes keys and tokens even if they are locked.
+    let mut reset = before.clone();
+    if spec.ends_password_of(before) {
+        reset.revoke_created(before);
+    }
+
     for (credential, changed) in [
         (CredentialKind::Password, password_changed && !must_change),
-        (CredentialKind::Keys, spec.keys != before.keys),
-        (CredentialKind::Tokens, spec.tokens != before.tokens),
+        (
+            CredentialKind::Keys,
+            spec.keys != before.keys && spec.keys != reset.keys,
+        ),
+        (
+            CredentialKind::Tokens,
+            spec.tokens != before.tokens && spec.tokens != reset.tokens,
+        ),
     ] {
         if changed && before.locked_credentials.contains(&credential) {
             return Err(Denial::CredentialLocked { account, credential });

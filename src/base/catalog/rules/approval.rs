@@ -25,6 +25,9 @@ pub fn is_required(before: &View, next: &View, command: &Command) -> bool {
         file_requests,
         // These affect only later changes, which are reviewed in full.
         applied: _,
+        // These only modify what `keys` covers.
+        replay: _,
+        keep_credentials: _,
         // These are not changes that an administrator makes.
         expected: _,
         last_used: _,

@@ -1,5 +1,6 @@
 //! Commands that change the catalog, and their outcomes.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
@@ -87,12 +88,26 @@ pub struct Transaction {
     /// What a file says about objects, which need not change. A record needs the right to write its object.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub applied: Vec<(ObjectKey, SourceRecord)>,
+    /// Set if the objects come from a file or the history, and so may have credentials that were revoked since.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replay: Option<Replay>,
+    /// The accounts and administrators for which a new or removed password revokes nothing that the old one created.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub keep_credentials: BTreeSet<ObjectKey>,
     /// What happens if the change needs approval.
     #[serde(skip_serializing_if = "ApprovalOptions::is_default")]
     pub approval: ApprovalOptions,
     /// Approves or rejects a change request. The other changes in the transaction are then ignored.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub decision: Option<Decision>,
+}
+
+/// The options of a change whose objects come from a file or the history.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Replay {
+    /// The objects whose revoked credentials may return, if the actor is an owner.
+    pub revive: BTreeSet<ObjectKey>,
 }
 
 /// What an administrator has said about a change.

@@ -170,6 +170,8 @@ pub const MAX_PENDING_REQUESTS: usize = 100;
 pub const MAX_PENDING_REQUEST_BYTES: usize = 8 << 20;
 /// Maximum number of closed change requests that are retained for one administrator.
 pub const MAX_CLOSED_REQUESTS: usize = 100;
+/// Lifetime of an account token or API token that is created without an expiry time.
+pub const DEFAULT_TOKEN_LIFETIME: crate::units::TimeSpan = crate::units::TimeSpan::days(365);
 /// Time after which a change request expires.
 pub const REQUEST_LIFETIME: crate::units::TimeSpan = crate::units::TimeSpan::days(7);
 /// How long a change request is retained after its expiry time.

@@ -21,6 +21,7 @@ mod object_id;
 mod object_map;
 mod partners;
 pub mod rejection;
+mod reset;
 pub mod resource;
 mod resources;
 mod rotation;
@@ -39,7 +40,9 @@ pub use admin_session::{AdminSession, AdminUser};
 pub use as2::*;
 pub use budget::{Budget, TenantSizes, pattern_bytes};
 pub use codec::EncodedCommand;
-pub use command::{Actor, ApprovalOptions, Command, Decision, Justification, Outcome, Precondition, Transaction};
+pub use command::{
+    Actor, ApprovalOptions, Command, Decision, Justification, Outcome, Precondition, Replay, Transaction,
+};
 pub use fields::*;
 pub use memo::Memo;
 pub use object_id::ObjectId;

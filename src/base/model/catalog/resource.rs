@@ -95,7 +95,7 @@ pub struct KindMetadata {
     pub allows_partner: bool,
     /// The name of the only object, if there can be only one.
     pub singleton: Option<&'static str>,
-    /// Whether a rollback skips these objects unless restoring credentials is requested.
+    /// Whether a rollback skips these objects unless it is told to revive them.
     pub is_credential: bool,
     /// Whether objects are written from a spec. If not, a dedicated route creates them, they can only be read and
     /// deleted, and exports and rollbacks ignore them.

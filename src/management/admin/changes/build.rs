@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use argosy_api::kinds::account;
 use argosy_api::{Problem, ProblemCode, field, objects};
 use argosy_model::catalog::{
     Account, AdminRole, Budget, Kind, MountFields, ObjectKey, Precondition, Service, SshSettings, TenantSet,
@@ -79,6 +80,17 @@ impl DesiredSpec {
         }
     }
 
+    /// Returns whether the request asks to keep what was created with the object's password.
+    pub fn keeps_credentials(&self) -> bool {
+        let name = field!(account::Input, keep_credentials);
+        let value = match self {
+            Self::Full(spec) => spec.get(name),
+            Self::Patch(patch) => patch.get(name),
+            Self::Action(_) => None,
+        };
+        value == Some(&Value::Bool(true))
+    }
+
     /// Builds the object `key`. `path` is the location of its spec in the request body.
     pub(super) fn build(self, key: &ObjectKey, path: &str, context: &ParseContext<'_>) -> Result<ParsedSpec, Problem> {
         let input = match self {
@@ -152,15 +164,20 @@ pub async fn build(
     objects: Vec<(ObjectKey, DesiredSpec, String)>,
     allow_expired: bool,
 ) -> Result<Vec<(ObjectKey, ParsedSpec, Option<u64>)>, Problem> {
-    build_with(api, caller, objects, allow_expired, |objects, context| {
-        let built = objects.into_iter().map(|(key, desired, path)| {
-            let built = desired.build(&key, &path, context)?;
-            let current_revision = context.view.revision_of(&key);
-            Ok((key, built, current_revision))
-        });
-        built.collect()
-    })
-    .await
+    build_with(api, caller, objects, allow_expired, build_all).await
+}
+
+/// The work of [`build`], for a caller of [`build_with`].
+pub fn build_all(
+    objects: Vec<(ObjectKey, DesiredSpec, String)>,
+    context: &ParseContext<'_>,
+) -> Result<Vec<(ObjectKey, ParsedSpec, Option<u64>)>, Problem> {
+    let built = objects.into_iter().map(|(key, desired, path)| {
+        let built = desired.build(&key, &path, context)?;
+        let current_revision = context.view.revision_of(&key);
+        Ok((key, built, current_revision))
+    });
+    built.collect()
 }
 
 /// Like [`build`], with `work` to build the objects.

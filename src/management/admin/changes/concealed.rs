@@ -14,6 +14,7 @@ const SHOWN_AS: &[(Kind, &str, &str)] = &[
     (Kind::Account, "password_state.must_change", "password_must_change"),
     (Kind::Account, "password_state.changed_at", "password_changed_at"),
     (Kind::Account, "password_state.previous_hashes password_state.restored_at", "password"),
+    (Kind::Account, "self_added_keys", "keys"),
     (Kind::Account, "tokens.name tokens.scope tokens.created_at tokens.expires_at", "tokens"),
     (Kind::Account, "temporary_credentials.name temporary_credentials.key temporary_credentials.scope \
         temporary_credentials.created_at temporary_credentials.expires_at", "temporary_credentials"),
@@ -27,7 +28,7 @@ const SHOWN_AS: &[(Kind, &str, &str)] = &[
     (Kind::Gateway, "keys.node_key keys.token_key keys.was_enrolled", "token"),
     (Kind::Gateway, "keys.token_expires_at", "token_expires_at"),
     (Kind::Gateway, "keys.gateway_key", "public_key"),
-    (Kind::Totp, "id", "secret"),
+    (Kind::Totp, "id self_enrolled", "secret"),
     // Importing the same key again only encrypts it again. Another key is reported as a credential.
     (Kind::Certificate, "issued.key.private", "created_at"),
     (Kind::HostKey, "private_key", "created_at"),

@@ -164,6 +164,20 @@ pub struct ChangedObject {
     tenants: TenantSet,
 }
 
+impl ChangedObject {
+    /// Describes an object that is to return from `current` to `original`.
+    pub fn new(original: Option<Object<Spec>>, current: Option<Object<Spec>>) -> Self {
+        Self {
+            last_revision: current.as_ref().map_or(0, |object| object.revision),
+            original,
+            current,
+            deleted: None,
+            has_moved: false,
+            tenants: TenantSet::new(),
+        }
+    }
+}
+
 /// The objects that have changed since a revision.
 pub type ChangedObjects = BTreeMap<ObjectKey, ChangedObject>;
 

@@ -19,3 +19,4 @@ pub mod retry;
 pub mod rollback;
 mod storage_roots;
 pub mod three_way;
+pub mod undo;

@@ -269,6 +269,8 @@ pub async fn follow_up(
         ..Changed::default()
     };
 
+    api.authenticator.report_resets(&before, transaction);
+
     let folders = PartnerFolders::added_by(&before, transaction);
     match findings(api, caller, before.clone(), transaction, &folders)
         .boxed()

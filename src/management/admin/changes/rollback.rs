@@ -1,6 +1,6 @@
 //! Computes the state of an object after a rollback.
 //!
-//! Credentials, bans and `enabled` flags keep their current values unless the caller asks to roll them back too.
+//! Credentials, bans and `enabled` flags keep their current values unless the caller names their object.
 
 use std::collections::BTreeSet;
 
@@ -46,14 +46,14 @@ impl RollbackTarget {
 
 /// Returns the rollback target of `key`, given its `old` and `current` specs.
 ///
-/// Unless `with_credentials` is set:
+/// Unless `is_exact` is set:
 /// - API tokens, host keys, certificates, CAs and bans are unchanged.
 /// - Accounts and administrators keep their passwords, keys, expiry and `enabled` flag.
 /// - Services keep their `enabled` flags and trusted CAs.
 /// - A deleted object is restored disabled and without credentials. A restored service refers to its old CAs.
 ///
 /// Automatic bans and join tokens are not configuration, so they are never restored or removed.
-pub fn target(key: &ObjectKey, old: Option<&Spec>, current: Option<&Spec>, with_credentials: bool) -> RollbackTarget {
+pub fn target(key: &ObjectKey, old: Option<&Spec>, current: Option<&Spec>, is_exact: bool) -> RollbackTarget {
     let exactly = |spec: Option<&Spec>| RollbackTarget {
         spec: spec.cloned(),
         skipped: Vec::new(),
@@ -64,7 +64,7 @@ pub fn target(key: &ObjectKey, old: Option<&Spec>, current: Option<&Spec>, with_
         return exactly(current);
     }
 
-    if with_credentials {
+    if is_exact {
         return match old {
             Some(Spec::HostKey(old)) => without_old_switch(old, current),
             Some(Spec::Certificate(old)) => without_old_switch(old, current),

@@ -23,6 +23,7 @@ pub const UNSET: &str = "unset";
 const PASSWORD: &str = field!(account::Input, password);
 const PASSWORD_HASH: &str = field!(account::Input, password_hash);
 const PASSWORD_STATE: &str = field!(account::Input, password_state);
+const KEEP_CREDENTIALS: &str = field!(account::Input, keep_credentials);
 const MUST_CHANGE: &str = field!(account::Input, password_must_change);
 const TOKENS: &str = field!(account::Input, tokens);
 const GENERATE_KEY: &str = field!(storage::Input, generate_key);
@@ -74,6 +75,13 @@ impl FileSpec {
             digest: digest(&concealed),
             concealed,
         })
+    }
+
+    /// Clears the secrets that the file no longer has, unless they were replaced since it had them.
+    pub fn clear_dropped_secrets(&mut self, applied: &Value, current: &Value) {
+        let schema = input_schema(self.kind);
+        clear_dropped(schema, &mut self.input, applied, current, &Value::Null);
+        clear_dropped(schema, &mut self.concealed, applied, current, &marker(UNSET));
     }
 
     /// Returns the input without the credentials that [`Self::comparable`] does not need, and that may have been revoked.
@@ -134,6 +142,41 @@ impl FileSpec {
     /// Returns the request that changes the object from `current` to `merged`.
     pub fn request(&self, merged: &Value, current: &Value) -> Value {
         reveal(input_schema(self.kind), merged, current, &self.input)
+    }
+}
+
+/// Writes `cleared` for each secret that `file` omits, and that is the same in `applied` and `current`.
+fn clear_dropped(schema: &Value, file: &mut Value, applied: &Value, current: &Value, cleared: &Value) {
+    let schema = variant(schema, file);
+    match file {
+        Value::Array(items) => {
+            for (index, item) in items.iter_mut().enumerate() {
+                clear_dropped(&schema["items"], item, &applied[index], &current[index], cleared);
+            }
+        }
+        Value::Object(fields) => {
+            for (name, field) in properties(schema) {
+                let applied = &applied[name];
+                let current = &current[name];
+                if is_secret(field) {
+                    let was_set = marker_id(applied).is_some_and(|id| id != UNSET);
+                    let has_hash = name == PASSWORD && fields.get(PASSWORD_HASH).is_some_and(Value::is_string);
+                    if was_set && applied == current && !has_hash {
+                        fields.entry(name).or_insert_with(|| cleared.clone());
+                    }
+                } else if let Some(inner) = fields.get_mut(name) {
+                    clear_dropped(field, inner, applied, current, cleared);
+                } else if field["default"].is_object() {
+                    // An omitted struct would keep its secrets.
+                    let mut inner = json!({});
+                    clear_dropped(field, &mut inner, applied, current, cleared);
+                    if inner.as_object().is_some_and(|members| !members.is_empty()) {
+                        fields.insert(name.clone(), inner);
+                    }
+                }
+            }
+        }
+        _ => {}
     }
 }
 
@@ -296,7 +339,7 @@ fn reveal(schema: &Value, merged: &Value, current: &Value, input: &Value) -> Val
                     request.insert(name.clone(), reveal(field, inner, &current[name], &input[name]));
                 } else if changes(name) || endpoint_fields(schema, name).into_iter().any(changes) {
                     let related: &[&str] = if name == PASSWORD {
-                        &[PASSWORD_HASH, PASSWORD_STATE]
+                        &[PASSWORD_HASH, PASSWORD_STATE, KEEP_CREDENTIALS]
                     } else {
                         &[]
                     };

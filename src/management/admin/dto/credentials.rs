@@ -3,8 +3,8 @@
 use argosy_api::kinds::{Plaintext, Update};
 use argosy_api::{Problem, ProblemCode};
 use argosy_auth::password::digest;
-use argosy_auth::password_formats::imported_algorithm;
-use argosy_model::catalog::PasswordHash;
+use argosy_auth::password_formats::{imported_algorithm, matches};
+use argosy_model::catalog::{PasswordHash, Spec};
 use argosy_util::error::Message;
 use zeroize::Zeroizing;
 
@@ -56,8 +56,35 @@ impl Request<'_> {
             Update::Set(Plaintext(text)) if text.contains(['\0', '\n', '\r']) => {
                 Err(self.invalid("password", "contains a line break or a NUL, which no client could send"))
             }
-            Update::Set(Plaintext(text)) => Ok(Password::New(text)),
+            Update::Set(Plaintext(text)) => match self.revoked_hash(&text)? {
+                Some(hash) => Ok(Password::Replace(Some(hash))),
+                None => Ok(Password::New(text)),
+            },
         }
+    }
+
+    /// Returns the revoked hash of a password in a file, so that the catalog recognizes it. A new one has another salt.
+    ///
+    /// Only the passwords of owners' files are compared, because the outcome would confirm a guess.
+    fn revoked_hash(&self, password: &str) -> Result<Option<PasswordHash>, Problem> {
+        let view = self.context.view;
+        let records = view.operational.revocations.of(self.key);
+        if !self.context.is_replay || !self.context.owner || records.is_empty() {
+            return Ok(None);
+        }
+
+        let is_match = |hash: &PasswordHash| matches(password.as_bytes(), &hash.0);
+        let current = view.object(self.key).map(|object| object.spec);
+        if current.as_ref().and_then(Spec::password_hash).is_some_and(is_match) {
+            return Ok(None);
+        }
+
+        let mut hashes = records.iter().rev().filter_map(|record| record.password.as_ref());
+        let Some(hash) = hashes.find(|&hash| is_match(hash)) else {
+            return Ok(None);
+        };
+        self.context.count_expensive()?;
+        Ok(Some(hash.clone()))
     }
 
     /// Returns the hash to store, given the `current` one.

@@ -54,6 +54,8 @@ pub struct ParseContext<'a> {
     pub tenants: Option<&'a TenantSet>,
     /// Whether a service in the same change accepts DSA user keys.
     pub legacy_dsa: bool,
+    /// Whether the spec comes from a file, which may have a password that was revoked since.
+    pub is_replay: bool,
 }
 
 impl<'a> ParseContext<'a> {
@@ -68,6 +70,7 @@ impl<'a> ParseContext<'a> {
             owner: false,
             tenants: None,
             legacy_dsa: false,
+            is_replay: false,
         }
     }
 

@@ -211,7 +211,7 @@ async fn rollback_fails_if_key_cannot_be_decrypted() {
         }
         node.cluster.data_key.store(2, Ordering::SeqCst);
         node.put("certificates/main", import_spec(&node)).await;
-        let rollback = json!({ "revision": 1, "with_credentials": true });
+        let rollback = json!({ "revision": 1, "revive": [{ "kind": "certificate", "name": "main" }] });
         let plan = post(&node, "rollback?dry_run=true", &rollback).await;
         assert_eq!(plan.status, 200, "{}", plan.text);
         node.cluster.oldest_data_key.store(2, Ordering::SeqCst);
@@ -410,7 +410,12 @@ async fn history_and_rollback_keep_only_latest_crl() {
     assert_eq!(diff.body["action"], "update", "{}", diff.text);
 
     node.request("DELETE", "/api/v1/authorities/partners", &[], "").await;
-    let rollback = post(&node, "rollback", &json!({ "revision": 1, "with_credentials": true })).await;
+    let rollback = post(
+        &node,
+        "rollback",
+        &json!({ "revision": 1, "revive": [{ "kind": "authority", "name": "partners" }] }),
+    )
+    .await;
     assert_eq!(rollback.status, 200, "{}", rollback.text);
     assert_eq!(rollback.body["skipped"][0]["fields"], json!(["crls"]));
     let view = node.cluster.view();

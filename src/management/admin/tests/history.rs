@@ -151,7 +151,9 @@ async fn rollback_skips_credentials_by_default() {
         "an object that was not selected was rolled back"
     );
 
-    let full = json!({ "revision": 2, "with_credentials": true });
+    let full = json!({ "revision": 2, "revive": [{ "kind": "account", "name": "alice" }] });
+    assert_problem(&post(&node, "rollback", &full).await, 422, "invalid", "same name");
+    node.request("DELETE", "/api/v1/accounts/alice", &[], "").await;
     assert_eq!(post(&node, "rollback", &full).await.status, 200);
     let view = node.cluster.view();
     let alice = view.accounts.get("alice").unwrap().spec.clone();
@@ -200,7 +202,7 @@ async fn pruned_auto_ban_is_not_backdated_or_rolled_back() {
     );
     let diff = get(&node, &format!("history/diff?kind=ban&name=auto-0&from={before}")).await;
     assert_eq!(diff["action"], "create", "{diff}");
-    let full = json!({ "revision": before, "with_credentials": true });
+    let full = json!({ "revision": before, "revive": [{ "kind": "ban", "name": "auto-0" }] });
     let rollback = post(&node, "rollback?dry_run=true", &full).await;
     assert_eq!(rollback.body["plan"]["changes"], json!([]), "{}", rollback.text);
 }
@@ -214,10 +216,10 @@ async fn rollback_blocked_by_credential_gives_hint() {
     for path in ["rollback?dry_run=true", "rollback"] {
         let rejected = post(&node, path, &json!({ "revision": before })).await;
         assert_problem(&rejected, 409, "in-use", "api-token `anna`");
-        assert_problem(&rejected, 409, "in-use", "--with-credentials");
+        assert_problem(&rejected, 409, "in-use", "--revive");
         assert_problem(&rejected, 409, "in-use", "--object");
     }
-    let full = json!({ "revision": before, "with_credentials": true });
+    let full = json!({ "revision": before, "revive": [{ "kind": "api-token", "name": "anna" }] });
     let rollback = post(&node, "rollback", &full).await;
     assert_eq!(rollback.status, 200, "{}", rollback.text);
     assert!(!node.cluster.view().administrators.contains_key("anna"));

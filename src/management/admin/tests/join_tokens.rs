@@ -64,7 +64,7 @@ async fn ended_join_token_cannot_be_restored() {
         node.request("DELETE", "/api/v1/api-tokens/anna", &[], "").await.status,
         200
     );
-    let rollback = json!({ "revision": object["revision"], "with_credentials": true });
+    let rollback = json!({ "revision": object["revision"], "revive": [{ "kind": "api-token", "name": "anna" }] });
     let rolled_back = node
         .request("POST", "/api/v1/rollback", &[], &rollback.to_string())
         .await;

@@ -19,6 +19,7 @@ mod partner_export;
 mod partner_status;
 mod patches;
 mod reviews;
+mod revocations;
 mod rollbacks;
 mod rotations;
 mod safe_changes;

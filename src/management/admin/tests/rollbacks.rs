@@ -86,7 +86,7 @@ async fn rejects_service_without_usable_host_key() {
         "invalid",
         "service `sftp` would reject every client",
     );
-    let with_key = json!({ "revision": applied.body["revision"], "with_credentials": true });
+    let with_key = json!({ "revision": applied.body["revision"], "revive": [{ "kind": "host-key", "name": "main" }] });
     let rollback = post(&node, "rollback", &with_key).await;
     assert_eq!(rollback.status, 200, "{}", rollback.text);
 }
@@ -111,7 +111,7 @@ async fn keys_of_a_partner_go_with_it_and_return_only_on_request() {
         "invalid",
         "without the credentials",
     );
-    target["with_credentials"] = json!(true);
+    target["revive"] = json!([{ "kind": "partner", "name": "acme" }, { "kind": "pgp-key", "name": "older" }]);
     let restored = post(&node, "rollback", &target).await;
     assert_eq!(restored.status, 200, "{}", restored.text);
     assert_eq!(node.cluster.view().pgp_keys.len(), 2);

@@ -152,7 +152,7 @@ async fn prepared_host_key_is_checked_and_announced() {
 
     // A rollback of the switch does not restore the date, which would repeat it.
     step(&node, path, json!({ "step": "switch" })).await;
-    let rollback = json!({ "revision": prepared["revision"], "with_credentials": true });
+    let rollback = json!({ "revision": prepared["revision"], "revive": [{ "kind": "host-key", "name": "k" }] });
     assert_eq!(send(&node, "POST", "rollback", &rollback).await.status, 200);
     let restored = status(&node, path).await;
     assert_eq!(keys(&restored), keys(&prepared));

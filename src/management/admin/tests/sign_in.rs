@@ -391,7 +391,7 @@ async fn rollback_does_not_revive_a_session() {
     )
     .await;
     assert_eq!(fixture.status(&session).await, 401);
-    let rollback = json!({ "revision": revision, "with_credentials": true }).to_string();
+    let rollback = json!({ "revision": revision, "revive": [{ "kind": "administrator", "name": "anna" }] }).to_string();
     assert_eq!(
         node.request("POST", "/api/v1/rollback", &[], &rollback).await.status,
         200

@@ -105,7 +105,8 @@ async fn unchanged_file_undoes_no_revocation() {
             }
             node.request("DELETE", &format!("/api/v1/{path}"), &[], "").await;
         }
-        apply(&node, &with(&document, &json!({"overwrite": true})), 200).await;
+        let revive = json!({"overwrite": true, "revive": [{"kind": kind, "name": "x"}]});
+        apply(&node, &with(&document, &revive), 200).await;
         assert_eq!(get(&node, &path).await["name"], "x");
     }
 }

@@ -11,8 +11,8 @@ use argosy_api::limits::MAX_CREATED_FOLDERS;
 use argosy_api::objects::GetObject;
 use argosy_api::options::DryRun;
 use argosy_api::{Operation, ProblemCode};
-use argosy_model::catalog::Kind;
 use argosy_model::catalog::limits::MAX_TRANSACTION_STEPS;
+use argosy_model::catalog::{Kind, ObjectKey};
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_util::crypto::sha256;
@@ -22,6 +22,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::batches::{key_of, split, split_deletes};
+use super::rollback::parse_object_ref;
 use crate::client::Reply;
 use crate::confirm::ConfirmArgs;
 use crate::error::{CliError, Exit};
@@ -44,9 +45,12 @@ pub struct ApplyArgs {
     /// Use the file's value where it conflicts with another change
     #[arg(long)]
     force_conflicts: bool,
-    /// Make the objects match the file; this undoes all other changes to them, including revocations
+    /// Make the objects match the file; this undoes all other changes to them, and enables disabled ones
     #[arg(long)]
     overwrite: bool,
+    /// Let this object get revoked credentials and keys back; for owners, and can be repeated
+    #[arg(long, value_name = "KIND/NAME", value_parser = parse_object_ref)]
+    revive: Vec<ObjectKey>,
     /// Split a large file into several changes; if one is rejected, the earlier ones remain applied
     #[arg(long, conflicts_with_all = ["dry_run", "request_id"])]
     batched: bool,
@@ -96,6 +100,9 @@ impl ApplyArgs {
         body[field!(ApplyDocument, source)] = json!(self.source.as_ref().unwrap_or(&default));
         body[field!(ApplyDocument, force_conflicts)] = json!(self.force_conflicts);
         body[field!(ApplyDocument, overwrite)] = json!(self.overwrite);
+        if !self.revive.is_empty() {
+            body[field!(ApplyDocument, revive)] = json!(self.revive);
+        }
         // An export says nothing about the age of the other documents in its file.
         if let [origin] = manifest.origins.as_slice() {
             body[field!(ApplyDocument, origin)] = origin.clone();

@@ -7,7 +7,7 @@ use argosy_model::ids::Name;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use super::rollback::RollbackArgs;
+use super::rollback::{RollbackArgs, UndoArgs};
 use crate::error::CliError;
 use crate::output::{self, ColumnOf, Format, diff, format_time, one_line};
 use crate::resource::read;
@@ -57,12 +57,16 @@ pub struct HistoryArgs {
 enum HistoryCommand {
     /// Compare an object at two revisions, or at one revision and now
     Diff(DiffArgs),
+    /// Undo one change and keep all later ones, as a new change
+    ///
+    /// It is refused if it would restore a revoked credential or enable a login, unless --revive names the object.
+    Undo(UndoArgs),
     /// Restore objects to their state at a revision, as a new change
     ///
-    /// The changes made by the given revision are preserved. To undo revision 120, roll back to 119.
+    /// The changes made by the given revision are preserved. To undo only one change, use `history undo`.
     ///
-    /// Passwords, keys, tokens, bans, `enabled` flags and the CAs that a service trusts are only rolled back with
-    /// --with-credentials.
+    /// Passwords, keys, tokens, bans, `enabled` flags and the CAs that a service trusts are only rolled back for the
+    /// objects that --revive names.
     Rollback(RollbackArgs),
 }
 
@@ -85,11 +89,12 @@ impl Run for HistoryArgs {
         if let Some(command) = self.command {
             // clap's own check for this would also reject the global options.
             if self.revision.is_some() || self.kind.is_some() || self.name.is_some() || self.actor.is_some() {
-                let message = "a revision or a filter cannot come before `diff` or `rollback`";
+                let message = "a revision or a filter cannot come before `diff`, `undo` or `rollback`";
                 return Err(CliError::usage(message).with_hint("to roll back only some objects, use --object"));
             }
             return match command {
                 HistoryCommand::Diff(args) => args.run(context).await,
+                HistoryCommand::Undo(args) => args.run(context).await,
                 HistoryCommand::Rollback(args) => args.run(context).await,
             };
         }

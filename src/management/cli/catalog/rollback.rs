@@ -1,10 +1,11 @@
-//! `argosy history rollback REVISION`: restores objects to their state at a revision, as a new change.
+//! `argosy history rollback` and `undo`: revert the changes after a revision, or one change, as a new change.
 
-use argosy_api::changes::{Planned, Rollback, RollbackTarget, SkippedFields};
+use argosy_api::changes::{Changed, Planned, Rollback, RollbackTarget, SkippedFields, Undo, UndoTarget};
 use argosy_api::options::{DryRun, Idempotency, WriteOptions};
 use argosy_model::catalog::ObjectKey;
 use clap::Args;
 
+use crate::client::Reply;
 use crate::error::CliError;
 use crate::output::{self, Format, diff, one_line};
 use crate::parse::{self, ValueError};
@@ -19,10 +20,25 @@ pub struct RollbackArgs {
     /// Roll back only this object; can be repeated
     #[arg(long, value_name = "KIND/NAME", value_parser = parse_object_ref)]
     object: Vec<ObjectKey>,
-    /// Also roll back passwords, keys, tokens, trusted CAs, bans and `enabled` flags
-    #[arg(long)]
-    with_credentials: bool,
+    #[command(flatten)]
+    revert: RevertArgs,
+}
 
+/// Arguments of `argosy history undo`.
+#[derive(Debug, Args)]
+pub struct UndoArgs {
+    /// Revision of the change
+    revision: u64,
+    #[command(flatten)]
+    revert: RevertArgs,
+}
+
+/// The options of both commands.
+#[derive(Debug, Args)]
+struct RevertArgs {
+    /// Also restore the credentials, keys and `enabled` flag of this object; can be repeated
+    #[arg(long, value_name = "KIND/NAME", value_parser = parse_object_ref)]
+    revive: Vec<ObjectKey>,
     /// Do not prompt for confirmation; required without a terminal
     #[arg(short, long)]
     yes: bool,
@@ -30,7 +46,14 @@ pub struct RollbackArgs {
     change: ChangeArgs,
 }
 
-fn parse_object_ref(text: &str) -> Result<ObjectKey, ValueError> {
+/// What is reverted.
+enum Target {
+    Rollback(RollbackTarget),
+    Undo(UndoTarget),
+}
+
+/// Parses `KIND/NAME`.
+pub(super) fn parse_object_ref(text: &str) -> Result<ObjectKey, ValueError> {
     let (kind, name) = text
         .split_once('/')
         .ok_or(ValueError::Expected("KIND/NAME, such as account/alice"))?;
@@ -41,62 +64,98 @@ fn parse_object_ref(text: &str) -> Result<ObjectKey, ValueError> {
 
 impl Run for RollbackArgs {
     async fn run(self, context: &Context) -> Result<(), CliError> {
-        let mut rollback = Rollback {
-            write: WriteOptions::default(),
-            dry_run: DryRun { dry_run: true },
-            idempotency: Idempotency::default(),
-            target: RollbackTarget {
-                revision: self.revision,
-                objects: self.object,
-                with_credentials: self.with_credentials,
-            },
-        };
+        let target = Target::Rollback(RollbackTarget {
+            revision: self.revision,
+            objects: self.object,
+            revive: self.revert.revive.clone(),
+        });
+        let summary = format!("rolled back to revision {}", self.revision);
+        self.revert.perform(context, &target, &summary).await
+    }
+}
 
+impl Run for UndoArgs {
+    async fn run(self, context: &Context) -> Result<(), CliError> {
+        let target = Target::Undo(UndoTarget {
+            revision: self.revision,
+            revive: self.revert.revive.clone(),
+        });
+        let summary = format!("change {} undone", self.revision);
+        self.revert.perform(context, &target, &summary).await
+    }
+}
+
+impl RevertArgs {
+    async fn perform(&self, context: &Context, target: &Target, summary: &str) -> Result<(), CliError> {
         if self.change.dry_run {
-            return edit::print_plan(context, &context.call(rollback).await?);
+            return edit::print_plan(context, &target.send(context, None).await?);
         }
 
         if !self.yes {
             if !confirm::is_interactive() {
                 let message = "cannot prompt for confirmation without a terminal";
-                return Err(CliError::usage(message).with_hint("review the rollback with --dry-run, then pass --yes"));
+                return Err(CliError::usage(message).with_hint("review the change with --dry-run, then pass --yes"));
             }
-            let planned = context.call(rollback.clone()).await?;
+            let planned = target.send(context, None).await?;
             planned.warnings.iter().for_each(output::warn);
             let question = format!("{}Proceed?", diff::render_plan(&planned.details));
             confirm::prompt_for_plan(context, &question, planned.details.plan.as_ref()).await?;
         }
 
-        rollback.dry_run = DryRun::default();
-        rollback.write = self.change.options();
-        rollback.idempotency = self.change.idempotency()?;
-        let response = context.call(rollback).await?;
+        let response = target.send(context, Some(&self.change)).await?;
 
         if context.format == Format::Table {
             output::emit(&diff::render_plan(&response.details))?;
-            print_skipped(&response.details, self.with_credentials)?;
+            print_skipped(&response.details)?;
         }
-        edit::print_result(
-            context,
-            &format!("rolled back to revision {}", self.revision),
-            &response,
-        )
+        edit::print_result(context, summary, &response)
     }
 }
 
-/// Prints the fields that were not rolled back. Some are skipped even with `--with-credentials`.
-fn print_skipped(planned: &Planned, with_credentials: bool) -> Result<(), CliError> {
-    let hint = if with_credentials {
-        ""
-    } else {
-        " (use --with-credentials to roll back these fields too)"
-    };
+impl Target {
+    /// Makes the change, or a dry run if there is no `change`.
+    async fn send(&self, context: &Context, change: Option<&ChangeArgs>) -> Result<Reply<Changed<Planned>>, CliError> {
+        let write: WriteOptions = change.map(ChangeArgs::options).unwrap_or_default();
+        let idempotency: Idempotency = change.map(ChangeArgs::idempotency).transpose()?.unwrap_or_default();
+        let dry_run = DryRun {
+            dry_run: change.is_none(),
+        };
+
+        match self {
+            Self::Rollback(target) => {
+                let target = target.clone();
+                context
+                    .call(Rollback {
+                        write,
+                        dry_run,
+                        idempotency,
+                        target,
+                    })
+                    .await
+            }
+            Self::Undo(target) => {
+                let target = target.clone();
+                context
+                    .call(Undo {
+                        write,
+                        dry_run,
+                        idempotency,
+                        target,
+                    })
+                    .await
+            }
+        }
+    }
+}
+
+/// Prints the fields that were not restored.
+fn print_skipped(planned: &Planned) -> Result<(), CliError> {
     let mut text = String::new();
     for SkippedFields { kind, name, fields } in planned.skipped.iter().flatten() {
-        text += &format!(
-            "Not restored in {kind} `{name}`: {}{hint}\n",
-            one_line(&fields.join(", "))
-        );
+        text += &format!("Not restored in {kind} `{name}`: {}\n", one_line(&fields.join(", ")));
+    }
+    if !text.is_empty() {
+        text += "Credentials and `enabled` flags are restored only for the objects that --revive names.\n";
     }
     output::emit(&text)
 }

@@ -31,7 +31,8 @@ use crate::{Context, Run};
 pub enum AccountCommand {
     /// Set or remove an account's password
     ///
-    /// Prompts for the password by default. Sessions that used the old password are closed.
+    /// Prompts for the password by default. Sessions that used the old password are closed, and the keys, tokens,
+    /// share links and second factor that the account has created itself are revoked.
     Password {
         #[command(flatten)]
         target: Target,
@@ -178,7 +179,10 @@ impl Run for AccountCommand {
                         input::read_new_password(source.password_stdin, &resource::label(Kind::Account, &target.name))?;
                     (password.as_str().into(), "updated: password changed")
                 };
-                let fields = json!({ "password": password });
+                let mut fields = json!({ "password": password });
+                if source.keep_credentials {
+                    fields["keep_credentials"] = true.into();
+                }
                 target.patch(context, Kind::Account, fields, outcome).await
             }
             Self::Invite(args) => args.run(context).await,

@@ -50,7 +50,8 @@ const ACCOUNT_HEADINGS: &[(&str, &str)] = &[
     ),
     (
         "Authentication",
-        "password password-stdin password-must-change key-file principal required-auth locked-credential",
+        "password password-stdin keep-credentials password-must-change key-file principal required-auth \
+         locked-credential",
     ),
     ("Restrictions", "expires-at allowed-network hours max-sessions"),
 ];

@@ -148,7 +148,11 @@ enum Action {
     AddKey(String),
     /// Removes the key with this fingerprint.
     RemoveKey(String),
-    SetPassword(Option<String>),
+    SetPassword {
+        /// `None` removes the password.
+        password: Option<String>,
+        keep_credentials: bool,
+    },
 }
 
 impl Action {
@@ -161,9 +165,16 @@ impl Action {
             ("join", group) => Self::JoinGroup(group.to_owned()),
             ("add-key", _) => Self::AddKey(form.get("key").to_owned()),
             ("remove-key", fingerprint) => Self::RemoveKey(fingerprint.to_owned()),
-            ("remove-password", _) => Self::SetPassword(None),
+            ("remove-password", _) => Self::set_password(None, form),
             _ => return Err(Error::invalid("choose an action")),
         })
+    }
+
+    fn set_password(password: Option<String>, form: &Fields) -> Self {
+        Self::SetPassword {
+            password,
+            keep_credentials: !form.get("keep_credentials").is_empty(),
+        }
     }
 
     fn title(&self, subject: &str) -> String {
@@ -174,8 +185,8 @@ impl Action {
             Self::JoinGroup(group) => format!("Add {subject} to {group}"),
             Self::AddKey(_) => format!("Add a key to {subject}"),
             Self::RemoveKey(_) => format!("Remove a key from {subject}"),
-            Self::SetPassword(Some(_)) => format!("Generate a password for {subject}"),
-            Self::SetPassword(None) => format!("Remove the password of {subject}"),
+            Self::SetPassword { password: Some(_), .. } => format!("Generate a password for {subject}"),
+            Self::SetPassword { password: None, .. } => format!("Remove the password of {subject}"),
         }
     }
 
@@ -199,7 +210,15 @@ impl Action {
                 let keys = account.spec.computed.keys.iter();
                 spec[field!(Account, keys)] = json!(Vec::from_iter(keys.filter(|key| key.fingerprint != *fingerprint)));
             }
-            Self::SetPassword(password) => spec[field!(Account, password)] = json!(password),
+            Self::SetPassword {
+                password,
+                keep_credentials,
+            } => {
+                spec[field!(Account, password)] = json!(password);
+                if *keep_credentials {
+                    spec[field!(argosy_api::kinds::account::Input, keep_credentials)] = json!(true);
+                }
+            }
         }
         change.put(Kind::Account, name, spec, revision);
     }
@@ -283,14 +302,14 @@ async fn change_one(ctx: Context, Path(name): Path<String>) -> Result {
             change.verb = "Reset";
             return review::respond(&ctx, &change).await;
         }
-        "generate-password" => Action::SetPassword(Some(partners::generate_password(&ctx).await?)),
+        "generate-password" => Action::set_password(Some(partners::generate_password(&ctx).await?), &ctx.form),
         _ => Action::parse(&ctx.form)?,
     };
 
     let done = match action {
         Action::Delete => "/console/accounts".to_owned(),
         Action::Enable(_) | Action::JoinGroup(_) => account_url(&name),
-        Action::AddKey(_) | Action::RemoveKey(_) | Action::SetPassword(_) => credentials_url,
+        Action::AddKey(_) | Action::RemoveKey(_) | Action::SetPassword { .. } => credentials_url,
     };
 
     let mut change = Change::new(action.title(&name), done);
@@ -301,7 +320,11 @@ async fn change_one(ctx: Context, Path(name): Path<String>) -> Result {
         .map_err(|_| Error::invalid("reload the page and try again"))?;
     action.add_to(&mut change, &ctx.read(&name).await?, revision);
 
-    let Action::SetPassword(password @ Some(_)) = action else {
+    let Action::SetPassword {
+        password: password @ Some(_),
+        ..
+    } = action
+    else {
         let response = review::respond(&ctx, &change).await;
         return response.or_else(|error| review::reject(error, &[("spec.keys", "key")]));
     };

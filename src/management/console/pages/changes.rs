@@ -1,8 +1,8 @@
 //! The history of the configuration, with the diff of each change and a way to undo it.
 
 use argosy_api::changes::{
-    Action, GetRevision, HistoryEntry, HistoryFilter, HistoryPage, ListHistory, ObjectChange, RevisionPage, Rollback,
-    RollbackTarget,
+    Action, Changed, GetRevision, HistoryEntry, HistoryFilter, HistoryPage, ListHistory, ObjectChange, Planned,
+    RevisionPage, Rollback, RollbackTarget, Undo, UndoTarget,
 };
 use argosy_api::limits::MAX_PAGE_SIZE;
 use argosy_api::objects::NamePattern;
@@ -78,12 +78,21 @@ async fn show(ctx: Context, Path(revision): Path<u64>) -> Result {
     let diff = |object: &ObjectChange| ObjectDiff::new(&object.diff);
     let mut can_undo = change.objects.iter().all(|object| may_restore(&ctx, object));
     let mut obstacle = None;
-    if can_undo
-        && let Err(error) = check_undo(&ctx, revision, true).await
-        && check_undo(&ctx, revision, false).await.is_err()
-    {
-        obstacle = Some(error.message.detail);
-        can_undo = check_rollback(&ctx, revision, Vec::new(), true).await.is_ok();
+    if can_undo {
+        let mut reversal = Reversal {
+            revision,
+            is_rollback: false,
+            revive: objects_of(&ctx, revision).await?,
+        };
+        if let Err(error) = reversal.check(&ctx).await {
+            obstacle = Some(error.message.detail);
+            reversal.is_rollback = true;
+            can_undo = reversal.check(&ctx).await.is_ok();
+            if !can_undo {
+                reversal.revive.clear();
+                can_undo = reversal.check(&ctx).await.is_ok();
+            }
+        }
     }
     render(&ChangePage {
         ctx: &ctx,
@@ -102,60 +111,68 @@ fn may_restore(ctx: &Context, object: &ObjectChange) -> bool {
         .is_some_and(|kind| ctx.can_write(*kind) && kind.metadata().is_declarative)
 }
 
-/// Returns the objects that `revision` changed.
+/// Returns the objects that `revision` changed, as far as they fit on one page.
 async fn objects_of(ctx: &Context, revision: u64) -> Result<Vec<ObjectKey>> {
     let page = first(MAX_TRANSACTION_STEPS.min(MAX_PAGE_SIZE));
     let change = ctx.call(GetRevision { revision, page }).await?;
-    if change.next.is_some() {
-        return Err(Error::invalid(
-            "this change has too many objects to undo them separately; roll back everything",
-        ));
-    }
-    // A rollback without objects would restore everything.
-    if change.objects.is_empty() {
-        return Err(Error::invalid("this change has no objects"));
-    }
-    let mut objects = Vec::new();
-    for ObjectChange { diff, .. } in change.objects {
-        let kind = diff
-            .kind
-            .known()
-            .ok_or_else(|| Error::invalid("this change has an object of an unknown kind"))?;
-        objects.push(ObjectKey::new(*kind, &diff.name));
-    }
-    Ok(objects)
+
+    let key = |object: &ObjectChange| Some(ObjectKey::new(*object.diff.kind.known()?, &object.diff.name));
+    Ok(change.objects.iter().filter_map(key).collect())
 }
 
-fn request(target: RollbackTarget, dry_run: bool) -> Rollback {
-    Rollback {
-        write: write_options(dry_run),
-        dry_run: DryRun { dry_run },
-        idempotency: Default::default(),
-        target,
-    }
+/// The undo of a change.
+struct Reversal {
+    revision: u64,
+    /// Whether all later changes are undone too.
+    is_rollback: bool,
+    revive: Vec<ObjectKey>,
 }
 
-/// Fails with the reason why the objects of `revision` cannot be restored.
-async fn check_undo(ctx: &Context, revision: u64, with_credentials: bool) -> Result<()> {
-    let objects = objects_of(ctx, revision).await?;
-    check_rollback(ctx, revision, objects, with_credentials).await
-}
+impl Reversal {
+    async fn send(&self, ctx: &Context, dry_run: DryRun) -> Result<Changed<Planned>> {
+        let write = write_options(dry_run.dry_run);
+        let idempotency = Default::default();
+        let revive = self.revive.clone();
 
-/// Fails unless a rollback to the state before `revision` would be accepted and change something.
-async fn check_rollback(ctx: &Context, revision: u64, objects: Vec<ObjectKey>, with_credentials: bool) -> Result<()> {
-    let target = RollbackTarget {
-        revision: revision.saturating_sub(1),
-        objects,
-        with_credentials,
-    };
-    let planned = ctx.call(request(target, true)).await?.details;
-    if planned.plan.as_ref().is_some_and(|plan| !plan.changes.is_empty()) {
-        return Ok(());
+        if self.is_rollback {
+            let target = RollbackTarget {
+                revision: self.revision.saturating_sub(1),
+                objects: Vec::new(),
+                revive,
+            };
+            return ctx
+                .call(Rollback {
+                    write,
+                    dry_run,
+                    idempotency,
+                    target,
+                })
+                .await;
+        }
+
+        let revision = self.revision;
+        let target = UndoTarget { revision, revive };
+        ctx.call(Undo {
+            write,
+            dry_run,
+            idempotency,
+            target,
+        })
+        .await
     }
-    let reason = review::not_restored(&planned).pop();
-    Err(Error::invalid(
-        reason.as_deref().unwrap_or("nothing is left to restore"),
-    ))
+
+    /// Fails unless it would be accepted and change something.
+    async fn check(&self, ctx: &Context) -> Result<()> {
+        let planned = self.send(ctx, DryRun { dry_run: true }).await?.details;
+        if planned.plan.as_ref().is_some_and(|plan| !plan.changes.is_empty()) {
+            return Ok(());
+        }
+
+        let reason = review::not_restored(&planned).pop();
+        Err(Error::invalid(
+            reason.as_deref().unwrap_or("nothing is left to restore"),
+        ))
+    }
 }
 
 #[derive(Template)]
@@ -166,32 +183,31 @@ struct UndoButton {
 
 /// Responds with the button for the toast of a saved change, or with nothing if it would not work.
 async fn offer(ctx: Context, Path(revision): Path<u64>) -> Result {
-    if check_undo(&ctx, revision, true).await.is_err() {
+    let reversal = Reversal {
+        revision,
+        is_rollback: false,
+        revive: Vec::new(),
+    };
+    if reversal.check(&ctx).await.is_err() {
         return Ok(StatusCode::OK.into_response());
     }
     render(&UndoButton { revision })
 }
 
-/// Reviews or performs a rollback to the state before `revision`, of the objects that it changed or of everything.
+/// Reviews or performs the undo of `revision`, alone or with all later changes.
 async fn undo(ctx: Context, Path(revision): Path<u64>) -> Result {
-    let with_credentials = ctx.form.has("with_credentials");
-    let objects = if ctx.form.is("scope", "everything") {
-        Vec::new()
-    } else {
-        objects_of(&ctx, revision).await?
+    let objects = objects_of(&ctx, revision).await?;
+    let reversal = Reversal {
+        revision,
+        is_rollback: ctx.form.is("scope", "everything"),
+        revive: if ctx.form.has("revive") {
+            objects.clone()
+        } else {
+            Vec::new()
+        },
     };
 
-    let rollback = |revision, dry_run| {
-        let target = RollbackTarget {
-            revision,
-            objects: objects.clone(),
-            with_credentials,
-        };
-        request(target, dry_run)
-    };
-
-    let previous = revision.saturating_sub(1);
-    let planned = ctx.call(rollback(previous, true)).await?;
+    let planned = reversal.send(&ctx, DryRun { dry_run: true }).await?;
     let not_restored = review::not_restored(&planned.details);
     let plan = planned.details.plan.unwrap_or_default();
     let safeguard = Safeguard::of_plan(&ctx, &plan).await?;
@@ -204,8 +220,9 @@ async fn undo(ctx: Context, Path(revision): Path<u64>) -> Result {
         && ctx.form.get("confirm") == confirmation
         && safeguard.as_ref().is_none_or(Safeguard::is_met)
     {
-        let reply = ctx.call(rollback(previous, false)).await?;
+        let reply = reversal.send(&ctx, DryRun::default()).await?;
         let done = match objects.as_slice() {
+            _ if reversal.is_rollback => "/console/changes".to_owned(),
             [key] if changes.iter().any(|change| change.action == Action::Delete) => {
                 crate::navigation::list_url(key.kind)
             }
@@ -215,32 +232,18 @@ async fn undo(ctx: Context, Path(revision): Path<u64>) -> Result {
         return review::applied(&Change::new(title, done), &reply);
     }
 
-    let later = ctx.call(rollback(revision, true)).await;
     let mut review = Review::of_stored(&plan);
     review.needs_approval = planned.details.needs_approval;
     review.warnings.extend(planned.warnings);
     review.warnings.extend(not_restored);
-    if with_credentials
-        && changes
-            .iter()
-            .any(|change| change.action != Action::Delete && !change.secrets_changed.is_empty())
-    {
-        review
-            .warnings
-            .insert("earlier passwords, keys or other secrets become valid again".to_owned());
-    }
 
     review.safeguard = safeguard;
     review.notice = if changes.is_empty() {
-        if with_credentials {
-            ""
-        } else {
-            "The change has already been undone, or it concerns credentials. To undo that, also restore credentials."
-        }
-    } else if later.is_ok_and(|later| later.details.plan.unwrap_or_default().changes.is_empty()) {
-        ""
-    } else {
+        "Nothing is left to undo."
+    } else if reversal.is_rollback {
         "This also undoes later changes. They are included below."
+    } else {
+        ""
     };
 
     review.title = title;

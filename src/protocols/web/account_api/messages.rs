@@ -16,6 +16,7 @@ pub struct CreateToken {
     /// Restricts the token to this folder and its subfolders. Defaults to the root folder.
     #[serde(default)]
     pub folder: String,
+    /// By default, the token expires after 365 days.
     #[schemars(with = "Option<UnixMillis>")]
     pub expires_at: Option<String>,
     /// The current password. Required unless Basic authentication is used.

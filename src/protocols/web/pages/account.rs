@@ -119,6 +119,7 @@ struct AccountPage<'a> {
     current: &'a WebSession,
     /// Whether adding a key or token requires the password.
     asks_for_password: bool,
+    password_rules: String,
     /// The number of unused recovery codes, or `None` if the user has no second factor.
     recovery_codes: Option<usize>,
 }
@@ -215,6 +216,7 @@ impl<'a> AccountContext<'a> {
             endpoints: endpoints::for_account(&view, name, &groups, &self.host),
             current: &self.web_session,
             asks_for_password: self.guard.session().principal.credential.has_password(),
+            password_rules: inherit::password_rules(&view, &account.spec).describe(),
         };
 
         render(&page, status)

@@ -16,13 +16,16 @@ use crate::uri::Query;
 
 const MILLIS_PER_DAY: i64 = 24 * 3600 * 1000;
 
-/// The expiry choices for a new key or token, as (days, label).
+/// The expiry choices for a new key, as (days, label).
 pub(super) const EXPIRY_OPTIONS: [(&str, &str); 4] = [
     ("30", "30 days"),
     ("90", "90 days"),
     ("365", "1 year"),
     ("", "No expiration"),
 ];
+
+/// The expiry choices for a new token, which always expires.
+pub(super) const TOKEN_EXPIRY_OPTIONS: [(&str, &str); 3] = [EXPIRY_OPTIONS[0], EXPIRY_OPTIONS[1], EXPIRY_OPTIONS[2]];
 
 /// Returns the user-facing label of a token scope.
 pub(super) fn scope_label(scope: TokenAccess) -> &'static str {

@@ -36,6 +36,7 @@ struct SetCredentialsPage<'a> {
     token: &'a str,
     /// Who has sent the invitation.
     sender: String,
+    password_rules: String,
     key: &'a str,
     error: Option<String>,
 }
@@ -118,6 +119,7 @@ pub(super) async fn set_credentials(connection: &Connection, head: &Parts, body:
             layout: Layout::new(connection, None),
             link: &link,
             token: &token,
+            password_rules: inherit::password_rules(&(node.views)(), &link.account.spec).describe(),
             sender: (node.views)().settings().introduce(
                 link.account
                     .spec

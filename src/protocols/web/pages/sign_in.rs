@@ -78,6 +78,8 @@ struct SignInPage<'a> {
     form: &'a SignInForm<'a>,
     buttons: Vec<ProviderButton>,
     offers_reset: bool,
+    /// The rules of the cluster. Those of the account's groups would reveal that it exists.
+    password_rules: String,
 }
 
 impl<'a> SignInForm<'a> {
@@ -97,6 +99,7 @@ impl<'a> SignInForm<'a> {
             form: self,
             buttons: sign_on::buttons(connection),
             offers_reset: super::links::offers_reset(connection),
+            password_rules: (connection.service.node.views)().settings().passwords.describe(),
         };
         render(&page, status)
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use argosy_auth::limits::{MAX_RESET_LINKS_PER_ACCOUNT, MAX_RESET_REQUESTS_PER_ADDRESS};
 use argosy_auth::links::{AccountMail, PATH, new_invitation_token};
 use argosy_model::catalog::testing::object;
-use argosy_model::catalog::{Account, AllowList, CredentialKind, Invitation, RequiredAuth, Settings};
+use argosy_model::catalog::{Account, AllowList, AuthorizedKey, CredentialKind, Invitation, RequiredAuth, Settings};
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::ids::Name;
 use tokio::sync::mpsc;
@@ -63,7 +63,16 @@ async fn reset_link_works_once_and_ends_sessions() {
     assert!(!get(&fixture, "/sign-in", "").await.text().contains("/forgot-password"));
     let mut outbox = enable_reset(&fixture);
     let cookie = sign_in(&fixture).await;
-    request(&fixture, "alice").await;
+    fixture.change_alice(|alice| {
+        let key = AuthorizedKey {
+            key: super::account_api::KEY.to_owned(),
+            comment: String::new(),
+            expires_at: None,
+        };
+        alice.record_self_added(&key);
+        alice.keys = vec![key];
+    });
+    request(&fixture, "Alice%40Example.org").await;
     let token = next_token(&mut outbox).await;
 
     let [name, expiry, mac] = <[&str; 3]>::try_from(token.split('.').collect::<Vec<_>>()).unwrap();
@@ -83,6 +92,7 @@ async fn reset_link_works_once_and_ends_sessions() {
     for rejected in [
         "new=short&confirmation=short",
         "new=correct+horse&confirmation=other",
+        "new=password1234&confirmation=password1234",
         "key=x",
     ] {
         assert_eq!(submit(&fixture, &token, rejected).await.status, 422, "{rejected}");
@@ -93,6 +103,11 @@ async fn reset_link_works_once_and_ends_sessions() {
     assert_eq!((changed.status, changed.header("set-cookie")), (200, None));
     assert_eq!(open(&fixture, &token).await, 404);
     assert_eq!(get(&fixture, "/files/", &cookie).await.status, 401);
+    fixture.change_alice(|alice| assert!(alice.keys.is_empty()));
+
+    let notice = tokio::time::timeout(Duration::from_secs(60), outbox.recv()).await;
+    assert_eq!(notice.unwrap().unwrap().subject, "Your password was reset");
+
     let signed_in = post_form(
         &fixture,
         "/sign-in",

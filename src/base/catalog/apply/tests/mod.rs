@@ -17,6 +17,7 @@ mod operational;
 mod partners;
 mod rejections;
 mod removals;
+mod resets;
 mod self_service;
 mod shares;
 mod storage_keys;

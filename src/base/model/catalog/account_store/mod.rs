@@ -187,6 +187,24 @@ impl Accounts {
         rows.filter_map(AccountRow::decode)
     }
 
+    /// Iterates over the accounts that have the e-mail address `address`, in any case, without decoding the others.
+    pub fn with_email<'a>(&'a self, address: &'a str) -> impl Iterator<Item = Arc<Object<Account>>> + 'a {
+        const FIELD: &[u8] = b"\"email\":\"";
+
+        let finder = Finder::new(FIELD);
+        let rows = self.rows.keys().filter(move |row| {
+            finder.find_iter(&row.0).any(|position| {
+                let value = row.0[position + FIELD.len()..].get(..address.len());
+                value.is_some_and(|value| value.eq_ignore_ascii_case(address.as_bytes()))
+            })
+        });
+
+        rows.filter_map(AccountRow::decode).filter(move |account| {
+            let email = account.spec.email.as_deref();
+            email.is_some_and(|email| email.eq_ignore_ascii_case(address))
+        })
+    }
+
     /// Iterates over the accounts whose home or own mounts have a quota, without decoding the others.
     pub fn with_quotas(&self) -> impl Iterator<Item = Arc<Object<Account>>> {
         let rows = self.with_quotas.iter();

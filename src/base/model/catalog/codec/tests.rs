@@ -82,6 +82,7 @@ pub fn one_of_each() -> Vec<Object<Spec>> {
             totp: None,
         }],
         temporary_credentials: Vec::new(),
+        self_added_keys: Vec::new(),
         invitation: None,
         locked_credentials: vec![CredentialKind::Password, CredentialKind::Tokens],
         sharing: Default::default(),
@@ -349,7 +350,9 @@ fn command() -> Command {
         transaction: Transaction {
             approval: Default::default(),
             decision: None,
+            replay: None,
             file_requests: Vec::new(),
+            keep_credentials: Default::default(),
             applied: Vec::new(),
             expected,
             deletes: vec![key(&objects[3])],

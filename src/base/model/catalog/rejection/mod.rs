@@ -179,6 +179,9 @@ pub enum Denial {
     )]
     #[hint("ask another administrator; a new password does not help while approval is on")]
     RelatedApprover { requester: String },
+    #[error("a credential or key of {key} has been revoked, and only an owner may restore it")]
+    #[hint("use a new one")]
+    RevivalByOperator { key: ObjectKey },
     #[error("only nodes may report account usage")]
     UsageReportByNonNode,
     #[error("only owners may pause and resume jobs, and only nodes may change their leases and state")]
@@ -300,6 +303,12 @@ pub enum Violation {
     #[error("the files of {max} deleted partners and accounts are kept, which is the limit")]
     #[hint("delete some with `argosy partner purge`")]
     TooManyRemovals { max: usize },
+    #[error("the change would restore a revoked credential or key of {key}")]
+    #[hint("leave it out, or name the object with `--revive {}/{}` (`revive` in the API)", key.kind, key.name)]
+    RevokedCredential { key: ObjectKey },
+    #[error("{key} would get a credential or key that belonged to a deleted object of the same name")]
+    #[hint("leave it out, or delete the new object first")]
+    CredentialOfPredecessor { key: ObjectKey },
     #[error("the name of {key} can be mistaken for `{other}`")]
     #[hint("choose another name")]
     ConfusableName { key: ObjectKey, other: Name },

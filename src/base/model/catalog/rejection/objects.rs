@@ -77,7 +77,10 @@ impl Rejection {
 impl Denial {
     fn mentions(&mut self) -> Vec<Mention<'_>> {
         match self {
-            Self::ActorDeleted { key } | Self::ActorDisabled { key } | Self::OtherTenant { key } => vec![object(key)],
+            Self::ActorDeleted { key }
+            | Self::ActorDisabled { key }
+            | Self::OtherTenant { key }
+            | Self::RevivalByOperator { key } => vec![object(key)],
             Self::NameOutsideTenant { key, tenant } => vec![object(key), Object(Kind::Tenant, tenant)],
             Self::As2NameOutsideTenant { local_name: _, tenant } => vec![Object(Kind::Tenant, tenant)],
             Self::TokenDeleted { token } | Self::TokenRotated { token } | Self::TokenExpired { token } => {
@@ -128,7 +131,10 @@ impl Violation {
         let as_transfer = |name| Object(Kind::Transfer, name);
 
         match self {
-            Self::DuplicateKey { key } | Self::InheritsTooMany { key } => vec![object(key)],
+            Self::DuplicateKey { key }
+            | Self::InheritsTooMany { key }
+            | Self::RevokedCredential { key }
+            | Self::CredentialOfPredecessor { key } => vec![object(key)],
             Self::MemberInheritsTooMany { account } => vec![Object(Kind::Account, account)],
             Self::InheritanceCycle { key, through } => vec![object(key), Object(Kind::Group, through)],
             Self::PortConflict { first, second, port: _ } => vec![as_service(first), as_service(second)],

@@ -56,6 +56,10 @@ pub struct Account {
     pub password_state: PasswordState,
     /// Authorized SSH public keys.
     pub keys: Vec<AuthorizedKey>,
+    /// Hashes of the keys that the account has added itself, which a password reset revokes.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(skip)]
+    pub self_added_keys: Vec<u64>,
     /// TLS client certificates that authenticate the account, if the service trusts their issuer.
     #[schemars(length(max = MAX_KEYS), extend("x-label" = "Client certificates"))]
     pub certificates: Vec<CertificateRule>,
@@ -139,12 +143,14 @@ impl Account {
         previous.password.is_some() && self.password != previous.password && !is_rehash
     }
 
-    /// Keeps a rollback of the credentials at `now` from reviving sessions and invitations that have ended.
+    /// Keeps a rollback of the credentials at `now` from reviving ended sessions, invitations and temporary credentials.
     pub fn keep_revocations(&mut self, current: Option<&Self>, now: UnixMillis) {
         let unchanged = current.filter(|current| current.password == self.password);
         self.password_state.restored_at = unchanged.map_or(Some(now), |current| current.password_state.restored_at);
         self.invitation
             .take_if(|old| unchanged.is_none_or(|current| current.invitation.as_ref() != Some(old)));
+        self.temporary_credentials
+            .retain(|old| current.is_some_and(|current| current.temporary_credentials.contains(old)));
     }
 
     /// Iterates over the SSH certificate principals that authenticate the account, which is called `name`.
@@ -234,6 +240,7 @@ Examples:
         self.password = current.password;
         self.password_state = current.password_state;
         self.keys = current.keys;
+        self.self_added_keys = current.self_added_keys;
         self.certificates = current.certificates;
         self.principals = current.principals;
         self.tokens = current.tokens;
@@ -398,6 +405,7 @@ impl Account {
         let mut revoked = Account {
             enabled: self.enabled && new.enabled,
             keys: retained(&self.keys, &new.keys),
+            self_added_keys: retained(&self.self_added_keys, &new.self_added_keys),
             certificates: retained(&self.certificates, &new.certificates),
             principals: retained(&self.principals, &new.principals),
             tokens: retained(&self.tokens, &new.tokens),

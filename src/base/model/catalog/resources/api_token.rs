@@ -21,8 +21,8 @@ pub struct ApiToken {
     #[serde(default, with = "hex")]
     #[schemars(skip)]
     pub secret_hash: [u8; 32],
-    /// The token is rejected after this time.
-    #[schemars(extend("x-flag-alias" = "expires"))]
+    /// The token is rejected after this time. A new one lasts 365 days by default.
+    #[schemars(extend("x-flag-alias" = "expires", "x-keep" = true))]
     pub expires_at: Option<UnixMillis>,
 }
 

@@ -165,6 +165,7 @@ pub struct PasswordRules {
     #[schemars(range(min = 1, max = 1024))]
     pub min_length: u32,
     /// Minimum estimated entropy in bits; 0 accepts any password.
+    #[default(30)]
     #[schemars(range(max = 256))]
     pub min_entropy: u32,
     /// A password must be changed after this time.
@@ -173,6 +174,17 @@ pub struct PasswordRules {
     /// Number of previous passwords that cannot be reused.
     #[schemars(range(max = MAX_PASSWORD_HISTORY), extend("x-label" = "Remembered passwords"))]
     pub history_count: u32,
+}
+
+impl PasswordRules {
+    /// States the rules to a person who chooses a password.
+    pub fn describe(&self) -> String {
+        let mut text = format!("Use at least {} characters, without your username.", self.min_length);
+        if self.min_entropy > 0 {
+            text += " Avoid common words, repetitions and sequences such as 1234.";
+        }
+        text
+    }
 }
 
 /// Thresholds for automatic bans. Failed logins are counted across all nodes.

@@ -32,6 +32,10 @@ pub struct Totp {
     #[serde(default)]
     #[schemars(skip)]
     pub id: TotpId,
+    /// Whether the user has enrolled it, rather than an administrator. A password reset then revokes it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[schemars(skip)]
+    pub self_enrolled: bool,
 }
 
 /// Identifies the secret of an enrollment, however it is sealed. Sessions and tokens record the one that they proved.

@@ -24,12 +24,30 @@ pub struct ChangeRequests {
     /// The requests by their IDs.
     pub all: Table<ChangeRequest, Arc<ChangeRequest>>,
     issuers: Table<Issuers>,
+    token_origins: Table<TokenOrigin>,
 }
 
 impl ChangeRequests {
     /// Loads a stored row. Returns `false` if it belongs to another table.
     pub fn restore(&mut self, key: &[u8], row: &[u8]) -> Result<bool, CodecError> {
-        Ok(self.all.restore(key, row)? || self.issuers.restore(key, row)?)
+        Ok(self.all.restore(key, row)? || self.issuers.restore(key, row)? || self.token_origins.restore(key, row)?)
+    }
+
+    /// Records that `issuer` has got the secret of the API token `token`. `None` forgets where the token came from.
+    pub fn set_token_origin(&mut self, token: &Name, issuer: Option<&Person>) -> Option<Change> {
+        match issuer.and_then(|issuer| issuer.password_of.clone()) {
+            Some(administrator) => Some(self.token_origins.put(token.clone(), TokenOrigin(administrator))),
+            None if self.token_origins.contains_key(token) => Some(self.token_origins.delete(token)),
+            None => None,
+        }
+    }
+
+    /// Iterates over the API tokens that were issued with the password of `administrator`, or with such a token.
+    pub fn tokens_from_password<'a>(&'a self, administrator: &'a Name) -> impl Iterator<Item = &'a Name> {
+        let origins = self.token_origins.iter();
+        origins
+            .filter(move |(_, origin)| origin.0 == *administrator)
+            .map(|(token, _)| token)
     }
 
     /// Records that `person` has created the administrator, token or provider `key`, or has set its secret or server.
@@ -66,6 +84,15 @@ impl ChangeRequests {
     fn issuers_of(&self, key: &ObjectKey) -> Issuers {
         self.issuers.get(&Issuers::key(key)).cloned().unwrap_or_default()
     }
+}
+
+/// The administrator with whose password an API token was obtained.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct TokenOrigin(Name);
+
+impl Row for TokenOrigin {
+    type Key = Name;
+    const PREFIX: &str = "token-origin/";
 }
 
 /// How a credential was issued, from the most to the least trusted.
@@ -142,6 +169,9 @@ pub struct Person {
     /// The provider of an external administrator.
     provider: Option<Name>,
     issuers: Issuers,
+    /// The administrator with whose password the credential was obtained.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    password_of: Option<Name>,
 }
 
 impl Person {
@@ -151,12 +181,18 @@ impl Person {
             Actor::Root { .. } | Actor::Account { .. } => Self::named(SOCKET_USER),
             Actor::Administrator { name, .. } => Self::administrator(view, name),
             Actor::Session(session) => match &session.user {
-                AdminUser::Local { name, .. } => Self::administrator(view, name),
+                AdminUser::Local { name, .. } => Self {
+                    password_of: Some(name.clone()),
+                    ..Self::administrator(view, name)
+                },
                 AdminUser::Link { issuer, .. } => Self::of(view, issuer),
                 AdminUser::External(identity) => Self::external(view, identity),
             },
         };
         if let Actor::Administrator { token, .. } = actor {
+            let origin = view.change_requests.token_origins.get(token);
+            person.password_of = origin.map(|origin| origin.0.clone());
+
             person
                 .issuers
                 .merge(&view.change_requests.issuers_of(&ObjectKey::new(Kind::ApiToken, token)));
@@ -202,6 +238,7 @@ impl Person {
             administrator: None,
             provider: None,
             issuers: Issuers::default(),
+            password_of: None,
         }
     }
 

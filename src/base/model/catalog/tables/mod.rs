@@ -15,6 +15,7 @@ pub mod operational;
 pub mod quota_usage;
 pub mod refused_logins;
 pub mod removals;
+pub mod revocations;
 pub mod shares;
 pub mod storage_files;
 pub mod suspensions;

@@ -19,6 +19,7 @@ use super::migrations::{EncryptedSince, Migration, MigrationMode, MigrationOp};
 use super::quota_usage::{QuotaOp, QuotaUsage};
 use super::refused_logins::{LoginOp, RefusedLogin};
 use super::removals::{Removal, RemovalDone};
+use super::revocations::Revocations;
 use super::shares::{ShareOp, Shares};
 use super::storage_files::{FilesOp, StorageFiles};
 use super::suspensions::Suspension;
@@ -172,6 +173,8 @@ pub struct OperationalState {
     pub applied_files: AppliedFiles,
     /// What each source has last applied to each object.
     pub last_applied: LastApplied,
+    /// The credentials and keys that have left each object.
+    pub revocations: Revocations,
 }
 
 /// A change to the operational state. Each `token` must be the lease's current one, or the transaction is rejected.
@@ -416,6 +419,7 @@ impl OperationalState {
             || self.encrypted_since.restore(key, row)?
             || self.suspensions.restore(key, row)?
             || self.last_applied.restore(key, row)?
+            || self.revocations.restore(key, row)?
             || self.claims.restore(key, row)?
             || self.refused_logins.restore(key, row)?
             || self.as2_messages.restore(key, row)?

@@ -29,6 +29,8 @@ pub struct Source {
     pub actor: String,
     /// The [`origin`] of the export from which the file was made.
     pub origin: Option<String>,
+    /// Whether the file was made from an export, which omits secrets that are to stay.
+    pub is_export: bool,
     /// Whether the file decides where both sides have changed.
     pub force_conflicts: bool,
     /// Whether the file decides everywhere.
@@ -144,7 +146,7 @@ impl<'a> Run<'a> {
         if !self.source.overwrite {
             if let Some(current) = self.context.view.object(key) {
                 if !self.may_replace(key, &current) {
-                    return self.update(key, &file, path, current);
+                    return self.update(key, file, path, current);
                 }
             } else if let Some((_, author)) = self.records(key).and_then(|records| records.deleted.as_ref()) {
                 if self.base(key, &file).is_some_and(|base| base.digest == file.digest) {
@@ -178,11 +180,22 @@ impl<'a> Run<'a> {
                 .is_some_and(|(revision, at)| current.revision <= revision && current.changed_at <= at)
     }
 
-    fn update(&mut self, key: &ObjectKey, file: &FileSpec, path: &str, object: Object<Spec>) -> Result<(), Problem> {
+    fn update(&mut self, key: &ObjectKey, mut file: FileSpec, path: &str, object: Object<Spec>) -> Result<(), Problem> {
         let schema = input_schema(key.kind);
-        let base = self.base(key, file);
+        let base = self.base(key, &file);
         let is_unchanged = base.is_some_and(|base| base.digest == file.digest);
         let applied = base.and_then(|base| applied_fields(schema, base));
+
+        let mut current = file.stored(&object.spec)?;
+        if let Some(base) = base {
+            comparable::recognize(&mut current, &base.secrets);
+        }
+
+        if let Some(applied) = &applied
+            && !self.source.is_export
+        {
+            file.clear_dropped_secrets(applied, &current);
+        }
 
         let mut trial = None;
         let wanted = match &applied {
@@ -194,11 +207,6 @@ impl<'a> Run<'a> {
                 file.comparable(&trial.insert(built).spec)?
             }
         };
-
-        let mut current = file.stored(&object.spec)?;
-        if let Some(base) = base {
-            comparable::recognize(&mut current, &base.secrets);
-        }
 
         let versions = Versions {
             schema,
@@ -264,7 +272,7 @@ impl<'a> Run<'a> {
         };
         lifted_lists::check(self.context.view, key, &file.input, &built.spec, path)?;
 
-        self.record(key, file, &wanted, &merged, &built.spec)?;
+        self.record(key, &file, &wanted, &merged, &built.spec)?;
         self.put(key, built);
         Ok(())
     }

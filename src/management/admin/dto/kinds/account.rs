@@ -49,6 +49,11 @@ impl Extension for Account {
             check_default_folder(&account, current, request)?;
         }
         account.keys = parse_keys(input.keys, current, request)?;
+        account.self_added_keys = current
+            .map(|current| current.self_added_keys.clone())
+            .unwrap_or_default();
+        account.prune_self_added();
+        request.uses_current |= !account.self_added_keys.is_empty();
         account.tokens = parse_tokens(input.tokens, current, request)?;
         account.temporary_credentials = current
             .map(|current| current.temporary_credentials.clone())
@@ -86,6 +91,14 @@ impl Extension for Account {
         }
         state.must_change = input.password_must_change.unwrap_or(state.must_change);
         account.password_state = state;
+
+        if let Some(current) = current
+            && account.ends_password_of(current)
+            && input.keep_credentials != Some(true)
+        {
+            account.revoke_created(current);
+        }
+
         Ok(account)
     }
 

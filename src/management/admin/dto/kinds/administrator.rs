@@ -19,6 +19,10 @@ impl Extension for Administrator {
         {
             return Err(request.invalid("password", violation));
         }
+
+        // The precondition makes the catalog treat this as a reset, also if the caller is this administrator.
+        request.uses_current |= current.is_some();
+
         let password = request.password_hash(password, current)?;
         Ok(Self { password, ..spec })
     }

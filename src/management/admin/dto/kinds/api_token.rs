@@ -1,18 +1,33 @@
 //! Generates the secret of an API token. It is returned once, and only its hash is stored.
 
-use argosy_api::Problem;
 use argosy_api::kinds::api_token::Input;
 use argosy_api::kinds::{NoFields, TokenHash};
+use argosy_api::{Problem, field};
 use argosy_crypto::new_token;
 use argosy_model::catalog::ApiToken;
+use argosy_model::catalog::limits::DEFAULT_TOKEN_LIFETIME;
 use argosy_util::crypto::sha256;
 
 use crate::dto::{Credential, Export, Extension, Request};
 
 impl Extension for ApiToken {
     fn build(input: Input, request: &mut Request<'_>) -> Result<Self, Problem> {
-        let spec: Self = request.parse()?;
+        let mut spec: Self = request.parse()?;
         let current = request.context.view.api_tokens.get(&request.key.name);
+
+        let is_omitted = request.fields.get(field!(ApiToken, expires_at)).is_none();
+        match current {
+            Some(current) if is_omitted => {
+                request.uses_current = true;
+                spec.expires_at = current.spec.expires_at;
+            }
+            // An imported token stays as it was exported.
+            None if input.secret_hash.is_none() && spec.expires_at.is_none() => {
+                spec.expires_at = Some(request.context.now + DEFAULT_TOKEN_LIFETIME.0);
+            }
+            _ => {}
+        }
+
         let secret_hash = match (input.secret_hash, current) {
             (Some(TokenHash(hash)), _) => hash,
             (None, Some(current)) => {

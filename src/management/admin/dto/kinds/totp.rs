@@ -24,6 +24,7 @@ impl Extension for Totp {
             // Giving the same secret again is not a change.
             Some(current) => {
                 spec.id = current.spec.id;
+                spec.self_enrolled = current.spec.self_enrolled;
                 spec.secret = current.spec.secret.clone();
             }
             None => spec.id = secret.as_ref().map(TotpSecret::id).unwrap_or_default(),

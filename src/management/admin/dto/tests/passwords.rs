@@ -104,3 +104,55 @@ fn new_object<T>(name: &str, spec: T) -> Object<T> {
         changed_at: UnixMillis(0),
     }
 }
+
+#[test]
+fn reset_revokes_self_added_keys_unless_they_are_kept() {
+    let node = TestNode::new();
+    let keys = [public_key(), public_key()];
+    let build_in = |view: &View, mut spec: Value| {
+        spec["keys"] = json!(keys);
+        let context = ParseContext::new(view, &node.api.node, UnixMillis(5));
+        let Spec::Account(account) = build(&key("alice"), spec, "spec", &context).unwrap().spec else {
+            panic!()
+        };
+        account
+    };
+
+    let mut alice = build_in(&View::default(), json!({"password": "a first long phrase"}));
+    let own = alice.keys[1].clone();
+    alice.record_self_added(&own);
+
+    let mut view = View::default();
+    view.accounts
+        .insert(key("alice").name, Arc::new(new_object("alice", alice)));
+
+    for (spec, is_kept) in [
+        (json!({"password": "and yet another phrase"}), false),
+        (json!({"password": null}), false),
+        (json!({"password": null, "keep_credentials": true}), true),
+        (json!({"description": "unrelated"}), true),
+    ] {
+        let account = build_in(&view, spec.clone());
+        assert_eq!(account.keys.len(), 1 + usize::from(is_kept), "{spec}");
+        assert_eq!(account.keys.contains(&own), is_kept, "{spec}");
+        assert_eq!(account.is_self_added(&own), is_kept, "{spec}");
+    }
+}
+
+#[test]
+fn api_token_expires_by_default() {
+    let node = TestNode::new();
+    let view = View::default();
+    let context = ParseContext::new(&view, &node.api.node, UnixMillis(5));
+    let key = ObjectKey::new(Kind::ApiToken, &Name::parse("ci").unwrap());
+
+    for spec in [
+        json!({"administrator": "anna"}),
+        json!({"administrator": "anna", "expires_at": null}),
+    ] {
+        let Spec::ApiToken(token) = build(&key, spec, "spec", &context).unwrap().spec else {
+            panic!()
+        };
+        assert!(token.expires_at.is_some());
+    }
+}

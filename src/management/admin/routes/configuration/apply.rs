@@ -14,11 +14,12 @@ use std::collections::BTreeSet;
 use argosy_api::changes::{Apply, Changed, DesiredObject, Expected, Planned};
 use argosy_api::{Problem, ProblemCode};
 use argosy_model::catalog::limits::MAX_TRANSACTION_STEPS;
-use argosy_model::catalog::{ObjectKey, Precondition, Transaction, View};
+use argosy_model::catalog::{ObjectKey, Precondition, Replay, Transaction, View};
 
-use crate::changes::build::{DesiredSpec, add_puts, build, build_with};
+use crate::changes::build::{DesiredSpec, add_puts, build_all, build_with};
 use crate::changes::propose::Change;
 use crate::changes::{plan, prerequisites, propose, three_way};
+use crate::dto::ParseContext;
 use crate::request::dispatch::{Call, Route, change_route};
 use crate::request::options;
 
@@ -62,30 +63,48 @@ async fn apply(call: Call, operation: Apply) -> Result<Changed<Planned>, Problem
         call.caller.require_write(key.kind)?;
     }
 
+    let exact = transaction
+        .expected
+        .iter()
+        .filter(|(_, state)| *state != Precondition::Present);
+    let pinned: BTreeSet<_> = exact.map(|(key, _)| key.clone()).collect();
+
+    // A document without a source that is written for the present state of each object is an edit, as in the console.
+    let is_replay = document.source.is_some() || objects.iter().any(|(key, _, _)| !pinned.contains(key));
+    if is_replay && !objects.is_empty() {
+        let revive = document.revive.into_iter().collect();
+        transaction.replay = Some(Replay { revive });
+    }
+
+    let is_export = document.origin.is_some() || !document.requires.is_empty();
+    let source = document.source.map(|name| three_way::Source {
+        name,
+        actor: call.caller.actor.to_string(),
+        origin: document.origin,
+        is_export,
+        force_conflicts: document.force_conflicts,
+        overwrite: document.overwrite,
+        pinned,
+    });
+    let keeping = objects.iter().filter(|(_, desired, _)| desired.keeps_credentials());
+    transaction.keep_credentials = keeping.map(|(key, _, _)| key.clone()).collect();
+
     // Accept expired certificates and CRLs, because the objects may come from an old export.
-    let merged = if let Some(name) = document.source {
-        let exact = transaction
-            .expected
-            .iter()
-            .filter(|(_, state)| *state != Precondition::Present);
-        let source = three_way::Source {
-            name,
-            actor: call.caller.actor.to_string(),
-            origin: document.origin,
-            force_conflicts: document.force_conflicts,
-            overwrite: document.overwrite,
-            pinned: exact.map(|(key, _)| key.clone()).collect(),
+    let merged = build_with(&call, &call.caller, objects, true, move |objects, context| {
+        let context = ParseContext {
+            is_replay,
+            hashes: context.hashes.clone(),
+            ..*context
         };
-        build_with(&call, &call.caller, objects, true, move |objects, context| {
-            three_way::merge(&source, objects, context)
-        })
-        .await?
-    } else {
-        three_way::Merged {
-            built: build(&call, &call.caller, objects, true).await?,
-            ..Default::default()
+        match &source {
+            Some(source) => three_way::merge(source, objects, &context),
+            None => Ok(three_way::Merged {
+                built: build_all(objects, &context)?,
+                ..Default::default()
+            }),
         }
-    };
+    })
+    .await?;
 
     transaction.applied = merged.records;
     let with_precondition = transaction.expected.iter().map(|(key, _)| key.clone()).collect();

@@ -167,6 +167,9 @@ pub(super) async fn write(
 
         let mut transaction = Transaction::default();
         transaction.expected.extend(expected.map(|state| (key.clone(), state)));
+        if desired.keeps_credentials() {
+            transaction.keep_credentials.insert(key.clone());
+        }
         let secrets = add_puts(&mut transaction, built);
 
         if dry_run {

@@ -1,19 +1,22 @@
-//! `POST /api/v1/rollback`: restores objects to their state at a revision, as a new change.
+//! `POST /api/v1/rollback` restores objects to their state at a revision, and `POST /api/v1/undo` reverts one change.
+//! Either is a new change.
 //!
 //! ```json
-//! {"revision": 120, "objects": [{"kind": "account", "name": "alice"}], "with_credentials": false}
+//! {"revision": 120, "objects": [{"kind": "account", "name": "alice"}], "revive": []}
 //! ```
 //!
 //! `changes::rollback` defines which fields are restored and which are skipped.
 
 use std::collections::BTreeSet;
 
-use argosy_api::changes::{Changed, Planned, Rollback, RollbackTarget, SkippedFields};
+use argosy_api::changes::{Changed, Planned, Rollback, SkippedFields, Undo};
+use argosy_api::options::WriteOptions;
 use argosy_api::{Problem, ProblemCode};
 use argosy_cluster::NodeError;
 use argosy_model::catalog::{
-    Account, Kind, Object, ObjectKey, Precondition, Registered, Secret, Spec, Transaction, View,
+    Account, Kind, Object, ObjectKey, Precondition, Registered, Replay, Secret, Spec, TotpOwner, Transaction, View,
 };
+use argosy_util::text::enumerate;
 
 use crate::changes::history::ChangedObjects;
 use crate::changes::retry::Retries;
@@ -25,37 +28,97 @@ use crate::request::options;
 use crate::request::options::current_view;
 use crate::{AdminApi, limits};
 
+/// Maximum number of revived objects that a message names.
+const MAX_NAMED_OBJECTS: usize = 20;
+
 pub(super) fn routes() -> Vec<Route> {
-    vec![change_route(rollback)]
+    vec![change_route(rollback), change_route(undo)]
 }
 
-/// Extends the hint of a reference error, which may be caused by credentials that were excluded from the rollback.
-fn add_hint(target: &RollbackTarget, mut problem: Problem) -> Problem {
-    let is_reference = matches!(problem.code, ProblemCode::InUse | ProblemCode::MissingReference);
-    if !target.with_credentials && is_reference && problem.members.object.is_some() {
-        *problem.hint.get_or_insert_default() += ", or also roll back credentials (`with_credentials`, \
-            --with-credentials), or select only the objects that can be rolled back (`objects`, --object)";
+/// What is reverted.
+enum Scope {
+    /// Everything after a revision, in the given objects or in all.
+    Since(Vec<ObjectKey>),
+    /// The change of one revision.
+    Change,
+}
+
+/// A rollback or an undo.
+struct Reversal {
+    revision: u64,
+    scope: Scope,
+    revive: Vec<ObjectKey>,
+    write: WriteOptions,
+    is_dry_run: bool,
+}
+
+impl Reversal {
+    fn is_undo(&self) -> bool {
+        matches!(self.scope, Scope::Change)
     }
-    problem
+
+    /// Extends the hint of a reference error, which may be caused by credentials that a rollback has skipped.
+    fn add_hint(&self, mut problem: Problem) -> Problem {
+        let is_reference = matches!(problem.code, ProblemCode::InUse | ProblemCode::MissingReference);
+        if !self.is_undo() && is_reference && problem.members.object.is_some() {
+            *problem.hint.get_or_insert_default() += ", or name the keys and tokens to roll back too (`revive`, \
+                --revive), or select only the objects that can be rolled back (`objects`, --object)";
+        }
+        problem
+    }
 }
 
 async fn rollback(call: Call, request: Rollback) -> Result<Changed<Planned>, Problem> {
-    let target = &request.target;
+    let reversal = Reversal {
+        revision: request.target.revision,
+        scope: Scope::Since(request.target.objects),
+        revive: request.target.revive,
+        write: request.write,
+        is_dry_run: request.dry_run.dry_run,
+    };
+    revert(call, reversal).await
+}
+
+async fn undo(call: Call, request: Undo) -> Result<Changed<Planned>, Problem> {
+    let reversal = Reversal {
+        revision: request.target.revision,
+        scope: Scope::Change,
+        revive: request.target.revive,
+        write: request.write,
+        is_dry_run: request.dry_run.dry_run,
+    };
+    revert(call, reversal).await
+}
+
+async fn revert(call: Call, request: Reversal) -> Result<Changed<Planned>, Problem> {
     let wait = options::wait(&request.write)?;
-    let fingerprint = call.fingerprint("rollback").await?;
+    let operation = if request.is_undo() { "undo" } else { "rollback" };
+    let fingerprint = call.fingerprint(operation).await?;
     let mut retries = Retries::new(fingerprint, wait, None, limits::MAX_PATCH_ATTEMPTS);
 
     loop {
         current_view(&call).await?;
-        let changes = history::changed_since(&call, &call.caller.rights, target.revision, &target.objects).await?;
-        let mut warnings = changes.warnings();
-        let restored = partner_files::restore(&call.node.view(), &changes.objects, &mut warnings)?;
-        if !target.with_credentials {
-            check_restored_partners(&changes.objects)?;
+        let mut warnings = Vec::new();
+        let objects = match &request.scope {
+            Scope::Since(only) => {
+                let changes = history::changed_since(&call, &call.caller.rights, request.revision, only).await?;
+                warnings = changes.warnings();
+                changes.objects
+            }
+            Scope::Change => {
+                let records = history::revision_records(&call, &call.caller.rights, request.revision).await?;
+                crate::changes::undo::changed_objects(&call.view(), records)?
+            }
+        };
+
+        let restored = partner_files::restore(&call.node.view(), &objects, &mut warnings)?;
+        let revive = named_objects(&request.revive, &objects);
+        if !request.is_undo() {
+            check_restored_partners(&objects, &revive)?;
         }
 
-        let created = created_objects(&changes.objects);
-        let (mut transaction, mut skipped) = build_transaction(&call, changes.objects, target).await?;
+        let created = created_objects(&objects);
+        let (mut transaction, mut skipped) = build_transaction(&call, objects, &request, &revive).await?;
         for key in remove_partner_keys(&call.node.view(), &created, &mut transaction)? {
             skipped.retain(|entry| entry.kind != key.kind || entry.name != key.name);
         }
@@ -63,11 +126,14 @@ async fn rollback(call: Call, request: Rollback) -> Result<Changed<Planned>, Pro
         transaction
             .keys()
             .try_for_each(|key| call.caller.require_write(key.kind))?;
+
+        warnings.extend(check_revived(&call.node.view(), &transaction, &revive)?);
+        transaction.replay = Some(Replay { revive });
         let view = call.view();
 
-        if request.dry_run.dry_run {
+        if request.is_dry_run {
             let planned = plan::dry_run(&call, &call.caller, transaction).await;
-            let mut planned = planned.map_err(|problem| add_hint(target, problem))?;
+            let mut planned = planned.map_err(|problem| request.add_hint(problem))?;
             planned.details.skipped = Some(skipped);
             return Ok(Changed { warnings, ..planned });
         }
@@ -88,20 +154,89 @@ async fn rollback(call: Call, request: Rollback) -> Result<Changed<Planned>, Pro
         }
 
         if let Some(result) = retries.attempt(&call, &call.caller, transaction, Vec::new()).await {
-            let mut changed = result.map_err(|problem| add_hint(target, problem))?;
+            let mut changed = result.map_err(|problem| request.add_hint(problem))?;
             changed.warnings.extend(warnings);
             return Ok(changed.with(details));
         }
     }
 }
 
-/// Builds the rollback transaction, and the list of objects with fields that are not restored.
+/// Returns the objects that `revive` names. A deleted partner or user stands for what was deleted with it.
+fn named_objects(revive: &[ObjectKey], changes: &ChangedObjects) -> BTreeSet<ObjectKey> {
+    let is_deleted = |key: &ObjectKey| changes.get(key).is_some_and(|change| change.current.is_none());
+    let mut named = BTreeSet::from_iter(revive.iter().cloned());
+
+    // Second factors come last, because their accounts may be named through a partner.
+    let (factors, others): (Vec<_>, Vec<_>) = changes.iter().partition(|(key, _)| key.kind == Kind::Totp);
+    for (key, change) in others.into_iter().chain(factors) {
+        let parent = if key.kind == Kind::Totp {
+            TotpOwner::parse(key.name.as_str()).map(|owner| owner.parent())
+        } else {
+            let partner = change.original.as_ref().and_then(|object| object.spec.partner());
+            partner.map(|name| ObjectKey::new(Kind::Partner, name))
+        };
+        if is_deleted(key) && parent.is_some_and(|parent| is_deleted(&parent) && named.contains(&parent)) {
+            named.insert(key.clone());
+        }
+    }
+
+    named
+}
+
+/// Checks that each object is named that gets a revoked credential back or can log in again, and returns a warning
+/// that lists them. The catalog enforces the former too, but reports only one object.
+fn check_revived(
+    view: &View,
+    transaction: &Transaction,
+    named: &BTreeSet<ObjectKey>,
+) -> Result<Option<String>, Problem> {
+    let mut revived = Vec::new();
+    for (name, spec) in &transaction.puts {
+        let key = ObjectKey::new(spec.kind(), name);
+        let was_disabled = view.object(&key).is_some_and(|current| is_disabled(&current.spec));
+        if (was_disabled && !is_disabled(spec)) || !view.revived_holders(&key, spec).is_empty() {
+            revived.push(key);
+        }
+    }
+
+    let unnamed = Vec::from_iter(revived.iter().filter(|key| !named.contains(*key)).cloned());
+    if unnamed.is_empty() {
+        return Ok((!revived.is_empty()).then(|| format!("this restores revoked access of {}", list(&revived))));
+    }
+
+    let flags = unnamed.iter().map(|key| format!("--revive {}/{}", key.kind, key.name));
+    let flags = Vec::from_iter(flags.take(MAX_NAMED_OBJECTS)).join(" ");
+    let detail = format!("this would restore revoked access of {}", list(&unnamed));
+    Err(Problem::new(ProblemCode::Invalid, detail).with_hint(format!(
+        "if that is intended, also restore credentials in the console, or pass `{flags}` (`revive` in the API)"
+    )))
+}
+
+/// Returns whether `spec` is of a kind that admits logins, and is disabled.
+fn is_disabled(spec: &Spec) -> bool {
+    match spec {
+        Spec::Account(account) => !account.enabled,
+        Spec::Administrator(administrator) => !administrator.enabled,
+        Spec::Gateway(gateway) => !gateway.enabled,
+        Spec::IdentityProvider(provider) => !provider.enabled,
+        Spec::Partner(partner) => !partner.enabled,
+        _ => false,
+    }
+}
+
+fn list(keys: &[ObjectKey]) -> String {
+    let names = Vec::from_iter(keys.iter().take(MAX_NAMED_OBJECTS).map(ToString::to_string));
+    let more = (keys.len() > names.len()).then_some("others");
+    enumerate(names.iter().map(String::as_str).chain(more))
+}
+
+/// Builds the transaction, and the list of objects with fields that are not restored.
 async fn build_transaction(
     api: &AdminApi,
     changes: ChangedObjects,
-    request: &RollbackTarget,
+    request: &Reversal,
+    named: &BTreeSet<ObjectKey>,
 ) -> Result<(Transaction, Vec<SkippedFields>), Problem> {
-    let with_credentials = request.with_credentials;
     let mut transaction = Transaction::default();
     let mut skipped = Vec::new();
 
@@ -120,10 +255,12 @@ async fn build_transaction(
             continue;
         }
 
+        // An undo is never partial: what it cannot restore without a name is refused.
+        let is_exact = request.is_undo() || named.contains(&key);
         let is_pruned = original
             .as_ref()
             .is_some_and(|original| original.revision > request.revision);
-        if with_credentials && is_pruned && matches!(key.kind, Kind::Account | Kind::Totp) {
+        if is_exact && is_pruned && !request.is_undo() && matches!(key.kind, Kind::Account | Kind::Totp) {
             let detail = format!(
                 "the history no longer has the credentials of {key} at that revision, because its user has changed \
             them often"
@@ -140,13 +277,12 @@ async fn build_transaction(
         }
 
         let last = current_spec.as_ref().or(deleted.as_ref().map(|object| &object.spec));
-        let mut restored =
-            target(&key, original_spec.as_ref(), current_spec.as_ref(), with_credentials).with_latest_crls(last);
+        let mut restored = target(&key, original_spec.as_ref(), current_spec.as_ref(), is_exact).with_latest_crls(last);
         match (&mut restored.spec, &current_spec) {
-            (Some(Spec::Account(account)), current) if with_credentials => {
+            (Some(Spec::Account(account)), current) if is_exact => {
                 account.keep_revocations(current.as_ref().and_then(Account::from_spec), api.node.clock.now());
             }
-            (Some(spec), Some(current)) if !with_credentials => check_endpoint(&key, current, spec)?,
+            (Some(spec), Some(current)) => check_endpoint(&key, current, spec)?,
             _ => {}
         }
 
@@ -195,11 +331,12 @@ fn created_objects(changes: &ChangedObjects) -> BTreeSet<ObjectKey> {
     created.map(|(key, _)| key.clone()).collect()
 }
 
-/// Checks that each deleted partner would work again after a rollback that restores no credentials.
-fn check_restored_partners(changes: &ChangedObjects) -> Result<(), Problem> {
+/// Checks that each deleted partner would work again although only the `named` objects get their credentials.
+fn check_restored_partners(changes: &ChangedObjects, named: &BTreeSet<ObjectKey>) -> Result<(), Problem> {
     let is_restored = |change: &history::ChangedObject| change.current.is_none() && !change.has_moved;
     for (key, change) in changes {
         if is_restored(change)
+            && !named.contains(key)
             && let Some(original) = &change.original
             && let Some(partner) = original.spec.partner()
             && changes
@@ -208,10 +345,10 @@ fn check_restored_partners(changes: &ChangedObjects) -> Result<(), Problem> {
             && !target(key, Some(&original.spec), None, false).skipped.is_empty()
         {
             let detail = format!("partner `{partner}` cannot be restored without the credentials of {key}");
-            return Err(Problem::new(ProblemCode::Invalid, detail).with_hint(
-                "also restore credentials (`with_credentials`, --with-credentials), or select only the other objects \
-                 (`objects`, --object)",
-            ));
+            return Err(Problem::new(ProblemCode::Invalid, detail).with_hint(format!(
+                "name it with `--revive partner/{partner}` (`revive` in the API), or select only the other objects \
+                 (`objects`, --object)"
+            )));
         }
     }
     Ok(())
@@ -264,5 +401,5 @@ fn check_endpoint(key: &ObjectKey, current: &Spec, restored: &Spec) -> Result<()
     };
     let detail = format!("{key} would use its current `{secret}` with the earlier `{endpoint}`");
     Err(Problem::new(ProblemCode::Invalid, detail)
-        .with_hint("also roll back credentials (`with_credentials`, --with-credentials), or set both fields directly"))
+        .with_hint("also roll back its credentials (`revive`, --revive), or set both fields directly"))
 }

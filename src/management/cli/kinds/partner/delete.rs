@@ -35,7 +35,7 @@ fn folders(locations: &[StoragePath]) -> Value {
 pub enum RemovalCommand {
     /// Delete a partner with everything that belongs to it, and move its files aside
     ///
-    /// A rollback restores the configuration and moves the files back.
+    /// `argosy history undo` restores the configuration and moves the files back.
     #[command(alias = "remove")]
     Delete(DeleteArgs),
     /// List the deleted partners and accounts whose files are kept
@@ -135,10 +135,8 @@ impl Run for DeleteArgs {
         }
         edit::print_result(context, &format!("partner `{name}` deleted"), &response)?;
         if is_table {
-            let previous = response.revision.saturating_sub(1);
-            eprintln!(
-                "To undo this and all later changes, run `argosy history rollback {previous} --with-credentials`."
-            );
+            let revision = response.revision;
+            eprintln!("To undo this, run `argosy history undo {revision} --revive partner/{name}`.");
         }
 
         Ok(())

@@ -1,0 +1,96 @@
+//! What was revoked stays revoked: a credential or key that has left an object returns only if an owner names it.
+
+use std::collections::BTreeSet;
+
+use argosy_model::catalog::tables::revocations::{Revoked, Revoker};
+use argosy_model::catalog::{Actor, Command, Denial, Rejection, View, Violation};
+use argosy_state_machine::Change;
+
+use super::{Touched, budgets};
+
+fn revoker(view: &View, command: &Command) -> Revoker {
+    match command.actor {
+        Actor::Account { .. } => Revoker::Routine,
+        Actor::Root { .. } if !command.transaction.approval.is_from_socket => Revoker::Routine,
+        _ if budgets::is_below_owner(view, command) => Revoker::Operator,
+        _ => Revoker::Owner,
+    }
+}
+
+/// Refuses an administrator's change that would bring back a revoked credential.
+///
+/// Accounts and the tasks of nodes are exempt, because they never restore an earlier state.
+pub(super) fn check(before: &View, command: &Command, touched: &Touched) -> Result<(), Rejection> {
+    if touched.is_empty() {
+        return Ok(());
+    }
+    let actor = revoker(before, command);
+    if actor == Revoker::Routine {
+        return Ok(());
+    }
+
+    for (key, put) in touched {
+        let Some(put) = put else { continue };
+        let former = before.revived_holders(key, &put.object.spec);
+        if former.is_empty() {
+            continue;
+        }
+
+        let key = key.clone();
+        let holder = before.credential_holder(&key, &put.object.spec);
+        match &command.transaction.replay {
+            // An edit names its object, and what is entered for a new object is no revival.
+            None if actor == Revoker::Owner || !former.contains(&holder) => {}
+            Some(_) if holder.is_some() && former != BTreeSet::from([holder]) => {
+                return Err(Violation::CredentialOfPredecessor { key }.into());
+            }
+            Some(replay) if actor == Revoker::Owner && replay.revive.contains(&key) => {}
+            Some(_) if actor == Revoker::Owner => return Err(Violation::RevokedCredential { key }.into()),
+            _ => return Err(Denial::RevivalByOperator { key }.into()),
+        }
+    }
+
+    Ok(())
+}
+
+/// Records the credentials that leave the touched objects, forgets those that return, and returns the changed rows.
+pub(super) fn follow(
+    before: &View,
+    next: &mut View,
+    revision: u64,
+    command: &Command,
+    touched: &Touched,
+) -> Vec<Change> {
+    let mut changes = Vec::new();
+
+    for (key, put) in touched {
+        let old = before.object(key).map(|object| object.spec);
+        let recorded = before.operational.revocations.of(key);
+        if old.is_none() && recorded.is_empty() {
+            continue;
+        }
+
+        let current = put.as_ref().map(|put| put.object.spec.credential_digests());
+        let current = current.unwrap_or_default();
+        let mut revoked = recorded.to_vec();
+        revoked.retain(|record| !current.contains(&record.digest));
+
+        if let Some(old) = &old {
+            for digest in old.credential_digests().difference(&current) {
+                let password = old.password_hash().filter(|hash| hash.credential_digest() == *digest);
+                revoked.push(Revoked {
+                    digest: *digest,
+                    holder: before.credential_holder(key, old),
+                    by: revoker(before, command),
+                    password: password.cloned(),
+                });
+            }
+        }
+
+        if revoked != recorded {
+            next.operational.revocations.set(key, revoked, revision, &mut changes);
+        }
+    }
+
+    changes
+}
