@@ -213,12 +213,18 @@ fn job_context(cx: Components) -> JobContext {
 
 fn file_writer(node: NodeHandle, vfs: Vfs) -> FileWriter {
     Arc::new(move |job, location, text| {
-        let files = node
-            .view()
+        let view = node.view();
+        let is_disabled = view.disabled_partner_in(&location).is_some();
+        let files = view
             .storages
             .get(&location.storage)
             .map(|storage| vfs.for_job(&job, storage));
+
         Box::pin(async move {
+            if is_disabled {
+                return Err(format!("cannot write {location}, because its partner is disabled").into());
+            }
+
             let content = futures_util::stream::iter([Ok(text.into())]);
             match files
                 .ok_or("the storage does not exist")?

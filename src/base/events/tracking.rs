@@ -209,6 +209,9 @@ pub struct TrackedFile {
     /// The ID of that account. It is known only within a node.
     #[serde(skip)]
     pub sender_id: Option<ObjectId>,
+    /// The ID of the partner from which it came. It is known only within a node.
+    #[serde(skip)]
+    pub sending_partner: Option<ObjectId>,
     /// The tenants whose accounts or transfers have handled it.
     #[serde(default, skip_serializing_if = "TenantSet::is_empty")]
     pub tenants: TenantSet,

@@ -38,6 +38,8 @@ pub const NODE_DRAIN_DEADLINE: Duration = Duration::from_secs(10);
 pub const MAX_WAIT_SECONDS: u64 = 60;
 /// Default `timeout` of `wait=enforced`, in seconds.
 pub const DEFAULT_WAIT_SECONDS: u64 = 5;
+/// Time that a revocation without `wait=enforced` waits for the nodes.
+pub const REVOCATION_WAIT: Duration = Duration::from_secs(1);
 /// Interval at which a node checks whether it has enforced the revision that a caller is waiting for.
 pub const ENFORCED_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Delay before retrying a call to an unreachable node, or a failed `accept`.

@@ -1,6 +1,6 @@
 //! Reads and patches the objects of the catalog.
 
-use argosy_api::changes::{HistoryEntry, HistoryFilter, ListHistory};
+use argosy_api::changes::{Changed, HistoryEntry, HistoryFilter, ListHistory, Planned};
 use argosy_api::kinds::{Extended, Shown};
 use argosy_api::objects::{GetObject, ListObjects, NamePattern, PatchObject, Preconditions};
 use argosy_api::options::Consistency;
@@ -98,7 +98,7 @@ impl Context {
     }
 
     /// Merges `spec` into an object without a review, provided that it still has `revision` if one is given.
-    pub async fn patch(&self, kind: Kind, name: &str, spec: Value, revision: Option<&str>) -> Result<()> {
+    pub async fn patch(&self, kind: Kind, name: &str, spec: Value, revision: Option<&str>) -> Result<Changed<Planned>> {
         let if_match = revision.map(|revision| format!("\"{revision}\""));
         let operation = PatchObject {
             kind,
@@ -112,7 +112,7 @@ impl Context {
             },
             patch: json!({ "spec": spec }),
         };
-        self.call(operation).await.map(drop)
+        self.call(operation).await
     }
 
     /// Returns the newest entry in the history of an object.

@@ -145,6 +145,16 @@ impl As2 {
         url: &HttpUrl,
         initiator: Initiator,
     ) -> Result<Connection, Error> {
+        // Every request to a partner passes here, and `partner` may have been read long ago.
+        if self
+            .node
+            .view()
+            .disabled_partner_of(Kind::Partner, &partner.name)
+            .is_some()
+        {
+            return Err(Error::Unavailable("the partner is disabled".into()));
+        }
+
         let pair = self.user_and_password(partner, url).await?;
         let mut login = None;
         if let Some(pair) = &pair {

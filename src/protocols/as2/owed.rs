@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use argosy_events::{As2Subject, Event, EventOutcome, ReasonCode};
 use argosy_model::catalog::tables::as2_messages::{As2State, Inbound, MessageKey};
-use argosy_model::catalog::{As2Settings, View};
+use argosy_model::catalog::{As2Settings, Kind, View};
 use argosy_model::ids::Name;
 use argosy_node::jobs::{Job, JobError, Lease};
 use argosy_node::logins::Initiator;
@@ -23,7 +23,7 @@ use crate::mime::{Entity, Headers, decode_text};
 use crate::receipt::Statement;
 use crate::{As2, As2Partner, Error};
 
-/// How long a receipt is tried.
+/// How long a receipt is tried. This starts again when its partner is changed, so that it outlasts a disabled period.
 const MAX_AGE: Duration = Duration::from_secs(24 * 3600);
 const FIRST_DELAY: Duration = Duration::from_secs(1);
 const MAX_DELAY: Duration = Duration::from_secs(600);
@@ -60,13 +60,13 @@ impl Job for ReceiptJob {
             let mut tasks = FuturesUnordered::new();
 
             loop {
-                for key in as2
-                    .node
-                    .view()
+                let view = as2.node.view();
+                for key in view
                     .operational
                     .as2_messages
                     .owed()
                     .iter()
+                    .filter(|key| view.disabled_partner_of(Kind::Partner, &key.0).is_none())
                     .filter(|key| active.insert(MessageKey::clone(key)))
                 {
                     let as2 = as2.clone();
@@ -76,6 +76,7 @@ impl Job for ReceiptJob {
                         key
                     });
                 }
+                drop(view);
 
                 let mut changed = std::pin::pin!(tokio::time::sleep(INTERVAL).then(|()| revisions.changed()));
                 loop {
@@ -90,12 +91,12 @@ impl Job for ReceiptJob {
 }
 
 impl As2 {
-    /// Sends the receipts that are owed for the message `key`, until there is none.
+    /// Sends the receipts that are owed for the message `key`, until there is none or the partner is disabled.
     async fn settle(&self, key: &MessageKey) -> Option<()> {
         let mut failures = 0;
         loop {
             let message = self.message(key)?;
-            let partner = As2Partner::find(&self.node.view(), &key.0)?;
+            let partner = As2Partner::find(&self.node.view(), &key.0).filter(|partner| partner.enabled)?;
             let As2State::Inbound(inbound) = &message.state else {
                 return None;
             };
@@ -117,7 +118,9 @@ impl As2 {
             };
             let result = send.await;
 
-            let is_over = result.is_ok() || owed.since + MAX_AGE < self.node.clock.now();
+            let changed_at = self.node.view().partners.get(&key.0).map(|partner| partner.changed_at);
+            let since = owed.since.max(changed_at.unwrap_or(owed.since));
+            let is_over = result.is_ok() || since + MAX_AGE < self.node.clock.now();
             if is_over || failures == 0 {
                 let next = if is_over { "it is given up" } else { "it is tried again" };
                 self.node.journal.record_for(

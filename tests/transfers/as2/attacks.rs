@@ -108,3 +108,22 @@ fn failures_ban_a_stranger_but_not_the_partner() {
     // Two messages, and three repetitions.
     assert_eq!(events.iter().filter(|event| event["receipt"].is_string()).count(), 5);
 }
+
+#[test]
+fn message_of_a_disabled_partner_is_refused_until_it_is_enabled() {
+    let cluster = shared_cluster();
+    let mut exchange = Exchange::new(&cluster);
+    let line = format!("partner disable {} --wait", exchange.transfer.name);
+    cluster.cli(0, &words(&line), b"").assert_ok();
+
+    let id = exchange
+        .peer
+        .build("order.edi", b"content", json!({"mdn_mode": "ASYNC"}));
+    assert_eq!(exchange.post(&id, 0), 403);
+
+    cluster
+        .cli(0, &words(&line.replace("disable", "enable")), b"")
+        .assert_ok();
+    assert_eq!(exchange.post(&id, 0), 200);
+    exchange.collect("order.edi", b"content");
+}

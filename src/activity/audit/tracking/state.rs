@@ -397,6 +397,7 @@ impl FileRow {
         Ok(Some(TrackedFile {
             id: id.to_owned(),
             name: renamed.map_or(&arrival.name, |(_, name, _)| name).clone(),
+            sending_partner: self.sending_partner().map(|partner| partner.id),
             sender: arrival.sender.clone(),
             sender_id: arrival.sender_id,
             tenants: entries.map(|entry| entry.tenant.clone()).collect(),

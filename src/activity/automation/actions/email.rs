@@ -79,6 +79,10 @@ fn account_to_inform(record: &Record, view: &View) -> Option<Arc<Object<Account>
         .is_some_and(|recorded| recorded.event.transferred_file().is_some_and(|file| file.resend));
     let fields = record.fields().ok()?;
     let account = view.account(fields.account.as_deref()?)?;
+    if view.is_partner_disabled(account.spec.partner.as_ref()) {
+        return None;
+    }
+
     (!is_resend && fields.account_id == Some(account.id) && account.spec.email.is_some()).then_some(account)
 }
 

@@ -86,6 +86,8 @@ pub enum FindingCode {
     EncryptedStorage,
     /// A folder that an object gets already has files.
     FilesPresent,
+    /// Files that have waited for a disabled partner move on.
+    FilesReleased,
     /// Something could not be examined.
     NotChecked,
     /// Somebody may do more than before.
@@ -126,6 +128,7 @@ impl FindingCode {
             | Self::ScanLimit
             | Self::EncryptedStorage
             | Self::FilesPresent
+            | Self::FilesReleased
             | Self::NotChecked
             | Self::Unknown => Severity::Warning,
             Self::WiderAccess | Self::FilesMoved | Self::FilesStay | Self::OtherEffect => Severity::Notice,

@@ -53,7 +53,7 @@ impl PartnerHealth {
             Self::Healthy => "All is well.",
             Self::Warning => "Something needs attention.",
             Self::Failing => "Files are late or cannot be exchanged.",
-            Self::Disabled => "The partner is disabled. It cannot log in, and its transfers wait.",
+            Self::Disabled => "The partner is disabled. It cannot log in, and its files wait.",
             Self::Unknown => "The state is unknown to this release.",
         }
     }
@@ -107,6 +107,9 @@ pub struct PartnerActivity {
     pub files_today: Vec<TrackedFile>,
     /// The files of any day that have failed or are in doubt.
     pub failed_files: Vec<TrackedFile>,
+    /// While the partner is disabled, the files of any day that move on when it is enabled.
+    #[serde(default)]
+    pub waiting_files: Vec<TrackedFile>,
     /// The attempts to log in.
     pub logins: Vec<LoginAttempt>,
 }

@@ -7,8 +7,8 @@ use std::marker::PhantomData;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
+use imbl::{OrdMap, OrdSet};
 
 use super::folders::{FolderIndex, FolderUse};
 use super::view::{Changed, ObjectStore};
@@ -22,6 +22,7 @@ use crate::ids::Name;
 pub struct ObjectMap<T> {
     entries: OrdMap<Name, Entry>,
     folders: FolderIndex,
+    suspended: OrdSet<Name>,
     kind: PhantomData<T>,
 }
 
@@ -76,6 +77,7 @@ impl<T> Default for ObjectMap<T> {
         Self {
             entries: OrdMap::new(),
             folders: FolderIndex::default(),
+            suspended: OrdSet::new(),
             kind: PhantomData,
         }
     }
@@ -108,6 +110,11 @@ impl<T: Registered> ObjectMap<T> {
         self.entries.values().filter_map(Entry::downcast)
     }
 
+    /// Iterates over the objects that are [suspended](super::Resource::is_suspended), without reading the others.
+    pub fn suspended(&self) -> impl Iterator<Item = &Arc<Object<T>>> {
+        self.suspended.iter().filter_map(|name| self.get(name))
+    }
+
     /// Returns the number of objects.
     pub fn len(&self) -> usize {
         self.entries.len()
@@ -127,6 +134,9 @@ impl<T: Registered> ObjectMap<T> {
     pub fn insert(&mut self, name: Name, object: Arc<Object<T>>) {
         self.unindex(name.as_str());
         self.folders.insert(&object.name, &object.spec);
+        if object.spec.is_suspended() {
+            self.suspended.insert(object.name.clone());
+        }
         self.entries.insert(name, Entry(Arc::new(object)));
     }
 
@@ -139,6 +149,7 @@ impl<T: Registered> ObjectMap<T> {
     fn unindex(&mut self, name: &str) {
         if let Some(old) = self.get(name).cloned() {
             self.folders.remove(&old.name, &old.spec);
+            self.suspended.remove(&old.name);
         }
     }
 

@@ -68,10 +68,27 @@ impl View {
         account.enabled && !self.is_partner_disabled(account.partner.as_ref())
     }
 
-    /// Returns the disabled partner whose server, bucket or AS2 endpoint `destination` is.
+    /// Returns whether any partner is disabled. Takes constant time.
+    pub fn has_disabled_partner(&self) -> bool {
+        self.partners.suspended().next().is_some()
+    }
+
+    /// Returns the disabled partner on whose storage or in whose folder `location` is.
+    pub fn disabled_partner_in(&self, location: &StoragePath) -> Option<&Name> {
+        if !self.has_disabled_partner() {
+            return None;
+        }
+
+        self.disabled_partner_of(Kind::Storage, &location.storage).or_else(|| {
+            let partner = self.partner_at(location)?;
+            (!partner.spec.enabled).then_some(&partner.name)
+        })
+    }
+
+    /// Returns the disabled partner whose folder, server, bucket or AS2 endpoint `destination` is.
     pub fn disabled_partner_at(&self, destination: &TransferDestination) -> Option<&Name> {
         match &destination.storage {
-            Some(storage) => self.disabled_partner_of(Kind::Storage, storage.name()),
+            Some(storage) => self.disabled_partner_in(&StoragePath::new(storage, &destination.path)),
             None => self.disabled_partner_of(Kind::Partner, destination.as2_partner.as_ref()?.name()),
         }
     }
@@ -79,17 +96,22 @@ impl View {
     /// Returns a disabled partner because of which `transfer` can do nothing: its own, that of its source, archive or
     /// error folder, or that of a destination if no destination is left.
     pub fn partner_pausing(&self, transfer: &Transfer) -> Option<&Name> {
+        if !self.has_disabled_partner() {
+            return None;
+        }
+
         let own = transfer
             .partner
             .as_deref()
             .and_then(|name| self.disabled_partner_of(Kind::Partner, name));
-        let of_storage = |name: &Name| self.disabled_partner_of(Kind::Storage, name);
-
-        let folders = transfer.archive.iter().chain(&transfer.error_folder);
-        let mut needed = folders
-            .filter_map(|folder| folder.storage.as_deref())
-            .chain([transfer.source.storage.name()]);
-        if let Some(partner) = own.or_else(|| needed.find_map(of_storage)) {
+        let of_source = self.disabled_partner_in(&transfer.input().folder);
+        let of_archive = transfer
+            .archive_destination()
+            .and_then(|to| self.disabled_partner_at(&to));
+        let of_errors = transfer
+            .error_destination()
+            .and_then(|to| self.disabled_partner_at(&to));
+        if let Some(partner) = own.or(of_source).or(of_archive).or(of_errors) {
             return Some(partner);
         }
 
@@ -104,7 +126,7 @@ impl View {
         {
             Some(first)
         } else if transfer.uses_default_archive() {
-            of_storage(&transfer.default_archive_base(self)?.storage)
+            self.disabled_partner_of(Kind::Storage, &transfer.default_archive_base(self)?.storage)
         } else {
             None
         }

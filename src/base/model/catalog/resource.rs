@@ -57,6 +57,11 @@ pub trait Resource:
         None
     }
 
+    /// Returns whether the object stops what belongs to it, as a disabled partner does. Such objects are indexed.
+    fn is_suspended(&self) -> bool {
+        false
+    }
+
     /// Prepares an earlier version for a rollback that must not restore credentials, by taking them from `current`
     /// (`None` if the object has been deleted). Returns the names of the fields concerned.
     ///

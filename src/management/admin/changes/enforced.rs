@@ -1,4 +1,5 @@
 //! Implements `wait=enforced` by polling every member until it has enforced a revision or the timeout expires.
+//! A revocation waits briefly without being asked to.
 //!
 //! A timeout affects only the reported member states, never the HTTP status, because the change is already committed.
 
@@ -6,12 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use argosy_api::changes::Enforcement;
+use argosy_api::findings::{Finding, FindingCode};
 use argosy_cluster::NodeId;
-use argosy_model::catalog::{Kind, Spec, Transaction, View};
+use argosy_model::catalog::{Account, Kind, ObjectKey, Spec, Transaction, View};
 use argosy_model::health::StorageState;
 use argosy_model::ids::Name;
 use argosy_node::enforcement::{ENFORCED, EnforcedRequest, EnforcementReport};
 use argosy_node::peers::CallError;
+use argosy_util::text::enumerate;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
@@ -56,6 +59,75 @@ pub fn affected_objects(before: &View, view: &View, transaction: &Transaction) -
         }
     }
     objects.iter().map(|(kind, name)| format!("{kind}/{name}")).collect()
+}
+
+/// Returns whether `transaction`, which was applied to `before` and has these `findings`, may take access away.
+pub fn is_revocation(before: &View, transaction: &Transaction, findings: &[Finding]) -> bool {
+    let revokes = |name: &Name, new: &Spec| {
+        let old = before
+            .object(&ObjectKey::new(new.kind(), name))
+            .map(|object| object.spec);
+        match (&old, new) {
+            (_, Spec::Ban(_)) => true,
+            (None, _) => false,
+            (Some(old), new) if old == new => false,
+            (Some(Spec::Account(old)), Spec::Account(new)) => may_lose_login(old, new),
+            (Some(Spec::Partner(old)), Spec::Partner(new)) => !new.enabled || old.as2 != new.as2,
+            (Some(_), new) => matches!(
+                new.kind(),
+                Kind::Administrator | Kind::ApiToken | Kind::Authority | Kind::Gateway | Kind::IdentityProvider
+            ),
+        }
+    };
+
+    !transaction.deletes.is_empty()
+        || findings.iter().any(|found| found.code == FindingCode::AccessLost)
+        || transaction.puts.iter().any(|(name, spec)| revokes(name, spec))
+}
+
+fn may_lose_login(old: &Account, new: &Account) -> bool {
+    old.enabled && !new.enabled
+        || old.password.is_some() && old.password != new.password
+        || !old.keys.is_empty() && old.keys != new.keys
+        || !old.certificates.is_empty() && old.certificates != new.certificates
+        || !old.tokens.is_empty() && old.tokens != new.tokens
+        || !old.temporary_credentials.is_empty() && old.temporary_credentials != new.temporary_credentials
+}
+
+/// Waits briefly until the members have enforced `transaction`, and returns a warning that names those that have not.
+///
+/// A member that cannot be reached is not tried again, so that a node that is down delays nothing.
+pub async fn wait_for_revocation(api: &AdminApi, transaction: &Transaction, revision: u64) -> Option<String> {
+    // Gateways enforce bans too. No other object is listed, because a port that cannot be opened gives no access.
+    let bans = transaction.puts.iter().filter(|(_, spec)| spec.kind() == Kind::Ban);
+    let objects = bans.map(|(name, _)| format!("{}/{name}", Kind::Ban)).collect();
+    let target = &EnforcementTarget { revision, objects };
+
+    let expires_at = Instant::now() + limits::REVOCATION_WAIT;
+    let members = api.node.status().members.into_iter();
+    let lagging = members.map(|(id, member)| async move {
+        loop {
+            let remaining = expires_at.saturating_duration_since(Instant::now());
+            match query_member(api, id, target, remaining).await {
+                Enforcement::Enforced => return None,
+                Enforcement::Pending(_) if Instant::now() < expires_at => {
+                    tokio::time::sleep(limits::ENFORCED_POLL_INTERVAL).await;
+                }
+                Enforcement::Unreachable(_) => return Some(format!("{} (unreachable)", member.name)),
+                _ => return Some(member.name),
+            }
+        }
+    });
+
+    let lagging = Vec::from_iter(join_all(lagging).await.into_iter().flatten());
+    if lagging.is_empty() {
+        return None;
+    }
+
+    let nodes = enumerate(lagging.iter().map(String::as_str));
+    Some(format!(
+        "the change is not enforced yet on {nodes}, so what it revokes may still work there; see `argosy status`"
+    ))
 }
 
 /// Waits until every member has enforced `target`, for at most `timeout`. Returns their states, keyed by node name.

@@ -12,6 +12,7 @@ use argosy_review::Change;
 use argosy_util::crypto::sha256;
 use futures_util::FutureExt;
 
+use super::observed::released_files::EnabledPartners;
 use super::partner_folders::PartnerFolders;
 use super::{observed, propose};
 use crate::AdminApi;
@@ -95,6 +96,7 @@ pub struct Review {
 pub async fn review(api: &AdminApi, caller: &Caller, transaction: Transaction) -> Result<Review, Problem> {
     let mut plan = with_implied_deletes(api, caller, transaction.clone());
     let folders = PartnerFolders::added_by(&api.node.view(), &transaction);
+    let enabled = EnabledPartners::by(&api.node.view(), &transaction);
 
     let preview = preview(api, caller, transaction).boxed().await;
     let Preview { change, needs_approval } = preview.map_err(|problem| problem.with_plan(plan.clone()))?;
@@ -109,6 +111,7 @@ pub async fn review(api: &AdminApi, caller: &Caller, transaction: Transaction) -
     observed::add(api, &change, &folders, &mut reviewed.findings)
         .boxed()
         .await;
+    enabled.count_files(api, &mut reviewed.findings).boxed().await;
     plan.findings = reviewed.findings.finish();
 
     Ok(Review {

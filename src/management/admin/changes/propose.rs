@@ -18,6 +18,7 @@ use futures_util::FutureExt;
 use zeroize::Zeroizing;
 
 use super::enforced::EnforcementTarget;
+use super::observed::released_files::EnabledPartners;
 use super::partner_folders::PartnerFolders;
 use super::{enforced, observed, partner_files, plan};
 use crate::security::authn::Caller;
@@ -106,7 +107,7 @@ pub struct Change {
     pub transaction: Transaction,
     /// Fingerprint of the request.
     pub request: RequestFingerprint,
-    /// How long to wait for every member to enforce the change, if at all.
+    /// How long to wait for every member to enforce the change. Without it, only a revocation waits.
     pub wait: Option<Duration>,
     /// Secrets generated for the change, which the response reveals once.
     pub secrets: Vec<GeneratedSecret>,
@@ -241,6 +242,10 @@ pub async fn commit_and_respond(api: &Arc<AdminApi>, caller: &Caller, change: Ch
     let before = api.node.view();
     let transaction = change.transaction;
 
+    let mut released = argosy_review::Findings::default();
+    let enabled = EnabledPartners::by(&before, &transaction);
+    enabled.count_files(api, &mut released).boxed().await;
+
     let revision = propose(api, caller, transaction.clone(), change.request, change.will_retry)
         .boxed()
         .await
@@ -248,10 +253,14 @@ pub async fn commit_and_respond(api: &Arc<AdminApi>, caller: &Caller, change: Ch
     let view = api.node.view();
 
     let committed = follow_up(api, caller, before, &transaction, revision, change.wait);
+    let mut committed = committed.boxed().await;
+    committed.findings.extend(released.finish());
+    committed.findings.sort_by_key(|found| found.code);
+
     Ok(Changed {
         request: Some(change.request.original_id.to_string()),
         secrets: change.secrets.iter().map(|new| reveal(new, &view)).collect(),
-        ..committed.boxed().await
+        ..committed
     })
 }
 
@@ -292,7 +301,11 @@ pub async fn follow_up(
     if let Some(wait) = wait {
         let objects = enforced::affected_objects(&before, &api.node.view(), transaction);
         changed.enforced = enforced::wait_for_members(api, &EnforcementTarget { revision, objects }, wait).await;
+    } else if enforced::is_revocation(&before, transaction, &changed.findings) {
+        let lagging = enforced::wait_for_revocation(api, transaction, revision).boxed().await;
+        changed.warnings.extend(lagging);
     }
+
     changed
 }
 

@@ -151,6 +151,31 @@ async fn wait_reports_enforcement_per_member() {
 }
 
 #[tokio::test]
+async fn revocation_names_the_nodes_that_have_not_enforced_it() {
+    let node = TestNode::new();
+    for (object, fields, is_revocation) in [
+        ("accounts/alice", json!({}), false),
+        ("accounts/alice", json!({ "enabled": false }), true),
+        ("accounts/alice", json!({}), false),
+        ("partners/acme", json!({}), false),
+        ("partners/acme", json!({ "enabled": false }), true),
+        ("partners/acme", json!({}), false),
+    ] {
+        let response = node.put(object, fields.clone()).await;
+        let is_named = response.body["warnings"]
+            .to_string()
+            .contains("on node-2 (unreachable),");
+        assert_eq!(is_named, is_revocation, "{object} {fields}: {}", response.text);
+        assert!(response.body["enforced"].is_null());
+    }
+
+    *node.enforced.lock() = EnforcementReport::default();
+    let deleted = node.request("DELETE", "/api/v1/accounts/alice", &[], "").await;
+    assert_eq!(deleted.status, 200, "{}", deleted.text);
+    assert!(deleted.text.contains("node-1 and node-2"), "{}", deleted.text);
+}
+
+#[tokio::test]
 async fn lists_and_removes_nodes_and_reseals_secrets() {
     let node = TestNode::new();
     node.put("host-keys/main", json!({})).await;

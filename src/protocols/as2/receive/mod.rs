@@ -133,25 +133,19 @@ impl As2 {
             return Err(Answer::plain(StatusCode::FORBIDDEN, text));
         };
 
-        let request = Incoming {
+        Ok(Incoming {
             is_known_sender: view
                 .operational
                 .as2_messages
                 .has_sent_from(&partner.name, ingress, peer.ip()),
+            // The receipts of a disabled partner are taken, because its files would otherwise be sent again.
+            forbidden: (!partner.enabled).then(|| "the partner is disabled".to_owned()),
             partner: Arc::new(partner),
             headers,
             ingress,
             peer,
             message_id,
-            forbidden: None,
-        };
-
-        if !request.partner.enabled {
-            self.record_rejection(&request, "the partner is disabled");
-            return Err(Answer::plain(StatusCode::FORBIDDEN, text));
-        }
-
-        Ok(request)
+        })
     }
 
     /// Reads the body of a request, or returns the answer.

@@ -47,6 +47,11 @@ impl Incoming {
         self.forbidden = Some(reason.to_string());
     }
 
+    /// Returns whether more than a receipt may be accepted from this client.
+    pub fn may_send_files(&self) -> bool {
+        self.forbidden.is_none()
+    }
+
     /// Notes that the client has logged in as the partner's account.
     pub fn set_logged_in(&mut self) {
         self.is_known_sender = true;

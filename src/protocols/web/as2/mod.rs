@@ -97,8 +97,12 @@ async fn receive(connection: &Arc<Connection>, as2: &Arc<As2>, head: &Parts, bod
         Err(answer) => return answer.response.map(response::full_body),
     };
 
-    let challenge = log_in(connection, head, &mut request).await;
-    admit(connection, &mut request);
+    // A receipt needs no login. That of a disabled partner would fail, and lead to a ban.
+    let mut challenge = None;
+    if request.may_send_files() {
+        challenge = log_in(connection, head, &mut request).await;
+        admit(connection, &mut request);
+    }
 
     // The sender is known only at the end of its message, which can take longer than a login may.
     let credit = |data: &bytes::Bytes| {

@@ -29,6 +29,7 @@ use serde_json::json;
 use super::attempt::Attempt;
 use super::config::Config;
 use super::ledger::{CopyAddress, FileKey, Published};
+use super::partners::waiting_reason;
 use super::queue::{Queue, Work};
 use super::renames::History;
 use super::{ARRIVAL_BATCH, TransferRun};
@@ -248,6 +249,11 @@ impl TransferRun {
 
         let mut files = Vec::new();
         for file in std::mem::take(&mut scan.files) {
+            if let Err(fault) = self.check_listed_sender(config, &file).await {
+                scan.waiting.add(&file.path, &waiting_reason(&fault));
+                continue;
+            }
+
             match self.find_own_output(config, &file).await {
                 Some(output) => {
                     let key = FileKey::new(config.source_storage(), &file.path);

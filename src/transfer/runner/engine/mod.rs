@@ -11,6 +11,7 @@
 //! | `batch` | Which files go together |
 //! | `task`, `attempt` | One file. `attempt::source` says when it is deleted. |
 //! | `renames` | Which destinations have a file under an earlier name |
+//! | `partners` | Which files wait because they came from a disabled partner |
 //! | `config` | The settings with which an attempt has started |
 //! | `control`, `tracking` | Administrators' requests; tracking IDs and resends |
 //! | `ledger` | What is replicated |
@@ -21,6 +22,7 @@ mod batch;
 mod config;
 mod control;
 mod ledger;
+mod partners;
 mod queue;
 mod renames;
 mod scans;
@@ -154,6 +156,7 @@ impl TransferRun {
                 transfer: name.clone(),
                 views: node.views.clone(),
                 revisions: node.revisions.clone(),
+                awaited: Mutex::default(),
             },
             node,
             name,
@@ -202,6 +205,7 @@ impl TransferRun {
                 () = self.wait_for_new_date(&config) => {}
                 result = self.dispatch(&config, &mut tasks) => match result? {},
                 result = self.follow_timetable(&config) => match result? {},
+                never = self.resume_for_partners(&config) => match never {},
                 never = self.select_arrivals(&config) => match never {},
                 never = self.remove_orphans(&config, &mut needed) => match never {},
             }

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 
 use super::config::Config;
 use super::ledger::FileKey;
+use super::partners::waiting_reason;
 use super::queue::{Dependency, Work};
 use super::triggers::Request;
 use super::{ARRIVAL_BATCH, TransferRun};
@@ -97,6 +98,7 @@ impl TransferRun {
         self.queue.begin_scan();
 
         let skipped = Mutex::new(Notes::default());
+        let held = Mutex::new(Notes::default());
         let is_known = |file: &SourceFile| {
             let key = FileKey::new(storage, &file.path);
             let queue = &self.queue;
@@ -104,12 +106,24 @@ impl TransferRun {
             if is_known && queue.state(key) == Some(FileState::Skipped) {
                 skipped.lock().add(&file.path, "was skipped by an administrator");
             }
+
+            // A file that counts as known is not taken, and holds up no other.
+            if !is_known
+                && self.partners.is_needed()
+                && config.selector.watches(&file.path)
+                && let Err(fault) = self.partners.check_location(&StoragePath::new(storage, &file.path))
+            {
+                held.lock().add(&file.path, &waiting_reason(&fault));
+                return true;
+            }
+
             is_known
         };
 
         let mut result = config.selector.scan(&is_known).await;
         if let Ok(scan) = &mut result {
             scan.ignored.extend(skipped.into_inner());
+            scan.waiting.extend(held.into_inner());
             self.collect_batch(config, scan).await?;
         }
 

@@ -165,7 +165,12 @@ impl TransferRun {
                 .iter()
                 .filter(|route| route.label() == delivery.destination)
             {
-                if let Err(fault) = self.partners.check(&route.spec) {
+                let checked = self
+                    .partners
+                    .check(&route.spec)
+                    .and_then(|()| self.partners.check_sender(file.sending_partner))
+                    .and_then(|()| self.partners.check_location(&delivery.source.location));
+                if let Err(fault) = checked {
                     return refuse(Message::hinted(fault.to_string(), "enable it first"));
                 }
             }
@@ -322,10 +327,7 @@ impl TransferRun {
         event.destinations = deliveries.iter().map(|delivery| delivery.destination.clone()).collect();
         for copy in copies.into_iter().filter(|copy| copy.size == source.size) {
             let StoragePath { storage, path } = &copy.location;
-            if (self.node.views)()
-                .disabled_partner_of(Kind::Storage, storage)
-                .is_some()
-            {
+            if self.partners.check_location(&copy.location).is_err() {
                 continue;
             }
             let Some(endpoint) = self.endpoint(&(self.node.views)(), storage) else {

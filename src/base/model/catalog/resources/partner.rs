@@ -28,7 +28,7 @@ pub struct Partner {
     /// Notes for administrators. The partner never sees them.
     #[schemars(length(max = MAX_TEXT_BYTES), extend("x-multiline" = true))]
     pub notes: String,
-    /// A disabled partner cannot log in or use AS2, its transfers wait, and none of its files is late.
+    /// A disabled partner cannot log in or use AS2, and the files from and to it wait without being late.
     #[default(true)]
     #[schemars(extend("x-filter" = true))]
     pub enabled: bool,
@@ -108,6 +108,10 @@ Examples:
 
     fn folders(&self) -> Vec<FolderUse> {
         Vec::from_iter(self.locations().map(|folder| FolderUse::new(Role::Owner, folder)))
+    }
+
+    fn is_suspended(&self) -> bool {
+        !self.enabled
     }
 
     fn keep_credentials(&mut self, current: Option<&Self>) -> Vec<&'static str> {

@@ -2,6 +2,7 @@
 
 mod new_homes;
 pub mod pgp_recipients;
+pub mod released_files;
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;

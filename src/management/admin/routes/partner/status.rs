@@ -131,7 +131,16 @@ async fn activity(call: &Call, partner: ObjectId, scope: &Scope) -> Option<Partn
         .clock
         .now()
         .start_of_day(&call.node.view().settings().zone(), 0);
+
+    let is_disabled = call.view().partners.suspended().any(|other| other.id == partner);
+    let waiting_files = if is_disabled {
+        files(call, partner, None, &[TrackingState::Waiting]).await?
+    } else {
+        Vec::new()
+    };
+
     Some(PartnerActivity {
+        waiting_files,
         files_today: files(call, partner, Some(today), &[]).await?,
         failed_files: files(call, partner, None, &[TrackingState::Failed, TrackingState::InDoubt]).await?,
         logins: logins(call, scope).await?,

@@ -106,6 +106,10 @@ fn describe_activity(activity: &PartnerActivity) -> String {
         activity.failed_files.iter().map(describe_file).collect(),
     );
     text += &section(
+        "Latest files that wait until it is enabled",
+        activity.waiting_files.iter().map(describe_file).collect(),
+    );
+    text += &section(
         "Latest files of today",
         activity.files_today.iter().map(describe_file).collect(),
     );

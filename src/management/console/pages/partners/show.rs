@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use argosy_api::findings::FindingCode;
 use argosy_api::partner_removal::ListDeletedPartners;
 use argosy_api::partners::{
     Check, CheckResult, FileRoute, GetPartnerStatus, ListPartnerHealth, PartnerHealth, PartnerStatus, PartnerSummary,
@@ -192,8 +193,17 @@ async fn test(ctx: Context, Path(name): Path<String>) -> Result {
 
 async fn set_enabled(ctx: Context, Path(name): Path<String>) -> Result {
     let enabled = ctx.form.is("enabled", "true");
-    ctx.patch(Kind::Partner, &name, json!({ "enabled": enabled }), None)
+    let mut reply = ctx
+        .patch(Kind::Partner, &name, json!({ "enabled": enabled }), None)
         .await?;
-    let toast = format!("{} {name}", if enabled { "Enabled" } else { "Disabled" });
+
+    // The toast is too short for all findings.
+    reply.findings.retain(|found| found.code == FindingCode::FilesReleased);
+    let mut toast = format!("{} {name}", if enabled { "Enabled" } else { "Disabled" });
+    let notes = crate::review::remaining_warnings(&reply);
+    if !notes.is_empty() {
+        toast = format!("{toast}. {}", notes.join(" "));
+    }
+
     Ok(ctx.redirect(&object_url(Kind::Partner, &name), &toast))
 }

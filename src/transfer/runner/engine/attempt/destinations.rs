@@ -483,6 +483,14 @@ impl Destinations for Attempt<'_> {
         self.outputs.clear();
         self.check_resent_copy(content).boxed().await?;
         let files = self.files(route, content).boxed().await?;
+        if self.run.partners.is_needed() {
+            for (number, file) in files.iter().enumerate() {
+                if let Ok(target) = self.file_target(route, number, &file.name) {
+                    self.check_target(route, &target)?;
+                }
+            }
+        }
+
         let names: Vec<_> = files
             .iter()
             .map(|file| file.name.strip_prefix(b"/").unwrap_or(&file.name))
@@ -523,6 +531,9 @@ impl Destinations for Attempt<'_> {
         let route = self.route(key)?;
         let dependency = Dependency::Destination(key.to_owned());
         self.slot.take().await?;
+        self.check_origin().boxed().await?;
+        self.check_target(route, &handle.path)?;
+
         let written = match self.check_available(&dependency) {
             Ok(()) => self.write_output(route, index, handle).boxed().await,
             Err(outage) => Err(outage),
@@ -535,7 +546,11 @@ impl Destinations for Attempt<'_> {
         if self.route(key)?.spec.as2_partner.is_some() {
             return Ok(Completion::Published);
         }
+
         self.check_partners(&Dependency::Destination(key.to_owned()))?;
+        self.check_origin().boxed().await?;
+        self.check_target(self.route(key)?, &handle.path)?;
+
         let published = self.destination(key, handle.is_marker)?.publish(handle).boxed().await;
         *self.outputs.quota.lock() = None;
         self.watch(Dependency::Destination(key.to_owned()), &handle.storage, published)

@@ -5,6 +5,7 @@
 mod as2;
 mod destinations;
 mod outcome;
+mod partners;
 mod record;
 mod slot;
 mod source;
@@ -22,6 +23,7 @@ use argosy_vfs::Endpoint;
 use parking_lot::Mutex;
 
 use self::destinations::OutputFiles;
+use self::partners::PartnerWaits;
 use self::record::FileRecord;
 use self::slot::Slot;
 use super::TransferRun;
@@ -62,6 +64,7 @@ pub(super) struct Attempt<'a> {
     has_noted_outage: AtomicBool,
     /// The last failure of the steps or at a destination. The protocol reports an outage of another destination instead.
     failure: Mutex<Option<String>>,
+    partner_waits: PartnerWaits,
 }
 
 fn step_fault(error: StepError) -> Fault {
@@ -126,6 +129,7 @@ impl<'a> Attempt<'a> {
             file,
             has_noted_outage: AtomicBool::new(false),
             failure: Mutex::new(None),
+            partner_waits: PartnerWaits::default(),
         }
     }
 

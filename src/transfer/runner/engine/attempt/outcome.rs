@@ -32,6 +32,10 @@ impl Attempt<'_> {
     /// Makes the first attempt at a file that has no record.
     pub async fn start(&self) -> Result<Outcome, Fenced> {
         let version = encode_version(self.file.version);
+        if let Err(fault) = self.check_origin().boxed().await {
+            return self.postpone(Record::new(&version), fault).boxed().await;
+        }
+
         self.show();
         // Save a record before a remote file is downloaded, because only a record tells a successor where the only copy
         // is.
@@ -123,15 +127,23 @@ impl Attempt<'_> {
         let is_selected = is_source && (self.config.dated.is_some() || self.config.selector.watches(&self.file.path))
             || !self.is_file()
             || self.source.copies().has_only_copy().boxed().await != Ok(false);
-        if !record.has_progress() && !is_selected {
-            // An edit of the transfer has deselected the file, so drop its record.
+        let origin = self.check_origin().boxed().await;
+        // The protocol does not run for a file that waits, so it cannot notice that the file is gone.
+        let is_withdrawn = origin.is_err() && self.is_file() && self.is_unchanged().boxed().await == Ok(false);
+        if !record.has_progress() && (!is_selected || is_withdrawn) {
+            // The file is gone, or an edit of the transfer has deselected it, so drop its record.
             self.protocol().skip(record).boxed().await?;
             self.save(None).await?;
             return Ok(Duration::ZERO);
         }
 
-        self.show();
-        let outcome = self.protocol().resume(record).boxed().await?;
+        let outcome = match origin {
+            Ok(()) => {
+                self.show();
+                self.protocol().resume(record).boxed().await?
+            }
+            Err(fault) => self.postpone(record, fault).boxed().await?,
+        };
         self.conclude(outcome).await
     }
 
@@ -269,12 +281,12 @@ impl Attempt<'_> {
     /// up other files nor hide a failure elsewhere.
     fn wait_for_outage(&self, attempts: u32) -> Duration {
         let retry = &self.config.spec.retry;
-        let mut awaits_partner = false;
+        let mut awaits_partner = self.is_origin_disabled();
         let mut awaits_other = false;
         for route in self.routes() {
             let progress = self.record.progress(&route.key);
             if progress.is_none_or(|progress| progress.done < progress.outputs.count) {
-                let is_disabled = self.run.partners.check(&route.spec).is_err();
+                let is_disabled = self.awaits_partner_at(route);
                 awaits_partner |= is_disabled;
                 awaits_other |= !is_disabled;
             }

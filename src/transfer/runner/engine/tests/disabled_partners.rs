@@ -1,17 +1,15 @@
 //! Transfers of which a disabled partner stops all or a part.
 
-use argosy_model::catalog::Partner;
+use argosy_model::catalog::{Account, Kind, ObjectKey, Partner};
 
 use super::*;
 
-/// Enables or disables the partner `acme`, to which the storage `other` belongs.
+/// Enables or disables the partner `acme`, which owns the storage `other` and the folders `/in/acme` and `/out/acme`.
 fn set_enabled(fixture: &Fixture, enabled: bool) {
     fs::create_dir_all(fixture.path("other")).unwrap();
     let mut view = View::clone(&fixture.view.lock());
-    let partner = Partner {
-        enabled,
-        ..Partner::default()
-    };
+    let folders = ["/in/acme", "/out/acme"].map(|path| json!({"storage": "files", "path": path}));
+    let partner: Partner = serde_json::from_value(json!({"enabled": enabled, "folders": folders})).unwrap();
     let storage = Storage {
         partner: Some(name("acme").into()),
         ..Storage::in_folder(fixture.path("other"))
@@ -106,4 +104,70 @@ async fn disabled_partner_hides_no_failure_at_another_destination() {
             .any(|event| matches!(event, Event::TransferRetrying { .. }))
     })
     .await;
+}
+
+#[tokio::test]
+async fn files_in_and_for_the_folders_of_a_disabled_partner_wait_while_others_move() {
+    let ordered =
+        json!({"storage": "files", "path": "/in", "stable_for": "0", "recursive": true, "strict_order": true});
+    let elsewhere = json!([{"storage": "files", "path": "/central"}]);
+
+    for (fields, held, target, other_target) in [
+        (
+            json!({"source": ordered, "destinations": elsewhere}),
+            "files/in/acme/a",
+            "files/central/acme/a",
+            "files/central/bolt/b",
+        ),
+        (
+            json!({
+                "source": {"storage": "files", "path": "/staging", "stable_for": "0", "recursive": true},
+                "retry": {"max_attempts": 1, "delay": "1h"},
+            }),
+            "files/staging/acme/a",
+            "files/out/acme/a",
+            "files/out/bolt/b",
+        ),
+    ] {
+        let mut fixture = Fixture::new(fields);
+        set_enabled(&fixture, false);
+        fixture.write(held, "1");
+        fixture.write(&held.replace("acme/a", "bolt/b"), "2");
+
+        let (run, _work) = fixture.start();
+        eventually("the delivery of the other file", || {
+            let report = run.report();
+            report.completed == 1 && report.waiting + report.retrying == 1 && !report.busy
+        })
+        .await;
+        assert!(fixture.path(other_target).exists(), "{held}");
+        assert!(fixture.path(held).exists() && !fixture.path(target).exists(), "{held}");
+
+        set_enabled(&fixture, true);
+        eventually("the delivery of the held file", || run.report().completed == 2).await;
+        assert!(fixture.path(target).exists(), "{held}");
+        assert_eq!(fixture.count("transfer-blocked") + fixture.count("transfer-failed"), 0);
+    }
+}
+
+#[tokio::test]
+async fn file_that_a_disabled_partner_has_sent_waits_in_any_folder() {
+    let mut fixture = Fixture::new(json!({"retry": {"max_attempts": 1, "delay": "1h"}}));
+    let alice: Account = serde_json::from_value(json!({"partner": "acme"})).unwrap();
+    let mut view = View::clone(&fixture.view.lock());
+    let key = ObjectKey::new(Kind::Account, &name("alice"));
+    view.substitute(&key, Some(alice.into())).unwrap();
+    *fixture.view.lock() = Arc::new(view);
+    set_enabled(&fixture, false);
+    fixture.write("files/in/a", "1");
+
+    let (run, _work) = fixture.start();
+    eventually("the first attempt", || run.report().retrying == 1).await;
+    let (waiting, _) = files(&run, None, None).await;
+    assert_eq!(waiting[0].attempts, 0);
+    assert_eq!(waiting[0].error.as_deref(), Some("partner `acme` is disabled"));
+    assert!(fixture.read("files/out").is_empty());
+
+    enable_and_finish(&fixture, &run).await;
+    assert_eq!(fixture.read("files/out"), ["a=1"]);
 }
