@@ -132,6 +132,7 @@ impl Components {
         };
         let id = node.id().0;
         let vfs = Vfs::new(node.views(), node.clock.clone(), node.journal.clone(), id, hooks);
+        data_dirs::mark(&data_dirs)?;
         vfs.set_data_dirs(id, data_dirs.clone());
         let roots_file = config.data_dir.join("storage-roots.json");
         vfs.verify_roots(roots_file.clone())

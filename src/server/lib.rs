@@ -63,6 +63,12 @@ pub enum StartError {
         path: std::path::PathBuf,
         source: std::io::Error,
     },
+    #[error("failed to create {}: {source}", path.display())]
+    #[hint("check that the node can write to its data directory")]
+    DataDirMarker {
+        path: std::path::PathBuf,
+        source: std::io::Error,
+    },
     #[error(transparent)]
     AdminName(#[from] argosy_model::ids::NameError),
     #[error("failed to bind the admin port {address}: {error}{}", reconcile::ports::bind_hint(.address, .error))]

@@ -291,6 +291,11 @@ fn data_directory_is_private() {
         .permissions()
         .mode();
     assert_eq!(mode & 0o177, 0, "the node key has mode {mode:o}");
+
+    for dir in ["", "cluster"] {
+        let marker = data.join(dir).join(argosy_storage::names::DATA_DIR_MARKER);
+        assert!(marker.exists(), "{} is missing", marker.display());
+    }
 }
 
 #[test]

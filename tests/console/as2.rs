@@ -25,6 +25,7 @@ fn wizard_leads_to_a_working_partner() {
     ] {
         console.fill(label, value);
     }
+    console.click("#allow_plain_http");
     console.assert_accessible();
     console.screenshots("as2-wizard");
     for text in ["Review", "Save"] {

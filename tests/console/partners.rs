@@ -105,7 +105,7 @@ impl Interface for PartnerPages {
             ("Their certificate", details["certificate"].as_str().unwrap()),
             ("Their URL", details["url"].as_str().unwrap()),
         ];
-        self.onboard("globex", &["AS2"], &fields, "AS2");
+        self.onboard("globex", &["AS2", "Allow plain HTTP"], &fields, "AS2");
     }
 
     fn sheet(&mut self, name: &str) -> String {

@@ -31,7 +31,8 @@ class Gateways(Scenario):
         published, tls = {"gateways": [machine.name for machine in self.balancers]}, {"tls": {"certificates": ["files"]}}
         home = {"storage": "files", "folder": "/home/alice", "grants": [{"allow": ["all"], "deny": ["links"]}]}
         objects = [
-            *(("gateway", machine.name, {"address": f"{machine.address}:7500"}) for machine in self.balancers),
+            *(("gateway", machine.name, {"address": f"{machine.address}:7500", "client_networks": ["10.0.0.0/8"]})
+              for machine in self.balancers),
             ("storage", "files", {"root": "/srv/files/argosy"}),
             ("certificate", "files", {"self_signed": {"names": [VIRTUAL_ADDRESS]}}),
             ("service", "sftp", {"port": 2022, "host_keys": ["ed25519"], **published}),

@@ -224,7 +224,9 @@ fn gateway_reaches_only_published_services_and_earns_no_trust() {
                 .starts_with("220")
         );
 
-        // It also enforces the client networks, for sessions too.
+        // It also enforces the client networks, for sessions too. A private one must be listed.
+        assert!(connect("10.1.0.1").await.is_none());
+        cli(&cluster, "gateway set dmz-1 --client-network 10.1.0.0/16 --wait").assert_ok();
         change_settings(json!({"mfa": {"required_for": []}}));
         let (mut inside, reply) = log_in(connect("10.1.0.1").await.unwrap(), &account.name, &account.password).await;
         assert!(reply.starts_with("230"), "{reply}");

@@ -45,15 +45,8 @@ fn reported_addresses_are_limited_and_affect_only_gateways() {
     let body = json!({"username": "anna", "password": password}).to_string();
     from_office(&["--header", "Content-Type: application/json", "--data", &body, &url]).assert_ok();
 
-    for (line, is_warned) in [
-        ("group create staff --allowed-network 10.1.0.0/16", true),
-        ("service set sftp --gateway dmz-1", true),
-        ("gateway set dmz-1 --client-network 0.0.0.0/0", false),
-        ("gateway set dmz-1 --client-network 10.0.0.0/8 --wait", true),
-    ] {
-        let output = cli(&cluster, line).assert_ok().combined();
-        assert_eq!(output.contains("could claim an address"), is_warned, "{line}: {output}");
-    }
+    cli(&cluster, "service set sftp --gateway dmz-1").assert_ok();
+    cli(&cluster, "gateway set dmz-1 --client-network 10.0.0.0/8 --wait").assert_ok();
     assert!(greeted(direct.source_ip, gateway.port(SFTP_PORT)).is_err());
     gateway.await_metric(r#"argosy_gateway_rejected_total{reason="source",service="sftp"} 1"#);
 }

@@ -78,6 +78,7 @@ impl Interface for Cli<'_> {
         let mut arguments =
             words("partner create globex --via as2 --as2-local-name ARGOSY --as2-partner-certificate-file - --wait");
         arguments.extend(["--as2-partner-name", details["name"].as_str().unwrap()]);
+        arguments.extend(["--as2-allow-plain-http", "true"]);
         arguments.extend(["--as2-url", details["url"].as_str().unwrap()]);
         let certificate = details["certificate"].as_str().unwrap();
         self.0.cli(0, &arguments, certificate.as_bytes()).assert_ok();

@@ -21,6 +21,14 @@ pub const ARCHIVE_FOLDER: &str = ".argosy-archive";
 /// keys. Clients cannot list or access it. It is outside the staging folder, whose objects may expire.
 pub const KEYS_FOLDER: &str = ".argosy-keys";
 
+/// The empty file that marks a node's data directory. No storage opens a folder that has it.
+pub const DATA_DIR_MARKER: &str = ".argosy-node";
+
+/// Returns whether a component names the marker of a data directory.
+pub fn is_data_dir_marker(component: &[u8]) -> bool {
+    is_same_name(component, DATA_DIR_MARKER.as_bytes())
+}
+
 /// Returns whether a component names the staging folder.
 pub fn is_staging(component: &[u8]) -> bool {
     is_same_name(component, STAGING_FOLDER)
@@ -36,6 +44,7 @@ pub fn is_nfs_deleted(name: &[u8]) -> bool {
 pub fn is_reserved(component: &[u8]) -> bool {
     is_staging(component)
         || is_nfs_deleted(component)
+        || is_data_dir_marker(component)
         || is_same_name(component, UNDELIVERED_FOLDER.as_bytes())
         || is_same_name(component, ARCHIVE_FOLDER.as_bytes())
         || is_same_name(component, REMOVED_FOLDER.as_bytes())

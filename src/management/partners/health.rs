@@ -266,14 +266,16 @@ impl Facts {
         }
 
         let is_for_as2 = is_as2_only(partner, account);
+        let allows_plain_http = partner.spec.as2.as_ref().is_some_and(|as2| as2.allow_plain_http);
         let mut services = Vec::new();
         let mut refusals = Vec::new();
         let mut password_refusal = None;
         let mut trusts_authority = false;
         for service in self.view.services.values() {
             let is_enabled = service.spec.enabled || service.spec.nodes.values().any(|node| node.enabled == Some(true));
-            let serves_as2 =
-                matches!(service.spec.kind, ServiceKind::Http | ServiceKind::Https) && service.spec.http.as2;
+            let kind = service.spec.kind;
+            let is_allowed = kind == ServiceKind::Https || (kind == ServiceKind::Http && allows_plain_http);
+            let serves_as2 = is_allowed && service.spec.http.as2;
             if !is_enabled || (is_for_as2 && !serves_as2) {
                 continue;
             }

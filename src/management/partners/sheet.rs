@@ -176,11 +176,11 @@ impl Writer<'_> {
         }
     }
 
-    /// Adds our AS2 URLs. Those with plain HTTP are offered only if there is no other.
+    /// Adds our AS2 URLs. Those with plain HTTP are offered only if they are allowed and there is no other.
     fn add_as2_urls(&mut self, as2: &As2Settings, section: &mut SheetSection) {
         let view = self.view;
         let mut services = web_services(view, view.tenant(self.partner.spec.tenant.as_ref()));
-        services.retain(|(_, service)| service.http.as2);
+        services.retain(|(_, service)| service.http.as2 && (service.kind.is_tls() || as2.allow_plain_http));
         if let Some(account) = as2.receive.account.as_deref() {
             let groups = inherit::group_names(view, view.accounts.get(account));
             services.retain(|(_, service)| service.admits(Some(account), &groups));

@@ -7,7 +7,6 @@ mod access;
 mod connections;
 mod files;
 mod findings;
-mod gateway_claims;
 mod mounts;
 mod notifications;
 mod report;
@@ -105,7 +104,6 @@ pub fn review(change: &Change) -> Result<Review, Problem> {
     for key in &change.keys {
         report.object(key);
     }
-    report.gateway_claims();
     report.unlisted_users();
     report.files();
 

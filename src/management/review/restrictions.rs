@@ -87,7 +87,7 @@ fn absent_limits(spec: &Spec) -> Vec<&'static str> {
         ),
         Spec::Gateway(gateway) => {
             let is_open = gateway.client_networks.is_any();
-            return Vec::from_iter(is_open.then_some("the gateway can now report every client address"));
+            return Vec::from_iter(is_open.then_some("the gateway can now report every public address"));
         }
         Spec::Partner(partner) => {
             let is_open = partner.shares_files_with.is_any();

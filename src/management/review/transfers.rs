@@ -408,6 +408,10 @@ impl Report<'_> {
                     "no longer be able to send AS2 messages",
                 ),
                 (
+                    old.allow_plain_http && !new.allow_plain_http,
+                    "have to use HTTPS for AS2 messages",
+                ),
+                (
                     is.require_signature && !was.require_signature,
                     "have to sign AS2 messages",
                 ),

@@ -220,7 +220,8 @@ mod tests {
         headers.insert("as2-to", http::HeaderValue::from_static("us"));
         let spooled = |ingress: Ingress| as2.budgets[ingress].strangers.spooled_bytes.load(Ordering::Relaxed);
         for (own, other) in [(Ingress::Gateway, Ingress::Direct), (Ingress::Direct, Ingress::Gateway)] {
-            let Ok(request) = as2.identify(&headers, own, "192.0.2.1:1".parse().unwrap()) else {
+            let peer = "192.0.2.1:1".parse().unwrap();
+            let Ok(request) = as2.identify(&headers, &http::uri::Scheme::HTTPS, own, peer) else {
                 panic!("the partner was not found");
             };
             let body = stream::iter([Ok(bytes::Bytes::from_static(b"data"))]).boxed();

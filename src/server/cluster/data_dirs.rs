@@ -1,13 +1,16 @@
-//! Tells the VFS where the members keep their data, so that it serves no storage that overlaps a data directory.
+//! Marks this node's data directory and tells the VFS where the members keep theirs, so that no storage serves one.
 
+use std::fs::File;
+use std::io::ErrorKind;
 use std::path::PathBuf;
 
 use argosy_node::NodeHandle;
 use argosy_node::enforcement::{ENFORCED, EnforcedRequest};
+use argosy_storage::names::DATA_DIR_MARKER;
 use argosy_vfs::Vfs;
 
 use crate::config::NodeConfig;
-use crate::limits;
+use crate::{StartError, limits};
 
 /// Returns this node's directories with symbolic links resolved. A subdirectory may be a link to another disk.
 pub fn of_this_node(config: &NodeConfig) -> Vec<PathBuf> {
@@ -18,6 +21,23 @@ pub fn of_this_node(config: &NodeConfig) -> Vec<PathBuf> {
         config.audit_dir(),
     ];
     dirs.into_iter().map(|dir| dir.canonicalize().unwrap_or(dir)).collect()
+}
+
+/// Creates the marker by which every storage recognizes a data directory, in each of `dirs` that exists.
+///
+/// # Errors
+/// Fails if a marker is missing and cannot be created.
+pub fn mark(dirs: &[PathBuf]) -> Result<(), StartError> {
+    for dir in dirs {
+        let path = dir.join(DATA_DIR_MARKER);
+        if let Err(source) = File::create_new(&path)
+            && !matches!(source.kind(), ErrorKind::AlreadyExists | ErrorKind::NotFound)
+        {
+            return Err(StartError::DataDirMarker { path, source });
+        }
+    }
+
+    Ok(())
 }
 
 /// Calls [`refresh`] every [`limits::DATA_DIR_POLL_INTERVAL`].

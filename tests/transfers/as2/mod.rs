@@ -110,6 +110,7 @@ impl<'a> Exchange<'a> {
         let spec = json!({
             "local_name": "ARGOSY", "partner_name": partner["name"], "url": format!("{}/as2", partner["url"].as_str().unwrap()),
             "certificates": [name], "partner_certificates": partner["certificate"], "receive": {"account": name, "folder": "/out"},
+            "allow_plain_http": true,
         });
         let service = Service::create_as(cluster, "http", &json!({}));
         let mut exchange = Self {
@@ -254,6 +255,18 @@ fn combinations() -> impl Iterator<Item = (bool, bool, &'static str, bool)> {
         ("signed", true),
     ];
     (0..4).flat_map(move |bits| receipts.map(|(receipt, is_later)| (bits & 1 != 0, bits & 2 != 0, receipt, is_later)))
+}
+
+#[test]
+fn plain_http_is_refused_unless_it_is_allowed() {
+    let cluster = shared_cluster();
+    let mut exchange = Exchange::new(&cluster);
+    let id = exchange.peer.build("order.edi", b"content", json!({}));
+
+    for (is_allowed, status) in [(false, 403), (true, 200)] {
+        exchange.put(json!({"url": "https://as2.test/as2", "allow_plain_http": is_allowed}));
+        assert_eq!(exchange.post(&id, 0), status);
+    }
 }
 
 #[test]

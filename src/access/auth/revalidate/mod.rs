@@ -79,7 +79,7 @@ pub fn revalidate_with_bans(
 
     if let Some(name) = &session.gateway
         && let Some(gateway) = view.gateways.get(name)
-        && !gateway.spec.client_networks.may_report(client_ip.into())
+        && !gateway.spec.client_networks.may_report(client_ip)
     {
         return Err(revoked(format!(
             "{client_ip} is not in the client networks of gateway `{name}`"

@@ -256,7 +256,7 @@ impl Control {
         let name = &link.gateway.name;
         let view = link.node.view();
         let networks = &view.gateways.get(name)?.spec.client_networks;
-        if !is_possible_client(peer.ip(), self.is_local) || !networks.may_report(peer.ip().into()) {
+        if !is_possible_client(peer.ip(), self.is_local) || !networks.may_report(peer.ip()) {
             return None;
         }
 

@@ -45,7 +45,7 @@ impl Ports {
     pub(super) fn refusal(&self, address: IpAddr) -> Option<&'static str> {
         let applied = self.applied.lock();
         if let Some(config) = &applied.config
-            && !config.client_networks.may_report(address.into())
+            && !config.client_networks.may_report(address)
         {
             return Some("source");
         }

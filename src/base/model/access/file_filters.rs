@@ -6,7 +6,6 @@
 use std::cell::LazyCell;
 
 use super::Access;
-use super::path_match::Case;
 use crate::catalog::{GrantScope, Pattern, Restrictions};
 use crate::ids::Name;
 use crate::path::{VirtualPath, fold_case, windows};
@@ -67,26 +66,28 @@ impl Access {
         // Evaluated only if there are patterns to match.
         let match_path = LazyCell::new(|| self.locate(path).1);
         let folded_name = LazyCell::new(|| fold_case(name));
-        let matches = |pattern: &Pattern, denies: bool| {
-            if match_path.assuming(Case::for_rule(denies)).case_insensitive() {
-                pattern.matches_folded(folded_name.as_slice(), denies)
+        let allows = |pattern: &Pattern| {
+            if match_path.case_insensitive() {
+                pattern.matches_folded(folded_name.as_slice(), false)
             } else {
                 pattern.matches(name)
             }
         };
 
         // Windows, where the file may end up, ignores final dots and spaces, and the name of a stream.
-        let on_windows = LazyCell::new(|| {
+        let aliases = LazyCell::new(|| {
             let without_stream = name.split(|byte| *byte == b':').next().unwrap_or(name);
-            [name, without_stream].map(windows::trim_end)
+            let mut aliases = vec![name, windows::trim_end(name), windows::trim_end(without_stream)];
+            aliases.dedup();
+            aliases
         });
-        let denies = |pattern: &&Pattern| matches(pattern, true) || on_windows.iter().any(|name| pattern.matches(name));
+        let denies = |pattern: &&Pattern| aliases.iter().any(|alias| pattern.denies(alias));
 
         for restrictions in all_restrictions {
             if let Some(pattern) = restrictions.files_denied.iter().find(denies) {
                 return Err(FileFilterError::Denied(pattern.to_string()));
             }
-            if !restrictions.files_allowed.allows(|pattern| matches(pattern, false)) {
+            if !restrictions.files_allowed.allows(allows) {
                 return Err(FileFilterError::NotAllowed);
             }
         }

@@ -32,8 +32,8 @@
 //!
 //! # Case sensitivity
 //!
-//! On a case-insensitive storage, paths are compared with grants and token scopes without regard to case. On a remote
-//! storage, only denials are.
+//! Denials ignore case and the Unicode normalization form on every storage. Allowances and token scopes do so only on a
+//! case-insensitive storage.
 
 mod explain;
 mod file_filters;

@@ -15,8 +15,8 @@
 //! - The default denial counts too. `/in/*` allows renaming a folder in `/in`, but not its contents. Those contents
 //!   must not be moved to or from a location where their permissions differ.
 //!
-//! Both ends must have the same case sensitivity, and names are compared accordingly. On a remote storage, the move
-//! must be safe whether or not the server ignores case.
+//! Both ends must have the same case sensitivity. Denials cover every spelling, and the move must be safe whether or not
+//! the storage ignores case.
 //!
 //! The relative paths that a pattern can match are determined from its automaton. If the automaton grows too large, the
 //! move is denied.
@@ -69,7 +69,6 @@ pub fn may_move_folder(access: &Access, from: &VirtualPath, to: &VirtualPath) ->
 
         let applies_equally = source_state == target_state
             && covers_both
-            && paths[0].case_insensitive() == paths[1].case_insensitive()
             && (is_account_grant || !access.account_grant_may_allow(target, grant.deny, paths[1]));
         !applies_equally
     };

@@ -1,12 +1,10 @@
 //! Matches a requested path against grants and token scopes.
 //!
-//! Paths are compared byte for byte unless their storage is case-insensitive. In that case every spelling of a file has
-//! the same permissions, and denying one spelling denies all of them.
+//! A denial covers every spelling of a path, on every storage: it ignores case and the Unicode normalization form. An
+//! allowance covers only its own spelling, unless the storage is known to be case-insensitive.
 //!
-//! A remote server may or may not ignore case. There, a denial covers every spelling and an allowance only its own.
-//!
-//! Mount paths are the exception and must be spelled exactly. Otherwise a client could use another spelling to reach
-//! files that the mount shadows.
+//! Mount paths must be spelled exactly. Where a storage may ignore case, their other spellings are refused, because
+//! they would reach files that the mount shadows.
 
 use std::borrow::Cow;
 
@@ -19,13 +17,19 @@ use crate::path::VirtualPath;
 #[derive(Clone, Copy)]
 pub(super) struct MatchPath<'a> {
     path: &'a VirtualPath,
-    /// The mount path, if the mount is case-insensitive. Components up to the mount path are still compared exactly.
-    case_insensitive_below: Option<&'a VirtualPath>,
-    /// The mount path, if the mount is case-insensitive or may be.
-    maybe_insensitive_below: Option<&'a VirtualPath>,
+    folding: Folding<'a>,
 }
 
-/// What to assume about a storage whose case sensitivity is unknown.
+/// The components of a path that are compared in their case-folded form.
+#[derive(Clone, Copy)]
+enum Folding<'a> {
+    None,
+    /// Those below the path of a case-insensitive mount.
+    Below(&'a VirtualPath),
+    All,
+}
+
+/// What to assume about a storage that is not known to be case-insensitive.
 #[derive(Clone, Copy)]
 pub(super) enum Case {
     Sensitive,
@@ -34,11 +38,6 @@ pub(super) enum Case {
 
 impl Case {
     pub(super) const ALL: [Self; 2] = [Self::Sensitive, Self::Insensitive];
-
-    /// Returns the assumption under which a rule permits less.
-    pub(super) fn for_rule(denies: bool) -> Self {
-        if denies { Self::Insensitive } else { Self::Sensitive }
-    }
 }
 
 /// Returns the states of `pattern` below each folder, as [`Pattern::states_after`] does. Ignores case if any folder does.
@@ -57,7 +56,7 @@ impl<'a> MatchPath<'a> {
         match case {
             Case::Sensitive => self,
             Case::Insensitive => Self {
-                case_insensitive_below: self.maybe_insensitive_below,
+                folding: Folding::All,
                 ..self
             },
         }
@@ -65,18 +64,23 @@ impl<'a> MatchPath<'a> {
 
     /// Returns the path with the spelling of `other` for the leading components that refer to the same entries.
     pub(super) fn spelled_like(&self, other: &VirtualPath) -> Cow<'a, VirtualPath> {
-        let ignore_case = self.case_insensitive_below.is_some_and(|mount| other.is_within(mount));
+        let ignore_case = match self.folding {
+            Folding::None => false,
+            Folding::Below(mount) => other.is_within(mount),
+            Folding::All => true,
+        };
         let spelled = ignore_case.then(|| self.path.with_case_of(other)).flatten();
         spelled.map_or(Cow::Borrowed(self.path), Cow::Owned)
     }
 
     /// Returns whether a grant with this scope covers the path. `denies` is true if the grant is a denial.
     pub(super) fn is_covered_by(&self, scope: &GrantScope, denies: bool) -> bool {
-        let path = self.assuming(Case::for_rule(denies));
+        let case = if denies { Case::Insensitive } else { Case::Sensitive };
         match scope {
-            GrantScope::Below(granted) => scope.contains(&path.spelled_like(granted)),
-            GrantScope::Matching(pattern) if path.case_insensitive() => {
-                pattern.matches_folded(self.path.fold_case().as_bytes(), denies)
+            GrantScope::Below(granted) => scope.contains(&self.assuming(case).spelled_like(granted)),
+            GrantScope::Matching(pattern) if denies => pattern.denies(self.path.as_bytes()),
+            GrantScope::Matching(pattern) if self.case_insensitive() => {
+                pattern.matches_folded(self.path.fold_case().as_bytes(), false)
             }
             GrantScope::Matching(_) => scope.contains(self.path),
         }
@@ -84,7 +88,7 @@ impl<'a> MatchPath<'a> {
 
     /// Returns whether names that differ only in case are treated as equal.
     pub(super) fn case_insensitive(&self) -> bool {
-        self.case_insensitive_below.is_some()
+        !matches!(self.folding, Folding::None)
     }
 
     /// Returns the prefix of all paths below this one, in the form in which patterns match it.
@@ -108,8 +112,7 @@ impl Access {
     pub(super) fn locate<'a: 'b, 'b>(&'a self, path: &'b VirtualPath) -> (Option<EffectiveMount<'a>>, MatchPath<'b>) {
         let mut match_path = MatchPath {
             path,
-            case_insensitive_below: None,
-            maybe_insensitive_below: None,
+            folding: Folding::None,
         };
         // This runs once per decision. A case-sensitive mount needs no work beyond the lookup.
         let effective = self.innermost_mount(path);
@@ -119,9 +122,8 @@ impl Access {
         if self.misspells_mount(insensitive, path) {
             return (None, match_path);
         }
-        match_path.maybe_insensitive_below = Some(&insensitive.mount.path);
         if self.case_insensitive(insensitive.mount) {
-            match_path = match_path.assuming(Case::Insensitive);
+            match_path.folding = Folding::Below(&insensitive.mount.path);
         }
         (effective, match_path)
     }

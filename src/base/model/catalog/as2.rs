@@ -46,6 +46,9 @@ pub struct As2Settings {
     pub switch_certificate_at: Option<UnixMillis>,
     /// Allow SHA-1, 3DES, RSA keys of 1024 bits and signatures without a time. No other partner may then have the same certificate of ours.
     pub allow_weak_algorithms: bool,
+    /// Allow messages and receipts without TLS, in both directions. They can then be recorded, withheld and replayed on the way.
+    #[schemars(extend("x-label" = "Allow plain HTTP"))]
+    pub allow_plain_http: bool,
     /// The partner's AS2 URL. Without it, nothing can be sent.
     #[schemars(length(max = 2048), extend("x-endpoint" = true))]
     pub url: Option<HttpUrl>,
@@ -305,6 +308,35 @@ impl As2Settings {
         self.signing_certificate.as_ref().or(self.certificates.first())
     }
 
+    /// Requires TLS of every URL. Requests go only to the scheme, host and port of one of them.
+    fn validate_urls(&self) -> Result<(), FieldError> {
+        if self.allow_plain_http {
+            return Ok(());
+        }
+
+        let is_plain = |url: &HttpUrl| !url.is_https();
+        let mut receipt_urls = self
+            .receive
+            .receipt_urls
+            .iter()
+            .filter_map(|url| url.parse::<HttpUrl>().ok());
+        let field = if self.url.as_ref().is_some_and(is_plain) {
+            "url"
+        } else if self.send.receipt_url.as_ref().is_some_and(is_plain) {
+            "send.receipt_url"
+        } else if receipt_urls.any(|url| is_plain(&url)) {
+            "receive.receipt_urls"
+        } else {
+            return Ok(());
+        };
+
+        let reason = Message::hinted(
+            "must start with https://",
+            "if the partner cannot use HTTPS, set `as2.allow_plain_http`",
+        );
+        Err(FieldError::new(field, reason))
+    }
+
     fn validate_needs(&self) -> Result<(), FieldError> {
         let send = self.url.is_some().then_some(&self.send);
         let receive = self.receive.account.is_some().then_some(&self.receive);
@@ -444,6 +476,7 @@ impl As2Settings {
             return Err(FieldError::new("receive.max_size", Message::new(reason)));
         }
         self.tls.validate().map_err(|error| error.within("tls"))?;
+        self.validate_urls()?;
         self.validate_needs()
     }
 }

@@ -3,6 +3,8 @@
 //! The catalog records which storages are case-insensitive. `vfs` guards against other aliases by which a file can be
 //! reached.
 
+use unicode_normalization::UnicodeNormalization;
+
 use super::VirtualPath;
 
 impl VirtualPath {
@@ -43,8 +45,8 @@ impl VirtualPath {
     }
 }
 
-/// Returns the case-folded name, which is the same for all names that differ only in case. Bytes that are not valid
-/// UTF-8 are left unchanged.
+/// Returns the case-folded name, which is the same for all names that differ only in case or in their Unicode
+/// normalization form. The result is in NFC. Bytes that are not valid UTF-8 are left unchanged.
 pub fn fold_case(name: &[u8]) -> Vec<u8> {
     let folded = fold_case_fragment(name);
     // Keep the original name if dropping ignorable characters leaves an empty name, `.` or `..`. The component would
@@ -66,8 +68,8 @@ pub fn fold_case_fragment(part: &[u8]) -> Vec<u8> {
         let visible = chunk.valid().chars().filter(|character| !is_ignorable(*character));
         // Round-trip through upper case: some lower-case letters share an upper-case form (`σ` and `ς`, `s` and `ſ`),
         // and some have no single upper-case letter (`ß`).
-        let upper = visible.flat_map(char::to_lowercase).flat_map(char::to_uppercase);
-        let lower: String = upper.flat_map(char::to_lowercase).collect();
+        let upper = visible.nfd().flat_map(char::to_lowercase).flat_map(char::to_uppercase);
+        let lower: String = upper.flat_map(char::to_lowercase).nfc().collect();
         folded.extend(lower.into_bytes());
         folded.extend_from_slice(chunk.invalid());
     }
@@ -112,6 +114,10 @@ mod tests {
             ("\u{212a}ey\u{17f}".as_bytes(), b"keys", true),
             ("Straße".as_bytes(), "STRA\u{1e9e}E".as_bytes(), true),
             ("se\u{ad}cret\u{200b}".as_bytes(), b"secret", true),
+            ("CAFE\u{301}".as_bytes(), "caf\u{e9}".as_bytes(), true),
+            ("e\u{34f}\u{301}".as_bytes(), "\u{e9}".as_bytes(), true),
+            ("q\u{307}\u{323}".as_bytes(), "q\u{323}\u{307}".as_bytes(), true),
+            ("\u{1112}\u{1161}\u{11ab}".as_bytes(), "\u{d55c}".as_bytes(), true),
             (b"A\xffB", b"a\xffb", true),
             (b"\xc4", b"\xe4", false),
             ("é".as_bytes(), b"e", false),

@@ -90,7 +90,7 @@ impl Posix {
         if misconfigured && !was_misconfigured {
             let reason = format!(
                 "the file system is case-insensitive but the storage is not configured as such; run `argosy \
-                     storage set {storage} --case-insensitive true` so that denials apply to every spelling on \
+                     storage set {storage} --case-insensitive true` so that mounts and locks cover every spelling on \
                      all nodes"
             );
             self.observe(storage, Observation::Misconfigured(&reason));

@@ -17,6 +17,9 @@ pub(super) const READ_FLAGS: OFlags = OFlags::RDONLY
     .union(OFlags::NONBLOCK)
     .union(OFlags::NOCTTY);
 
+/// A deeper path is left to the pool, because each of its folders is checked for the marker of a data directory.
+const MAX_DEPTH: usize = 32;
+
 /// Resolves a path without blocking, if it contains no symbolic link and is fully cached. With `for_reading`, also
 /// opens the file.
 ///
@@ -27,7 +30,8 @@ pub(super) fn try_resolve(context: &OpContext, mounted: &MountedPath, for_readin
     }
 
     let rel = mounted.rel();
-    if context.posix.has_possible_aliases(&mounted.storage, &rel) {
+    let depth = rel.split(|byte| *byte == b'/').count();
+    if depth > MAX_DEPTH || context.posix.has_possible_aliases(&mounted.storage, &rel) {
         return None;
     }
 

@@ -444,6 +444,44 @@ fn decision_is_fast() {
 }
 
 #[test]
+fn denial_covers_every_spelling_on_every_storage() {
+    use Decision::{Allow, Deny};
+    for storage in [
+        serde_json::json!({"root": "/srv/disk"}),
+        serde_json::json!({"root": "/srv/smb", "case_insensitive": true}),
+        serde_json::json!({"type": "webdav", "url": "https://files.example"}),
+    ] {
+        let view = view(&serde_json::json!([
+            {"kind": "storage", "name": "files", "spec": storage},
+            {"kind": "account", "name": "alice", "spec": {
+                "home": {"storage": "files", "grants": [{"allow": ["all"], "deny": ["links"]}]},
+                "mounts": [{"path": "/box", "storage": "files", "folder": "/b", "grants": [{"allow": ["read"]}]}],
+                "grants": [{"path": "/a/caf\u{e9}", "deny": ["all"]}, {"path": "/BOX/secret", "deny": ["all"]},
+                    {"glob": "/b/U\u{308}*", "deny": ["all"]}, {"glob": "/c/???", "deny": ["all"]}],
+                "restrictions": {"files_denied": ["*.\u{c4}"]}}}]));
+        let alice = access(&view, "alice");
+
+        for (target, expected) in [
+            ("/a/cafe\u{301}/x", Deny),
+            ("/A/CAFE\u{301}", Deny),
+            ("/a/cafe", Allow),
+            ("/box/Secret", Deny),
+            ("/B/\u{fc}bung", Deny),
+            ("/b/ubung", Allow),
+            ("/c/e\u{301}", Deny),
+        ] {
+            let decision = alice.decide(Operation::Read, &path(target));
+            assert_eq!(decision, expected, "{target} on {storage}");
+        }
+
+        for target in ["/x.a\u{308}", "/x.\u{e4}.", "/x.A\u{308}:stream"] {
+            let result = alice.check_file_filters(&name("sftp"), &path(target));
+            assert!(result.is_err(), "{target} on {storage}");
+        }
+    }
+}
+
+#[test]
 fn remote_storage_ignores_case_only_in_denials() {
     use Decision::{Allow, Deny, NoMount};
     let view = view(&serde_json::json!([
@@ -511,14 +549,13 @@ fn case_insensitive_storage_ignores_case_in_grants() {
     for insensitive in [by_setting, by_detection] {
         for (target, if_insensitive, if_sensitive) in [
             ("/secret/a", Deny, Deny),
-            ("/SECRET/a", Deny, Allow),
-            ("/\u{17f}ecret", Deny, Allow),
-            ("/d/a.BAK", Deny, Allow),
+            ("/SECRET/a", Deny, Deny),
+            ("/\u{17f}ecret", Deny, Deny),
+            ("/d/a.BAK", Deny, Deny),
             ("/d/a.txt", Allow, Allow),
-            // A mount point and its parent folders must be spelled exactly. Inside the mount, its own storage
-            // determines case sensitivity.
+            // A mount point and its parent folders must be spelled exactly.
             ("/box/in/a", Allow, Allow),
-            ("/box/in/SECRET", Allow, Allow),
+            ("/box/in/SECRET", Deny, Deny),
             ("/box/out", Allow, Allow),
             ("/box/IN/a", NoMount, Allow),
             ("/BOX/in/a", NoMount, Allow),
@@ -536,12 +573,9 @@ fn case_insensitive_storage_ignores_case_in_grants() {
             );
         }
         for (access, is_sensitive) in [(&insensitive, false), (&sensitive, true)] {
-            assert_eq!(may_move_folder(access, &path("/A/B"), &path("/c")), is_sensitive);
+            assert!(!may_move_folder(access, &path("/A/B"), &path("/c")));
             assert!(may_move_folder(access, &path("/A/C"), &path("/c")));
-            assert_eq!(
-                access.check_file_filters(&name("sftp"), &path("/x.\u{e4}")).is_ok(),
-                is_sensitive
-            );
+            assert!(access.check_file_filters(&name("sftp"), &path("/x.\u{e4}")).is_err());
             let mut scoped = access.clone();
             let folder = path("/in");
             scoped.set_scope(TokenScope {

@@ -46,7 +46,8 @@ fn derived(name: &str, answers: &Value) -> Result<Blueprint, Problem> {
 
 #[test]
 fn answers_lead_to_valid_objects_of_the_partner() {
-    let as2 = json!({ "as2": { "local_name": "A", "partner_name": "B", "url": "https://b/as2" } });
+    let as2 = json!({ "as2": { "local_name": "A", "partner_name": "B", "url": "https://b/as2",
+        "allow_plain_http": true } });
     for (name, answers, expected) in [
         ("a", json!({}), "partner/a"),
         (

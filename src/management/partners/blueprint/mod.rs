@@ -783,6 +783,10 @@ impl<'a> Builder<'a> {
         let account = Name::parse(&self.stem).ok();
         let mut services = web_services(self.view, self.tenant());
         services.retain(|(_, service)| service.admits(account.as_ref(), &[]));
+        if self.as2("allow_plain_http").as_bool() != Some(true) {
+            services.retain(|(_, service)| service.kind.is_tls());
+        }
+
         if let Some((name, _)) = services.first()
             && services.iter().all(|(_, service)| !service.http.as2)
         {

@@ -45,7 +45,9 @@ const SAFEGUARDS: &[(Kind, &str, WeakenedBy, &str)] = &[
       "may now admit other users"),
     (Kind::IdentityProvider, "require_message_authenticator", Becoming("false"), "now accepts responses that can be forged"),
     (Kind::IdentityProvider, "allowed_folders", Adding, "can now give its users further folders"),
-    (Kind::Gateway, "client_networks", Widening, "may now report further client addresses"),
+    // A list can allow more than `any`, which has no private addresses.
+    (Kind::Gateway, "client_networks", Adding, "may now report further client addresses"),
+    (Kind::Partner, "as2.allow_plain_http", Becoming("true"), "can now exchange AS2 messages without TLS"),
     (Kind::Partner, "enabled", Becoming("true"), "can exchange files again, and the files that have waited are sent"),
     (Kind::Partner, "shares_files_with", Widening, "may now get the files of further partners, and they its own"),
     (Kind::Scanner, "on_failure", Becoming(r#""accept""#), "now accepts files that could not be scanned"),

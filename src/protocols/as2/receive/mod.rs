@@ -23,6 +23,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, StreamExt};
+use http::uri::Scheme;
 use http::{HeaderMap, StatusCode};
 use tokio::time::Instant;
 
@@ -110,7 +111,13 @@ async fn retry_conflicts<T, F: Future<Output = Result<T, Error>>>(attempt: impl 
 
 impl As2 {
     /// Finds the partner that a request names, or returns the answer.
-    pub fn identify(&self, fields: &HeaderMap, ingress: Ingress, peer: SocketAddr) -> Result<Incoming, Answer> {
+    pub fn identify(
+        &self,
+        fields: &HeaderMap,
+        scheme: &Scheme,
+        ingress: Ingress,
+        peer: SocketAddr,
+    ) -> Result<Incoming, Answer> {
         let headers = Headers::from_http(fields);
         let message_id = request::message_id(fields);
         // In a receipt, pyas2lib quotes a name twice.
@@ -133,7 +140,8 @@ impl As2 {
             return Err(Answer::plain(StatusCode::FORBIDDEN, text));
         };
 
-        Ok(Incoming {
+        let is_allowed_scheme = *scheme == Scheme::HTTPS || partner.spec.allow_plain_http;
+        let request = Incoming {
             is_known_sender: view
                 .operational
                 .as2_messages
@@ -145,7 +153,20 @@ impl As2 {
             ingress,
             peer,
             message_id,
-        })
+        };
+
+        if !is_allowed_scheme {
+            self.record_rejection(
+                &request,
+                "the request has no TLS, and `as2.allow_plain_http` is not set",
+            );
+            return Err(Answer::plain(
+                StatusCode::FORBIDDEN,
+                "Use HTTPS. Plain HTTP is not allowed.",
+            ));
+        }
+
+        Ok(request)
     }
 
     /// Reads the body of a request, or returns the answer.

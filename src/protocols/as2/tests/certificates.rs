@@ -71,6 +71,23 @@ fn next_certificate_is_used_from_its_date_and_that_of_a_ca_never() {
 }
 
 #[test]
+fn url_without_tls_needs_the_setting() {
+    for url in ["http://acme.test/as2", "https://acme.test/as2"] {
+        let mut partners = [(); 3].map(|()| partner("partner"));
+        partners[0].url = Some(url.parse().unwrap());
+        partners[1].send.receipt_url = Some(url.parse().unwrap());
+        partners[2].receive.receipt_urls = vec![url.to_owned()];
+
+        for mut settings in partners {
+            settings.send.sign = false;
+            assert_eq!(settings.validate(None).is_ok(), url.starts_with("https"), "{url}");
+            settings.allow_plain_http = true;
+            settings.validate(None).unwrap();
+        }
+    }
+}
+
+#[test]
 fn request_never_chooses_where_credentials_go() {
     let mut anonymous = partner("partner");
     anonymous.url = Some("https://acme.test/as2".parse().unwrap());

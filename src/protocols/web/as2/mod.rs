@@ -12,6 +12,7 @@ use argosy_util::error::Message;
 use argosy_util::task::spawn;
 use futures_util::{StreamExt, TryStreamExt};
 use http::request::Parts;
+use http::uri::Scheme;
 use http::{Method, StatusCode, Version, header};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
@@ -92,7 +93,13 @@ pub fn record_if_misdirected(connection: &Connection, head: &Parts, response: &R
 }
 
 async fn receive(connection: &Arc<Connection>, as2: &Arc<As2>, head: &Parts, body: &mut Incoming) -> Response {
-    let mut request = match as2.identify(&head.headers, connection.service.node.ingress(), connection.peer) {
+    let scheme = if connection.is_secure() {
+        Scheme::HTTPS
+    } else {
+        Scheme::HTTP
+    };
+    let ingress = connection.service.node.ingress();
+    let mut request = match as2.identify(&head.headers, &scheme, ingress, connection.peer) {
         Ok(request) => request,
         Err(answer) => return answer.response.map(response::full_body),
     };

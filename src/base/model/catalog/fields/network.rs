@@ -43,11 +43,6 @@ impl Network {
         self.0.prefix_len() >= range_prefix
     }
 
-    /// Returns whether the two networks have an address in common.
-    pub fn overlaps(&self, other: &Self) -> bool {
-        self.0.contains(&other.0) || other.0.contains(&self.0)
-    }
-
     /// Converts a list of networks to [`IpNet`] values.
     pub fn to_ip_nets(networks: &[Self]) -> Vec<IpNet> {
         networks.iter().map(|network| network.0).collect()
@@ -61,10 +56,16 @@ impl AllowList<Network> {
         self.is_any() || merged.iter().any(|network| network.prefix_len() == 0)
     }
 
-    /// Returns whether a gateway with these `client_networks` may report an address in `network`. Only a private entry
-    /// covers private addresses, so that `0.0.0.0/0` stands for the Internet.
-    pub fn may_report(&self, network: Network) -> bool {
-        self.allows(|entry| entry.overlaps(&network) && (entry.is_private() || !network.is_private()))
+    /// Returns whether a gateway with these `client_networks` may report `address`. Only a private entry covers a private
+    /// address, so that `any` and `0.0.0.0/0` stand for the Internet.
+    pub fn may_report(&self, address: IpAddr) -> bool {
+        let client = Network::from(address);
+        if !client.is_private() {
+            return self.allows_address(address);
+        }
+
+        let mut entries = self.items().iter();
+        entries.any(|entry| entry.is_private() && entry.0.contains(&client.0))
     }
 
     /// Returns whether `address` is allowed. An IPv4-mapped address is treated as IPv4.
@@ -154,6 +155,10 @@ mod tests {
     #[test]
     fn only_a_private_entry_lets_a_gateway_report_private_addresses() {
         for (entry, reported, expected) in [
+            ("any", "203.0.113.1", true),
+            ("any", "10.0.0.1", false),
+            ("any", "::ffff:192.168.0.1", false),
+            ("any", "fd00::1", false),
             ("0.0.0.0/0", "203.0.113.1", true),
             ("0.0.0.0/0", "172.32.0.1", true),
             ("0.0.0.0/0", "172.31.0.1", false),
@@ -161,11 +166,13 @@ mod tests {
             ("10.0.0.0/7", "10.0.0.1", false),
             ("::/0", "fd00::1", false),
             ("10.9.0.0/16", "10.9.0.1", true),
-            ("10.9.0.0/16", "10.0.0.0/8", true),
             ("10.9.0.0/16", "10.8.0.1", false),
             ("10.9.0.0/16", "203.0.113.1", false),
         ] {
-            let list = AllowList::Only(vec![entry.parse::<Network>().unwrap()]);
+            let list = match entry {
+                "any" => AllowList::Any,
+                _ => AllowList::Only(vec![entry.parse::<Network>().unwrap()]),
+            };
             assert_eq!(
                 list.may_report(reported.parse().unwrap()),
                 expected,

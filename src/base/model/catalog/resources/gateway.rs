@@ -36,8 +36,8 @@ pub struct Gateway {
     /// The address to announce for passive FTP data connections: an IPv4 address, a host name, or `connection` for the
     /// address that the client connected to. Set it if a firewall translates the gateway's address.
     pub passive_address: PassiveAddress,
-    /// The networks in which the gateway may report clients. 0.0.0.0/0 and ::/0 cover only public addresses; a private
-    /// network needs its own entry.
+    /// The networks in which the gateway may report clients. `any`, 0.0.0.0/0 and ::/0 cover only public addresses; a
+    /// private network needs its own entry.
     #[schemars(length(max = MAX_NETWORKS))]
     pub client_networks: AllowList<Network>,
     /// The share of new connections that each node gets, by node name, from 0 to 1000. The default is 1. A node with 0

@@ -1,14 +1,21 @@
 //! Keeps storages away from the data directories of the cluster's nodes, which hold their keys.
 //!
 //! Another node's directory counts too, because it may be on the same machine or on a shared file system.
+//!
+//! A data directory is recognized by its [`DATA_DIR_MARKER`], which a bind mount or an export shows too. The paths that
+//! the nodes report also rule out a root above one, in which an account could rename the folders that lead to it.
 
 use std::collections::BTreeMap;
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
 use argosy_util::error::Message;
 use parking_lot::RwLock;
+use rustix::fs::{Mode, OFlags, ResolveFlags};
+use rustix::io::Errno;
 
 use crate::StorageError;
+use crate::names::{DATA_DIR_MARKER, is_data_dir_marker};
 
 /// The data directories of each node by node ID, with symbolic links resolved.
 #[derive(Default)]
@@ -35,14 +42,63 @@ impl DataDirs {
         let mut dirs = by_node.values().flatten();
         match dirs.find(|dir| root.starts_with(dir) || dir.starts_with(root)) {
             None => Ok(()),
-            Some(dir) => Err(StorageError::Io(Message::hinted(
-                format!(
-                    "the storage root `{}` overlaps `{}`, the data directory of a node, and would expose its keys",
-                    root.display(),
-                    dir.display()
-                ),
-                "move one of them",
-            ))),
+            Some(dir) => Err(overlap_error(root, dir)),
         }
+    }
+}
+
+fn overlap_error(root: &Path, dir: &Path) -> StorageError {
+    StorageError::Io(Message::hinted(
+        format!(
+            "the storage root `{}` overlaps `{}`, the data directory of a node, and would expose its keys",
+            root.display(),
+            dir.display()
+        ),
+        "move one of them",
+    ))
+}
+
+/// Fails if `root`, which must not contain symbolic links, or a folder above it has the marker.
+pub(super) fn check_root(root: &Path) -> Result<(), StorageError> {
+    match root.ancestors().find(|dir| dir.join(DATA_DIR_MARKER).exists()) {
+        None => Ok(()),
+        Some(dir) => Err(overlap_error(root, dir)),
+    }
+}
+
+/// Fails with `EACCES` if `rel` is or passes through a folder below `root` that has the marker. The marker's name is
+/// refused too, because a client could otherwise make a folder unusable.
+pub(super) fn check_path(root: &OwnedFd, rel: &[u8], resolve: ResolveFlags) -> Result<(), Errno> {
+    let names = || rel.split(|byte| *byte == b'/').filter(|name| !name.is_empty());
+    if names().any(is_data_dir_marker) {
+        return Err(Errno::ACCESS);
+    }
+
+    let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
+    let mut current: Option<OwnedFd> = None;
+    for name in names() {
+        let parent = current.as_ref().unwrap_or(root);
+        let folder = match rustix::fs::openat2(parent, name, flags, Mode::empty(), resolve) {
+            Ok(folder) => folder,
+            // No further folder is opened. The target of a link is checked when the link has been resolved.
+            Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => break,
+            Err(errno) => return Err(errno),
+        };
+
+        check_folder(&folder, resolve)?;
+        current = Some(folder);
+    }
+
+    Ok(())
+}
+
+/// Fails with `EACCES` if `folder` has the marker.
+pub(super) fn check_folder(folder: &OwnedFd, resolve: ResolveFlags) -> Result<(), Errno> {
+    let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    match rustix::fs::openat2(folder, DATA_DIR_MARKER, flags, Mode::empty(), resolve) {
+        Ok(_) => Err(Errno::ACCESS),
+        // In a folder that the node cannot search, nothing else can be opened either.
+        Err(Errno::NOENT | Errno::ACCESS) => Ok(()),
+        Err(errno) => Err(errno),
     }
 }

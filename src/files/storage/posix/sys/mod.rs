@@ -102,6 +102,7 @@ impl Root {
         // Links are resolved separately, so that the path that is checked is the path that is opened.
         let open = |path: &Path| {
             data_dirs.check(path)?;
+            data_dirs::check_root(path)?;
             let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
             Ok::<_, StorageError>(rustix::fs::openat2(
                 CWD,
@@ -153,8 +154,15 @@ impl Root {
 
     /// Opens `rel` with `flags` and stats it, failing if that would need I/O.
     pub(super) fn stat_cached(&self, rel: &[u8], flags: OFlags) -> Result<StatHandle, Errno> {
-        let rel: &[u8] = if rel.is_empty() { b"." } else { rel };
         let resolve = self.resolve.union(ResolveFlags::CACHED);
+
+        // tmpfs never blocks, and does not cache that a name is missing.
+        let is_in_memory = self.fs_kind == Some(FsKind::InMemory);
+        let marker_resolve = if is_in_memory { self.resolve } else { resolve };
+        data_dirs::check_folder(&self.fd, marker_resolve)?;
+        data_dirs::check_path(&self.fd, rel, marker_resolve)?;
+
+        let rel: &[u8] = if rel.is_empty() { b"." } else { rel };
         let fd = rustix::fs::openat2(&self.fd, rel, flags | OFlags::CLOEXEC, Mode::empty(), resolve)?;
         let metadata = fstat(&fd)?;
         Ok(StatHandle { fd: Some(fd), metadata })
@@ -179,9 +187,13 @@ impl Root {
     }
 
     /// Stats `rel` without following a final symbolic link. Returns `None` if it does not exist.
+    ///
+    /// Every path of a client is looked up here or in [`stat_cached`](Self::stat_cached) before it is used, and both
+    /// refuse a node's data directory.
     pub(super) fn lstat(&self, rel: &[u8]) -> Result<Option<StatHandle>, Errno> {
         for _ in 0..MAX_ATTEMPTS {
-            let opened = self.open_at(rel, OFlags::PATH | OFlags::NOFOLLOW, 0);
+            let checked = data_dirs::check_path(&self.fd, rel, self.resolve);
+            let opened = checked.and_then(|()| self.open_at(rel, OFlags::PATH | OFlags::NOFOLLOW, 0));
             match opened.and_then(|fd| {
                 Ok(StatHandle {
                     metadata: fstat(&fd)?,

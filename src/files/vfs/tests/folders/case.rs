@@ -24,11 +24,9 @@ fn setup() -> Fixture {
 }
 
 #[tokio::test]
-async fn denial_covers_all_spellings_if_case_insensitive() {
+async fn denial_covers_all_spellings() {
     let fixture = setup();
     let alice = User::alice(&fixture);
-    alice.download("/SECRET/a").await.unwrap();
-    fixture.update_storage(|storage| storage.posix_mut().case_insensitive = true);
     for file in ["/secret/a", "/SECRET/a", "/Secret/A"] {
         assert_eq!(
             alice.download(file).await,
@@ -48,14 +46,15 @@ async fn denial_covers_all_spellings_if_case_insensitive() {
 #[tokio::test]
 async fn detected_case_insensitivity_is_enforced_and_reported() {
     let fixture = setup();
+    fixture.set_grants(vec![grant("/", &[Operation::Write]), grant("/secret", &Operation::ALL)]);
     let alice = User::alice(&fixture);
     // Simulate a case-insensitive file system, on which the staging folder also resolves in upper case.
     std::fs::create_dir(fixture.root().join(".ARGOSY-STAGING")).unwrap();
-    alice.download("/SECRET/a").await.unwrap();
-    alice.upload("/c", b"").await.unwrap();
-    assert_eq!(alice.vfs.unhealthy_storages(), [name("disk")]);
     let result = alice.download("/SECRET/a").await;
     assert_eq!(result, Err(VfsError::Denied(Operation::Read)));
+    alice.upload("/c", b"").await.unwrap();
+    assert_eq!(alice.vfs.unhealthy_storages(), [name("disk")]);
+    alice.download("/SECRET/a").await.unwrap();
     fixture.update_storage(|storage| storage.posix_mut().case_insensitive = true);
     assert!(alice.vfs.unhealthy_storages().is_empty());
     // The detection does not carry over to a storage with the same name but a different root.
@@ -65,7 +64,7 @@ async fn detected_case_insensitivity_is_enforced_and_reported() {
         storage.posix_mut().root = elsewhere.path().display().to_string();
     });
     alice.upload("/SECRET", b"").await.unwrap();
-    alice.download("/SECRET").await.unwrap();
+    assert_eq!(alice.download("/SECRET").await, Err(VfsError::Denied(Operation::Read)));
     assert!(alice.vfs.unhealthy_storages().is_empty());
 }
 

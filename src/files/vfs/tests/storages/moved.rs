@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use argosy_storage::names::DATA_DIR_MARKER;
 use bytes::Bytes;
 use tempfile::TempDir;
 
@@ -87,6 +88,36 @@ async fn root_must_not_overlap_a_data_directory() {
             assert_eq!(alice.vfs.unhealthy_storages().is_empty(), usable, "{folder}");
         }
         std::fs::remove_file(&link).unwrap();
+    }
+}
+
+#[tokio::test]
+async fn data_directory_is_refused_under_any_path() {
+    let fixture = Fixture::new();
+    let base = fixture.root().canonicalize().unwrap().join("alice");
+    let marker = format!("export/data/{DATA_DIR_MARKER}");
+    for file in [marker.as_str(), "export/data/cluster/node.key", "export/other"] {
+        fixture.write_file(file, b"x");
+    }
+    std::os::unix::fs::symlink("export/data/cluster", base.join("link")).unwrap();
+    let alice = User::alice(&fixture);
+
+    // The second time, the lookups are cached.
+    for _ in 0..2 {
+        alice.download("/export/other").await.unwrap();
+        for folder in ["/export/data", "/export/data/cluster", "/link"] {
+            assert!(alice.list(folder).await.is_err(), "{folder}");
+            assert!(alice.download(&format!("{folder}/node.key")).await.is_err(), "{folder}");
+            assert!(alice.upload(&format!("{folder}/new"), b"x").await.is_err(), "{folder}");
+        }
+    }
+    assert!(alice.rename("/export/data", "/moved", false).await.is_err());
+    assert!(alice.upload(&format!("/{DATA_DIR_MARKER}"), b"").await.is_err());
+
+    for root in ["export/data", "export/data/cluster", "link"] {
+        fixture.update_storage(|storage| storage.posix_mut().root = base.join(root).display().to_string());
+        assert!(alice.upload("/new", b"x").await.is_err(), "{root}");
+        assert!(!alice.vfs.unhealthy_storages().is_empty(), "{root}");
     }
 }
 

@@ -169,6 +169,9 @@ fn read_answers(form: &Fields) -> Result<Answers> {
                     spec["as2"][input] = json!(value);
                 }
             }
+            if form.has("allow_plain_http") {
+                spec["as2"]["allow_plain_http"] = json!(true);
+            }
             if parse_fingerprint(form.get("confirm")).is_some() {
                 answers.pinned_certificate = form.trimmed("confirm");
             }

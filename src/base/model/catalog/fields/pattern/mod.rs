@@ -18,6 +18,7 @@ use regex_syntax::hir::{Hir, Look};
 use crate::catalog::limits::{
     MAX_COMPILED_PATTERN_BYTES, MAX_COMPILED_STORED_PATTERN_BYTES, MAX_PATTERN_BYTES, MAX_PATTERN_NESTING,
 };
+use crate::path::fold_case_fragment;
 
 /// What a short pattern counts in the budgets of a tenant.
 const UNIT_BYTES: usize = 4 * 1024;
@@ -67,7 +68,7 @@ impl Syntax {
 /// The input that a pattern is matched against.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Scope {
-    /// The entire virtual path, case-sensitively.
+    /// The entire virtual path. Case matters, except in a denial or on a case-insensitive storage.
     Path,
     /// The last path component, ignoring ASCII case: `*.exe` also matches `SETUP.EXE`.
     FileName,
@@ -163,6 +164,12 @@ impl Pattern {
             Ok(index) => (index < self.compiled.captures_len()).then_some(index),
             Err(_) => self.compiled.capture_names().position(|name| name == Some(group)),
         }
+    }
+
+    /// Returns whether the pattern, as a denial, covers `bytes` in any case and Unicode normalization form.
+    pub fn denies(&self, bytes: &[u8]) -> bool {
+        // Folding can change the length of other characters, and `?` matches one byte.
+        self.matches_folded(&fold_case_fragment(bytes), true) || !bytes.is_ascii() && self.matches(bytes)
     }
 
     /// Matches case-insensitively against input that is already [case-folded](crate::path::fold_case).

@@ -130,7 +130,7 @@ pub struct PosixStorage {
     #[default(DEFAULT_RESERVE)]
     #[schemars(extend("x-label" = "Space to keep free"))]
     pub reserve: ByteSize,
-    /// The file system ignores case, as SMB and vfat do, so a rule for `/secret` also applies to `/SECRET`.
+    /// The file system ignores case, as SMB and vfat do, so an allowance for `/in` also applies to `/IN`. A denial always does.
     pub case_insensitive: bool,
 }
 
