@@ -32,9 +32,10 @@ argosy_haproxy:
     argosy_haproxy_virtual_address: 10.0.0.10/24
 
 # Prometheus listens on 127.0.0.1 only. Reach it with `ssh -L 9090:127.0.0.1:9090 HOST`.
+# It cannot run on a load balancer, which reaches only the health checks of the nodes.
 argosy_prometheus:
   hosts:
-    balancer-2:
+    node-3:
   vars:
     # Alerts are sent only if you list an Alertmanager, as HOST:PORT.
     argosy_prometheus_alertmanagers: []

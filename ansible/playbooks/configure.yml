@@ -10,6 +10,9 @@
         name: argosy.cluster.argosy
         tasks_from: configure
 
+- name: Open the ports of the services
+  ansible.builtin.import_playbook: firewall.yml
+
 - name: Report the findings of argosy doctor
   ansible.builtin.import_playbook: doctor.yml
   vars:

@@ -97,6 +97,7 @@ impl NewNodeArgs {
             peer_listen,
             service_address: self.service_address,
             admin_address: self.admin,
+            health_address: None,
             admin_names: Vec::new(),
             admin_proxy_networks: Vec::new(),
             log_format: LogFormat::Text,

@@ -53,6 +53,8 @@ pub struct NodeConfig {
     pub service_address: IpAddr,
     /// Listen address of the admin API (HTTPS).
     pub admin_address: SocketAddr,
+    /// Listen address of a second HTTPS port that serves only `/health/*`, for load balancers.
+    pub health_address: Option<SocketAddr>,
     /// Additional DNS names and IP addresses in the certificate that the cluster CA issues for the admin port.
     pub admin_names: Vec<String>,
     /// Networks of the load balancers in front of the admin API. Connections from these networks must start with a
@@ -143,6 +145,7 @@ struct RawConfig {
     peer_listen: Option<SocketAddr>,
     service_address: Option<IpAddr>,
     admin_address: Option<SocketAddr>,
+    health_address: Option<SocketAddr>,
     admin_names: Option<Vec<String>>,
     admin_proxy_networks: Option<Vec<IpNet>>,
     log_format: Option<LogFormat>,
@@ -186,6 +189,7 @@ impl NodeConfig {
             "peer_listen",
             "service_address",
             "admin_address",
+            "health_address",
             "log_format",
             "log_filter",
             "passphrase_file",
@@ -245,6 +249,7 @@ impl NodeConfig {
             peer_address,
             service_address: raw.service_address.ok_or(ParseError::MissingKey("service_address"))?,
             admin_address: raw.admin_address.ok_or(ParseError::MissingKey("admin_address"))?,
+            health_address: raw.health_address,
             admin_names,
             admin_proxy_networks: raw.admin_proxy_networks.unwrap_or_default(),
             log_format: raw.log_format.unwrap_or(LogFormat::Text),
@@ -295,6 +300,10 @@ impl NodeConfig {
         let site = match &self.site {
             Some(site) => format!("site = {}", toml::Value::from(site.as_str())),
             None => "# site = \"frankfurt\"".to_owned(),
+        };
+        let health_address = match self.health_address {
+            Some(address) => format!("health_address = \"{address}\""),
+            None => "# health_address = \"0.0.0.0:8444\"".to_owned(),
         };
         let passphrase_file = match &self.passphrase_file {
             Some(file) => format!("passphrase_file = {}", toml::Value::from(file.display().to_string())),
@@ -356,6 +365,9 @@ impl NodeConfig {
             # In the environment variable, separate the networks with commas.\n\
             admin_proxy_networks = {proxies:?}\n\
             \n\
+            # Listen address of a port that serves only /health (HTTPS), for load balancers.\n\
+            {health_address}\n\
+            \n\
             # Format of the log on standard error: \"text\" or \"json\".\n\
             log_format = \"text\"\n\
             \n\
@@ -408,6 +420,7 @@ mod tests {
             peer_listen: "127.0.0.1:7400".parse().unwrap(),
             service_address: "127.0.0.1".parse().unwrap(),
             admin_address: "127.0.0.1:8443".parse().unwrap(),
+            health_address: Some("[::]:8444".parse().unwrap()),
             admin_names: vec!["argosy.example.org".to_owned(), "2001:db8::1".to_owned()],
             admin_proxy_networks: vec!["10.0.0.5/32".parse().unwrap()],
             log_format: LogFormat::Text,
@@ -479,6 +492,7 @@ mod tests {
         let environment = |key: &str| match key {
             "ARGOSY_SERVICE_ADDRESS" => Some("10.0.0.1".to_owned()),
             "ARGOSY_SITE" => Some("paris".to_owned()),
+            "ARGOSY_HEALTH_ADDRESS" => Some("0.0.0.0:9444".to_owned()),
             "ARGOSY_SHUTDOWN_DELAY" => Some("0".to_owned()),
             "ARGOSY_ADMIN_PROXY_NETWORKS" => Some("10.1.0.0/16, 2001:db8::/64".to_owned()),
             _ => None,
@@ -488,6 +502,7 @@ mod tests {
         let networks = ["10.1.0.0/16", "2001:db8::/64"].map(|network| network.parse().unwrap());
         assert_eq!(read.site.as_deref(), Some("paris"));
         assert_eq!(read.admin_proxy_networks, networks);
+        assert_eq!(read.health_address, Some("0.0.0.0:9444".parse().unwrap()));
         assert_eq!(read.shutdown_delay, Some(Duration::ZERO));
     }
 

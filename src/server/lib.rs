@@ -78,6 +78,13 @@ pub enum StartError {
         #[source]
         error: std::io::Error,
     },
+    #[error("failed to bind the health port {address}: {error}{}", reconcile::ports::bind_hint(.address, .error))]
+    #[hint("check `health_address` in argosy.toml")]
+    HealthPort {
+        address: std::net::SocketAddr,
+        #[source]
+        error: std::io::Error,
+    },
 }
 
 /// A running node.

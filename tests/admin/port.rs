@@ -13,6 +13,8 @@ use crate::support::{Account, Cluster, Login, address, concurrent_guard, eventua
 /// Unauthenticated connections that the admin port accepts from one address. Eight addresses reach the total limit.
 const MAX_UNAUTHENTICATED_PER_ADDRESS: usize = 64;
 
+const HEALTH_PORT: u16 = 7446;
+
 /// Sends a request to the first node as the owner, from the address `from`. `through` is the node or a load balancer.
 ///
 /// Returns the status code (0 if there was no response) and the body.
@@ -93,6 +95,37 @@ fn proxy_header_identifies_client_for_history_and_bans() {
     assert_eq!(send_request(&cluster, client, first, "GET", "/health/ready").0, 200);
     assert_eq!(send_request(&cluster, client, first, "GET", "/metrics").0, 200);
     assert_eq!(send_request(&cluster, client, second, "GET", "/api/v1/status").0, 200);
+    cluster.assert_no_panics();
+}
+
+#[test]
+fn health_port_serves_only_health_checks_even_to_an_owner() {
+    let _guard = concurrent_guard();
+    let cluster = Cluster::start(1);
+    let node = &cluster.nodes[0];
+    let health = node.socket_addr(HEALTH_PORT);
+    let client = address::allocate_client();
+
+    node.stop();
+    let file = node.data_dir.join("argosy.toml");
+    let text = std::fs::read_to_string(&file).unwrap();
+    std::fs::write(file, format!("health_address = \"{health}\"\n{text}")).unwrap();
+    node.start();
+    cluster.wait_ready(0);
+
+    for (method, path, expected) in [
+        ("GET", "/health/live", 200),
+        ("GET", "/health/ready", 200),
+        ("PUT", "/health/live", 405),
+        ("GET", "/metrics", 404),
+        ("GET", "/api/v1/status", 404),
+        ("PUT", "/api/v1/groups/one", 404),
+        ("GET", "/console/", 404),
+        ("GET", "/", 404),
+    ] {
+        let (status, body) = send_request(&cluster, client, health, method, path);
+        assert_eq!(status, expected, "{method} {path}: {body}");
+    }
     cluster.assert_no_panics();
 }
 

@@ -62,6 +62,7 @@ class Example(Scenario):
 
     def place_nodes(self, numbers):
         self.nodes = [Machine(self.site, f"node-{index}", number) for index, number in enumerate(numbers, 1)]
+        self.prometheus_host = self.nodes[2]
 
     def variables(self):
         return {}
@@ -183,7 +184,7 @@ class Example(Scenario):
             listening = {int(line.split()[3].rpartition(":")[2]) for line in machine.run("ss", "-Hltn").splitlines()}
             # Each connection to a passive port is forwarded and logged.
             listening -= PASSIVE_PORTS
-            internal = {22, 3903, 8443} if machine in self.nodes else {22}
+            internal = {22, 3903, 8443, 8444} if machine in self.nodes else {22}
             for source, expected in {PARTNER: SERVICE_PORTS, GATEWAY: SERVICE_PORTS | internal}.items():
                 found = open_ports(source, machine.address, listening)
                 assert found == expected, f"{source} reaches {found} on {machine.name}"
@@ -204,9 +205,17 @@ class Example(Scenario):
         assert open_ports(ADMINISTRATOR_V6, "fd00::1", [22])
         assert not open_ports(PARTNER_V6, "fd00::1", [22])
 
+        for balancer in self.balancers:
+            connect = "import socket, sys; print(*(port for port in (3903, 8443, 8444) if not socket.socket().connect_ex((sys.argv[1], port))))"
+            assert balancer.run("python3", "-c", connect, node.address).split() == ["8444"]
+
         node.run("argosy", "service", "create", "added", "--port", "2222", "--host-key", "ed25519", "--wait")
-        eventually("a service that Ansible does not know", lambda: open_ports(PARTNER, node.address, [2222]))
+        eventually("the new service", lambda: ":2222 " in node.run("ss", "-Hltn"))
+        assert not open_ports(PARTNER, node.address, [2222])
+        self.playbook("firewall", f"--limit={node.name}").succeeds()
+        assert open_ports(PARTNER, node.address, [2222]), "a service that the inventory does not list stays closed"
         node.run("argosy", "service", "delete", "added", "--yes", "--wait")
+        assert self.playbook("firewall", f"--limit={node.name}").succeeds() == 1
 
         for verb in ("start", "reload", "stop"):
             node.run("systemctl", verb, "nftables")

@@ -22,6 +22,12 @@ fn playbooks_plan_only_safe_changes() {
 }
 
 #[test]
+#[ignore = "full: needs root and nftables"]
+fn firewall_admits_only_what_it_lists() {
+    process::run(python("firewall.py"), b"").assert_ok();
+}
+
+#[test]
 #[ignore = "full: backs up and restores four storages with restic, and needs FUSE"]
 fn file_backup_restores_every_file() {
     let _guard = exclusive_guard();

@@ -196,7 +196,7 @@ def delete_node():
     for folder in (CLUSTER, DATA / "cluster.restoring"):
         if folder.exists():
             shutil.rmtree(folder)
-    for name in ("upgrade", "restore", "address", "report", "incomplete"):
+    for name in ("upgrade", "restore", "address", "report", "service_ports", "incomplete"):
         set_record(name, None)
 
 

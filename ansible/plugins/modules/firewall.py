@@ -1,20 +1,22 @@
 """Keeps the nftables table `inet argosy` loaded."""
 
 import ipaddress
+import json
 import os
 import re
 import socket
 from pathlib import Path
 
 from ansible.module_utils.basic import AnsibleModule
-from ansible_collections.argosy.cluster.plugins.module_utils import node
+from ansible_collections.argosy.cluster.plugins.module_utils import nftables, node
 
 DOCUMENTATION = """
 module: firewall
-short_description: Restrict incoming TCP connections with nftables
+short_description: Deny incoming traffic by default with nftables
 description:
   - Replaces its own table atomically, and loads it at boot. Other tables and open connections are not affected.
   - Refuses rules that would block the SSH client that runs it. A node always admits the members of its cluster.
+  - On a node, opens the ports of the services that the cluster has now.
 author: The Argosy authors
 options:
   rules: {description: The result of the filter C(argosy.cluster.firewall_rules)., type: dict, required: true}
@@ -48,7 +50,7 @@ ExecReload=-{NFT} --file {RULES}
 ExecStopPost=-{NFT} --file {RULES}
 """,
 }
-FAMILIES = {4: "ip", 6: "ip6"}
+SSHD = Path("/usr/sbin/sshd")
 
 
 def resolve(source):
@@ -75,39 +77,34 @@ def member_networks():
 
 
 def ssh_connection():
-    """Returns the client's address, or None without SSH, and the server's port. sudo hides both from this process."""
+    """Returns the client's address and the server's port, or None twice without SSH. sudo hides both from this process."""
     pid = os.getpid()
     while pid > 1:
         if found := re.search(rb"(?:^|\0)SSH_CONNECTION=([^ %]+)\S* \d+ \S+ (\d+)", Path(f"/proc/{pid}/environ").read_bytes()):
             return ipaddress.ip_address(found[1].decode()), int(found[2])
         pid = int(Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()[1])
-    return None, 22
+    return None, None
 
 
-def render(rules, sources, ssh_port):
-    def allow(match, names):
-        return [f"{match}{family} saddr @{name}{version} accept" for name in names for version, family in FAMILIES.items()]
+def ssh_ports(connection_port):
+    """Returns the ports on which the SSH server is configured to listen, and that of this connection."""
+    config = node.run([SSHD, "-T"], accept=None).stdout if SSHD.exists() else ""
+    is_activated = node.run(["systemctl", "is-active", "ssh.socket"], accept=None).returncode == 0
+    unit = node.run(["systemctl", "show", "--property=Listen", "ssh.socket"]).stdout if is_activated else ""
+    ports = nftables.ssh_ports(config, unit)
+    if connection_port:
+        ports.add(connection_port)
+    return ports or {22}
 
-    sets = []
-    for name, networks in sorted(sources.items()):
-        for version in FAMILIES:
-            merged = ", ".join(map(str, ipaddress.collapse_addresses(item for item in networks if item.version == version)))
-            elements = f" elements = {{ {merged} }};" if merged else ""
-            sets.append(f"set {name}{version} {{ type ipv{version}_addr; flags interval;{elements} }}")
 
-    # Only the first packet of a connection is filtered, so there is no connection table that a flood could fill.
-    chain = ["type filter hook input priority filter; policy accept;", 'iif "lo" accept', "meta l4proto != tcp accept"]
-    chain.append("tcp flags & (syn | ack) != syn accept")
-    chain += allow(f"tcp dport {ssh_port} ", ["administrators"])
-    chain += [f"tcp dport {ports} accept" for ports in rules["public"]]
-    for port, names in sorted({str(ssh_port): [], **rules["restricted"]}.items()):
-        chain += [*allow(f"tcp dport {port} ", names), f"tcp dport {port} reject with tcp reset"]
-    if not rules["others_are_open"]:
-        chain += [*allow("", ["administrators"]), "meta l4proto tcp reject with tcp reset"]
-    body = [*sets, "chain input {", *(f"    {rule}" for rule in chain), "}"]
-    # The first two commands delete the table whether or not it exists. The file is one transaction.
-    lines = [HEADER, "table inet argosy", "delete table inet argosy", "table inet argosy {", *(f"    {line}" for line in body), "}"]
-    return "\n".join(lines) + "\n"
+def service_ports():
+    """Returns the ports of this node's services. A node that does not respond keeps those that it had."""
+    name = node.setting(node.CONFIG, "name")
+    if name and node.PROGRAM.exists():
+        listed = node.argosy("service", "list", "--local", "--output", "json", accept=None)
+        if listed.returncode == 0:
+            return nftables.service_ports(json.loads(listed.stdout), name)
+    return node.record("service_ports") or []
 
 
 def loaded():
@@ -118,12 +115,13 @@ def converge(module):
     rules = module.params["rules"]
     sources = {name: [network for item in items for network in resolve(item)] for name, items in rules["sources"].items()}
     sources["nodes"] += member_networks()
-    client, ssh_port = ssh_connection()
+    client, connection_port = ssh_connection()
     if client and not client.is_loopback and not any(client in network for network in sources["administrators"]):
         raise node.NodeError(f"the firewall was not changed: it would block SSH from {client}; add that address to argosy_admin_networks")
 
     before = node.read_file(RULES) or ""
-    text = render(rules, sources, ssh_port)
+    services = service_ports()
+    text = HEADER + nftables.render(rules, sources, ssh_ports(connection_port), services)
     outdated = {path: wanted for path, wanted in {RULES: text, **UNIT_FILES}.items() if node.read_file(path) != wanted}
     is_enabled = node.run(["systemctl", "is-enabled", UNIT], accept=None).returncode == 0
     changed = bool(outdated) or not is_enabled or node.record("firewall") != [text, loaded()]
@@ -136,6 +134,7 @@ def converge(module):
         for path, wanted in outdated.items():
             node.write_file(path, wanted)
         node.run(["systemctl", "enable", UNIT])
+        node.set_record("service_ports", services)
         node.set_record("firewall", [text, loaded()])
     return {"changed": changed, "diff": {"before": before, "after": text}}
 

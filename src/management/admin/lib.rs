@@ -150,6 +150,13 @@ impl AdminApi {
         request::dispatch::router(self.clone(), routes::all())
     }
 
+    /// Returns a router that serves only `/health/*`. It never examines a token, so it cannot be used to test one.
+    pub fn health_router(self: &Arc<Self>) -> axum::Router {
+        request::dispatch::router(self.clone(), routes::monitoring::health::checks())
+            .fallback(|| async { http::StatusCode::NOT_FOUND })
+            .method_not_allowed_fallback(|| async { http::StatusCode::METHOD_NOT_ALLOWED })
+    }
+
     /// Returns the reason if `origin` is currently banned. The local socket is never banned.
     pub(crate) fn ban_reason(&self, origin: security::authn::Origin) -> Option<String> {
         origin.address().and_then(|address| (self.banned)(address))

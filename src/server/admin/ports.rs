@@ -1,4 +1,4 @@
-//! Opens the two endpoints of the admin API: the Unix socket and the HTTPS port.
+//! Opens the endpoints of the admin API: the Unix socket, the HTTPS port and the optional port for health checks.
 //!
 //! The HTTPS port also serves the console. It rejects connections until this node has a certificate.
 
@@ -17,7 +17,7 @@ use crate::StartError;
 use crate::admin::tls::AdminTls;
 use crate::config::NodeConfig;
 
-/// Binds both endpoints and serves them until `stop` is set.
+/// Binds the endpoints and serves them until `stop` is set.
 pub fn open(
     admin: &Arc<AdminApi>,
     tls: Arc<AdminTls>,
@@ -38,17 +38,22 @@ pub fn open(
     let tls: TlsSource = Arc::new(move || tls.server_config());
     let service = AdminService::new(
         argosy_console::router(admin.router()),
-        tls,
+        tls.clone(),
         config.admin_proxy_networks.clone(),
     );
 
     let name = Name::parse(authn::SERVICE_NAME)?;
-    let listener = Listener::open(config.admin_address, name, service, listener_context).map_err(|error| {
-        StartError::AdminPort {
-            address: config.admin_address,
-            error,
-        }
-    })?;
+    let address = config.admin_address;
+    let listener = Listener::open(address, name.clone(), service, listener_context.clone())
+        .map_err(|error| StartError::AdminPort { address, error })?;
+    let mut listeners = vec![listener];
+
+    if let Some(address) = config.health_address {
+        let service = AdminService::new(admin.health_router(), tls, Vec::new());
+        let listener = Listener::open(address, name, service, listener_context)
+            .map_err(|error| StartError::HealthPort { address, error })?;
+        listeners.push(listener);
+    }
 
     // The socket stays bound across restarts of the worker.
     let socket = Arc::new(socket);
@@ -57,8 +62,12 @@ pub fn open(
         serve::serve_socket(socket.clone(), router.clone(), stop)
     });
 
-    let remote = tokio::spawn(close_on_stop(listener, stop.clone()));
-    Ok(vec![local, remote])
+    let mut tasks = vec![local];
+    for listener in listeners {
+        tasks.push(tokio::spawn(close_on_stop(listener, stop.clone())));
+    }
+
+    Ok(tasks)
 }
 
 /// Waits for `stop`, then closes the port and gives in-flight requests time to finish.

@@ -65,6 +65,7 @@ fn describe(config: &NodeConfig) -> Value {
         "peer_listen": config.peer_listen,
         "service_address": config.service_address,
         "admin_address": config.admin_address,
+        "health_address": config.health_address,
         "admin_names": config.admin_names,
         "admin_proxy_networks": config.admin_proxy_networks,
         "log_format": log_format,

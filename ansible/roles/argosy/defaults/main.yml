@@ -3,6 +3,7 @@
 argosy_version: "{{ argosy_package | basename | regex_replace('^argosy_([^_]+)_[^_]+[.]deb$', '\\1') }}"
 argosy_address: "{{ ansible_host | default(inventory_hostname) }}"
 argosy_admin_port: 8443
+argosy_health_port: 8444
 argosy_peer_host: "{{ argosy_address }}"
 argosy_peer_port: 7400
 argosy_service_address: 0.0.0.0

@@ -117,9 +117,17 @@ argument_specs:
         type: list
         elements: str
       argosy_public_ports:
-        description: TCP ports or ranges that the firewall opens to every address.
+        description: Further ports that the firewall opens to every address, such as V(8080), V(8080-8089) or V(51820/udp).
         type: list
         elements: raw
+      argosy_internal_ports:
+        description: Further ports that the firewall opens to nodes, Prometheus hosts and C(argosy_admin_networks).
+        type: list
+        elements: raw
+      argosy_health_port:
+        description: The port that serves only the health checks, for load balancers.
+        type: int
+        default: 8444
       argosy_admin_port:
         description: The port of the admin API.
         type: int

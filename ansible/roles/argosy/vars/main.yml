@@ -2,10 +2,12 @@
 # Without pipelining, Ansible writes the arguments of a module, including its secrets, to temporary files.
 ansible_pipelining: true # noqa: var-naming[no-role-prefix]
 
-argosy_site_drop_in: |
+argosy_health_drop_in: |
   [Service]
+  Environment="ARGOSY_HEALTH_ADDRESS={{ '[::]' if ':' in argosy_address else '0.0.0.0' }}:{{ argosy_health_port }}"
+argosy_site_drop_in: |
   Environment="ARGOSY_SITE={{ argosy_site }}"
-argosy_drop_in: "{{ argosy_site_drop_in if argosy_site else '' }}{{ argosy_unit_overrides }}"
+argosy_drop_in: "{{ argosy_health_drop_in }}{{ argosy_site_drop_in if argosy_site else '' }}{{ argosy_unit_overrides }}"
 
 argosy_staged_package: /var/cache/apt/archives/argosy-ansible.deb
 argosy_staged_backup: /var/cache/argosy-ansible.backup

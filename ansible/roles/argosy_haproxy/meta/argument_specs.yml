@@ -4,7 +4,7 @@ argument_specs:
     short_description: Install HAProxy, and optionally keepalived
     description:
       - Replaces the configuration files of both.
-      - Reads C(argosy_address), C(argosy_admin_port), C(argosy_weight) and C(argosy_passive_ports) of each host in the group C(argosy).
+      - Reads C(argosy_address), C(argosy_health_port), C(argosy_weight) and C(argosy_passive_ports) of each host in the group C(argosy).
     options:
       argosy_haproxy_services:
         description: The services to balance. Each must list the load balancers in its C(proxy_networks).

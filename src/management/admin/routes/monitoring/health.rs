@@ -14,13 +14,14 @@ use crate::request::dispatch::{Call, Route, raw_route, respond, route};
 use crate::security::authn::{Credential, Origin, authenticate, parse_bearer};
 
 pub(super) fn routes() -> Vec<Route> {
-    vec![
-        route(live),
-        raw_route(ready),
-        raw_route(cluster),
-        raw_route(metrics),
-        raw_route(openapi),
-    ]
+    let mut routes = checks();
+    routes.extend([raw_route(metrics), raw_route(openapi)]);
+    routes
+}
+
+/// Returns the routes under `/health`, which the health port also serves.
+pub(crate) fn checks() -> Vec<Route> {
+    vec![route(live), raw_route(ready), raw_route(cluster)]
 }
 
 async fn live(_: Call<Origin>, _: GetLiveness) -> Result<Liveness, Problem> {

@@ -3,7 +3,7 @@
 pub mod diagnostics;
 pub(super) mod doctor;
 mod gateway;
-mod health;
+pub(crate) mod health;
 pub(super) mod status;
 
 use crate::request::dispatch::Route;
