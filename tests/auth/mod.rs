@@ -12,3 +12,4 @@ pub(super) mod preauth;
 mod restrictions;
 mod revoke;
 mod self_service;
+mod theft;

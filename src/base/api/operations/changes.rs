@@ -415,6 +415,9 @@ pub struct RollbackTarget {
     #[serde(default)]
     #[schemars(length(max = MAX_TRANSACTION_STEPS))]
     pub revive: Vec<ObjectKey>,
+    /// Also revokes the passwords, keys, tokens, second factors and authorities that were added or replaced since.
+    #[serde(default)]
+    pub revoke_new: bool,
 }
 
 /// The change to undo.

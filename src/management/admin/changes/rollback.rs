@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use argosy_model::catalog::{ObjectKey, Rotatable, Spec};
+use argosy_model::catalog::{Kind, ObjectKey, Rotatable, Spec};
 use argosy_model::x509::RevocationList;
 use argosy_net::tls::crl::check_crl;
 use serde_json::Value;
@@ -82,6 +82,58 @@ pub fn target(key: &ObjectKey, old: Option<&Spec>, current: Option<&Spec>, is_ex
         None => exactly(None),
         Some(old) => without_old_credentials(old, current).unwrap_or_else(unchanged),
     }
+}
+
+/// Returns a rollback target that has no credential that `old` lacks, because a thief may have added it.
+///
+/// A user keeps the credentials that both versions have. Any other object whose key or secret was replaced gets the old
+/// one, so the caller must name it. Bans stay as they are.
+pub fn target_without_new_credentials(key: &ObjectKey, old: Option<&Spec>, current: Option<&Spec>) -> RollbackTarget {
+    if key.kind == Kind::Ban {
+        return target(key, old, current, false);
+    }
+    let (Some(earlier), Some(later)) = (old, current) else {
+        return target(key, old, current, old.is_none());
+    };
+
+    let old_digests = earlier.credential_digests();
+    let current_digests = later.credential_digests();
+    if old_digests != current_digests {
+        if matches!(key.kind, Kind::ApiToken | Kind::Totp) {
+            return target(key, None, current, true);
+        }
+
+        let is_user = matches!(key.kind, Kind::Account | Kind::Administrator);
+        if !is_user && current_digests.is_subset(&old_digests) {
+            return target(key, old, current, false);
+        }
+    }
+
+    let mut restored = target(key, old, current, true);
+    match (&mut restored.spec, later) {
+        (Some(Spec::Account(account)), Spec::Account(now)) => {
+            account.enabled &= now.enabled;
+            account.password.take_if(|hash| now.password.as_ref() != Some(&*hash));
+            account.certificates.retain(|rule| now.certificates.contains(rule));
+            account.tokens.retain(|token| now.tokens.contains(token));
+            account
+                .keys
+                .retain(|entry| now.keys.iter().any(|kept| kept.key == entry.key));
+            account.prune_self_added();
+        }
+        (Some(Spec::Administrator(administrator)), Spec::Administrator(now)) => {
+            administrator.enabled &= now.enabled;
+            administrator
+                .password
+                .take_if(|hash| now.password.as_ref() != Some(&*hash));
+        }
+        (Some(Spec::Gateway(gateway)), Spec::Gateway(now)) => gateway.enabled &= now.enabled,
+        (Some(Spec::IdentityProvider(provider)), Spec::IdentityProvider(now)) => provider.enabled &= now.enabled,
+        (Some(Spec::Partner(partner)), Spec::Partner(now)) => partner.enabled &= now.enabled,
+        _ => {}
+    }
+
+    restored
 }
 
 /// Returns `old` without an earlier date of its rotation, which may have passed and would switch the key at once.
@@ -166,8 +218,8 @@ fn copy_secrets(current: &Value, old: &mut Value, pointers: &BTreeSet<String>) -
 #[cfg(test)]
 mod tests {
     use argosy_model::catalog::{
-        AdminRole, Administrator, AllowList, Authority, Ban, BanTarget, ClientCertificates, Kind, PasswordHash,
-        Service, Settings,
+        AdminRole, Administrator, AllowList, Authority, Ban, BanTarget, ClientCertificates, PasswordHash, Service,
+        Settings,
     };
     use argosy_model::ids::Name;
     use argosy_model::x509::testing::{self, Issuer};
@@ -208,6 +260,23 @@ mod tests {
         let restored = target(&key, Some(&old), None, false);
         assert_eq!(restored.spec, Some(administrator(false, AdminRole::Viewer, None)));
         assert_eq!(target(&key, None, Some(&now), false).spec, None);
+    }
+
+    #[test]
+    fn revoking_new_credentials_revives_nothing() {
+        let viewer = |enabled, password| Some(administrator(enabled, AdminRole::Viewer, password));
+        let owner = |enabled, password| Some(administrator(enabled, AdminRole::Owner, password));
+        for (old, now, expected) in [
+            (viewer(true, Some("a")), owner(true, Some("a")), viewer(true, Some("a"))),
+            (viewer(true, Some("a")), owner(true, Some("b")), viewer(true, None)),
+            (viewer(true, Some("a")), owner(false, None), viewer(false, None)),
+            (viewer(false, None), owner(true, Some("b")), viewer(false, None)),
+            (viewer(true, Some("a")), None, viewer(false, None)),
+            (None, owner(true, Some("b")), None),
+        ] {
+            let result = target_without_new_credentials(&key(Kind::Administrator), old.as_ref(), now.as_ref());
+            assert_eq!(result.spec, expected, "{old:?} {now:?}");
+        }
     }
 
     #[test]

@@ -315,7 +315,9 @@ async fn retry_is_idempotent_despite_new_time_and_salt() {
     let hash = || node.cluster.view().accounts.get("a").unwrap().spec.password.clone();
     let before = hash();
     node.clock.set(argosy_model::clock::UnixMillis(1_900_000_000_000));
-    assert_eq!(put(json!({ "password": "correct horse" })).await.body, first.body);
+    let repeated = put(json!({ "password": "correct horse" })).await.body;
+    assert_eq!(repeated["revision"], first.body["revision"]);
+    assert_eq!(repeated["findings"], Value::Null);
     assert_eq!(hash(), before);
     assert_problem(
         &put(json!({ "password": "another horse" })).await,

@@ -66,7 +66,9 @@ async fn file_changes_only_its_own_fields() {
         let Some(expected) = expected else {
             assert_problem(&apply(&node, &second, 409).await, 409, "conflict", "root@node-1");
             assert_eq!(get(&node, "accounts/x").await, edited);
-            apply(&node, &with(&second, &json!({"force_conflicts": true})), 200).await;
+
+            let forced = json!({"force_conflicts": true, "revive": [{"kind": "account", "name": "x"}]});
+            apply(&node, &with(&second, &forced), 200).await;
             assert_ne!(get(&node, "accounts/x").await, edited);
             continue;
         };

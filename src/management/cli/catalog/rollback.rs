@@ -20,6 +20,9 @@ pub struct RollbackArgs {
     /// Roll back only this object; can be repeated
     #[arg(long, value_name = "KIND/NAME", value_parser = parse_object_ref)]
     object: Vec<ObjectKey>,
+    /// Also revoke the credentials that were added or replaced since, as after a theft
+    #[arg(long)]
+    revoke_new: bool,
     #[command(flatten)]
     revert: RevertArgs,
 }
@@ -68,6 +71,7 @@ impl Run for RollbackArgs {
             revision: self.revision,
             objects: self.object,
             revive: self.revert.revive.clone(),
+            revoke_new: self.revoke_new,
         });
         let summary = format!("rolled back to revision {}", self.revision);
         self.revert.perform(context, &target, &summary).await

@@ -139,6 +139,7 @@ impl Reversal {
                 revision: self.revision.saturating_sub(1),
                 objects: Vec::new(),
                 revive,
+                revoke_new: false,
             };
             return ctx
                 .call(Rollback {

@@ -111,7 +111,8 @@ fn reset_revokes_self_added_keys_unless_they_are_kept() {
     let keys = [public_key(), public_key()];
     let build_in = |view: &View, mut spec: Value| {
         spec["keys"] = json!(keys);
-        let context = ParseContext::new(view, &node.api.node, UnixMillis(5));
+        let now = UnixMillis(5 + view.accounts.len() as i64);
+        let context = ParseContext::new(view, &node.api.node, now);
         let Spec::Account(account) = build(&key("alice"), spec, "spec", &context).unwrap().spec else {
             panic!()
         };

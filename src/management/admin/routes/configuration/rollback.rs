@@ -20,7 +20,7 @@ use argosy_util::text::enumerate;
 
 use crate::changes::history::ChangedObjects;
 use crate::changes::retry::Retries;
-use crate::changes::rollback::target;
+use crate::changes::rollback::{target, target_without_new_credentials};
 use crate::changes::{history, partner_files, plan};
 use crate::dto::{MovedSecret, moved_secret};
 use crate::request::dispatch::{Call, Route, change_route};
@@ -48,6 +48,8 @@ struct Reversal {
     revision: u64,
     scope: Scope,
     revive: Vec<ObjectKey>,
+    /// Whether the credentials that were added since are revoked instead of kept.
+    revokes_new: bool,
     write: WriteOptions,
     is_dry_run: bool,
 }
@@ -73,6 +75,7 @@ async fn rollback(call: Call, request: Rollback) -> Result<Changed<Planned>, Pro
         revision: request.target.revision,
         scope: Scope::Since(request.target.objects),
         revive: request.target.revive,
+        revokes_new: request.target.revoke_new,
         write: request.write,
         is_dry_run: request.dry_run.dry_run,
     };
@@ -84,6 +87,7 @@ async fn undo(call: Call, request: Undo) -> Result<Changed<Planned>, Problem> {
         revision: request.target.revision,
         scope: Scope::Change,
         revive: request.target.revive,
+        revokes_new: false,
         write: request.write,
         is_dry_run: request.dry_run.dry_run,
     };
@@ -277,9 +281,15 @@ async fn build_transaction(
         }
 
         let last = current_spec.as_ref().or(deleted.as_ref().map(|object| &object.spec));
-        let mut restored = target(&key, original_spec.as_ref(), current_spec.as_ref(), is_exact).with_latest_crls(last);
+        let restored = if request.revokes_new && !is_exact {
+            target_without_new_credentials(&key, original_spec.as_ref(), current_spec.as_ref())
+        } else {
+            target(&key, original_spec.as_ref(), current_spec.as_ref(), is_exact)
+        };
+
+        let mut restored = restored.with_latest_crls(last);
         match (&mut restored.spec, &current_spec) {
-            (Some(Spec::Account(account)), current) if is_exact => {
+            (Some(Spec::Account(account)), current) if is_exact || request.revokes_new => {
                 account.keep_revocations(current.as_ref().and_then(Account::from_spec), api.node.clock.now());
             }
             (Some(spec), Some(current)) => check_endpoint(&key, current, spec)?,
