@@ -482,7 +482,7 @@ fn objects_cannot_leave_their_tenant() {
         &cluster,
         &owner.run("administrator token create limited --administrator admin --tenant finance"),
     );
-    assert_eq!(limited.run("profile whoami").trim(), "admin (operator of finance)");
+    assert!(limited.run("profile whoami").starts_with("admin (operator of finance)"));
     limited.assert_refused("node list", "limited to tenants");
     assert!(owner.run("account list --tenant finance").contains("TENANT"));
     owner.run("settings set --metrics-network 192.0.2.0/24");

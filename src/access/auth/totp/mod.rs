@@ -329,7 +329,11 @@ impl SecondFactors {
 
         let is_local_account = !user.owner.is_administrator && user.owner.provider.is_none();
         let enrolls_account = is_local_account && !transaction.puts.is_empty();
-        let account = node.view().accounts.get(&user.owner.name).filter(|_| enrolls_account);
+        let account = if enrolls_account {
+            node.view().accounts.get(&user.owner.name)
+        } else {
+            None
+        };
         let mail = account.and_then(|account| {
             OwnerNotice::SecondFactorEnrolled.to_mail(&account.name, &account.spec, Some(peer.ip()))
         });

@@ -1,4 +1,4 @@
-//! Rejects a storage that would expose the keys and the configuration of a node.
+//! Rejects a storage that would expose the keys and the configuration of a node, or hide that it overlaps another.
 //!
 //! This check gives the administrator an immediate error. The VFS repeats it whenever it opens a storage, because a
 //! root can become a symbolic link and nodes can be added later.
@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 
 use argosy_api::{Problem, ProblemCode};
-use argosy_model::catalog::{Kind, ObjectKey, Spec, Transaction};
+use argosy_model::catalog::{Kind, ObjectKey, Spec, Transaction, View};
 use argosy_model::ids::Name;
 use argosy_node::peers::MemberResponse;
 use argosy_util::error::Message;
@@ -54,6 +54,15 @@ pub(super) async fn check(api: &AdminApi, transaction: &Transaction) -> Result<(
             )));
         }
 
+        if let Some(real) = &resolved
+            && let Some(other) = hidden_overlap(&view, name, Path::new(root), real).await
+        {
+            return Err(reject(Message::hinted(
+                format!("the root of storage `{name}` overlaps that of storage `{other}` through a symbolic link"),
+                "name both roots without links, so that the rules about folders can compare them",
+            )));
+        }
+
         let overlaps = |dir: &&String| roots().any(|root| root.starts_with(dir) || Path::new(dir).starts_with(root));
         for MemberResponse { member, result, .. } in &responses {
             if let Some(dir) = result.iter().flat_map(|report| &report.data_dirs).find(overlaps) {
@@ -71,6 +80,21 @@ pub(super) async fn check(api: &AdminApi, transaction: &Transaction) -> Result<(
     }
 
     Ok(())
+}
+
+/// Returns another storage that overlaps the `real` path of `root`, although the two roots as written do not.
+async fn hidden_overlap<'a>(view: &'a View, name: &Name, root: &Path, real: &Path) -> Option<&'a Name> {
+    let overlap = |left: &Path, right: &Path| left.starts_with(right) || right.starts_with(left);
+
+    for storage in view.storages.values().filter(|storage| storage.name != *name) {
+        if let Some(other) = storage.spec.posix()
+            && !overlap(root, Path::new(&other.root))
+            && resolve(&other.root).await.is_some_and(|other| overlap(real, &other))
+        {
+            return Some(&storage.name);
+        }
+    }
+    None
 }
 
 /// Resolves the symbolic links in `root`. Returns `None` if it does not exist on this node or its file system hangs.

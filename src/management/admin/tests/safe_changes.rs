@@ -242,3 +242,21 @@ async fn removing_the_last_grant_or_lifting_the_networks_gives_a_warning() {
         "{warnings}"
     );
 }
+
+#[tokio::test]
+async fn storage_cannot_overlap_another_through_a_link() {
+    let folder = tempfile::tempdir().unwrap();
+    let inbox = folder.path().join("files/inbox");
+    let link = folder.path().join("link");
+    std::fs::create_dir_all(&inbox).unwrap();
+    std::os::unix::fs::symlink(&inbox, &link).unwrap();
+
+    let node = TestNode::new();
+    node.put("storages/files", json!({ "root": inbox.parent() })).await;
+    node.put("storages/inbox", json!({ "root": inbox })).await;
+
+    let refused = node
+        .request("PUT", "/api/v1/storages/link", &[], &spec(&json!({ "root": link })))
+        .await;
+    assert_problem(&refused, 422, "invalid", "through a symbolic link");
+}
