@@ -42,7 +42,7 @@ fn names() -> impl Strategy<Value = Name> {
 }
 
 fn mounts(storages: impl Strategy<Value = Name>) -> impl Strategy<Value = Mount> {
-    let path = prop::sample::select(vec!["/", "/files", "/a/partners"]);
+    let path = prop::sample::select(vec!["/", "/a/files", "/a/partners"]);
     (path.clone(), storages, path).prop_map(|(mount_path, storage, folder)| Mount {
         path: VirtualPath::parse(mount_path.as_bytes()).unwrap(),
         storage: storage.into(),

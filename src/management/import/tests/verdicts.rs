@@ -200,7 +200,13 @@ fn every_way_and_order_gives_the_same_verdict() {
     let verdicts = std::cell::RefCell::new(Vec::new());
     let partners = [partner("acme"), partner("bolt"), partner("cargo")].prop_map(Vec::from);
 
-    proptest!(ProptestConfig::with_cases(100), |(partners in partners.prop_shuffle())| {
+    // The seed is fixed, because the test also requires both verdicts to occur.
+    let config = ProptestConfig {
+        rng_seed: proptest::test_runner::RngSeed::Fixed(1),
+        ..ProptestConfig::with_cases(100)
+    };
+
+    proptest!(config, |(partners in partners.prop_shuffle())| {
         verdicts.borrow_mut().extend(runtime.block_on(verdict(&partners)));
     });
 
