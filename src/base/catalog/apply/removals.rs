@@ -94,7 +94,7 @@ fn new_removal(deletion: Deletion<'_>, owner: &ObjectKey, revision: u64, command
 /// Checks that the actor may start the new `removals`, that there is room for them, and that no job is changing their folders.
 fn check_admission(view: &View, command: &Command, removals: &[Removal]) -> Result<(), Rejection> {
     for removal in removals {
-        // Whoever may delete an account may have its home moved aside.
+        // The right to delete an account includes moving its home aside.
         if removal.owner.kind == Kind::Partner || removal.state == RemovalState::Deleting {
             authorize(view, command, removal)?;
         }
