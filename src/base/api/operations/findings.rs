@@ -52,7 +52,7 @@ pub enum FindingCode {
     EncryptionEnabled,
     /// Events are deleted from the audit log.
     EventsDeleted,
-    /// Somebody loses a login, a credential or a permission.
+    /// A user loses a login, a credential or a permission.
     AccessLost,
     /// Clients or partners cannot connect as they did.
     ConnectionLost,
@@ -64,7 +64,7 @@ pub enum FindingCode {
     FilesRemoved,
     /// Files or connections are no longer encrypted, signed, verified or scanned.
     ProtectionLost,
-    /// Somebody is no longer notified, or something is no longer reported.
+    /// A recipient is no longer notified, or something is no longer reported.
     NotificationLost,
     /// An allow list or a denial no longer applies.
     RestrictionLifted,
@@ -90,7 +90,7 @@ pub enum FindingCode {
     FilesReleased,
     /// Something could not be examined.
     NotChecked,
-    /// Somebody may do more than before.
+    /// A user may do more than before.
     WiderAccess,
     /// The files of a partner or account are moved aside, or back.
     FilesMoved,

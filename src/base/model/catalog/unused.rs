@@ -78,6 +78,8 @@ mod tests {
             (transfer(json!({ "time_zone": "Europe/Berlin", "trigger": { "interval": "5m" } })), None),
             (transfer(json!({ "trigger": { "cron": "0 6 * * *", "interval": "5m" } })), Some("trigger.interval")),
             (transfer(json!({ "trigger": { "manual": true, "interval": "5m" } })), Some("trigger.interval")),
+            (transfer(json!({ "source": { "storage": "a", "strict_order": true }, "parallel": 1 })), None),
+            (transfer(json!({ "source": { "storage": "a", "strict_order": true }, "parallel": 99 })), Some("parallel")),
             (as2(json!({ "in_doubt": "resend", "overwrite": "fail" })), None),
             (as2(json!({ "overwrite": "skip" })), Some("destinations[0].overwrite")),
             (as2(json!({ "verify": "hash" })), Some("destinations[0].verify")),

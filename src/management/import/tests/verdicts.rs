@@ -50,6 +50,15 @@ fn partner(name: &'static str) -> impl Strategy<Value = Partner> {
     })
 }
 
+/// The body of a response that refuses a change.
+struct Refusal(String);
+
+impl std::fmt::Debug for Refusal {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
 struct Site(TestNode);
 
 impl Site {
@@ -62,19 +71,19 @@ impl Site {
     }
 
     /// Fails if a rule refuses the request.
-    async fn send(&self, method: &str, path: &str, body: Value) -> Result<(), String> {
+    async fn send(&self, method: &str, path: &str, body: Value) -> Result<(), Refusal> {
         let response = self
             .0
             .request(method, &format!("/api/v1/{path}"), &[], &body.to_string())
             .await;
         match response.status {
             200 => Ok(()),
-            422 => Err(response.text),
+            422 => Err(Refusal(response.text)),
             _ => panic!("{method} {path}: {}", response.text),
         }
     }
 
-    async fn apply(&self, objects: Vec<Value>, deletes: Vec<ObjectKey>) -> Result<(), String> {
+    async fn apply(&self, objects: Vec<Value>, deletes: Vec<ObjectKey>) -> Result<(), Refusal> {
         self.send("POST", "apply", json!({ "objects": objects, "deletes": deletes }))
             .await
     }
@@ -104,7 +113,7 @@ impl Site {
     }
 
     /// Writes the objects one by one.
-    async fn set(&self, objects: Vec<Value>) -> Result<(), String> {
+    async fn set(&self, objects: Vec<Value>) -> Result<(), Refusal> {
         for object in objects {
             let key = key_of(&object);
             let method = if self.0.view().contains(key.kind, &key.name) {
@@ -119,7 +128,7 @@ impl Site {
         Ok(())
     }
 
-    async fn reach(&self, partners: &[Partner]) -> Result<(), String> {
+    async fn reach(&self, partners: &[Partner]) -> Result<(), Refusal> {
         let mut rollbacks = Vec::new();
         for partner in partners.iter().filter(|partner| partner.way == Way::Rollback) {
             let target = self.target(partner);

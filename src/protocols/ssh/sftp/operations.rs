@@ -244,7 +244,8 @@ async fn execute_path_request(context: &SftpContext, id: u32, request: Request) 
 
     // Paramiko ignores the errors of WRITE and CLOSE, and checks only the size. That of an earlier file could match.
     let refused = context.refused_upload.lock().take();
-    if let (Some(refused), Request::Stat { path }) = (refused, &request)
+    if let Some(refused) = refused
+        && let Request::Stat { path } = &request
         && parse_path(context, path)? == refused
     {
         return Err(VfsError::Forbidden(

@@ -91,7 +91,7 @@ async fn warn_of_files(
         }
         // This omits the cause, which can describe a storage that is not the tenant's.
         Err(_) => {
-            let clause = format!("{folder} could not be checked; make sure that it has no files of somebody else");
+            let clause = format!("{folder} could not be checked; make sure that it has no files of another user");
             Some(Observation::new(Code::NotChecked, key, clause))
         }
     }

@@ -391,6 +391,12 @@ impl Transfer {
                 hint: "remove one of them",
                 fields: &[("trigger.interval", has_interval)],
             },
+            UnusedFields {
+                applies: self.source.strict_order,
+                condition: "with `source.strict_order`, which delivers one file at a time",
+                hint: "remove one of them",
+                fields: &[("parallel", self.parallel != 1 && self.parallel != default_parallel())],
+            },
         ])
     }
 
