@@ -67,9 +67,12 @@ pub fn from_rejection(rejection: &Rejection) -> Problem {
         Rejection::Invalid(Violation::FilesCross { recipient, .. }) => {
             problem(ProblemCode::FilesExposed).with_object(ObjectKey::new(Kind::Partner, &recipient))
         }
-        Rejection::Invalid(Violation::PartnersCompete { .. } | Violation::ClearTextExposed { .. }) => {
-            problem(ProblemCode::FilesExposed)
-        }
+        Rejection::Invalid(
+            Violation::AccountOfOtherPartner { .. }
+            | Violation::FolderOfOtherPartner { .. }
+            | Violation::PartnersCompete { .. }
+            | Violation::ClearTextExposed { .. },
+        ) => problem(ProblemCode::FilesExposed),
         Rejection::Invalid(_) => problem(ProblemCode::Invalid),
     };
 

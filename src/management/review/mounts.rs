@@ -6,7 +6,7 @@ use argosy_api::findings::FindingCode as Code;
 use argosy_model::access::Access;
 use argosy_model::catalog::folders::{FolderUser, Relation, Role, own_mounts};
 use argosy_model::catalog::{
-    Account, GrantScope, Kind, Mount, ObjectKey, Operations, Partner, ProviderSource, Spec, StoragePath, View,
+    GrantScope, Kind, Mount, ObjectKey, Operations, Partner, ProviderSource, Spec, StoragePath, View,
 };
 use argosy_model::ids::Name;
 
@@ -96,7 +96,7 @@ impl Report<'_> {
         }
     }
 
-    /// Warns of each folder that a partner starts to own, although it has the home of somebody else.
+    /// Warns of each folder that a partner starts to own, although it has the home of another account.
     pub fn owned_folders(&mut self, key: &ObjectKey, old: Option<&Partner>, new: &Partner) {
         let known = Vec::from_iter(old.into_iter().flat_map(Partner::locations));
 
@@ -110,16 +110,6 @@ impl Report<'_> {
                     format!("its folder {folder} has the files of {others}"),
                 );
             }
-        }
-    }
-
-    /// Warns of an account that takes its files from one partner to another.
-    pub fn other_partner(&mut self, old: &Account, new: &Account) {
-        if let (Some(from), Some(to)) = (&old.partner, &new.partner)
-            && from != to
-        {
-            let clause = format!("partner `{to}` gets the files that partner `{from}` has left in its folders");
-            self.warn(Code::OthersFilesReached, clause);
         }
     }
 

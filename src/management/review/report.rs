@@ -77,7 +77,6 @@ impl<'a> Report<'a> {
                 self.quota_gap(account.partner.as_deref());
                 if let Some(old) = typed(old) {
                     self.moved_folders(&key.name, old, account);
-                    self.other_partner(old, account);
                 }
             }
             Spec::IdentityProvider(new) => self.trusted_servers(typed(old), new),

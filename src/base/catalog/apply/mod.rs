@@ -5,6 +5,7 @@
 
 mod approval;
 mod budgets;
+mod past_use;
 mod removals;
 mod revocations;
 mod suspensions;
@@ -412,12 +413,14 @@ fn prepare(view: &View, revision: u64, command: &EncodedCommand, author: &str) -
     let ephemeral = change_ephemeral(&mut next, command, &touched)?;
     let operational = change_operational(view, &mut next, revision, command, &touched)?;
     let removals = removals::follow(view, &mut next, revision, command, &touched)?;
+    let past_use = past_use::follow(view, &mut next, command, &touched)?;
 
     budgets::check_objects(view, &mut next, command, &touched)?;
     budgets::check_account_tables(&next, command)?;
 
     let mut records = last_applied::follow(view, &mut next, touched.keys(), revision, author);
     records.extend(last_applied::record(&mut next, &command.transaction));
+    records.extend(past_use);
     records.extend(revocations::follow(view, &mut next, revision, command, &touched));
 
     let rows = final_rows(ephemeral.into_iter().chain(operational).chain(removals).chain(records));

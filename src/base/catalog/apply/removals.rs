@@ -68,7 +68,13 @@ fn new_removal(deletion: Deletion<'_>, owner: &ObjectKey, revision: u64, command
         shared: Vec::new(),
         archives: deletion.archives(owner),
         accounts: Vec::new(),
+        past_use: Vec::new(),
     };
+
+    for key in BTreeSet::from_iter(deletion.members(owner).into_iter().chain([owner.clone()])) {
+        let past = before.operational.past_use.get(&key).cloned();
+        removal.past_use.extend(past.map(|past| (key, past)));
+    }
 
     for key in deletion
         .members(owner)
@@ -219,7 +225,19 @@ fn check_successors(before: &View, next: &View, revision: u64, touched: &Touched
         return Ok(());
     }
 
+    // A group can give an account the folder of an earlier one of that name, without a change to the account.
+    let mut namesakes = Vec::new();
+    if touched.keys().any(|key| key.kind == Kind::Group) {
+        let names = guarded.iter().flat_map(|removal| &removal.accounts);
+        namesakes.extend(names.map(|(name, _)| ObjectKey::new(Kind::Account, name)));
+    }
+
     let mut successors = Vec::new();
+    for key in namesakes.iter().filter(|key| !touched.contains_key(*key)) {
+        if let Some(account) = next.object(key) {
+            successors.extend(Successor::new(before, next, revision, key, &account));
+        }
+    }
     for (key, put) in touched {
         successors.extend(
             put.as_ref()

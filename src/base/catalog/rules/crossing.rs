@@ -45,6 +45,15 @@ pub(super) fn check(before: &View, next: &View, affected: &BTreeSet<ObjectKey>) 
     partners.iter().try_for_each(|partner| routes.check_clear_text(partner))
 }
 
+/// Returns whether files may pass between two partners.
+pub(crate) fn may_share(view: &View, left: &Name, right: &Name) -> bool {
+    let names = |own: &Name, other: &Name| {
+        let partner = view.partners.get(own);
+        partner.is_some_and(|partner| partner.spec.shares_files_with.allows(|listed| listed == other))
+    };
+    left == right || names(left, right) || names(right, left)
+}
+
 /// Returns the objects whose routes a change to `key` can make invalid.
 fn dependents(before: &View, next: &View, key: &ObjectKey) -> Vec<ObjectKey> {
     let name = &key.name;
@@ -216,19 +225,12 @@ impl Routes<'_> {
         partner.is_some_and(|partner| partner.spec.shares_files_with.is_any())
     }
 
-    fn may_share(&self, left: &Name, right: &Name) -> bool {
-        let names = |own: &Name, other: &Name| {
-            let partner = self.view.partners.get(own);
-            partner.is_some_and(|partner| partner.spec.shares_files_with.allows(|listed| listed == other))
-        };
-        left == right || names(left, right) || names(right, left)
-    }
-
     /// Refuses a pair that may not share files. `key` is the object between the two sides.
     fn check_pairs(&self, key: &ObjectKey, senders: &Partners, recipients: &Partners) -> Result<(), Violation> {
         for (sender, before) in senders {
             let mut recipients = recipients.iter();
-            let Some((recipient, after)) = recipients.find(|(recipient, _)| !self.may_share(sender, recipient)) else {
+            let Some((recipient, after)) = recipients.find(|(recipient, _)| !may_share(self.view, sender, recipient))
+            else {
                 continue;
             };
 
@@ -283,7 +285,7 @@ impl Routes<'_> {
         };
         let is_foreign = |other: &&Object<Transfer>| {
             let owner = other.spec.partner.as_deref();
-            owner.is_some_and(|owner| !self.may_share(partner, owner))
+            owner.is_some_and(|owner| !may_share(self.view, partner, owner))
         };
         match spec.competitors(&transfer.name, self.view).find(is_foreign) {
             Some(other) => Err(Violation::PartnersCompete {

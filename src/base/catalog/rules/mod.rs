@@ -6,7 +6,7 @@
 
 pub mod approval;
 pub(super) mod as2;
-mod crossing;
+pub(super) mod crossing;
 pub(super) mod encryption;
 pub(super) mod folders;
 pub(super) mod integrity;

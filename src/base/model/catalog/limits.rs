@@ -48,6 +48,8 @@ pub const MAX_LISTED_REFERRERS: usize = 50;
 pub const MAX_REMOVALS: usize = 10_000;
 /// Like [`MAX_REMOVALS`], for each tenant.
 pub const MAX_TENANT_REMOVALS: usize = 200;
+/// Number of earlier folders, and of earlier partners, that are remembered for one account or partner.
+pub const MAX_PAST_USES: usize = 100;
 /// Maximum number of folders that a partner owns.
 pub const MAX_PARTNER_FOLDERS: usize = 100;
 /// Maximum number of per-node overrides in one object.

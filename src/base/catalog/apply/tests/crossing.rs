@@ -124,3 +124,34 @@ fn partners_can_read_the_same_folder_and_deliver_to_the_same_one() {
         }
     }
 }
+
+#[test]
+fn account_or_folder_passes_to_another_partner_only_with_consent() {
+    let account = |partner: Option<&str>| change(Kind::Account, "edi", json!({ "partner": partner }));
+    let release = change(Kind::Partner, "acme", json!({}));
+    let adopt = |path: &str| change(Kind::Partner, "bolt", json!({ "folders": [at(path)] }));
+
+    for (harmless, last) in [
+        (vec![account(Some("acme"))], account(Some("bolt"))),
+        (vec![account(Some("acme")), account(None)], account(Some("bolt"))),
+        (vec![release.clone()], adopt("/p/acme/in")),
+        (vec![release], adopt("/p")),
+    ] {
+        let mut fixture = with_partners();
+        for transaction in harmless {
+            assert_eq!(fixture.apply_as_root(transaction), Outcome::Applied);
+        }
+
+        assert!(matches!(
+            fixture.apply_as_root(last.clone()),
+            Outcome::Rejected(Rejection::Invalid(
+                Violation::AccountOfOtherPartner { .. } | Violation::FolderOfOtherPartner { .. }
+            ))
+        ));
+
+        let consent = change(Kind::Partner, "acme", json!({ "shares_files_with": ["bolt"] }));
+        for allowed in [consent, last] {
+            assert_eq!(fixture.apply_as_root(allowed), Outcome::Applied);
+        }
+    }
+}

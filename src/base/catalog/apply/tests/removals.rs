@@ -236,3 +236,87 @@ fn folder_from_a_template_goes_only_with_the_account_that_uploads_to_it() {
         assert_eq!(paths.join(" "), expected, "{template} {operation}");
     }
 }
+
+fn drop_box(operation: Option<&str>) -> Transaction {
+    let mounts = Vec::from_iter(operation.map(|operation| {
+        let grants = json!([{ "path": "/m", "allow": [operation] }]);
+        json!({ "path": "/m", "storage": "files", "folder": "/drop/{username}", "grants": grants })
+    }));
+    change(Kind::Group, "g", &json!({ "mounts": mounts }))
+}
+
+fn member_of(kind: Kind, text: &str, groups: &[&str]) -> Transaction {
+    change(kind, text, &json!({ "groups": groups }))
+}
+
+/// Applies `changes`, deletes the account `bob`, and lets the job finish.
+fn bob_deleted_after(changes: Vec<Transaction>) -> (Fixture, Arc<Removal>) {
+    let mut fixture = Fixture::new();
+    for transaction in changes.into_iter().chain([delete(Kind::Account, "bob")]) {
+        assert_eq!(fixture.apply_as_root(transaction), Outcome::Applied);
+
+        let mut rows = fixture.rows.iter().map(|(key, value)| (&key[..], value));
+        assert_eq!(
+            Catalog::restore(&mut rows).unwrap().view.operational,
+            fixture.catalog.view.operational
+        );
+    }
+    assert!(fixture.catalog.view.operational.past_use.is_empty());
+
+    let removal = fixture
+        .catalog
+        .view
+        .operational
+        .removals
+        .values()
+        .next()
+        .cloned()
+        .unwrap();
+    finish_moving(&mut fixture, &removal);
+    (fixture, removal)
+}
+
+#[test]
+fn folder_that_an_account_has_lost_goes_with_it() {
+    let bob = |groups: &[&str]| member_of(Kind::Account, "bob", groups);
+    let team = |groups: &[&str]| member_of(Kind::Group, "team", groups);
+
+    for (losses, expected) in [
+        (vec![bob(&[])], "/drop/bob"),
+        (vec![team(&[])], "/drop/bob"),
+        (vec![drop_box(None)], "/drop/bob"),
+        (vec![drop_box(Some("read")), bob(&[])], "/drop/bob"),
+        (vec![team(&[]), delete(Kind::Group, "g")], "/drop/bob"),
+        (
+            vec![login("bob", None, "/bob"), login("bob", None, "/other")],
+            "/bob /drop/bob",
+        ),
+    ] {
+        let case = format!("{losses:?}");
+        let mut changes = vec![drop_box(Some("write")), team(&["g"]), bob(&["team"])];
+        changes.extend(losses);
+
+        let (mut fixture, removal) = bob_deleted_after(changes);
+        let paths = Vec::from_iter(removal.locations().map(|location| location.path.to_string()));
+        assert_eq!(paths.join(" "), expected, "{case}");
+
+        let rollback = Transaction {
+            file_requests: vec![FileRequest::Restore(removal.id)],
+            ..bob(&[])
+        };
+        assert_eq!(fixture.apply_as_root(rollback), Outcome::Applied);
+        assert_eq!(fixture.catalog.view.operational.past_use.len(), 1, "{case}");
+    }
+}
+
+#[test]
+fn mount_that_is_added_again_does_not_give_a_withheld_folder_to_a_successor() {
+    let bob = member_of(Kind::Account, "bob", &["g"]);
+    let (mut fixture, _) = bob_deleted_after(vec![drop_box(Some("read")), bob.clone(), drop_box(None)]);
+
+    assert_eq!(fixture.apply_as_root(bob), Outcome::Applied);
+    assert!(matches!(
+        fixture.apply_as_root(drop_box(Some("read"))),
+        Outcome::Rejected(Rejection::Invalid(Violation::FolderWithheld { .. }))
+    ));
+}

@@ -1,10 +1,11 @@
 //! Decides which folders go with a partner or an account when it is deleted.
 //!
-//! A partner takes the folders that it records, and an account those that it has because of its name. Nothing else is
-//! moved or deleted.
+//! A partner takes the folders that it records, and an account those that it has or had because of its name. Nothing
+//! else is moved or deleted.
 
 use super::{FolderUser, Relation, Role, check_not_reserved};
-use crate::catalog::{Kind, ObjectKey, Operation, StoragePath, View, inherit};
+use crate::catalog::tables::past_use::HeldFolder;
+use crate::catalog::{Kind, ObjectKey, StoragePath, View};
 use crate::ids::Name;
 
 /// Why a folder stays when its owner is deleted.
@@ -18,6 +19,8 @@ pub enum StayReason {
     Root,
     /// The account only read it, through a `{username}` template.
     ReadOnly,
+    /// The partner no longer owned it.
+    Released,
     /// This object uses it.
     Shared(ObjectKey),
 }
@@ -29,6 +32,7 @@ impl std::fmt::Display for StayReason {
             Self::StorageUnavailable => "its storage is read-only, or is deleted or moved too",
             Self::Root => "it is the root of a storage or tenant",
             Self::ReadOnly => "it was only there to be read",
+            Self::Released => "the partner no longer owned it",
             Self::Shared(_) => "others use it",
         })
     }
@@ -80,7 +84,9 @@ impl Deletion<'_> {
         folders.sort();
         folders.dedup();
 
-        let read_only = self.read_only_folders(owner);
+        let personal = self.personal_folders(owner);
+        let is_read_only =
+            |folder: &StoragePath| personal.iter().any(|held| held.is_read_only && held.folder == *folder);
 
         let mut plans: Vec<FolderPlan> = Vec::new();
         for folder in folders {
@@ -92,9 +98,16 @@ impl Deletion<'_> {
             let stays = self
                 .storage_obstacle(&folder)
                 .or(is_root.then_some(StayReason::Root))
-                .or(read_only.contains(&folder).then_some(StayReason::ReadOnly))
+                .or(is_read_only(&folder).then_some(StayReason::ReadOnly))
                 .or_else(|| self.after.other_user(&folder).map(StayReason::Shared));
             plans.push(FolderPlan { folder, stays });
+        }
+
+        for folder in self.released_folders(owner) {
+            if !plans.iter().any(|outer| folder.is_within(&outer.folder)) {
+                let stays = Some(StayReason::Released);
+                plans.push(FolderPlan { folder, stays });
+            }
         }
         plans
     }
@@ -103,15 +116,7 @@ impl Deletion<'_> {
         let partner = self.before.partner_of(owner.kind, owner.name.as_str());
         let recorded = Vec::from_iter(partner.iter().flat_map(|partner| partner.spec.locations()));
 
-        let mut folders = Vec::new();
-        for key in self.members(owner).iter().filter(|key| key.kind == Kind::Account) {
-            let account = self.before.accounts.get(&key.name);
-            folders.extend(
-                account
-                    .iter()
-                    .flat_map(|it| self.before.personal_folders(&it.name, &it.spec)),
-            );
-        }
+        let mut folders = Vec::from_iter(self.personal_folders(owner).into_iter().map(|held| held.folder));
         folders.retain(|folder| check_not_reserved("folder", &folder.path).is_ok());
 
         if owner.kind == Kind::Partner {
@@ -122,22 +127,45 @@ impl Deletion<'_> {
         folders
     }
 
-    /// Returns the folders from templates of which neither the mount nor its group lets the accounts of `owner` upload.
-    fn read_only_folders(self, owner: &ObjectKey) -> Vec<StoragePath> {
-        let members = self.members(owner);
-        let accounts = members.iter().filter(|key| key.kind == Kind::Account);
-
+    /// Returns the folders that the accounts of `owner` have or had because of their names.
+    fn personal_folders(self, owner: &ObjectKey) -> Vec<HeldFolder> {
         let mut folders = Vec::new();
-        for account in accounts.filter_map(|key| self.before.accounts.get(&key.name)) {
-            for group in inherit::groups(self.before, &account.spec).unwrap_or_default() {
-                for mount in group.spec.mounts.iter().filter(|mount| mount.is_template()) {
-                    let mut grants = mount.grants.iter().chain(&group.spec.grants);
-                    if !grants.any(|grant| grant.allow.contains(Operation::Write)) {
-                        folders.extend(mount.for_user(&account.name).map(|mount| mount.location()));
-                    }
-                }
-            }
+        for key in self.members(owner).iter().filter(|key| key.kind == Kind::Account) {
+            folders.extend(self.before.held_folders(key));
+            folders.extend(self.past_folders(key));
         }
+        folders
+    }
+
+    /// Returns the folders that the partner `owner` has owned, unless another does now.
+    fn released_folders(self, owner: &ObjectKey) -> Vec<StoragePath> {
+        if owner.kind != Kind::Partner {
+            return Vec::new();
+        }
+
+        let has_owner = |folder: &StoragePath| {
+            let mut owners = self.before.folder_users(folder, Relation::CONTAINING, &[Role::Owner]);
+            owners.next().is_some()
+        };
+        let folders = self.past_folders(owner).into_iter().map(|held| held.folder);
+        folders.filter(|folder| !has_owner(folder)).collect()
+    }
+
+    /// Returns the folders that `key` has lost, except for those of a deleted storage or of another tenant.
+    fn past_folders(self, key: &ObjectKey) -> Vec<HeldFolder> {
+        let view = self.before;
+        let Some(past) = view.operational.past_use.get(key) else {
+            return Vec::new();
+        };
+
+        let tenant = view.tenant_of(key);
+        let is_foreign = |folder: &StoragePath| {
+            let mut tenants = view.folder_users(folder, Relation::CONTAINING, &[Role::Tenant]);
+            tenants.any(|user| tenant.as_ref().is_some_and(|own| *own != user.key.name))
+        };
+
+        let mut folders = past.folders.clone();
+        folders.retain(|held| view.storages.contains_key(&held.folder.storage) && !is_foreign(&held.folder));
         folders
     }
 

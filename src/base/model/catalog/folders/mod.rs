@@ -10,7 +10,8 @@ mod tests;
 
 pub use self::index::{FolderIndex, FolderUser};
 pub use self::place::{Place, Relation};
-use super::{Account, FieldError, Kind, Mount, ObjectKey, Spec, StoragePath, View, inherit};
+use super::tables::past_use::HeldFolder;
+use super::{Account, FieldError, Kind, Mount, ObjectKey, Operation, Spec, StoragePath, View, inherit};
 use crate::ids::Name;
 use crate::path::{VirtualPath, fold_case};
 
@@ -176,16 +177,45 @@ impl View {
 
     /// Returns the folders that the account `name` has because of its name: its default home, and those of `{username}`.
     pub fn personal_folders(&self, name: &Name, account: &Account) -> Vec<StoragePath> {
+        let folders = self.held_by_account(name, account).into_iter();
+        folders.map(|held| held.folder).collect()
+    }
+
+    /// Returns the folders that the partner `key` owns, or the personal folders of the account `key`.
+    pub fn held_folders(&self, key: &ObjectKey) -> Vec<HeldFolder> {
+        let owned = |folder| HeldFolder {
+            folder,
+            is_read_only: false,
+        };
+
+        match self.object(key).map(|object| object.spec) {
+            Some(Spec::Partner(partner)) => partner.locations().map(owned).collect(),
+            Some(Spec::Account(account)) => self.held_by_account(&key.name, &account),
+            _ => Vec::new(),
+        }
+    }
+
+    fn held_by_account(&self, name: &Name, account: &Account) -> Vec<HeldFolder> {
         let is_default = |home: &&Mount| {
             let base = self.default_base(account.tenant.as_deref(), &home.storage);
             base.join(name.as_str().as_bytes())
                 .is_ok_and(|default| default == home.folder)
         };
-        let mut folders = Vec::from_iter(account.home.iter().filter(is_default).map(Mount::location));
+        let mut folders = Vec::from_iter(account.home.iter().filter(is_default).map(|home| HeldFolder {
+            folder: home.location(),
+            is_read_only: false,
+        }));
 
         for group in inherit::groups(self, account).unwrap_or_default() {
-            let templates = group.spec.mounts.iter().filter(|mount| mount.is_template());
-            folders.extend(templates.filter_map(|mount| Some(mount.for_user(name)?.location())));
+            for template in group.spec.mounts.iter().filter(|mount| mount.is_template()) {
+                let mut grants = template.grants.iter().chain(&group.spec.grants);
+                let is_read_only = !grants.any(|grant| grant.allow.contains(Operation::Write));
+
+                folders.extend(template.for_user(name).map(|mount| HeldFolder {
+                    folder: mount.location(),
+                    is_read_only,
+                }));
+            }
         }
         folders
     }

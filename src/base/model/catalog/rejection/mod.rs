@@ -385,6 +385,16 @@ pub enum Violation {
         recipient: Name,
         key: ObjectKey,
     },
+    #[error("account `{account}` would take the files of partner `{former}` to partner `{partner}`")]
+    #[hint("create a new account instead; if that is intended, name the other partner in `shares_files_with` of one")]
+    AccountOfOtherPartner { account: Name, former: Name, partner: Name },
+    #[error("the folder {folder} of partner `{partner}` would overlap an earlier folder of partner `{former}`")]
+    #[hint("choose another folder; if that is intended, name the other partner in `shares_files_with` of one")]
+    FolderOfOtherPartner {
+        partner: Name,
+        folder: StoragePath,
+        former: Name,
+    },
     #[error("transfers `{transfer}` and `{other}` belong to different partners, and would take the same files")]
     #[hint(
         "give each its own folder or file names; to send the same files to both, give one transfer two destinations"

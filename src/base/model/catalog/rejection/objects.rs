@@ -198,6 +198,16 @@ impl Violation {
                 vec![as_partner(partner), Folder(folder), as_partner(other)]
             }
             Self::FilesCross { sender, recipient, key } => vec![as_partner(sender), as_partner(recipient), object(key)],
+            Self::AccountOfOtherPartner {
+                account,
+                former,
+                partner,
+            } => vec![Object(Kind::Account, account), as_partner(former), as_partner(partner)],
+            Self::FolderOfOtherPartner {
+                partner,
+                folder,
+                former,
+            } => vec![as_partner(partner), Folder(folder), as_partner(former)],
             Self::PartnersCompete { transfer, other } => vec![as_transfer(transfer), as_transfer(other)],
             Self::ClearTextExposed { account, transfer } => vec![Object(Kind::Account, account), as_transfer(transfer)],
             Self::OwnStorageOfPartner { key } | Self::TooManyPartnerObjects { partner: key } => vec![object(key)],

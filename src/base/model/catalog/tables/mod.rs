@@ -12,6 +12,7 @@ pub mod handler_cursors;
 pub mod last_applied;
 pub mod migrations;
 pub mod operational;
+pub mod past_use;
 pub mod quota_usage;
 pub mod refused_logins;
 pub mod removals;

@@ -16,6 +16,7 @@ use super::claims::{Claim, ClaimOp};
 use super::handler_cursors::{HandlerCursors, HandlerOp};
 use super::last_applied::LastApplied;
 use super::migrations::{EncryptedSince, Migration, MigrationMode, MigrationOp};
+use super::past_use::PastUse;
 use super::quota_usage::{QuotaOp, QuotaUsage};
 use super::refused_logins::{LoginOp, RefusedLogin};
 use super::removals::{Removal, RemovalDone};
@@ -153,6 +154,8 @@ pub struct OperationalState {
     pub quotas: QuotaUsage,
     /// The files of deleted partners.
     pub removals: Table<Removal, Arc<Removal>>,
+    /// The folders and partners that accounts and partners have had.
+    pub past_use: Table<PastUse>,
     /// Whether the files of each storage are backed up or missing.
     pub storage_files: Table<StorageFiles>,
     /// The share links.
@@ -414,6 +417,7 @@ impl OperationalState {
             || self.totp.restore(key, row)?
             || self.quotas.folders.restore(key, row)?
             || self.removals.restore(key, row)?
+            || self.past_use.restore(key, row)?
             || self.storage_files.restore(key, row)?
             || self.migrations.restore(key, row)?
             || self.encrypted_since.restore(key, row)?

@@ -6,6 +6,7 @@ use argosy_state_machine::Change;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::past_use::PastUse;
 use super::{Row, Table};
 use crate::catalog::{JobId, ObjectId, ObjectKey, Rights, StoragePath, Transaction, View};
 use crate::clock::UnixMillis;
@@ -89,6 +90,9 @@ pub struct Removal {
     pub archives: Vec<(Name, StoragePath)>,
     /// Its accounts, whose IDs identify their partial uploads.
     pub accounts: Vec<(Name, ObjectId)>,
+    /// The rows that it and its accounts had, for a rollback.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub past_use: Vec<(ObjectKey, PastUse)>,
 }
 
 impl Row for Removal {
