@@ -457,7 +457,7 @@ fn denial_covers_every_spelling_on_every_storage() {
                 "home": {"storage": "files", "grants": [{"allow": ["all"], "deny": ["links"]}]},
                 "mounts": [{"path": "/box", "storage": "files", "folder": "/b", "grants": [{"allow": ["read"]}]}],
                 "grants": [{"path": "/a/caf\u{e9}", "deny": ["all"]}, {"path": "/BOX/secret", "deny": ["all"]},
-                    {"glob": "/b/U\u{308}*", "deny": ["all"]}, {"glob": "/c/???", "deny": ["all"]}],
+                    {"glob": "/b/U\u{308}*", "deny": ["all"]}, {"glob": "/c/?", "deny": ["all"]}],
                 "restrictions": {"files_denied": ["*.\u{c4}"]}}}]));
         let alice = access(&view, "alice");
 

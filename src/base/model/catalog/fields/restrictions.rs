@@ -104,7 +104,7 @@ fn anchoring_advice(source: &str) -> Message {
 }
 
 /// A glob such as `*.csv`, or a regular expression of the form `/^REGEX$/` such as `/^[0-9]+[.]csv$/`. It must match
-/// the entire file name. ASCII case is ignored.
+/// the entire file name. Case is ignored.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub(crate) struct FilePattern(#[schemars(extend("format" = "name-pattern"))] String);
 

@@ -1,19 +1,25 @@
 //! Globs and regular expressions for virtual paths and file names, compiled once and limited in size.
 //!
+//! Patterns match characters. A byte that is not valid UTF-8 counts as one character, which only wildcards and negated
+//! classes match.
+//!
 //! The regex engine never backtracks, so matching takes time linear in the length of the path for any pattern.
 
 mod case;
 
+use std::borrow::Cow;
 use std::sync::OnceLock;
 
 use argosy_util::error::explained;
-use regex::bytes::{Regex, RegexBuilder};
+use regex::{Regex, RegexBuilder};
 use regex_automata::hybrid::LazyStateID;
 use regex_automata::hybrid::dfa::{Cache, DFA};
 use regex_automata::nfa::thompson;
 use regex_automata::util::syntax;
 use regex_automata::{Anchored, Input, meta};
 use regex_syntax::hir::{Hir, Look};
+use regex_syntax::utf8::{Utf8Sequence, Utf8Sequences};
+use unicode_normalization::UnicodeNormalization;
 
 use crate::catalog::limits::{
     MAX_COMPILED_PATTERN_BYTES, MAX_COMPILED_STORED_PATTERN_BYTES, MAX_PATTERN_BYTES, MAX_PATTERN_NESTING,
@@ -28,8 +34,7 @@ const UNIT_BYTES: usize = 4 * 1024;
 pub enum Syntax {
     /// A glob. `*` and `?` do not match `/`, but `**` does. `[a-z]`, `{a,b}` and `\` have their usual meaning.
     Glob,
-    /// A regular expression over bytes that must match the entire input. `.` matches any byte; character classes and
-    /// case folding are ASCII-only.
+    /// A regular expression that must match the entire input. `.` also matches a newline, and `\w` any letter.
     Regex,
 }
 
@@ -50,7 +55,8 @@ impl Syntax {
         let mut units = 1 + source.len() / 32;
         if self == Self::Regex {
             // Only counted repetitions and Unicode classes make a program much larger than its source.
-            if source.contains('{') || source.contains("(?") {
+            let markers = ["{", "(?", r"\w", r"\W", r"\d", r"\D", r"\p", r"\P"];
+            if markers.into_iter().any(|marker| source.contains(marker)) {
                 units = units.max(16);
             }
             // A search stores the positions of all groups for each state.
@@ -70,7 +76,7 @@ impl Syntax {
 pub enum Scope {
     /// The entire virtual path. Case matters, except in a denial or on a case-insensitive storage.
     Path,
-    /// The last path component, ignoring ASCII case: `*.exe` also matches `SETUP.EXE`.
+    /// The last path component, ignoring case: `*.exe` also matches `SETUP.EXE`.
     FileName,
 }
 
@@ -84,7 +90,7 @@ pub enum PatternError {
     #[error("is {0} bytes long; the limit is {MAX_PATTERN_BYTES}")]
     TooLong(usize),
     #[error("exceeds the limit of {0} bytes when compiled")]
-    #[hint("use smaller repetition counts")]
+    #[hint("use smaller repetition counts, or a small class such as [a-z0-9_]")]
     TooComplex(usize),
     #[error("is not a valid glob: {0}")]
     Glob(String),
@@ -100,7 +106,7 @@ pub struct Pattern {
     source: String,
     compiled: Regex,
     /// Variants for case-folded input: index 0 for allow rules, index 1 for deny rules. Each is compiled on first use
-    /// by a case-insensitive storage, and is `None` if it would be too large.
+    /// and is `None` if it would be too large.
     folded: [OnceLock<Option<Box<meta::Regex>>>; 2],
 }
 
@@ -146,12 +152,13 @@ impl Pattern {
 
     /// Returns whether the pattern matches all of `bytes`, which is a path or a file name depending on the scope.
     pub fn matches(&self, bytes: &[u8]) -> bool {
-        self.compiled.is_match(bytes)
+        self.compiled.is_match(&as_text(bytes))
     }
 
     /// Returns what each group matches in `bytes`, starting with group 0, or nothing if the pattern does not match.
     pub fn groups<'a>(&self, bytes: &'a [u8]) -> Vec<&'a [u8]> {
-        let captures = self.compiled.captures(bytes);
+        let text = as_text(bytes);
+        let captures = self.compiled.captures(&text);
         let groups = captures.iter().flat_map(|captures| captures.iter());
         groups
             .map(|group| &bytes[group.map_or(0..0, |group| group.range())])
@@ -168,8 +175,12 @@ impl Pattern {
 
     /// Returns whether the pattern, as a denial, covers `bytes` in any case and Unicode normalization form.
     pub fn denies(&self, bytes: &[u8]) -> bool {
-        // Folding can change the length of other characters, and `?` matches one byte.
-        self.matches_folded(&fold_case_fragment(bytes), true) || !bytes.is_ascii() && self.matches(bytes)
+        if self.matches_folded(&fold_case_fragment(bytes), true) {
+            return true;
+        }
+
+        // Folding changes the number of characters in some names, but `?` must match `ß`.
+        !bytes.is_ascii() && self.matches_folded(case::lowercase(&as_text(bytes)).as_bytes(), true)
     }
 
     /// Matches case-insensitively against input that is already [case-folded](crate::path::fold_case).
@@ -179,27 +190,36 @@ impl Pattern {
     /// matching fails closed: a deny rule matches and an allow rule does not.
     pub fn matches_folded(&self, folded: &[u8], is_deny: bool) -> bool {
         let compile = || {
-            let expression = case::fold_hir(self.to_hir(!is_deny)?)?;
+            let expression = self.to_folded_hir(!is_deny)?;
             let config = meta::Config::new()
-                .utf8_empty(false)
                 .nfa_size_limit(Some(MAX_COMPILED_STORED_PATTERN_BYTES))
                 .hybrid_cache_capacity(self.syntax.cache_bytes(&self.source));
             let compiled = meta::Builder::new().configure(config).build_from_hir(&expression);
             compiled.ok().map(Box::new)
         };
         let compiled = self.folded[usize::from(is_deny)].get_or_init(compile);
-        compiled.as_ref().map_or(is_deny, |compiled| compiled.is_match(folded))
+        let text = as_text(folded);
+        compiled
+            .as_ref()
+            .map_or(is_deny, |compiled| compiled.is_match(text.as_bytes()))
     }
 
-    /// Parses the anchored expression into the regex engine's intermediate representation.
-    fn to_hir(&self, case_insensitive: bool) -> Option<Hir> {
+    /// Returns the expression for case-folded input.
+    fn to_folded_hir(&self, case_insensitive: bool) -> Option<Hir> {
+        // In a class or before a repetition, a letter and its accent must be one character, as they are in the input.
+        let composed: String = self.source.nfc().collect();
+        let parsed = self.to_hir(&composed, case_insensitive);
+        let parsed = parsed.or_else(|| self.to_hir(&self.source, case_insensitive));
+        parsed.map(case::fold_hir)
+    }
+
+    /// Parses `source`, anchored, into the regex engine's intermediate representation.
+    fn to_hir(&self, source: &str, case_insensitive: bool) -> Option<Hir> {
         let config = syntax::Config::new()
-            .unicode(false)
-            .utf8(false)
             .dot_matches_new_line(true)
             .case_insensitive(case_insensitive || self.scope == Scope::FileName)
             .nest_limit(MAX_PATTERN_NESTING);
-        syntax::parse_with(&anchored_regex(self.syntax, &self.source).ok()?, &config).ok()
+        syntax::parse_with(&anchored_regex(self.syntax, source).ok()?, &config).ok()
     }
 
     /// Returns the state of the pattern's automaton after each of `prefixes`.
@@ -214,11 +234,10 @@ impl Pattern {
         prefixes: [&[u8]; N],
         case_insensitive: bool,
     ) -> Option<[Option<MatchState>; N]> {
-        let parsed = self.to_hir(false)?;
         let expression = if case_insensitive {
-            case::fold_hir(parsed)?
+            self.to_folded_hir(false)?
         } else {
-            parsed
+            self.to_hir(&self.source, false)?
         };
 
         let nfa = thompson::Compiler::new()
@@ -231,6 +250,7 @@ impl Pattern {
             .ok()?;
         // Fail instead of clearing a full cache, which would invalidate the state IDs.
         let config = DFA::config()
+            .unicode_word_boundary(true)
             .cache_capacity(4 * MAX_COMPILED_PATTERN_BYTES)
             .minimum_cache_clear_count(Some(0));
         let automaton = DFA::builder().configure(config).build_from_nfa(nfa).ok()?;
@@ -238,9 +258,10 @@ impl Pattern {
 
         let mut states = [None; N];
         for (prefix, slot) in prefixes.iter().zip(&mut states) {
-            let input = Input::new(*prefix).anchored(Anchored::Yes);
+            let prefix = as_text(prefix);
+            let input = Input::new(prefix.as_bytes()).anchored(Anchored::Yes);
             let mut state = automaton.start_state_forward(&mut cache, &input).ok()?;
-            for byte in *prefix {
+            for byte in prefix.as_bytes() {
                 state = automaton.next_state(&mut cache, state, *byte).ok()?;
             }
 
@@ -262,8 +283,7 @@ impl Pattern {
         if self.syntax == Syntax::Glob {
             return true;
         }
-        let config = syntax::Config::new().unicode(false).utf8(false);
-        syntax::parse_with(&self.source, &config).is_ok_and(|expression| {
+        syntax::parse(&self.source).is_ok_and(|expression| {
             let properties = expression.properties();
             properties.look_set_prefix().contains(Look::Start) && properties.look_set_suffix().contains(Look::End)
         })
@@ -295,8 +315,12 @@ fn matches_every_suffix(automaton: &DFA, cache: &mut Cache, start: LazyStateID) 
     let mut seen = Vec::new();
     let mut pending = vec![start];
     while let Some(state) = pending.pop() {
-        for byte in 1..=u8::MAX {
-            let next = automaton.next_state(cache, state, byte).ok()?;
+        let mut successors = Vec::new();
+        for sequence in Utf8Sequences::new('\0', char::MAX) {
+            successors.extend(states_after_character(automaton, cache, state, &sequence)?);
+        }
+
+        for next in successors {
             if seen.contains(&next) {
                 continue;
             }
@@ -310,6 +334,66 @@ fn matches_every_suffix(automaton: &DFA, cache: &mut Cache, start: LazyStateID) 
     Some(true)
 }
 
+/// Returns the states to which the characters in `sequence` lead from `start`, or `None` if the cache is full.
+fn states_after_character(
+    automaton: &DFA,
+    cache: &mut Cache,
+    start: LazyStateID,
+    sequence: &Utf8Sequence,
+) -> Option<Vec<LazyStateID>> {
+    let mut states = vec![start];
+    for range in sequence.as_slice() {
+        for state in std::mem::take(&mut states) {
+            for byte in range.start..=range.end {
+                let next = automaton.next_state(cache, state, byte).ok()?;
+                if !states.contains(&next) {
+                    states.push(next);
+                }
+            }
+        }
+    }
+    Some(states)
+}
+
+/// Returns `bytes` as text of the same length. Each invalid byte becomes NUL, which no name contains.
+fn as_text(bytes: &[u8]) -> Cow<'_, str> {
+    if let Ok(text) = std::str::from_utf8(bytes) {
+        return Cow::Borrowed(text);
+    }
+
+    let mut text = String::with_capacity(bytes.len());
+    for chunk in bytes.utf8_chunks() {
+        text.push_str(chunk.valid());
+        text.extend(std::iter::repeat_n('\0', chunk.invalid().len()));
+    }
+    Cow::Owned(text)
+}
+
+/// Converts an expression from `globset`, which matches bytes and writes those above ASCII as `\xNN`, into one that
+/// matches characters.
+fn over_characters(expression: &str) -> String {
+    let mut rest = expression.trim_start_matches("(?-u)");
+    let mut converted = Vec::with_capacity(rest.len());
+    while !rest.is_empty() {
+        let digits = rest.strip_prefix(r"\x").and_then(|digits| digits.get(..2));
+        if let Some(byte) = digits.and_then(|digits| u8::from_str_radix(digits, 16).ok()) {
+            converted.push(byte);
+            rest = &rest[4..];
+            continue;
+        }
+
+        // An escaped backslash does not start another escape.
+        let length = if rest.starts_with(r"\\") {
+            2
+        } else {
+            rest.chars().next().map_or(1, char::len_utf8)
+        };
+        converted.extend_from_slice(&rest.as_bytes()[..length]);
+        rest = &rest[length..];
+    }
+    String::from_utf8_lossy(&converted).into_owned()
+}
+
 /// Translates `source` into a regular expression that is anchored at both ends.
 fn anchored_regex(syntax: Syntax, source: &str) -> Result<String, PatternError> {
     match syntax {
@@ -318,7 +402,7 @@ fn anchored_regex(syntax: Syntax, source: &str) -> Result<String, PatternError> 
             .literal_separator(true)
             .backslash_escape(true)
             .build()
-            .map(|glob| glob.regex().to_owned())
+            .map(|glob| over_characters(glob.regex()))
             .map_err(|error| PatternError::Glob(error.kind().to_string())),
     }
 }
@@ -329,9 +413,8 @@ fn build_regex(
     max_program_bytes: usize,
     cache_bytes: usize,
 ) -> Result<Regex, PatternError> {
-    // Match bytes, and let `.` match newlines, so that an unusual name cannot evade a catch-all pattern.
+    // Let `.` match newlines, so that an unusual name cannot evade a catch-all pattern.
     RegexBuilder::new(expression)
-        .unicode(false)
         .dot_matches_new_line(true)
         .case_insensitive(scope == Scope::FileName)
         .size_limit(max_program_bytes)
@@ -379,7 +462,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn matches_entire_input_as_bytes() {
+    fn matches_entire_input() {
         use Scope::{FileName, Path};
         use Syntax::{Glob, Regex};
         let check = |syntax, scope, source: &str, bytes: &[u8], matches: bool| {
@@ -398,6 +481,9 @@ mod tests {
         check(Glob, Path, "/in/**", b"/in", false);
         check(Glob, Path, "/in/?.{csv,txt}", b"/in/a.txt", true);
         check(Glob, Path, "/in/*", b"/in/\xff\xfe", true);
+        check(Glob, Path, "/in/?", "/in/é".as_bytes(), true);
+        check(Glob, Path, "/in/??", "/in/é".as_bytes(), false);
+        check(Glob, Path, r"/\\xe9", br"/\xe9", true);
         check(Glob, Path, "/in/*.CSV", b"/in/a.csv", false);
         check(Glob, FileName, "*.exe", b"SETUP.EXE", true);
         check(Glob, FileName, "*.exe", b"bad\xffname.exe", true);
@@ -427,16 +513,60 @@ mod tests {
             (Regex, Path, "/in/[A-F]+", "/in/abc", true, true),
             (Regex, Path, "/in/[A-F]+", "/in/xyz", false, false),
             (Regex, Path, "(?-i:/in/SECRET)", "/in/Secret", true, true),
-            (Regex, Path, r"/\x{c4}\xC3\x84", "/äÄ", true, true),
+            (Regex, Path, r"/\x{c4}\xE4", "/äÄ", true, true),
             (Regex, Path, "/aß?b", "/AB", true, true),
             (Regex, Path, "/a\u{200b}?b", "/b", false, false),
-            (Regex, Path, "/(?u:.)", "/a", false, true),
+            (Regex, Path, "/(?u:.)", "/a", true, true),
         ] {
             let pattern = Pattern::parse(syntax, scope, source).unwrap();
             let folded = crate::path::fold_case(name.as_bytes());
             let actual = [false, true].map(|is_deny| pattern.matches_folded(&folded, is_deny));
             assert_eq!(actual, [matches_allow, matches_deny], "{source} against {name}");
         }
+    }
+
+    #[test]
+    fn denial_covers_every_spelling_and_no_other_name() {
+        use Syntax::{Glob, Regex};
+        // The last two columns are names that are denied and names that are not.
+        for (syntax, source, denied, innocent) in [
+            (Glob, "caf?.txt", "café.txt cafe.txt", "caf.txt cafés.txt"),
+            (Glob, "caf[éè]", "café cafè", "cafe cafê"),
+            (Glob, "caf[E\u{301}E\u{300}]", "café cafè", "cafe"),
+            (Glob, "??.txt", "한글.txt", "한.txt"),
+            (Glob, "cafe*", "cafes", "café"),
+            (Glob, "straße*", "straße strasse1", "strase"),
+            (Glob, "*[!a-zA-Z]*", "é a1 a\u{200b}", "kiss"),
+            (Glob, "*[À-ÿ]*", "é", "kiss"),
+            (Glob, "*\u{202e}*", "a\u{202e}b", "ab"),
+            (
+                Regex,
+                r"\w+\.key",
+                "é.key a.\u{212a}ey ключ.key",
+                "a-b.key €.key é.keys",
+            ),
+            (Regex, r"(?u)\w+\.key", "é.key", "ok"),
+            (Regex, "(?u)caf.", "café", "ok caf cafés"),
+            (Regex, "caf[à-ÿ]", "café", "cafe"),
+            (Regex, r"\p{Lu}x", "éx", "1x"),
+            (Regex, "é+", "éé", "ée"),
+            (Regex, r".*\bclé\b.*", "la-clé", "clés"),
+            (Regex, "(?-i)Secret", "secret", "secrets"),
+        ] {
+            for scope in [Scope::Path, Scope::FileName] {
+                let pattern = Pattern::parse(syntax, scope, source).unwrap();
+                for (names, expected) in [(denied, true), (innocent, false)] {
+                    let cases = names.split(' ').flat_map(|name| [name.to_owned(), name.to_uppercase()]);
+                    for name in cases.flat_map(|name| [name.nfc().collect::<String>(), name.nfd().collect()]) {
+                        assert_eq!(pattern.denies(name.as_bytes()), expected, "{source} against {name:?}");
+                    }
+                }
+            }
+        }
+
+        let pattern = Pattern::parse(Glob, Scope::Path, "/caf?").unwrap();
+        assert!(pattern.denies("/CAFß".as_bytes()));
+        assert!(pattern.denies(b"/CAF\xe9"));
     }
 
     #[test]
