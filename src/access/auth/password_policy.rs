@@ -10,8 +10,9 @@
 //! other ASCII characters and [`NON_ASCII_CLASS_SIZE`] for the rest.
 //!
 //! A predictable character contributes only one bit. A character is predictable if it equals or is adjacent to the
-//! previous one (`aaa`, `abc`, `321`), completes a three-character sequence that occurred earlier, or is part of one
-//! of [`WEAK_WORDS`]. No dictionary is used, so the estimate is an upper bound.
+//! previous one (`aaa`, `abc`, `321`), completes a three-character sequence that occurred earlier or lies in one of
+//! [`KEYBOARD_ROWS`], or is part of one of [`WEAK_WORDS`]. If the password is one such word with only digits and
+//! punctuation around it, all its characters are predictable. No dictionary is used, so the estimate is an upper bound.
 
 use argosy_model::catalog::{Account, Object, PasswordHash, PasswordRules, View, inherit};
 use argosy_model::clock::UnixMillis;
@@ -26,9 +27,47 @@ const NON_ASCII_CLASS_SIZE: u32 = 100;
 /// Names with fewer characters are not searched for in the password, because they occur in too many by chance.
 const MIN_NAME_CHARS: usize = 3;
 /// Words that attackers try first.
-const WEAK_WORDS: [&str; 20] = [
-    "password", "passwort", "passw0rd", "qwerty", "qwertz", "azerty", "asdfgh", "welcome", "letmein", "admin", "login",
-    "secret", "dragon", "monkey", "iloveyou", "spring", "summer", "autumn", "winter", "changeme",
+const WEAK_WORDS: [&str; 33] = [
+    "password",
+    "passwort",
+    "passw0rd",
+    "qwerty",
+    "qwertz",
+    "azerty",
+    "asdfgh",
+    "welcome",
+    "letmein",
+    "admin",
+    "login",
+    "secret",
+    "dragon",
+    "monkey",
+    "iloveyou",
+    "spring",
+    "summer",
+    "autumn",
+    "winter",
+    "changeme",
+    "fall",
+    "january",
+    "february",
+    "march",
+    "april",
+    "may",
+    "june",
+    "july",
+    "august",
+    "september",
+    "october",
+    "november",
+    "december",
+];
+/// The keys of the QWERTY, QWERTZ and AZERTY layouts, row after row.
+const KEYBOARD_ROWS: [&str; 4] = [
+    "1234567890qwertyuiopasdfghjklzxcvbnm",
+    "qwertzuiopasdfghjklyxcvbnm",
+    "azertyuiopqsdfghjklmwxcvbn",
+    "!@#$%^&*()_+",
 ];
 
 /// Returns a message for each rule that `password` violates. Each message is a clause without a subject, such as `has 5
@@ -130,6 +169,15 @@ fn entropy_bits(password: &str) -> u32 {
         predictable[end] |= lower[..end].windows(3).any(|earlier| earlier == last);
     }
 
+    for (index, keys) in lower.windows(3).enumerate() {
+        predictable[index + 2] |= is_keyboard_run(keys);
+    }
+
+    let stem = password.trim_matches(|character: char| character.is_ascii() && !character.is_ascii_alphabetic());
+    if WEAK_WORDS.iter().any(|word| word.eq_ignore_ascii_case(stem)) {
+        predictable.fill(true);
+    }
+
     for word in WEAK_WORDS {
         let word: Vec<char> = word.chars().collect();
         for (index, found) in lower.windows(word.len()).enumerate() {
@@ -145,6 +193,15 @@ fn entropy_bits(password: &str) -> u32 {
         .map(|predictable| if *predictable { 1.0 } else { bits })
         .sum();
     sum as u32
+}
+
+/// Returns whether `keys` follow each other in one of [`KEYBOARD_ROWS`], in either direction.
+fn is_keyboard_run(keys: &[char]) -> bool {
+    let mut runs = KEYBOARD_ROWS.iter().flat_map(|row| row.as_bytes().windows(keys.len()));
+    runs.any(|run| {
+        let run = run.iter().copied().map(char::from);
+        run.clone().eq(keys.iter().copied()) || run.rev().eq(keys.iter().copied())
+    })
 }
 
 /// Returns the combined size of the character classes used in `password`, and at least 2.
@@ -178,7 +235,7 @@ mod tests {
             ("aaaaaaaaaaaaaaaaaaaa", 23),
             ("abcdefghijklmnopqrst", 23),
             ("password", 8),
-            ("Password1!", 21),
+            ("Password1!", 10),
             ("tkvxwpzb", 33),
             ("correct horse battery", 104),
             ("pwvxpwvxpwvx", 30),
@@ -220,6 +277,11 @@ mod tests {
             ("aaaaaaaaaaaa", false),
             ("123456789012", false),
             ("qwertyuiop12", false),
+            ("qwertyuiopas", false),
+            ("mnbvcxzlkjhg", false),
+            ("Winter2027!!", false),
+            ("#2027October", false),
+            ("Winter-harbor-2027", true),
         ] {
             let found = violations(&PasswordRules::default(), password, "alice");
             assert_eq!(found.is_empty(), is_accepted, "{password}");
