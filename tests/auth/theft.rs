@@ -161,10 +161,18 @@ fn nothing_remains_of_a_stolen_password() {
     let last_week = export(&cluster, "last-week.yaml");
     let before_theft = latest_revision(&cluster);
 
-    // The thief changes the password first, because that ends sessions and links.
-    site.post(&victim, "/api/account/v1/password", &json!({"new": THIEF_PASSWORD}));
+    let plaintext = cluster.path("plaintext.json").display().to_string();
+    let mut object = json!({"kind": "account", "name": name, "spec": victim.spec});
+    object["spec"]["password"] = json!(victim.password);
+    std::fs::write(&plaintext, object.to_string()).unwrap();
+
+    // The thief changes the password first, because that ends sessions and links, and more often than is remembered.
     let mut thief = victim.clone();
-    THIEF_PASSWORD.clone_into(&mut thief.password);
+    for suffix in ["-1", "-2", "-3", ""] {
+        let password = format!("{THIEF_PASSWORD}{suffix}");
+        site.post(&thief, "/api/account/v1/password", &json!({"new": password}));
+        thief.password = password;
+    }
 
     site.post(&thief, "/api/account/v1/keys", &json!({"key": public_key(test_key(1))}));
     let created = site.post(&thief, "/api/account/v1/tokens", &json!({"name": "thief"}));
@@ -212,6 +220,7 @@ fn nothing_remains_of_a_stolen_password() {
         format!("history undo {reset} --yes"),
         format!("history rollback {during_theft} --yes"),
         format!("history rollback {before_theft} --yes"),
+        format!("apply -f {plaintext} --overwrite"),
         format!("apply -f {last_week} --overwrite"),
     ];
     assert_none_returns(&cluster, &footholds, &commands);

@@ -36,7 +36,14 @@ fn applying_a_file_again_keeps_a_revocation() {
     assert!(plan.contains("max_sessions  6 -> 7"), "{plan}");
     apply(&["--force-conflicts", "--wait"]).assert_ok();
     assert!(!Login::new(&shared, &account, 2).with_password().succeeds());
-    apply(&["--overwrite", "--wait"]).assert_ok();
+    let object = format!("account/{name}");
+    let refused = apply(&["--overwrite"]).assert_failed();
+    assert!(
+        refused.stderr.contains(&format!("--revive {object}")),
+        "{}",
+        refused.stderr
+    );
+    apply(&["--overwrite", "--revive", &object, "--wait"]).assert_ok();
     assert!(Login::new(&shared, &account, 2).with_password().succeeds());
 
     // Another file of the same name is not a version of the first.

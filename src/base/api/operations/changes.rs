@@ -334,7 +334,7 @@ pub struct ApplyDocument {
     /// With `source`: replace the objects, which undoes all other changes to them.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub overwrite: bool,
-    /// The objects that may get revoked credentials and keys back. Requires the owner role.
+    /// The objects that may be enabled or get revoked access back. Restoring a credential requires the owner role.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = MAX_TRANSACTION_STEPS))]
     pub revive: Vec<ObjectKey>,

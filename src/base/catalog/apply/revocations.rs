@@ -1,9 +1,10 @@
 //! What was revoked stays revoked: a credential or key that has left an object returns only if an owner names it.
+//! A file or the history restores other access, such as an `enabled` flag, only to an object that the caller names.
 
 use std::collections::BTreeSet;
 
-use argosy_model::catalog::tables::revocations::{Revoked, Revoker};
-use argosy_model::catalog::{Actor, Command, Denial, Rejection, View, Violation};
+use argosy_model::catalog::tables::revocations::{CredentialDigest, Revoked, Revoker};
+use argosy_model::catalog::{Actor, Command, Denial, Rejection, Spec, View, Violation};
 use argosy_state_machine::Change;
 
 use super::{Touched, budgets};
@@ -17,7 +18,7 @@ fn revoker(view: &View, command: &Command) -> Revoker {
     }
 }
 
-/// Refuses an administrator's change that would bring back a revoked credential.
+/// Refuses an administrator's change that would bring back a revoked credential or other revoked access.
 ///
 /// Accounts and the tasks of nodes are exempt, because they never restore an earlier state.
 pub(super) fn check(before: &View, command: &Command, touched: &Touched) -> Result<(), Rejection> {
@@ -50,10 +51,23 @@ pub(super) fn check(before: &View, command: &Command, touched: &Touched) -> Resu
         }
     }
 
+    // An edit names its object, so whoever may change an object can enable it.
+    let Some(replay) = &command.transaction.replay else {
+        return Ok(());
+    };
+    for (key, put) in touched {
+        if let Some(put) = put
+            && !replay.revive.contains(key)
+            && before.restores_access(key, &put.object.spec)
+        {
+            return Err(Violation::RevokedAccess { key: key.clone() }.into());
+        }
+    }
+
     Ok(())
 }
 
-/// Records the credentials that leave the touched objects, forgets those that return, and returns the changed rows.
+/// Records the access that the touched objects lose, forgets what returns, and returns the changed rows.
 pub(super) fn follow(
     before: &View,
     next: &mut View,
@@ -70,18 +84,38 @@ pub(super) fn follow(
             continue;
         }
 
-        let current = put.as_ref().map(|put| put.object.spec.credential_digests());
-        let current = current.unwrap_or_default();
+        let new = put.as_ref().map(|put| &put.object.spec);
+        let credentials = new.map(Spec::credential_digests).unwrap_or_default();
+        let trusted = new.map(Spec::trust_digests).unwrap_or_default();
         let mut revoked = recorded.to_vec();
-        revoked.retain(|record| !current.contains(&record.digest));
+        revoked.retain(|record| !credentials.contains(&record.digest) && !trusted.contains(&record.digest));
 
         if let Some(old) = &old {
-            for digest in old.credential_digests().difference(&current) {
-                let password = old.password_hash().filter(|hash| hash.credential_digest() == *digest);
+            let mut lost = &old.credential_digests() - &credentials;
+
+            // A deleted object keeps its lists, so that one without credentials can be created again.
+            if let Some(new) = new {
+                lost.extend(&old.trust_digests() - &trusted);
+                if old.outlasts(new) {
+                    lost.insert(CredentialDigest::of_lifetime());
+                }
+            }
+
+            if new.is_none_or(|new| new.outlasts(old) || old.outlasts(new)) {
+                revoked.retain(|record| record.digest != CredentialDigest::of_lifetime());
+            }
+
+            for digest in lost {
+                let password = old.password_hash().filter(|hash| hash.credential_digest() == digest);
+                let mut by = revoker(before, command);
+                if password.is_some() && !before.operational.revocations.has_self_chosen_password(key) {
+                    by = by.max(Revoker::Assignee);
+                }
+
                 revoked.push(Revoked {
-                    digest: *digest,
+                    digest,
                     holder: before.credential_holder(key, old),
-                    by: revoker(before, command),
+                    by,
                     password: password.cloned(),
                 });
             }

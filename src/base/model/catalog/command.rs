@@ -106,7 +106,7 @@ pub struct Transaction {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Replay {
-    /// The objects whose revoked credentials may return, if the actor is an owner.
+    /// The objects whose revoked access may return. For credentials, the actor must be an owner.
     pub revive: BTreeSet<ObjectKey>,
 }
 

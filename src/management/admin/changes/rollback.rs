@@ -24,9 +24,13 @@ impl RollbackTarget {
     /// Keeps the latest CRLs of a CA, because an older CRL would undo revocations. An old CRL is restored only if there
     /// is no newer one from its issuer.
     pub fn with_latest_crls(mut self, latest: Option<&Spec>) -> Self {
-        let (Some(Spec::Authority(restored)), Some(Spec::Authority(latest))) = (&mut self.spec, latest) else {
+        let Some(Spec::Authority(restored)) = &mut self.spec else {
             return self;
         };
+        let Some(Spec::Authority(latest)) = latest else {
+            return self;
+        };
+
         let same_issuers = restored.certificates == latest.certificates;
         let is_applicable =
             |crl: &&RevocationList| same_issuers || check_crl(crl, &restored.certificates, Some(latest), None).is_ok();
@@ -75,7 +79,7 @@ pub fn target(key: &ObjectKey, old: Option<&Spec>, current: Option<&Spec>, is_ex
 
     let unchanged = || RollbackTarget {
         spec: current.cloned(),
-        skipped: vec!["everything".to_owned()],
+        skipped: vec!["the whole object".to_owned()],
     };
     match old {
         _ if key.kind.metadata().is_credential => unchanged(),
@@ -92,8 +96,11 @@ pub fn target_without_new_credentials(key: &ObjectKey, old: Option<&Spec>, curre
     if key.kind == Kind::Ban {
         return target(key, old, current, false);
     }
-    let (Some(earlier), Some(later)) = (old, current) else {
-        return target(key, old, current, old.is_none());
+    let Some(earlier) = old else {
+        return target(key, None, current, true);
+    };
+    let Some(later) = current else {
+        return target(key, old, None, false);
     };
 
     let old_digests = earlier.credential_digests();
@@ -113,6 +120,8 @@ pub fn target_without_new_credentials(key: &ObjectKey, old: Option<&Spec>, curre
     match (&mut restored.spec, later) {
         (Some(Spec::Account(account)), Spec::Account(now)) => {
             account.enabled &= now.enabled;
+            account.expires_at = account.expires_at.into_iter().chain(now.expires_at).min();
+            account.principals.retain(|name| now.principals.contains(name));
             account.password.take_if(|hash| now.password.as_ref() != Some(&*hash));
             account.certificates.retain(|rule| now.certificates.contains(rule));
             account.tokens.retain(|token| now.tokens.contains(token));
@@ -126,6 +135,9 @@ pub fn target_without_new_credentials(key: &ObjectKey, old: Option<&Spec>, curre
             administrator
                 .password
                 .take_if(|hash| now.password.as_ref() != Some(&*hash));
+        }
+        (Some(Spec::ApiToken(token)), Spec::ApiToken(now)) => {
+            token.expires_at = token.expires_at.into_iter().chain(now.expires_at).min();
         }
         (Some(Spec::Gateway(gateway)), Spec::Gateway(now)) => gateway.enabled &= now.enabled,
         (Some(Spec::IdentityProvider(provider)), Spec::IdentityProvider(now)) => provider.enabled &= now.enabled,
@@ -304,7 +316,7 @@ mod tests {
         let old = Kind::Transfer.deserialize_spec(&stored).unwrap();
         let result = target(&key(Kind::Transfer), Some(&old), None, false);
         assert_eq!(result.spec, None);
-        assert_eq!(result.skipped, ["everything"]);
+        assert_eq!(result.skipped, ["the whole object"]);
     }
 
     #[test]

@@ -85,9 +85,9 @@ fn revert(before: Option<&Value>, after: Option<&Value>, current: Option<&Value>
         return Ok(before.cloned());
     }
 
-    let (Some(before), Some(after), Some(current)) = (members(before), members(after), members(current)) else {
-        return Err(Obstacle::Changed);
-    };
+    let before = members(before).ok_or(Obstacle::Changed)?;
+    let after = members(after).ok_or(Obstacle::Changed)?;
+    let current = members(current).ok_or(Obstacle::Changed)?;
 
     let mut reverted = Map::new();
     for name in BTreeSet::from_iter(before.keys().chain(after.keys()).chain(current.keys())) {

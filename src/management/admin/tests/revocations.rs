@@ -40,6 +40,8 @@ fn naming(body: &Value, kind: &str) -> Value {
 #[tokio::test]
 async fn revoked_credential_returns_only_if_named() {
     let ca = public_key();
+    let until = |year: u32| json!({"administrator": "anna", "expires_at": format!("{year}-01-01T00:00:00Z")});
+    let trusting = |names: &[&str]| json!({"port": 2222, "host_keys": ["main"], "user_authorities": names});
     #[rustfmt::skip]
     let cases = [
         ("account", "accounts/x", json!({"password": LEAKED}), json!({"password": CHANGED})),
@@ -47,10 +49,20 @@ async fn revoked_credential_returns_only_if_named() {
         ("host-key", "host-keys/x", host_key(), host_key()),
         ("authority", "authorities/x", json!({"keys": [ca]}), json!({"keys": [public_key()]})),
         ("authority", "authorities/x", json!({"keys": [ca]}), json!({"keys": [ca], "revoked_serials": [7]})),
+        ("account", "accounts/x", json!({"enabled": true}), json!({"enabled": false})),
+        ("account", "accounts/x", json!({"principals": ["a", "b"]}), json!({"principals": ["b"]})),
+        ("account", "accounts/x", json!({"expires_at": null}), json!({"expires_at": "2098-01-01T00:00:00Z"})),
+        ("administrator", "administrators/x", json!({"role": "viewer"}), json!({"role": "viewer", "enabled": false})),
+        ("partner", "partners/x", json!({"enabled": true}), json!({"enabled": false})),
+        ("api-token", "api-tokens/x", until(2099), until(2098)),
+        ("service", "services/x", trusting(&["ca"]), trusting(&[])),
     ];
     for (kind, path, first, second) in cases {
         for way in ["undo", "apply"] {
             let node = TestNode::new();
+            node.put("administrators/anna", json!({"role": "owner"})).await;
+            node.put("authorities/ca", json!({"keys": [ca]})).await;
+            node.put("host-keys/main", host_key()).await;
             node.put(path, first.clone()).await;
             let revocation = node.put(path, second.clone()).await;
 
@@ -102,6 +114,30 @@ async fn only_an_owner_sets_a_revoked_key_again() {
     let refused = node.send(request.body(spec(&first)).unwrap(), Some(origin)).await;
     assert_problem(&refused, 403, "forbidden", "only an owner");
     node.put("accounts/x", first).await;
+}
+
+#[tokio::test]
+async fn operator_restores_access_that_is_no_credential() {
+    let node = TestNode::new();
+    let token = create_administrator(&node, "otto", "operator").await;
+    let first = json!({"enabled": true, "principals": ["a"]});
+    let file = json!({"objects": [{"kind": "account", "name": "x", "spec": first}]});
+    node.put("accounts/x", first.clone()).await;
+
+    for (method, path, body, status) in [
+        ("POST", "apply", file.to_string(), 422),
+        ("POST", "apply", naming(&file, "account").to_string(), 200),
+        ("PUT", "accounts/x", spec(&first), 200),
+    ] {
+        node.put("accounts/x", json!({"enabled": false, "principals": ["b"]}))
+            .await;
+
+        let request = http::Request::builder().method(method).uri(format!("/api/v1/{path}"));
+        let request = request.header("authorization", format!("Bearer {token}"));
+        let origin = Origin::Remote("192.0.2.9:50000".parse().unwrap());
+        let response = node.send(request.body(body).unwrap(), Some(origin)).await;
+        assert_eq!(response.status, status, "{path}: {}", response.text);
+    }
 }
 
 #[tokio::test]

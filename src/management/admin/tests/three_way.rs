@@ -115,7 +115,7 @@ async fn unchanged_file_undoes_no_revocation() {
 
 #[tokio::test]
 async fn change_that_was_undone_for_another_source_is_a_conflict() {
-    let forced = json!({"force_conflicts": true});
+    let forced = json!({"force_conflicts": true, "revive": [{"kind": "account", "name": "x"}]});
     for enabled in [true, false] {
         let node = TestNode::new();
         let first = json!({"enabled": enabled});
@@ -154,7 +154,8 @@ async fn without_a_record_only_a_current_export_changes_an_object() {
     let plain = file("account", &json!({}));
     let values = "`enabled`: last applied unknown, now false, in the file true";
     assert_problem(&apply(&node, &plain, 409).await, 409, "conflict", values);
-    apply(&node, &with(&get(&node, "export").await, &plain), 200).await;
+    let revived = with(&plain, &json!({"revive": [{"kind": "account", "name": "x"}]}));
+    apply(&node, &with(&get(&node, "export").await, &revived), 200).await;
     assert_eq!(get(&node, "accounts/x").await["spec"]["enabled"], true);
 
     let outdated = with(

@@ -45,10 +45,10 @@ pub struct ApplyArgs {
     /// Use the file's value where it conflicts with another change
     #[arg(long)]
     force_conflicts: bool,
-    /// Make the objects match the file; this undoes all other changes to them, and enables disabled ones
+    /// Make the objects match the file; this undoes all other changes to them, except revocations
     #[arg(long)]
     overwrite: bool,
-    /// Let this object get revoked credentials and keys back; for owners, and can be repeated
+    /// Let this object be enabled or get revoked access back (credentials: owners only); can be repeated
     #[arg(long, value_name = "KIND/NAME", value_parser = parse_object_ref)]
     revive: Vec<ObjectKey>,
     /// Split a large file into several changes; if one is rejected, the earlier ones remain applied

@@ -156,10 +156,11 @@ impl Target {
 fn print_skipped(planned: &Planned) -> Result<(), CliError> {
     let mut text = String::new();
     for SkippedFields { kind, name, fields } in planned.skipped.iter().flatten() {
-        text += &format!("Not restored in {kind} `{name}`: {}\n", one_line(&fields.join(", ")));
+        text += &format!("  {kind} `{name}`: {}\n", one_line(&fields.join(", ")));
     }
     if !text.is_empty() {
-        text += "Credentials and `enabled` flags are restored only for the objects that --revive names.\n";
+        text.insert_str(0, "Not rolled back:\n");
+        text += "Credentials and `enabled` flags are rolled back only for the objects that --revive names.\n";
     }
     output::emit(&text)
 }

@@ -306,6 +306,14 @@ pub enum Violation {
     #[error("the change would restore a revoked credential or key of {key}")]
     #[hint("leave it out, or name the object with `--revive {}/{}` (`revive` in the API)", key.kind, key.name)]
     RevokedCredential { key: ObjectKey },
+    #[error("the change would enable {key}, extend its shortened expiry, or restore other access that it has lost")]
+    #[hint(
+        "if that is intended, pass `--revive {}/{}` (`revive` in the API), or first make that change with `enable`, \
+         `set` or the console",
+        key.kind,
+        key.name
+    )]
+    RevokedAccess { key: ObjectKey },
     #[error("{key} would get a credential or key that belonged to a deleted object of the same name")]
     #[hint("leave it out, or delete the new object first")]
     CredentialOfPredecessor { key: ObjectKey },

@@ -134,6 +134,7 @@ impl Violation {
             Self::DuplicateKey { key }
             | Self::InheritsTooMany { key }
             | Self::RevokedCredential { key }
+            | Self::RevokedAccess { key }
             | Self::CredentialOfPredecessor { key } => vec![object(key)],
             Self::MemberInheritsTooMany { account } => vec![Object(Kind::Account, account)],
             Self::InheritanceCycle { key, through } => vec![object(key), Object(Kind::Group, through)],

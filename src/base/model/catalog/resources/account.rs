@@ -232,6 +232,12 @@ Examples:
         let current = current.cloned().unwrap_or_else(|| Self {
             enabled: false,
             expires_at: self.expires_at,
+            principals: Vec::from_iter(
+                self.principals
+                    .iter()
+                    .filter(|name| *name == USERNAME_PLACEHOLDER)
+                    .cloned(),
+            ),
             ..Self::default()
         });
 

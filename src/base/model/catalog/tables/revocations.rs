@@ -1,4 +1,4 @@
-//! The credentials and keys that have left each object, so that no earlier state brings one back unnoticed.
+//! The credentials, keys and other access that each object has lost, so that no earlier state restores them unnoticed.
 //!
 //! Records are kept by name and outlast their object. The same key on an object of another name is not affected.
 
@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Row, Table};
 use crate::catalog::{Authority, Kind, ObjectId, ObjectKey, PasswordHash, Rotatable, Spec, TotpOwner, View};
+use crate::clock::UnixMillis;
 
 /// Maximum number of records of one name.
 const MAX_RECORDS_PER_NAME: usize = 256;
@@ -26,6 +27,11 @@ const MAX_PASSWORD_HASHES: usize = 3;
 pub struct CredentialDigest(#[serde(with = "hex")] [u8; 8]);
 
 impl CredentialDigest {
+    /// Returns the digest of the record that says that an expiry was shortened.
+    pub fn of_lifetime() -> Self {
+        Self::of("lifetime")
+    }
+
     fn of(value: impl AsRef<[u8]>) -> Self {
         Self(short_hash(value.as_ref()).to_be_bytes())
     }
@@ -37,13 +43,16 @@ impl CredentialDigest {
 pub enum Revoker {
     /// An account for itself, or a task of a node.
     Routine,
+    /// An account that has replaced the password that an administrator or a file had assigned to it.
+    Assignee,
     /// An administrator who is not an owner.
     Operator,
     /// An owner.
     Owner,
 }
 
-/// A credential or key that was removed, replaced, or deleted with its object.
+/// A credential or key that was removed, replaced, or deleted with its object. It may also be an entry of
+/// [`Spec::trust_digests`], or [`CredentialDigest::of_lifetime`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Revoked {
     /// Identifies it.
@@ -64,6 +73,8 @@ struct Records {
     revision: u64,
     /// Oldest first.
     revoked: Vec<Revoked>,
+    /// Whether routine changes have displaced records, so that any credential may be a revoked one.
+    has_overflowed: bool,
 }
 
 impl Row for Records {
@@ -84,15 +95,27 @@ impl Revocations {
         self.table.get(key).map_or(&[], |records| records.revoked.as_slice())
     }
 
+    /// Returns whether the user of `key` has chosen its current password, which follows from who replaced the last one.
+    pub fn has_self_chosen_password(&self, key: &ObjectKey) -> bool {
+        let last = self.of(key).iter().rfind(|record| record.password.is_some());
+        last.is_some_and(|record| record.by <= Revoker::Assignee)
+    }
+
+    fn has_overflowed(&self, key: &ObjectKey) -> bool {
+        self.table.get(key).is_some_and(|records| records.has_overflowed)
+    }
+
     /// Replaces the records of `key` with as many of `revoked` as fit, and appends the changed rows to `changes`.
     pub fn set(&mut self, key: &ObjectKey, mut revoked: Vec<Revoked>, revision: u64, changes: &mut Vec<Change>) {
+        let mut has_overflowed = self.has_overflowed(key);
         while revoked.len() > MAX_RECORDS_PER_NAME {
             let lowest = revoked.iter().enumerate().min_by_key(|(_, record)| record.by);
             let index = lowest.map_or(0, |(index, _)| index);
-            revoked.remove(index);
+            let dropped = revoked.remove(index);
+            has_overflowed |= dropped.by <= Revoker::Assignee;
         }
 
-        for rank in [Revoker::Routine, Revoker::Operator, Revoker::Owner] {
+        for rank in [Revoker::Routine, Revoker::Assignee, Revoker::Operator, Revoker::Owner] {
             let newest_first = revoked.iter_mut().rev();
             let passwords = newest_first.filter(|record| record.by == rank && record.password.is_some());
             for record in passwords.skip(MAX_PASSWORD_HASHES) {
@@ -104,7 +127,12 @@ impl Revocations {
         changes.push(if revoked.is_empty() {
             self.table.delete(key)
         } else {
-            self.table.put(key.clone(), Records { revision, revoked })
+            let records = Records {
+                revision,
+                revoked,
+                has_overflowed,
+            };
+            self.table.put(key.clone(), records)
         });
 
         if self.count > MAX_RECORDS {
@@ -211,6 +239,58 @@ impl Spec {
         digests
     }
 
+    /// Identifies the SSH principals of an account, and the authorities that a service trusts.
+    pub fn trust_digests(&self) -> BTreeSet<CredentialDigest> {
+        let digest = |list: &str, entry: &str| CredentialDigest::of(format!("{list}/{entry}"));
+
+        match self {
+            Self::Account(account) => account
+                .principals
+                .iter()
+                .map(|name| digest("principal", name))
+                .collect(),
+            Self::Service(service) => {
+                let ssh = service
+                    .user_authorities
+                    .iter()
+                    .map(|ca| digest("ssh", ca.name().as_str()));
+                let tls = service
+                    .tls
+                    .authorities
+                    .iter()
+                    .map(|ca| digest("tls", ca.name().as_str()));
+                ssh.chain(tls).collect()
+            }
+            _ => BTreeSet::new(),
+        }
+    }
+
+    /// Returns whether this account or API token expires later than `other`.
+    pub fn outlasts(&self, other: &Self) -> bool {
+        let end = |spec: &Self| {
+            let expiry = match spec {
+                Self::Account(account) => account.expires_at,
+                Self::ApiToken(token) => token.expires_at,
+                _ => None,
+            };
+            expiry.unwrap_or(UnixMillis(i64::MAX))
+        };
+
+        end(self) > end(other)
+    }
+
+    /// Returns whether the spec is of a kind that admits logins, and is disabled.
+    fn has_logins_disabled(&self) -> bool {
+        match self {
+            Self::Account(account) => !account.enabled,
+            Self::Administrator(administrator) => !administrator.enabled,
+            Self::Gateway(gateway) => !gateway.enabled,
+            Self::IdentityProvider(provider) => !provider.enabled,
+            Self::Partner(partner) => !partner.enabled,
+            _ => false,
+        }
+    }
+
     /// Returns whether `next` withdraws a revocation that this spec itself states.
     fn has_revocation_missing_in(&self, next: &Self) -> bool {
         match (self, next) {
@@ -269,11 +349,39 @@ impl View {
 
         holders
     }
+
+    /// Returns whether giving `key` this `spec` would enable it, extend an expiry that was shortened, or restore an SSH
+    /// principal or a trusted authority.
+    ///
+    /// If an account has displaced records with its own changes, every credential that it does not have now counts too.
+    pub fn restores_access(&self, key: &ObjectKey, spec: &Spec) -> bool {
+        let revocations = &self.operational.revocations;
+        let is_revoked = |digest: CredentialDigest| revocations.of(key).iter().any(|record| record.digest == digest);
+        let current = self.object(key).map(|object| object.spec);
+
+        if let Some(current) = &current {
+            let is_enabled_again = current.has_logins_disabled() && !spec.has_logins_disabled();
+            let is_extended_again = spec.outlasts(current) && is_revoked(CredentialDigest::of_lifetime());
+            if is_enabled_again || is_extended_again {
+                return true;
+            }
+        }
+
+        if revocations.has_overflowed(key) {
+            let held = current.as_ref().map(Spec::credential_digests).unwrap_or_default();
+            if !spec.credential_digests().is_subset(&held) {
+                return true;
+            }
+        }
+
+        spec.trust_digests().into_iter().any(is_revoked)
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::catalog::Account;
     use crate::ids::Name;
 
     #[test]
@@ -285,16 +393,27 @@ mod tests {
             by,
             password: Some(PasswordHash(number.to_string())),
         };
-        let mut records = vec![record(0, Revoker::Operator)];
-        records.extend((1..2 * MAX_RECORDS_PER_NAME).map(|number| record(number, Revoker::Routine)));
+        let protected = [record(0, Revoker::Operator), record(1, Revoker::Assignee)];
+        let mut records = protected.to_vec();
+        records.extend((2..2 * MAX_RECORDS_PER_NAME).map(|number| record(number, Revoker::Routine)));
 
         let mut revocations = Revocations::default();
         revocations.set(&key, records, 1, &mut Vec::new());
 
         let kept = revocations.of(&key);
         assert_eq!(kept.len(), MAX_RECORDS_PER_NAME);
-        assert_eq!(kept[0], record(0, Revoker::Operator));
+        assert_eq!(kept[..2], protected);
         let hashes = kept.iter().filter(|record| record.password.is_some());
-        assert_eq!(hashes.count(), 1 + MAX_PASSWORD_HASHES);
+        assert_eq!(hashes.count(), protected.len() + MAX_PASSWORD_HASHES);
+
+        // The displaced records may be of any credential.
+        let mut view = View::default();
+        view.operational.revocations = revocations;
+        let account = Account {
+            password: Some(PasswordHash("2".to_owned())),
+            ..Account::default()
+        };
+        assert!(view.restores_access(&key, &account.into()));
+        assert!(!view.restores_access(&key, &Account::default().into()));
     }
 }

@@ -187,8 +187,8 @@ fn named_objects(revive: &[ObjectKey], changes: &ChangedObjects) -> BTreeSet<Obj
     named
 }
 
-/// Checks that each object is named that gets a revoked credential back or can log in again, and returns a warning
-/// that lists them. The catalog enforces the former too, but reports only one object.
+/// Checks that each object is named that gets a revoked credential or other access back, and returns a warning
+/// that lists them. The catalog enforces that too, but reports only one object.
 fn check_revived(
     view: &View,
     transaction: &Transaction,
@@ -197,8 +197,7 @@ fn check_revived(
     let mut revived = Vec::new();
     for (name, spec) in &transaction.puts {
         let key = ObjectKey::new(spec.kind(), name);
-        let was_disabled = view.object(&key).is_some_and(|current| is_disabled(&current.spec));
-        if (was_disabled && !is_disabled(spec)) || !view.revived_holders(&key, spec).is_empty() {
+        if view.restores_access(&key, spec) || !view.revived_holders(&key, spec).is_empty() {
             revived.push(key);
         }
     }
@@ -214,18 +213,6 @@ fn check_revived(
     Err(Problem::new(ProblemCode::Invalid, detail).with_hint(format!(
         "if that is intended, also restore credentials in the console, or pass `{flags}` (`revive` in the API)"
     )))
-}
-
-/// Returns whether `spec` is of a kind that admits logins, and is disabled.
-fn is_disabled(spec: &Spec) -> bool {
-    match spec {
-        Spec::Account(account) => !account.enabled,
-        Spec::Administrator(administrator) => !administrator.enabled,
-        Spec::Gateway(gateway) => !gateway.enabled,
-        Spec::IdentityProvider(provider) => !provider.enabled,
-        Spec::Partner(partner) => !partner.enabled,
-        _ => false,
-    }
 }
 
 fn list(keys: &[ObjectKey]) -> String {
