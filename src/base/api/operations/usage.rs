@@ -7,7 +7,7 @@ use argosy_model::path::VirtualPath;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::options::{Paging, Revision, UnreachableNode};
+use crate::options::{Paging, UnreachableNode};
 
 operations! {
     /// List the sessions of all nodes.
@@ -23,7 +23,17 @@ operations! {
     /// List the unexpired share links.
     ListShares: GET "/api/v1/shares", Auditor + Tenants { Query filter: ShareFilter, Query page: Paging } -> SharePage;
     /// Revoke a share link and end its uploads and downloads.
-    RevokeShare: DELETE "/api/v1/shares/{name}", Operator + Tenants { Path name: String } -> Revision;
+    RevokeShare: DELETE "/api/v1/shares/{name}", Operator + Tenants { Path name: String } -> RevokedShare;
+}
+
+/// The result of revoking a share link.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct RevokedShare {
+    /// The revision of the catalog that includes the change.
+    pub revision: u64,
+    /// Names the nodes on which the link may still work.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// Selects sessions.

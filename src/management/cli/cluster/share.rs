@@ -56,6 +56,7 @@ impl Run for ShareCommand {
             }
             Self::Revoke { id } => {
                 let revoked = context.call(RevokeShare { name: id.clone() }).await?;
+                revoked.warnings.iter().for_each(output::warn);
                 context.print(&format!("revoked share link {id}"), &revoked.json)
             }
         }

@@ -58,12 +58,12 @@ async fn links(ctx: Context) -> Result {
 }
 
 async fn revoke(ctx: Context) -> Result {
-    ctx.call(RevokeShare {
-        name: ctx.form.get("id").to_owned(),
-    })
-    .await?;
-    Ok(ctx.redirect(
-        &url("/console/links", &[("account", ctx.form.get("account"))]),
-        "Revoked the link",
-    ))
+    let name = ctx.form.get("id").to_owned();
+    let revoked = ctx.call(RevokeShare { name }).await?;
+
+    let toast = match revoked.warnings.first() {
+        Some(warning) => format!("Revoked the link, but {warning}"),
+        None => "Revoked the link".to_owned(),
+    };
+    Ok(ctx.redirect(&url("/console/links", &[("account", ctx.form.get("account"))]), &toast))
 }

@@ -182,7 +182,8 @@ fn compare(views: [&Arc<View>; 2], changed: &[ObjectKey]) -> Comparison {
     let edited = named(Kind::Account);
     let partners = changed.iter().filter(|key| key.kind == Kind::Partner);
     let members = Vec::from_iter(partners.flat_map(|key| views[1].objects(Kind::Account).names_of_partner(&key.name)));
-    let mut accounts = BTreeSet::from_iter(members.iter().map(Name::as_str));
+    let members = BTreeSet::from_iter(members.iter().map(Name::as_str));
+    let mut accounts = members.clone();
     for name in candidates(Kind::Account) {
         accounts.insert(name);
     }
@@ -193,7 +194,7 @@ fn compare(views: [&Arc<View>; 2], changed: &[ObjectKey]) -> Comparison {
         }
         let users = views.map(|view| Some(User::new(view, view.accounts.get(name)?, None)));
         let mut change = Difference {
-            placeholder_for: (!edited.contains(name)).then_some(name),
+            placeholder_for: (!edited.contains(name) && !members.contains(name)).then_some(name),
             is_account: true,
             is_initial: matches!(&users, [None, Some(new)] if !new.reaches_others(name, views[0])),
             ..Difference::default()

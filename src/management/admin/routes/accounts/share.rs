@@ -3,15 +3,14 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use argosy_api::options::Revision;
-use argosy_api::usage::{ListShares, RevokeShare, SharePage};
+use argosy_api::usage::{ListShares, RevokeShare, RevokedShare, SharePage};
 use argosy_api::{Problem, ProblemCode};
 use argosy_events::{Event, Requester};
 use argosy_model::catalog::tables::shares::{Share, ShareOp};
-use argosy_model::catalog::{OperationalOp, View};
+use argosy_model::catalog::{OperationalOp, Transaction, View};
 use argosy_model::ids::Name;
 
-use crate::changes::propose;
+use crate::changes::{enforced, propose};
 use crate::request::dispatch::{Call, Route, route};
 use crate::request::options;
 use crate::request::options::page_size;
@@ -52,7 +51,7 @@ async fn list(call: Call, ListShares { filter, page }: ListShares) -> Result<Sha
     Ok(SharePage { shares, next })
 }
 
-async fn revoke(call: Call, RevokeShare { name }: RevokeShare) -> Result<Revision, Problem> {
+async fn revoke(call: Call, RevokeShare { name }: RevokeShare) -> Result<RevokedShare, Problem> {
     let share = call.node.view().operational.shares.all().get(name.as_str()).cloned();
     let missing = || {
         Problem::new(ProblemCode::NotFound, "no share link has this ID").with_hint("see `argosy account share list`")
@@ -77,5 +76,7 @@ async fn revoke(call: Call, RevokeShare { name }: RevokeShare) -> Result<Revisio
         },
     );
 
-    Ok(Revision { revision })
+    let lagging = enforced::wait_for_revocation(&call, &Transaction::default(), revision).await;
+    let warnings = Vec::from_iter(lagging);
+    Ok(RevokedShare { revision, warnings })
 }
